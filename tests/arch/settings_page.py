@@ -9,9 +9,9 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from sampan.daemon.builder_config import BuilderConfig
-from sampan.daemon.config import SETTINGS, Config
-from sampan.daemon.settings import Kind, Setting
+from sampan.daemon.configuration.builder_config import BuilderConfig
+from sampan.daemon.configuration.config import SETTINGS, DaemonConfig
+from sampan.daemon.configuration.settings import Setting, SettingKind
 
 PAGE = Path(__file__).parents[2] / "docs" / "settings.md"
 BEGIN = "<!-- made by scripts/settings-page -->"
@@ -26,14 +26,17 @@ SECTIONS = {  # the field that each begins with
     "swarm_default_advertise_addr": "Swarm",
 }
 EXAMPLES = {  # of what no word describes, as daemon.json has it
-    Kind.SWITCHES: {"buildkit": True},
-    Kind.RUNTIMES: {"runsc": {"path": "/usr/bin/runsc", "runtimeArgs": ["--debug"]}},
-    Kind.POOLS: [{"base": "10.10.0.0/16", "size": 24}],
-    Kind.ULIMITS: {"nofile": {"Soft": 1024, "Hard": 2048}},
-    Kind.OPTIONS: {"bridge": {"com.docker.network.driver.mtu": "1400"}},
-    Kind.BUILDER: {"max-parallelism": 4, "gc": {"enabled": True, "defaultKeepStorage": "10GB"}},
-    Kind.REGISTRIES: {"docker.elastic.co": {"mirrors": ["https://mirror.example"]}},
-    Kind.MAP: {"max-size": "50m"},
+    SettingKind.SWITCHES: {"buildkit": True},
+    SettingKind.RUNTIMES: {"runsc": {"path": "/usr/bin/runsc", "runtimeArgs": ["--debug"]}},
+    SettingKind.POOLS: [{"base": "10.10.0.0/16", "size": 24}],
+    SettingKind.ULIMITS: {"nofile": {"Soft": 1024, "Hard": 2048}},
+    SettingKind.OPTIONS: {"bridge": {"com.docker.network.driver.mtu": "1400"}},
+    SettingKind.BUILDER: {
+        "max-parallelism": 4,
+        "gc": {"enabled": True, "defaultKeepStorage": "10GB"},
+    },
+    SettingKind.REGISTRIES: {"docker.elastic.co": {"mirrors": ["https://mirror.example"]}},
+    SettingKind.MAP: {"max-size": "50m"},
 }
 
 
@@ -62,9 +65,9 @@ def lines() -> Iterator[str]:
         about = setting.about + ("" if setting.flag else " (no flag)")
         if setting.kind in EXAMPLES:
             about += f": `{json.dumps(EXAMPLES[setting.kind])}`"
-        elif setting.kind is Kind.LIST:
+        elif setting.kind is SettingKind.LIST:
             about += " (a list)"
-        default = _default(getattr(Config(), setting.field))
+        default = _default(getattr(DaemonConfig(), setting.field))
         yield f"| {_name(setting)} | {default} | {about} |".replace("|  |", "| |")
 
 

@@ -15,10 +15,10 @@ import pytest
 from sampan.cli import main as cli
 from sampan.cli.commands.compose import main as compose
 from sampan.cli.flags import FlagError, parse
-from sampan.daemon.flags import parse_arguments as parse_daemon
+from sampan.daemon.configuration.flags import parse_arguments as parse_daemon
 from sampan.errors import SampanError
-from sampan.hub import administering, auditing, collecting, copying_commands, ruling, trying_logins
 from sampan.hub import config as hub
+from sampan.hub.commands import accounts, audit, copies, gc, logins, tag_rules
 
 ROOT = Path(__file__).parents[2]
 DOCUMENTS = [
@@ -109,13 +109,13 @@ OTHERS = {
     "compose": check_compose,
     "daemon": check_daemon,
     "hub": hub.load,
-    "hub user": administering.user_entry,
-    "hub org": administering.organisation_entry,
-    "hub rules": ruling.rules_entry,
-    "hub copy": copying_commands.copy_entry,
-    "hub audit": auditing.audit_entry,
-    "hub logins": trying_logins.logins_entry,
-    "hub gc": collecting.entry,
+    "hub user": accounts.user_entry,
+    "hub org": accounts.organisation_entry,
+    "hub rules": tag_rules.rules_entry,
+    "hub copy": copies.copy_entry,
+    "hub audit": audit.audit_entry,
+    "hub logins": logins.logins_entry,
+    "hub gc": gc.entry,
 }
 
 
@@ -127,7 +127,7 @@ def _parse_only(monkeypatch: pytest.MonkeyPatch) -> None:
         parser.parse_args(words)
         return 0
 
-    monkeypatch.setattr(administering, "run", only_parse)
+    monkeypatch.setattr(accounts, "run", only_parse)
 
 
 @pytest.fixture(autouse=True)

@@ -1,7 +1,7 @@
 """docs/settings.md shows the settings that there are."""
 
 from arch import settings_page
-from sampan.daemon.values import read_json
+from sampan.daemon.configuration.values import read_json
 
 
 def test_the_page_is_up_to_date():

@@ -1,6 +1,8 @@
-"""The structure rules of the code base, as tests: sizes, empty packages, no circle of imports."""
+"""The structure rules of the code base, as tests: sizes, names, docstrings and imports."""
 
 import ast
+import re
+from collections import Counter
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
@@ -10,6 +12,9 @@ ROOT = Path(__file__).parents[2]
 
 FILE_LINES = 500
 FUNCTION_LINES = 60
+FOLDER_FILES = 25
+# A docstring that begins so replaces its subject by a clause.
+RIDDLE = re.compile(r"(What|Of|By|With|As|Those|Until|Its|Their|Whether|Who|Which|Where)\b")
 
 # path (and function) -> reason with a date; keep it short
 EXCEPTIONS: dict[str, str] = {}
@@ -30,6 +35,12 @@ class Source:
         self.module = self.module.removesuffix(".__init__")
         self.has_docstring = ast.get_docstring(tree) is not None
         self.statements = len(tree.body)
+        self.classes = [node.name for node in tree.body if isinstance(node, ast.ClassDef)]
+        self.docstrings = [
+            ast.get_docstring(node, clean=False) or ""
+            for node in nodes
+            if isinstance(node, _Function | ast.ClassDef | ast.Module)
+        ]
         self.imports = [node for node in nodes if isinstance(node, _Import)]
         self.sizes = {self.name: text.count("\n")}
         for node in nodes:
@@ -57,6 +68,23 @@ def test_modules_say_what_they_are_and_packages_no_more() -> None:
     assert [source.name for source in SOURCES if not source.has_docstring] == []
     packages = [source for source in SOURCES if source.name.endswith("/__init__.py")]
     assert [source.name for source in packages if source.statements > 1] == []
+
+
+def test_folders_are_easy_to_scan() -> None:
+    folders = Counter(source.name.rpartition("/")[0] for source in SOURCES)
+    assert {name: files for name, files in folders.items() if files > FOLDER_FILES} == {}
+
+
+def test_a_public_class_name_has_one_meaning() -> None:
+    names = Counter(name for source in SOURCES for name in source.classes if name[0] != "_")
+    assert [name for name, count in names.items() if count > 1] == []
+
+
+def test_docstrings_begin_with_a_verb_or_name_their_thing() -> None:
+    found = [
+        (each.name, text) for each in SOURCES for text in each.docstrings if RIDDLE.match(text)
+    ]
+    assert found == []
 
 
 def test_exceptions_are_still_needed() -> None:

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 from programs import program
-from sampan.lib.clock import SystemClock
-from sampan.lib.tasks import tasks_beside
+from sampan.lib.concurrency.clock import SystemClock
+from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.swarm import model
 from sampan.swarm.etcd.client import EtcdClient, EtcdSilent, encode_base64
 from sampan.swarm.etcd.process import EtcdProcess, MemberSettings, find_free_port

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from sampan.lib.clock import Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.swarm.model import Node, Task
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.states import NodeState, TaskState

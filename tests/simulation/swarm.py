@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 import msgspec
 
-from sampan.lib.tasks import tasks_beside
+from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.swarm.allocator.subnets import make_ingress_network
 from sampan.swarm.components import make_components
 from sampan.swarm.model import (

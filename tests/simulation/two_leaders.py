@@ -7,7 +7,7 @@ what is true then.
 import asyncio
 from contextlib import asynccontextmanager
 
-from sampan.lib.tasks import tasks_beside
+from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.swarm.components import make_components
 from sampan.swarm.store.interface import StoreAction
 from sampan.swarm.store.tables import Tables

@@ -35,7 +35,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 class VirtualClock:
-    """The running loop's time as a sampan.lib.clock.Clock."""
+    """The running loop's time as a sampan.lib.concurrency.clock.Clock."""
 
     def now_ns(self) -> int:
         return START_NS + round(asyncio.get_running_loop().time() * NANOS)

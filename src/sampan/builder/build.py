@@ -14,13 +14,13 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from sampan.builder.build_spec import BuildSpec, parse_epoch_ns
-from sampan.builder.cache import SolvedStep, StepCache
-from sampan.builder.cache_document import embed_steps, select_final_steps
-from sampan.builder.cache_mounts import CacheMounts
-from sampan.builder.cache_space import get_cache_space
+from sampan.builder.cache.document import embed_steps, select_final_steps
+from sampan.builder.cache.mounts import CacheMounts
+from sampan.builder.cache.records import SolvedStep, StepCache
+from sampan.builder.cache.space import get_cache_space
 from sampan.builder.executor import StepExecutor
 from sampan.builder.exporters import ImageExporter, reconfigure
-from sampan.builder.fetched import Downloader
+from sampan.builder.files.remote_sources import Downloader
 from sampan.builder.lower.stage import HOSTNAME_ARGUMENT
 from sampan.builder.ops.source import BaseImages, BuildContext
 from sampan.builder.ops.tools import StepTools
@@ -31,9 +31,9 @@ from sampan.builder.squash import Squasher
 from sampan.builder.stage_builds import StageBuilds
 from sampan.builder.step_mounts import StepMounts
 from sampan.builder.workspace import Workspaces
-from sampan.lib.cleanup import shielded
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
 from sampan.oci.platform import host_platform
 from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
@@ -130,7 +130,7 @@ class Builder:
             try:
                 yield parts, solver
             finally:
-                await shielded(solver.save, what="build cache")
+                await run_shielded(solver.save, what="build cache")
 
     def _make_step_mounts(self, spec: BuildSpec, workspaces: Workspaces) -> StepMounts:
         namespace = get_cache_space(spec.build_args)

@@ -8,8 +8,8 @@ built, so equal contexts on equal bases give equal digests.
 from collections.abc import Callable, Mapping
 
 from sampan.builder.dockerfile.stages import Dockerfile
-from sampan.builder.given_secrets import Lent
-from sampan.builder.named import Named
+from sampan.builder.named_contexts import Named
+from sampan.builder.secrets import ClientSecrets
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, field
 from sampan.oci.platform import Platform
@@ -41,7 +41,7 @@ class BuildSpec:
     platform: Platform | None = None
     host: HostSettings
     named: Mapping[str, Named] = field(default_factory=dict)
-    lent: Lent = field(default_factory=Lent)
+    lent: ClientSecrets = field(default_factory=ClientSecrets)
     entitlements: frozenset[str] = frozenset()
     excluded: Callable[[str], bool] | None = None
     hostname: str = ""

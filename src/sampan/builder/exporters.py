@@ -11,8 +11,8 @@ from collections.abc import Sequence
 import msgspec
 
 from sampan.builder.results import ImageState
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, Digest, chain_ids
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec, RootFS

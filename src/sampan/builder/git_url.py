@@ -14,8 +14,8 @@ from urllib.parse import parse_qsl, urlsplit
 
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
-from sampan.lib.gobool import BOOLEANS
-from sampan.lib.urlsecrets import hide_credentials
+from sampan.lib.go.gobool import BOOLEANS
+from sampan.lib.web.url_secrets import hide_credentials
 
 _SCP = re.compile(r"[A-Za-z0-9._-]+@[A-Za-z0-9.-]+:(?!/?/).+")
 _HEX = re.compile(r"[0-9a-f]{7,64}")
@@ -26,7 +26,7 @@ _TIMES = {"checkout", "commit"}
 _QUERY = {"branch", "checksum", "commit", "mtime", "ref", "subdir", "tag"} | _SWITCHES
 
 
-class BadGitUrl(InvalidArgument):
+class BadGitSource(InvalidArgument):
     def __init__(self, url: str, reason: str) -> None:
         super().__init__(f"invalid git repository {hide_credentials(url)}: {reason}")
 
@@ -73,7 +73,7 @@ def parse_git_url(text: str) -> GitUrl | None:
     try:
         return check_git_url(_apply_query(GitUrl(address, ref, subdir), query))
     except ValueError as error:
-        raise BadGitUrl(text, str(error)) from error
+        raise BadGitSource(text, str(error)) from error
 
 
 def _apply_query(url: GitUrl, query: str) -> GitUrl:
@@ -121,9 +121,9 @@ def _agree(what: str, values: list[str]) -> str:
 def check_git_url(url: GitUrl) -> GitUrl:
     """Return `url` if no part of it can be taken for an option of git. Raises BadGitUrl."""
     if url.ref.startswith("-") or any(char.isspace() or ord(char) < 0x20 for char in url.ref):
-        raise BadGitUrl(url.remote, "a ref can't look like that")
+        raise BadGitSource(url.remote, "a ref can't look like that")
     if url.remote.startswith("-") or any(ord(char) < 0x20 for char in url.remote + url.subdir):
-        raise BadGitUrl(url.remote, "an address can't look like that")
+        raise BadGitSource(url.remote, "an address can't look like that")
     return url
 
 

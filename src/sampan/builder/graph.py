@@ -11,7 +11,7 @@ result. The first input of a vertex is the state that it continues; the others a
 from collections.abc import Sequence
 from typing import Protocol, runtime_checkable
 
-from sampan.builder.cache_keys import CacheKey
+from sampan.builder.cache.keys import CacheKey
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.progress import Emit, StepStarted
 from sampan.builder.results import VertexResult

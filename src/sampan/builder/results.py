@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from sampan.builder.trees import FileTree
+from sampan.builder.files.trees import FileTree
 from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import ChainId
 from sampan.oci.image_config import ImageRunConfig

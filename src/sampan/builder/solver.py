@@ -15,13 +15,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from sampan.builder import progress
-from sampan.builder.cache import SolvedStep, StepCache
-from sampan.builder.cache_keys import CacheKey, StepPlace
+from sampan.builder.cache.keys import CacheKey, StepPlace
+from sampan.builder.cache.records import SolvedStep, StepCache
 from sampan.builder.graph import LayerOp, Operation, Vertex
 from sampan.builder.progress import BuildEmit, Changed, Emit, Reason
 from sampan.builder.results import VertexResult
 from sampan.errors import NotFound, SampanError
-from sampan.lib.tasks import TaskGroup
+from sampan.lib.concurrency.tasks import TaskGroup
 
 _NOWHERE = StepPlace()
 

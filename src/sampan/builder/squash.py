@@ -18,17 +18,17 @@ import msgspec
 
 from sampan.builder.results import ImageState
 from sampan.builder.workspace import Workspaces
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, chain_ids
 from sampan.oci.image_config import History, RootFS
 from sampan.oci.mediatypes import DOCKER_LAYER
-from sampan.store.archive import is_opaque
-from sampan.store.diff import write_layer
-from sampan.store.extractor import OPAQUE_XATTR
 from sampan.store.images import Image, ImageStore
 from sampan.store.snapshots import SnapshotKey
+from sampan.store.trees.archive import is_opaque
+from sampan.store.trees.diff import write_layer
+from sampan.store.trees.extractor import OPAQUE_XATTR
 
 
 class Squasher:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 
 from sampan.builder import progress
 from sampan.builder.build_spec import BuildSpec
-from sampan.builder.cache_keys import StepPlace
+from sampan.builder.cache.keys import StepPlace
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.lint import (
     LintFailed,
@@ -39,8 +39,8 @@ from sampan.builder.results import ImageState, require_state
 from sampan.builder.solver import Solver
 from sampan.builder.stage_sources import StageEnd, StageSources
 from sampan.errors import InvalidArgument, SampanError
+from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.dataclass import dataclass, replace
-from sampan.lib.tasks import TaskGroup
 from sampan.oci.platform import host_platform
 
 _OWN_SYNTAX = re.compile(r"(?:docker\.io/)?docker/dockerfile(?:-upstream)?(?:[:@]|$)")

@@ -7,16 +7,16 @@ import asyncio
 from collections.abc import Sequence
 
 from sampan.builder.build_spec import BuildSpec
-from sampan.builder.cache_keys import CacheKey
+from sampan.builder.cache.keys import CacheKey
 from sampan.builder.dockerfile.stages import DockerfileStage
 from sampan.builder.graph import Vertex
 from sampan.builder.lower.scope import GlobalScope
-from sampan.builder.named import (
+from sampan.builder.named_contexts import (
+    ContextImage,
     FilesAsBase,
     KnownState,
     Named,
     NamedFiles,
-    NamedImage,
     NamedSources,
 )
 from sampan.builder.ops.source import (
@@ -117,7 +117,7 @@ class StageSources:
 
     def _lower_named(self, named: Named, *, whole: bool = True) -> Vertex:
         match named:
-            case NamedImage():
+            case ContextImage():
                 return self._get_image(named.reference, self._spec.platform)
             case NamedFiles():
                 return Vertex(ContextSource(named.context, whole=whole), shows_result=False)

@@ -24,24 +24,26 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
-from sampan.builder.cache_mounts import CacheMounts, CacheWish
+from sampan.builder.cache.mounts import CacheMounts, CacheWish
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
 from sampan.builder.executor import StepMount
-from sampan.builder.given_secrets import Lent
-from sampan.builder.placing import lay_out
+from sampan.builder.files.placement import lay_out
+from sampan.builder.files.trees import FileTree, resolve
 from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
-from sampan.builder.trees import FileTree, resolve
+from sampan.builder.secrets import ClientSecrets
 from sampan.builder.workspace import Workspace, Workspaces
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.cleanup import shielded
+from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.dataclass import dataclass, field, replace
-from sampan.lib.tarstream import Kind
+from sampan.lib.tar.reader import TarKind
 from sampan.linux import mounts
 from sampan.linux.beneath import open_beneath
 
 _AGENT_VARIABLE = "SSH_AUTH_SOCK"
 _SECRET_LIMIT_BYTES = 500 << 10  # as BuildKit
-_OWN_FS = mounts.Mount("tmpfs", "tmpfs", ("mode=0700", "size=64m", "nosuid", "nodev", "noexec"))
+_OWN_FS = mounts.KernelMount(
+    "tmpfs", "tmpfs", ("mode=0700", "size=64m", "nosuid", "nodev", "noexec")
+)
 
 
 class SecretMissing(NotFound):
@@ -99,9 +101,9 @@ def find_source(tree: FileTree, path: str) -> tuple[str, bool]:
     Raises SourceNotThere.
     """
     found = resolve(tree, path.strip("/"))
-    if found is None or found.entry.kind not in {Kind.REGULAR, Kind.DIRECTORY}:
+    if found is None or found.entry.kind not in {TarKind.REGULAR, TarKind.DIRECTORY}:
         raise SourceNotThere(path.strip("/"))
-    return found.path, found.entry.kind is Kind.DIRECTORY
+    return found.path, found.entry.kind is TarKind.DIRECTORY
 
 
 class StepMounts:
@@ -113,7 +115,7 @@ class StepMounts:
         cache_mounts: CacheMounts,
         *,
         namespace: str,
-        lent: Lent,
+        lent: ClientSecrets,
     ) -> None:
         self._workspaces = workspaces
         self._workers = workspaces.workers
@@ -152,7 +154,7 @@ class StepMounts:
             await self._workers.run(mounts.unmount_below, path)
 
         # Before the mount: a cancelled build still waits for it to be made.
-        stack.push_async_callback(shielded, leave, what="mounts of a build step")
+        stack.push_async_callback(run_shielded, leave, what="mounts of a build step")
         await self._workers.run(mounts.mount_one, _OWN_FS, path)
         return path
 
@@ -160,7 +162,7 @@ class StepMounts:
         scratch = self._workspaces.scratch
         path = Path(await self._workers.run(tempfile.mkdtemp, prefix=prefix, dir=scratch))
         stack.push_async_callback(
-            shielded, lambda: self._workers.run(shutil.rmtree, path), what="build step files"
+            run_shielded, lambda: self._workers.run(shutil.rmtree, path), what="build step files"
         )
         return path
 

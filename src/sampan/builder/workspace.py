@@ -24,27 +24,27 @@ from contextlib import (
 from functools import partial
 from pathlib import Path
 
-from sampan.builder.directory import DirectoryTree
 from sampan.builder.exporters import NewLayer, extend_chain
-from sampan.builder.newfolders import NewFolders
+from sampan.builder.files.directory import DirectoryTree
+from sampan.builder.files.new_folders import NewFolders
+from sampan.builder.files.trees import FileTree
 from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
-from sampan.builder.trees import FileTree
-from sampan.lib.cleanup import shielded
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import random_id
-from sampan.lib.workers import Workers
 from sampan.linux import mounts
-from sampan.linux.acting import acting_as
 from sampan.linux.beneath import open_target_beneath, resolve_beneath
+from sampan.linux.file_owner import act_as
 from sampan.linux.idmap import IdMap
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId
 from sampan.oci.mediatypes import DOCKER_LAYER
 from sampan.store.content import ContentStore
-from sampan.store.diff import write_layer
 from sampan.store.image_records import LocalLayer
 from sampan.store.leases import Lease
 from sampan.store.snapshots import SnapshotKey, SnapshotNotFound, Snapshotter
+from sampan.store.trees.diff import write_layer
 from sampan.store.unpack import Unpacker
 
 
@@ -91,7 +91,7 @@ class Workspace:
 
     def acting(self) -> AbstractContextManager[None]:
         """Return a context in which the calling thread creates files as the step's root user."""
-        return acting_as(self._ids.root if self._ids else None)
+        return act_as(self._ids.root if self._ids else None)
 
     def add_mount_points(self, points: Sequence[tuple[str, bool]]) -> None:
         """Make the missing mount points, given as (path, is it a directory), before anything runs.
@@ -256,7 +256,7 @@ class Workspaces:
             path = await self.workers.run(self.snapshots.upper, key)
             yield Workspace(self, state, path, key=key)
         finally:
-            await shielded(lambda: self.workers.run(self._forget, key), what="build workspace")
+            await run_shielded(lambda: self.workers.run(self._forget, key), what="build workspace")
 
     def _forget(self, key: SnapshotKey) -> None:
         """Remove a snapshot, unless it was committed under another name."""
@@ -318,7 +318,7 @@ class Workspaces:
             close()
             path.rmdir()
 
-        await shielded(lambda: self.workers.run(work), what="build workspace")
+        await run_shielded(lambda: self.workers.run(work), what="build workspace")
 
     def make_directory(self, prefix: str) -> Path:
         """Make a directory in the build's scratch directory. Blocks."""
@@ -332,7 +332,7 @@ class Workspaces:
         """
         with self._scaffold_lock:
             if self._scaffold is None:
-                with acting_as(self.ids.root if self.ids else None):
+                with act_as(self.ids.root if self.ids else None):
                     self._scaffold = self._make_scaffold()
             return self._scaffold
 

@@ -7,7 +7,7 @@ A verb's module holds one `Command` per spelling: usage, flags, number of argume
 from __future__ import annotations
 
 from sampan.errors import SampanError
-from sampan.lib.called import PROGRAM
+from sampan.lib.program_name import PROGRAM
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from sampan.cli.config import DEFAULT_CONTEXT, ConfigFile, get_config_directory
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.client.api import Client
-    from sampan.client.transport import Endpoint, TlsFiles
+    from sampan.client.transport import EngineAddress, TlsFiles
 
 
 class Context:
@@ -60,16 +60,16 @@ class Context:
         configured = self.environment.get("DOCKER_CONTEXT") or self.config.text("currentContext")
         return configured or DEFAULT_CONTEXT
 
-    def find_endpoint(self) -> Endpoint:
+    def find_endpoint(self) -> EngineAddress:
         """Return the engine's address. Raises NotFound for a context that doesn't exist."""
         name = self.engine_name
         if name != DEFAULT_CONTEXT:
             from sampan.cli.contexts import read_context
 
             return read_context(self.directory, name).make_endpoint()
-        from sampan.client.transport import Endpoint
+        from sampan.client.transport import EngineAddress
 
-        return Endpoint(self.default_address, tls=self._tls)
+        return EngineAddress(self.default_address, tls=self._tls)
 
     @property
     def default_address(self) -> str:

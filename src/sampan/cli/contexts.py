@@ -16,7 +16,7 @@ import shutil
 from pathlib import Path
 
 from sampan.cli.config import DEFAULT_CONTEXT
-from sampan.client.transport import Endpoint, TlsFiles
+from sampan.client.transport import EngineAddress, TlsFiles
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.jsontext import NotJson, decode, encode
@@ -68,7 +68,7 @@ class StoredContext:
             for name in names
         }
 
-    def make_endpoint(self) -> Endpoint:
+    def make_endpoint(self) -> EngineAddress:
         """Return the address of the context's engine, with its TLS files. Raises
         InvalidArgument.
         """
@@ -77,7 +77,7 @@ class StoredContext:
         paths = [str(path) if path.exists() else "" for path in self._list_tls_paths()]
         skip = bool(self.engine.get("SkipTLSVerify"))
         tls = TlsFiles(*paths, verify=not skip) if any(paths) or skip else None
-        return Endpoint(self.host, tls=None if self.host.startswith("unix:") else tls)
+        return EngineAddress(self.host, tls=None if self.host.startswith("unix:") else tls)
 
     def _list_tls_paths(self) -> list[Path]:
         return [self.tls / ENGINE / name for name in TLS_NAMES]

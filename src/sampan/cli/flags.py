@@ -187,7 +187,7 @@ def _read_swap(raw: str) -> int:
 
 
 def _read_duration(raw: str) -> int:
-    from sampan.lib.goduration import parse_duration_ns
+    from sampan.lib.go.goduration import parse_duration_ns
 
     return parse_duration_ns(raw)
 

@@ -63,7 +63,7 @@ def _format_version() -> str:
         return f"Sampan version {VERSION}\n"
     from sampan.lib import provenance
 
-    return f"Docker version {get_version()}, build {provenance.commit()}\n"
+    return f"Docker version {get_version()}, build {provenance.read_commit()}\n"
 
 
 def find_verb(words: Sequence[str]) -> tuple[str, int]:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from sampan.lib.gotemplate.template import Template
-    from sampan.lib.gotemplate.values import Record
+    from sampan.lib.gotemplate.values import TemplateRow
 
     Column = tuple[str | Callable[..., object], Callable[..., object]]
     Columns = Mapping[str, Column]
@@ -88,10 +88,10 @@ class Listing:
         lines += [[str(value(item)) for _, value in chosen] for item in items]
         return align(lines)
 
-    def _make_records(self, items: Iterable[object]) -> list[Record]:
-        from sampan.lib.gotemplate.values import Record
+    def _make_records(self, items: Iterable[object]) -> list[TemplateRow]:
+        from sampan.lib.gotemplate.values import TemplateRow
 
-        return [Record(self.type_name, self.columns, item) for item in items]
+        return [TemplateRow(self.type_name, self.columns, item) for item in items]
 
     def _render_template(self, items: Iterable[object], format_text: str, *, strict: bool) -> str:
         is_table = format_text.startswith("table ")
@@ -105,13 +105,13 @@ class Listing:
             return ""
         return align([row.split("\t") for row in [heading, *rows]])
 
-    def _make_heading_record(self) -> Record:
-        from sampan.lib.gotemplate.values import Record
+    def _make_heading_record(self) -> TemplateRow:
+        from sampan.lib.gotemplate.values import TemplateRow
 
         columns = {
             name: ("", _make_constant(heading)) for name, (heading, _) in self.columns.items()
         }
-        return Record(self.type_name, columns, None)
+        return TemplateRow(self.type_name, columns, None)
 
 
 def _make_constant(value: object) -> Callable[[object], object]:

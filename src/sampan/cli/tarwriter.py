@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 
-from sampan.lib.fileentry import entry_of, kind_of
-from sampan.lib.tarstream import Entry, Kind
-from sampan.lib.tarwriter import header
+from sampan.lib.tar.file_entries import find_kind, make_entry
+from sampan.lib.tar.reader import TarEntry, TarKind
+from sampan.lib.tar.writer import encode_header
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -30,21 +30,21 @@ class Packer:
     def file(self, path: str, name: str, *, follow: bool = False) -> Iterator[bytes]:
         """Yield the member of one file, or of a directory without its content; skip a socket."""
         found = os.stat(path) if follow else os.lstat(path)
-        kind = kind_of(found)
+        kind = find_kind(found)
         if kind is None:
             return
         link = ""
-        if kind is Kind.SYMLINK:
+        if kind is TarKind.SYMLINK:
             link = os.readlink(path)
-        elif kind is Kind.REGULAR and found.st_nlink > 1:
+        elif kind is TarKind.REGULAR and found.st_nlink > 1:
             identity = (found.st_dev, found.st_ino)
             link = self._seen.setdefault(identity, name)
             link = "" if link == name else link
-            kind = Kind.HARD_LINK if link else kind
+            kind = TarKind.HARD_LINK if link else kind
         # fractions of seconds would need an extra record each
-        entry = entry_of(name, found, kind, link=link, owner=self._owner, in_seconds=True)
-        yield header(entry)
-        if kind is Kind.REGULAR:
+        entry = make_entry(name, found, kind, link=link, owner=self._owner, in_seconds=True)
+        yield encode_header(entry)
+        if kind is TarKind.REGULAR:
             yield from _read_padded(path, found.st_size)
 
     def tree(self, root: str, prefix: str) -> Iterator[bytes]:
@@ -71,5 +71,5 @@ def _read_padded(path: str, size: int) -> Iterator[bytes]:
 
 def pack_bytes(name: str, data: bytes, *, mode: int = 0o600) -> Iterator[bytes]:
     """Yield the tar member of a file with this content."""
-    yield header(Entry(name=name, mode=mode, size_bytes=len(data)))
+    yield encode_header(TarEntry(name=name, mode=mode, size_bytes=len(data)))
     yield data + bytes(-len(data) % BLOCK)

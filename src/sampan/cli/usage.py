@@ -9,7 +9,7 @@ import sys
 
 from sampan.cli.command import PROGRAM
 from sampan.cli.verbs import ALIASES, GROUPS, VERBS, find_row, list_spellings
-from sampan.lib.optionlines import option_head, option_lines
+from sampan.lib.optionlines import format_option, lay_out_options
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -70,12 +70,12 @@ def _format_explanation(flag: Flag) -> str:
 
 def format_flag_lines(flags: Sequence[Flag]) -> list[str]:
     shown = sorted((flag for flag in flags if not flag.hidden), key=lambda flag: flag.name)
-    return option_lines([(_format_head(flag), _format_explanation(flag)) for flag in shown])
+    return lay_out_options([(_format_head(flag), _format_explanation(flag)) for flag in shown])
 
 
 def _format_head(flag: Flag) -> str:
     kind = {"bool": "", "swap": "bytes"}.get(flag.kind, flag.kind)
-    return option_head(flag.name, flag.short, kind)
+    return format_option(flag.name, flag.short, kind)
 
 
 def _list_spellings_of(row: str) -> list[str]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from sampan.client.errors import ConnectFailed, EmptyName, EngineError, UpgradeRefused
 from sampan.client.exchange import Response, encode_query, send
-from sampan.client.transport import Endpoint, dial
+from sampan.client.transport import EngineAddress, dial
 from sampan.lib.jsontext import NotJson, decode, decode_stream, encode
 
 TYPE_CHECKING = False
@@ -46,7 +46,7 @@ class Client:
     """An engine's API at one endpoint; holds no connection between calls."""
 
     def __init__(
-        self, endpoint: Endpoint, *, version: str = "", headers: dict[str, str] | None = None
+        self, endpoint: EngineAddress, *, version: str = "", headers: dict[str, str] | None = None
     ) -> None:
         self.endpoint = endpoint
         self.version = version

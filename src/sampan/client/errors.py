@@ -1,7 +1,7 @@
 """The failures of requests to an engine, with the messages that scripts know from Docker."""
 
 from sampan.errors import InvalidArgument, SampanError, Unavailable
-from sampan.lib.called import PROGRAM, TITLE
+from sampan.lib.program_name import PROGRAM, TITLE
 
 
 class EngineError(SampanError):

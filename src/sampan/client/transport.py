@@ -44,7 +44,7 @@ class TlsFiles:
         self.verify = verify
 
 
-class Endpoint:
+class EngineAddress:
     """One engine's address.
 
     `address` is the URL as users write it, `path` the socket's path (unix only), `host` and
@@ -119,7 +119,7 @@ class SocketStream:
         self._socket.close()
 
 
-def dial(endpoint: Endpoint) -> Stream:
+def dial(endpoint: EngineAddress) -> Stream:
     """Open a stream to the engine. Raises NotReachable, SocketRefused or ConnectFailed."""
     if endpoint.path:
         return SocketStream(_dial_unix(endpoint))
@@ -135,7 +135,7 @@ def dial(endpoint: Endpoint) -> Stream:
     return wrap(connected, endpoint.host, endpoint.tls)
 
 
-def _dial_unix(endpoint: Endpoint) -> _socket.socket:
+def _dial_unix(endpoint: EngineAddress) -> _socket.socket:
     connected = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
     try:
         connected.connect(endpoint.path)
@@ -148,7 +148,7 @@ def _dial_unix(endpoint: Endpoint) -> _socket.socket:
     return connected
 
 
-def _dial_tcp(endpoint: Endpoint) -> _socket.socket:
+def _dial_tcp(endpoint: EngineAddress) -> _socket.socket:
     try:
         found = _socket.getaddrinfo(endpoint.host, endpoint.port, 0, _socket.SOCK_STREAM)
     except OSError as error:

@@ -2,26 +2,26 @@
 
 import os
 
-from sampan.builder.cache import BuildCache
-from sampan.builder.cache_mounts import CacheMounts
-from sampan.builder.context_copies import ContextCopies
+from sampan.builder.cache.mounts import CacheMounts
+from sampan.builder.cache.records import BuildCache
+from sampan.builder.files.context_copies import ContextCopies
 from sampan.builder.parallelism import StepSlots
-from sampan.daemon.collecting import collect_cache, default_bound
 from sampan.daemon.core import Core
-from sampan.daemon.images import Images
+from sampan.daemon.garbage_collection import choose_cache_limit, collect_cache
+from sampan.daemon.images import ImageWiring
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.engine.builds.buildkit.bridge import Bridge
-from sampan.engine.builds.buildkit.bridge_methods import make_methods
-from sampan.engine.builds.buildkit.delivering import Deliverer
-from sampan.engine.builds.buildkit.exporting import ResultExporter
-from sampan.engine.builds.buildkit.files_export import FilesExporter
+from sampan.engine.builds.buildkit.export.delivery import Deliverer
+from sampan.engine.builds.buildkit.export.exporters import ResultExporter
+from sampan.engine.builds.buildkit.export.files import FilesExporter
+from sampan.engine.builds.buildkit.export.manifests import ManifestWriter, ResultWriter
+from sampan.engine.builds.buildkit.gateway.methods import make_methods
 from sampan.engine.builds.buildkit.history import BuildHistory
 from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.legacy import LegacyBuilds
-from sampan.engine.builds.buildkit.publishing import ManifestWriter, ResultWriter
-from sampan.engine.builds.buildkit.sessions import Sessions
+from sampan.engine.builds.buildkit.session.sessions import ClientSessions
+from sampan.engine.builds.buildkit.session.uploads import PostedUploads
 from sampan.engine.builds.buildkit.solves import Solves
-from sampan.engine.builds.buildkit.uploads import PostedUploads
 from sampan.engine.builds.buildkit.worker import WorkerFacts
 from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.cache_registry import RegistryCaches
@@ -31,17 +31,17 @@ from sampan.engine.builds.executor import BuildExecutor
 from sampan.engine.builds.network import make_finder
 from sampan.engine.builds.prune_wish import PruneWish
 from sampan.engine.images.events import ImageEvents
-from sampan.engine.images.fetch_layers import LayerFetcher
 from sampan.engine.images.layers import LayersHere
-from sampan.engine.images.pushed_blobs import PushedBlobs
+from sampan.engine.images.remote.fetch_layers import LayerFetcher
+from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.lib.dataclass import dataclass
 from sampan.registry.client import Registries
 from sampan.server.grpc.records import RecordServices
 from sampan.server.grpc.services import BuildServices
 from sampan.server.routers.build import BuildRouter
 from sampan.server.routers.buildkit import BuildKitRouter
-from sampan.server.routes import Route
-from sampan.store.oci_save import ImageSaver
+from sampan.server.routes import EngineRoute
+from sampan.store.layout.save import ImageSaver
 
 _SLOT_S = 30.0  # a program that runs longer no longer counts against the default bound
 
@@ -51,11 +51,11 @@ class Building:
     """The builder's routes, and its cache for `system df`."""
 
     cache: BuildCacheUse
-    routes: list[Route]
+    routes: list[EngineRoute]
 
 
 async def make_builds(
-    core: Core, parts: Mechanisms, images: Images, registries: Registries
+    core: Core, parts: Mechanisms, images: ImageWiring, registries: Registries
 ) -> Building:
     """Wire the builder, and remove everything that builds of an earlier daemon left."""
     storage, workers = core.storage, core.workers
@@ -108,14 +108,14 @@ def _make_routes(
     builds: Builds,
     use: BuildCacheUse,
     core: Core,
-    images: Images,
+    images: ImageWiring,
     parts: Mechanisms,
     *,
     history: BuildHistory,
-) -> list[Route]:
+) -> list[EngineRoute]:
     """Return the routes of the classic protocol and of BuildKit's."""
     storage, workers = core.storage, core.workers
-    sessions, posted = Sessions(), PostedUploads()
+    sessions, posted = ClientSessions(), PostedUploads()
     exporter = ResultExporter(
         tagger=images.tagger,
         builds=builds,
@@ -195,7 +195,7 @@ def _make_cache_use(
     )
     if chosen.collects:
         bound = chosen.kept_bytes
-        kept_bytes = default_bound(core.instance.data_root) if bound is None else bound
+        kept_bytes = choose_cache_limit(core.instance.data_root) if bound is None else bound
         wishes = chosen.policy or (PruneWish(max_used_bytes=kept_bytes),)
         core.background.spawn(collect_cache(use, wishes), what="build cache collection")
     return use

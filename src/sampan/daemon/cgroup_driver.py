@@ -3,12 +3,12 @@
 import logging
 from collections.abc import Callable
 
-from sampan.daemon.config import Config
+from sampan.daemon.configuration.config import DaemonConfig
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout
-from sampan.runtime.runtimes import knows_systemd
+from sampan.runtime.runtimes import has_systemd_support
 
 log = logging.getLogger(__name__)
 
@@ -24,7 +24,7 @@ class CgroupDriver:
 
 
 def choose_driver(
-    config: Config,
+    config: DaemonConfig,
     find_runtime: Callable[[], str],
     *,
     find_obstacle: Callable[[CgroupLayout], str] = scopes.find_obstacle,
@@ -36,7 +36,7 @@ def choose_driver(
     if config.cgroup_driver != SYSTEMD:
         return CgroupDriver(CGROUPFS)
     why = find_obstacle(CgroupLayout.detect())
-    if not why and not knows_systemd(runtime := find_runtime()):
+    if not why and not has_systemd_support(runtime := find_runtime()):
         why = f"{runtime} was built without systemd"
     if not why:
         return CgroupDriver(SYSTEMD)

@@ -3,7 +3,7 @@
 import socket
 from pathlib import Path
 
-from sampan.daemon.config import Config
+from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
 from sampan.daemon.listeners import find_own_socket
 from sampan.daemon.mechanisms import Mechanisms, make_name_settings
@@ -12,16 +12,15 @@ from sampan.engine.containers.create.host_binds import HostBinds
 from sampan.engine.containers.create.host_checks import RuntimeChecks
 from sampan.engine.containers.create.image_mounts import ImageMounts
 from sampan.engine.containers.create.resolve import SHM_SIZE_BYTES, Defaults
-from sampan.engine.containers.io.attach import Attacher
+from sampan.engine.containers.io.attach import ContainerAttacher
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.io.logs import LogReading
 from sampan.engine.containers.run.attended import Attendance
-from sampan.engine.containers.run.bundle import Bundles
+from sampan.engine.containers.run.batch import BatchStarter
 from sampan.engine.containers.run.connect import Connections
 from sampan.engine.containers.run.eraser import Eraser
-from sampan.engine.containers.run.etc_files import EtcFiles
-from sampan.engine.containers.run.exits import Exits
+from sampan.engine.containers.run.exits import ExitHandler
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.run.pause import Pauser
@@ -31,16 +30,17 @@ from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.restore import Restorer
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.run.run_resources import RunResources
-from sampan.engine.containers.run.seccomp_choice import SeccompChoice
-from sampan.engine.containers.run.shifted_volumes import ShiftedVolumes
 from sampan.engine.containers.run.shm import SharedMemory
-from sampan.engine.containers.run.start import Starter
+from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.containers.run.task_files import TaskFiles
-from sampan.engine.containers.run.together import Together
 from sampan.engine.containers.run.update import Updater
 from sampan.engine.containers.run.volume_mounts import VolumeMounts
 from sampan.engine.containers.run.wait import Waiter
+from sampan.engine.containers.spec.bundle import BundleWriter
+from sampan.engine.containers.spec.etc_files import EtcFiles
+from sampan.engine.containers.spec.seccomp_choice import SeccompChoice
+from sampan.engine.containers.spec.shifted_volumes import ShiftedVolumes
+from sampan.engine.containers.spec.task import TaskFiles
 from sampan.engine.containers.views.inspect import Inspector
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.stats import Stats
@@ -49,32 +49,32 @@ from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 from sampan.lib.textfile import decode_text
-from sampan.logs.journal import Journal
-from sampan.runtime.seccomp import check_profile
-from sampan.runtime.spec_builder import defaults as runtime_defaults
-from sampan.server.routers.attended import RunRouter
+from sampan.logs.journal import JournalReader
+from sampan.runtime.spec.seccomp import check_profile
+from sampan.runtime.spec.spec_builder import load_defaults as runtime_defaults
+from sampan.server.routers.batch import BatchRouter
 from sampan.server.routers.container_io import ContainerIoRouter
 from sampan.server.routers.exec import ExecRouter
 from sampan.server.routers.inspection import InspectionRouter
 from sampan.server.routers.lifecycle import LifecycleRouter
-from sampan.server.routers.together import BatchRouter
-from sampan.server.routes import Route
+from sampan.server.routers.run import RunRouter
+from sampan.server.routes import EngineRoute
 from sampan.wire.containers import Ulimit
 
 
 @dataclass(frozen=True, slots=True)
-class Lifecycle:
+class ContainerVerbs:
     """The verbs with which the swarm runs its tasks' containers."""
 
     creator: Creator
-    starter: Starter
+    starter: ContainerStarter
     stopper: Stopper
     remover: Remover
     logs: LogReading
     stats: Stats
 
 
-class Containers:
+class ContainerWiring:
     """The verbs on containers, made in the order in which they need each other."""
 
     def __init__(self, core: Core, parts: Mechanisms) -> None:
@@ -112,7 +112,7 @@ class Containers:
             workers=core.workers,
         )
 
-    def reconfigure(self, config: Config) -> None:
+    def reconfigure(self, config: DaemonConfig) -> None:
         """Take over the reloaded defaults of containers."""
         self.lifecycle.creator.defaults = _read_defaults(config, self._parts)
         self.stopper.timeout_s = config.default_stop_timeout
@@ -164,10 +164,10 @@ class Containers:
             task_files=task_files,
         )
         eraser = Eraser(**shared, hub=self._hub, rootfs=rootfs, volumes=parts.volumes)
-        exits = Exits(
+        exits = ExitHandler(
             **shared, resources=resources, restarts=restarts, eraser=eraser, probes=self.health
         )
-        starter = Starter(
+        starter = ContainerStarter(
             **shared,
             hub=self._hub,
             resources=resources,
@@ -180,14 +180,14 @@ class Containers:
         self.stopper = stopper = Stopper(
             **shared, restarts=restarts, starter=starter, timeout_s=core.config.default_stop_timeout
         )
-        self.lifecycle = Lifecycle(
+        self.lifecycle = ContainerVerbs(
             creator=self._make_creator(),
             starter=starter,
             stopper=stopper,
             remover=Remover(
                 **shared, stopper=stopper, restarts=restarts, eraser=eraser, rootfs=rootfs
             ),
-            logs=LogReading(**shared, journal=Journal()),
+            logs=LogReading(**shared, journal=JournalReader()),
             stats=Stats(**shared, layout=parts.layout),
         )
         self.restorer = Restorer(
@@ -205,10 +205,10 @@ class Containers:
             updater=self._updater,
         )
 
-    def _make_bundles(self) -> Bundles:
+    def _make_bundles(self) -> BundleWriter:
         core, parts = self._core, self._parts
         ulimits = core.config.default_ulimits.items()
-        return Bundles(
+        return BundleWriter(
             registry=core.containers,
             networking=self._networking,
             files=self._etc_files,
@@ -248,10 +248,10 @@ class Containers:
             remapping=parts.remapping,
         )
 
-    def make_routes(self) -> list[Route]:
+    def make_routes(self) -> list[EngineRoute]:
         shared, verbs = self._shared, self.lifecycle
         creator, starter, waiter = verbs.creator, verbs.starter, Waiter(**shared)
-        attacher = Attacher(**shared, hub=self._hub, logs=verbs.logs)
+        attacher = ContainerAttacher(**shared, hub=self._hub, logs=verbs.logs)
         lifecycle = LifecycleRouter(
             creator=creator,
             starter=starter,
@@ -266,7 +266,7 @@ class Containers:
         inspection = InspectionRouter(
             lister=self.lister, inspector=self._inspector, processes=top, sampler=verbs.stats
         )
-        together = Together(registry=self._core.containers, creator=creator, starter=starter)
+        together = BatchStarter(registry=self._core.containers, creator=creator, starter=starter)
         attendance = Attendance(creator=creator, attacher=attacher, waiter=waiter, starter=starter)
         return [
             *lifecycle.routes(),
@@ -278,7 +278,7 @@ class Containers:
         ]
 
 
-def _read_defaults(config: Config, parts: Mechanisms) -> Defaults:
+def _read_defaults(config: DaemonConfig, parts: Mechanisms) -> Defaults:
     """Return the settings that containers get unless they ask for others."""
     found = runtime_defaults()
     unified = parts.layout.docker_version == "2"
@@ -299,7 +299,7 @@ def _read_defaults(config: Config, parts: Mechanisms) -> Defaults:
     )
 
 
-def _read_security_options(config: Config) -> tuple[str, ...]:
+def _read_security_options(config: DaemonConfig) -> tuple[str, ...]:
     """Return the default security options. Raises InvalidArgument for a bad seccomp profile."""
     options = ["no-new-privileges"] if config.no_new_privileges else []
     profile = config.seccomp_profile

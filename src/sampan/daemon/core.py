@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from sampan.daemon.config import Config
+from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.instance import Instance
 from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
@@ -11,11 +11,11 @@ from sampan.engine.containers.verb import Shared
 from sampan.engine.events import EventLog
 from sampan.engine.images.users import ImageUser
 from sampan.engine.info import Tally
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
 from sampan.oci.digest import Digest
 from sampan.store.content import ContentStore
-from sampan.store.gc import Collector
+from sampan.store.gc import GarbageCollector
 from sampan.store.images import ImageStore
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database, Documents
@@ -76,7 +76,7 @@ class ContainerImageUsers:
 
 @dataclass(frozen=True, slots=True)
 class Core:
-    config: Config
+    config: DaemonConfig
     instance: Instance
     storage: Storage
     workers: Workers
@@ -86,7 +86,7 @@ class Core:
     background: Background
     paths: ContainerPaths
     image_users: ContainerImageUsers
-    collector: Collector
+    collector: GarbageCollector
 
     @property
     def shared(self) -> Shared:
@@ -102,7 +102,7 @@ class Core:
 
 
 async def make_core(
-    config: Config,
+    config: DaemonConfig,
     instance: Instance,
     storage: Storage,
     workers: Workers,
@@ -128,7 +128,7 @@ async def make_core(
             by_systemd=groups_by_systemd,
         ),
         image_users=ContainerImageUsers(registry),
-        collector=Collector(
+        collector=GarbageCollector(
             content=storage.content,
             snapshotter=storage.snapshots,
             images=storage.images,

@@ -2,39 +2,39 @@
 
 from pathlib import Path
 
-from sampan.daemon.config import Config
+from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
 from sampan.engine.images.commit import ContainerCommit
-from sampan.engine.images.distribution import DistributionInspector
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.inspect import ImageInspector
 from sampan.engine.images.listing import ImageListing
 from sampan.engine.images.new_layer import LayerAdder
 from sampan.engine.images.platforms import PlatformViews
 from sampan.engine.images.prune import ImagePruner
-from sampan.engine.images.pull import Puller
-from sampan.engine.images.push import Pusher
-from sampan.engine.images.pushed_blobs import PushedBlobs
-from sampan.engine.images.remote_archive import RemoteArchives
+from sampan.engine.images.remote.distribution import DistributionInspector
+from sampan.engine.images.remote.pull import Puller
+from sampan.engine.images.remote.push import Pusher
+from sampan.engine.images.remote.pushed_blobs import PushedBlobs
+from sampan.engine.images.remote.search import ImageSearch
+from sampan.engine.images.remote.url_archive import RemoteArchives
 from sampan.engine.images.remove import ImageRemover
-from sampan.engine.images.search import ImageSearch
 from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.tag import Tagger
 from sampan.engine.images.tar import Importer, Loader, Saver
-from sampan.lib.proxies import read_proxies
+from sampan.lib.web.proxies import read_proxies
 from sampan.registry.client import Registries
-from sampan.registry.resolver import Resolver
+from sampan.registry.resolver import ManifestResolver
 from sampan.registry.settings import RegistrySettings
 from sampan.server.routers.images import ImagesRouter
 from sampan.server.routers.transfers import TransfersRouter
-from sampan.server.routes import Route
-from sampan.store.oci_load import ImageLoader
-from sampan.store.oci_save import ImageSaver
+from sampan.server.routes import EngineRoute
+from sampan.store.layout.load import ImageLoader
+from sampan.store.layout.save import ImageSaver
 
 CERTIFICATES = Path("/etc/docker/certs.d")  # where users of registries keep them already
 
 
-def make_registry_settings(config: Config, environment: dict[str, str]) -> RegistrySettings:
+def make_registry_settings(config: DaemonConfig, environment: dict[str, str]) -> RegistrySettings:
     return RegistrySettings(
         insecure=config.insecure_registries,
         mirrors=config.registry_mirrors,
@@ -48,7 +48,7 @@ def make_registry_settings(config: Config, environment: dict[str, str]) -> Regis
     )
 
 
-class Images:
+class ImageWiring:
     """The verbs on images, made in the order in which they need each other."""
 
     def __init__(self, core: Core, registries: Registries) -> None:
@@ -107,7 +107,7 @@ class Images:
             snapshots=storage.snapshots,
             unpacker=storage.unpacker,
             leases=storage.leases,
-            resolver=Resolver(self._registries),
+            resolver=ManifestResolver(self._registries),
             events=events,
             workers=workers,
         )
@@ -121,7 +121,7 @@ class Images:
             workers=workers,
         )
 
-    def make_routes(self) -> list[Route]:
+    def make_routes(self) -> list[EngineRoute]:
         core, events, workers = self._core, self._events, self._core.workers
         images, snapshots, users = core.storage.images, core.storage.snapshots, core.image_users
         remover = ImageRemover(
@@ -157,7 +157,7 @@ class Images:
             remover=remover,
             pruner=pruner,
             searcher=ImageSearch(registries=self._registries),
-            distribution=DistributionInspector(resolver=Resolver(self._registries)),
+            distribution=DistributionInspector(resolver=ManifestResolver(self._registries)),
         )
         transfers = TransfersRouter(
             puller=self.puller,

@@ -12,7 +12,7 @@ A data root that holds Docker's data is left alone: ours is then the folder `sam
 import hashlib
 from pathlib import Path
 
-from sampan.daemon.config import DEFAULT_DATA_ROOT, Config
+from sampan.daemon.configuration.config import DEFAULT_DATA_ROOT, DaemonConfig
 from sampan.lib.dataclass import dataclass
 
 DATABASE = "sampan.db"
@@ -85,7 +85,7 @@ class Instance:
         return self.exec_root / "netns"
 
 
-def derive(config: Config) -> Instance:
+def derive(config: DaemonConfig) -> Instance:
     """Return the paths, and the names of bridge, firewall table and cgroup, for a configuration."""
     data_root = config.data_root.absolute()
     if data_root.exists():

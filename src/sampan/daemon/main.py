@@ -24,22 +24,23 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from sampan.daemon import flags, tls
+from sampan.daemon import tls
+from sampan.daemon.background import detach
 from sampan.daemon.claims import Pidfile, RootLock
-from sampan.daemon.config import Config
-from sampan.daemon.detaching import detach
+from sampan.daemon.configuration import flags
+from sampan.daemon.configuration.config import DaemonConfig
+from sampan.daemon.configuration.loader import load
 from sampan.daemon.instance import Instance, derive
 from sampan.daemon.listeners import PLAIN_PORT, TLS_PORT, Listeners, open_listeners
-from sampan.daemon.loading import load
 from sampan.errors import Internal, SampanError, Unsupported
 from sampan.lib import log as logs
+from sampan.lib.concurrency.tasks import handle_signal, tasks_beside
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
-from sampan.lib.tasks import handle_signal, tasks_beside
 from sampan.lib.tls import skip_roots
 from sampan.linux.heap import share_one_heap
-from sampan.runtime.sealed import SELINUX
+from sampan.runtime.sealed_programs import SELINUX
 
 if TYPE_CHECKING:
     from sampan.daemon.wiring import Daemon
@@ -59,7 +60,7 @@ def entry(arguments: list[str] | None = None) -> int:
     try:
         config = load(words)
     except flags.HelpWanted:
-        sys.stdout.write(flags.format_usage(Config()))
+        sys.stdout.write(flags.format_usage(DaemonConfig()))
         return 0
     except flags.BadDaemonUsage as error:
         sys.stderr.write(f"{error.message}\n")
@@ -97,7 +98,7 @@ def _explain(error: OSError) -> str:
     return HINT
 
 
-def _validate(config: Config) -> int:
+def _validate(config: DaemonConfig) -> int:
     """Check the configuration against the machine, claiming nothing; return the exit status."""
     from sampan.daemon.mechanisms import find_runtimes  # most of the engine
     from sampan.runtime import subids
@@ -115,7 +116,7 @@ def _validate(config: Config) -> int:
     return 0
 
 
-def _run(config: Config, words: list[str]) -> None:
+def _run(config: DaemonConfig, words: list[str]) -> None:
     """Claim the roots, sockets and PID file, and serve until a signal ends the daemon."""
     instance = derive(config)
     _check_selinux(config)
@@ -141,13 +142,13 @@ def _run(config: Config, words: list[str]) -> None:
         asyncio.run(_serve(config, instance, _ApiSockets(listeners, certificates), words))
 
 
-def _check_selinux(config: Config) -> None:
+def _check_selinux(config: DaemonConfig) -> None:
     """Refuse `selinux-enabled` on a machine with SELinux, since no labels are set."""
     if config.selinux_enabled and SELINUX.exists():
         raise Unsupported("selinux-enabled can't be true: SELinux labels aren't set")
 
 
-def _configure_log(config: Config) -> None:
+def _configure_log(config: DaemonConfig) -> None:
     logs.configure("debug" if config.debug else config.log_level, config.log_format)
 
 
@@ -157,7 +158,7 @@ def _raise_file_limit() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
-def _set_proxies(config: Config) -> None:
+def _set_proxies(config: DaemonConfig) -> None:
     """Put the configured proxies into the environment, for the daemon and its programs."""
     for name in ("http_proxy", "https_proxy", "no_proxy"):
         if value := getattr(config, name):
@@ -179,7 +180,9 @@ class _ApiSockets:
             log.info(fields("API listening", address=address, tls=certificates is not None))
 
 
-async def _serve(config: Config, instance: Instance, api: _ApiSockets, words: list[str]) -> None:
+async def _serve(
+    config: DaemonConfig, instance: Instance, api: _ApiSockets, words: list[str]
+) -> None:
     gc.disable()  # what a start makes stays: with a thousand containers, searching it takes seconds
     with skip_roots():  # each request of the engine has a context of its own
         from sampan.daemon.wiring import Daemon  # imported once the claims are ours

@@ -8,21 +8,21 @@ import logging
 import time
 from contextlib import AsyncExitStack
 
-from sampan.daemon.config import Config
+from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
 from sampan.daemon.instance import Instance
-from sampan.daemon.remapping import start_remapping
-from sampan.engine.containers.run.remapping import Remapping
+from sampan.daemon.userns import start_remapping
+from sampan.engine.containers.spec.user_namespace import Remapping
 from sampan.engine.volumes import Volumes
 from sampan.lib import needs
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux.cgroups import CgroupLayout, mount_missing
 from sampan.network.model import DEFAULT_ADDRESS_POOLS, NameSettings, NetworkSettings
-from sampan.network.service import NetworkService
-from sampan.runtime.facts import HostFacts
+from sampan.network.service import NodeNetworking
 from sampan.runtime.runtimes import OciRuntime, Runtimes
-from sampan.runtime.seccomp import SeccompPrograms
+from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.seccomp import SeccompPrograms
 from sampan.runtime.tasks import TaskService
 from sampan.volumes.store import VolumeStore
 
@@ -35,9 +35,9 @@ MONITORS_END_S = 2
 class Mechanisms:
     tasks: TaskService
     layout: CgroupLayout
-    facts: HostFacts
+    facts: HostLimits
     runtimes: Runtimes
-    network: NetworkService
+    network: NodeNetworking
     volume_store: VolumeStore
     volumes: Volumes
     programs: SeccompPrograms
@@ -53,7 +53,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     if unmovable:
         runtimes.fall_back_from_crun(f"cgroup controllers on version 2: {' '.join(unmovable)}")
     remapping = await start_remapping(core, runtimes, stack)
-    network = NetworkService(
+    network = NodeNetworking(
         documents=core.storage.documents("network"),
         settings=make_network_settings(config, instance),
     )
@@ -73,7 +73,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     return Mechanisms(
         tasks=tasks,
         layout=layout,
-        facts=HostFacts.detect(layout),
+        facts=HostLimits.detect(layout),
         runtimes=runtimes,
         network=network,
         volume_store=volume_store,
@@ -86,7 +86,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     )
 
 
-async def _close_network(network: NetworkService, layout: CgroupLayout, core: Core) -> None:
+async def _close_network(network: NodeNetworking, layout: CgroupLayout, core: Core) -> None:
     """Close networking; remove bridges, rules and the cgroup unless containers still run."""
     running = any(container.state.running for container in core.containers.list())
     await network.close(remove=not running)
@@ -107,25 +107,25 @@ def _remove_group(layout: CgroupLayout, group: str) -> None:
             return
 
 
-def find_runtimes(config: Config) -> Runtimes:
+def find_runtimes(config: DaemonConfig) -> Runtimes:
     """Find the OCI runtimes. Raises Unavailable if none is there, UnknownRuntime for the
     default.
     """
     return Runtimes(list_configured_runtimes(config), default=config.default_runtime)
 
 
-def list_configured_runtimes(config: Config) -> dict[str, OciRuntime]:
+def list_configured_runtimes(config: DaemonConfig) -> dict[str, OciRuntime]:
     return {
         name: OciRuntime(name, choice.path, choice.arguments)
         for name, choice in config.runtimes.items()
     }
 
 
-def make_name_settings(config: Config) -> NameSettings:
+def make_name_settings(config: DaemonConfig) -> NameSettings:
     return NameSettings(config.dns, config.dns_search, config.dns_opts)
 
 
-def make_network_settings(config: Config, instance: Instance) -> NetworkSettings:
+def make_network_settings(config: DaemonConfig, instance: Instance) -> NetworkSettings:
     return NetworkSettings(
         netns_root=instance.netns,
         bridge_name=instance.bridge or "none",

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from sampan.daemon.network_scope import is_for_swarm
 from sampan.errors import NotFound, SampanError
-from sampan.swarm.control.control import Control
+from sampan.swarm.control.control import ManagerApi
 from sampan.swarm.control.networks import NameInUse, is_selected, view_network
 from sampan.swarm.control.references import NODE_NETWORKS
 from sampan.swarm.control.refusals import NoSuch
@@ -25,12 +25,12 @@ SWARM = "swarm"
 
 class SwarmMember(Protocol):
     @property
-    def control(self) -> Control:
+    def control(self) -> ManagerApi:
         """Return the manager's API. Raises an error for the client if this node is no manager."""
         ...
 
 
-class LocalNetworks(Protocol):
+class SwarmLocalNetworks(Protocol):
     """The networks that exist on this node, its own and the swarm's."""
 
     async def list(self, filters: Filters) -> Sequence[NetworkView]: ...
@@ -43,11 +43,11 @@ class LocalNetworks(Protocol):
 class AllNetworks:
     """Implements the backend of the networks router."""
 
-    def __init__(self, local: LocalNetworks, swarm: SwarmMember) -> None:
+    def __init__(self, local: SwarmLocalNetworks, swarm: SwarmMember) -> None:
         self._local = local
         self._swarm = swarm
 
-    def _find_control(self) -> Control | None:
+    def _find_control(self) -> ManagerApi | None:
         try:
             return self._swarm.control
         except SampanError:

@@ -3,9 +3,9 @@
     empty    no state of a member on the disk: /info, networks and volumes do without a swarm
     taken    at the start of a member; else with the first request that only a swarm can answer
 
-What a swarm takes (swarming.py) is a fifth of the engine's modules: they are loaded when the seat
-is taken, in a worker thread, and stay. A daemon whose files were replaced since it started refuses
-that: new modules don't go with old ones.
+What a swarm takes (swarm_wiring.py) is a fifth of the engine's modules: they are loaded when the
+seat is taken, in a worker thread, and stay. A daemon whose files were replaced since it started
+refuses that: new modules don't go with old ones.
 """
 
 import asyncio
@@ -17,15 +17,15 @@ from sampan.daemon.network_scope import is_for_swarm
 from sampan.engine.info import SystemInfo
 from sampan.errors import Unavailable
 from sampan.lib import provenance
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.server.routers.networks import NetworksBackend
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkCreate, NetworkCreated, NetworksPruned, NetworkView
 from sampan.wire.swarm_views import InitRequest, JoinRequest, SwarmStanding
 
 if TYPE_CHECKING:
-    from sampan.daemon.swarming import Swarming
-    from sampan.swarm.control.control import Control
+    from sampan.daemon.swarm_wiring import SwarmWiring
+    from sampan.swarm.control.control import ManagerApi
 
 
 class DaemonUpgraded(Unavailable):
@@ -38,14 +38,14 @@ class SwarmSeat:
 
     system: SystemInfo
 
-    def __init__(self, folder: Path, workers: Workers, make: "Callable[[], Swarming]") -> None:
+    def __init__(self, folder: Path, workers: Workers, make: "Callable[[], SwarmWiring]") -> None:
         """`make` loads what it needs and may block. `folder` is there while this is a member."""
         self._folder = folder
         self._workers = workers
         self._make = make
-        self._taken: Swarming | None = None
+        self._taken: SwarmWiring | None = None
         self._lock = asyncio.Lock()
-        self._program = provenance.stamp()
+        self._program = provenance.read_stamp()
 
     @property
     def is_member(self) -> bool:
@@ -60,11 +60,11 @@ class SwarmSeat:
         if self._taken is not None:
             await self._taken.close()
 
-    async def take(self) -> "Swarming":
+    async def take(self) -> "SwarmWiring":
         """Load and start the swarm's modules, once. Raises DaemonUpgraded."""
         async with self._lock:
             if self._taken is None:
-                if provenance.stamp() != self._program:
+                if provenance.read_stamp() != self._program:
                     raise DaemonUpgraded
                 swarming = await self._workers.run(self._make)
                 await swarming.start(self.system)
@@ -96,7 +96,7 @@ class SwarmSeat:
     # --- what only a swarm can answer -------------------------------------------------------------
 
     @property
-    def control(self) -> "Control":
+    def control(self) -> "ManagerApi":
         """Return the manager's API, after `take`. Raises NotManager, WorkerOnly, Locked and
         others.
         """
@@ -120,7 +120,7 @@ class SwarmSeat:
         return await (await self.take()).moving.send(name, node)
 
 
-class Sought:
+class SwarmRouteBackend:
     """The backend of routes that only a swarm can answer: a request loads the swarm."""
 
     def __init__(self, seat: SwarmSeat) -> None:

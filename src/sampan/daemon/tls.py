@@ -17,7 +17,7 @@ import ssl
 from collections.abc import Iterable
 from pathlib import Path
 
-from sampan.daemon.config import Config
+from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.listeners import is_local, split_address
 from sampan.errors import InvalidArgument
 
@@ -40,7 +40,7 @@ class UnusableTls(InvalidArgument):
         super().__init__(f"invalid TLS configuration: {reason}")
 
 
-def check_exposure(config: Config, addresses: Iterable[tuple[str, int]] = ()) -> None:
+def check_exposure(config: DaemonConfig, addresses: Iterable[tuple[str, int]] = ()) -> None:
     """Raise ApiExposed if the API would be open to other machines without explicit consent.
 
     `addresses` are those of sockets that are bound already, such as systemd's.
@@ -67,14 +67,14 @@ class Certificates:
     def current(self) -> ssl.SSLContext:
         return self._context
 
-    def reread(self, config: Config) -> None:
+    def reread(self, config: DaemonConfig) -> None:
         """Load the certificates again. Raises UnusableTls, and then keeps the old ones."""
         context = make_server_context(config)
         if context is not None:
             self._context = context
 
 
-def make_server_context(config: Config) -> ssl.SSLContext | None:
+def make_server_context(config: DaemonConfig) -> ssl.SSLContext | None:
     """Return the API's TLS context, or None if TLS is off. Raises UnusableTls."""
     if not config.tls_on:
         return None
@@ -129,7 +129,7 @@ def _explain(error: Exception) -> str:
     return str(error)
 
 
-def list_warnings(config: Config) -> tuple[str, ...]:
+def list_warnings(config: DaemonConfig) -> tuple[str, ...]:
     """Return the warnings of /info about TCP sockets that aren't protected."""
     found = []
     for host in config.hosts:

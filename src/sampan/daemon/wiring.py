@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Self
 from sampan.daemon import tls
 from sampan.daemon.cgroup_driver import SYSTEMD, choose_driver
 from sampan.daemon.claims import ensure_engine_id
-from sampan.daemon.collecting import collect_garbage
-from sampan.daemon.config import SETTINGS, Config
-from sampan.daemon.containers import Containers
+from sampan.daemon.configuration.config import SETTINGS, DaemonConfig
+from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core, count_objects, make_core, open_storage
+from sampan.daemon.garbage_collection import collect_garbage
 from sampan.daemon.instance import Instance
 from sampan.daemon.listeners import open_tcp
 from sampan.daemon.machine_end import is_machine_stopping
@@ -30,16 +30,16 @@ from sampan.daemon.mechanisms import (
     start_mechanisms,
 )
 from sampan.daemon.swarm_seat import SwarmSeat
-from sampan.engine.info import EngineFacts, SystemInfo, backing_filesystem, host_facts
+from sampan.engine.info import EngineFacts, SystemInfo, backing_filesystem, read_machine_info
 from sampan.engine.volumes import Volumes
 from sampan.lib import provenance
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.lib.log import fields
-from sampan.lib.workers import Workers
 from sampan.linux.heap import give_back_memory
 from sampan.logs import drivers as log_drivers
 from sampan.runtime import subids
-from sampan.runtime.runtimes import version
+from sampan.runtime.runtimes import read_version
 from sampan.server.app import ApiServer
 from sampan.server.routers.events import EventsRouter
 from sampan.server.routers.system import SystemRouter
@@ -47,11 +47,11 @@ from sampan.server.routers.system import SystemRouter
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from sampan.daemon.completing import LateEngineParts
-    from sampan.daemon.swarming import Swarming
+    from sampan.daemon.late_parts import LateEngineParts
+    from sampan.daemon.swarm_wiring import SwarmWiring
     from sampan.server.metrics import EngineMetrics
 
-    MakeRest = Callable[[Core, Mechanisms, Containers, SwarmSeat], Awaitable[LateEngineParts]]
+    MakeRest = Callable[[Core, Mechanisms, ContainerWiring, SwarmSeat], Awaitable[LateEngineParts]]
 
 log = logging.getLogger(__name__)
 
@@ -64,7 +64,7 @@ class Daemon:
 
     server: ApiServer
 
-    def __init__(self, config: Config, instance: Instance) -> None:
+    def __init__(self, config: DaemonConfig, instance: Instance) -> None:
         self._config = config
         self._instance = instance
         self._stack = AsyncExitStack()
@@ -102,7 +102,7 @@ class Daemon:
         parts = await start_mechanisms(core, stack)
         stack.push_async_callback(core.background.aclose)
 
-        containers = Containers(core, parts)
+        containers = ContainerWiring(core, parts)
         await containers.restorer.restore()
         self._core, self._parts, self._containers = core, parts, containers
         stack.push_async_callback(self._stop_containers)
@@ -111,7 +111,7 @@ class Daemon:
         )
         self._system = SystemInfo(
             facts=await workers.run(self._collect_facts),
-            host=host_facts(),
+            host=read_machine_info(),
             tally=lambda: count_objects(core.containers, storage.images),
             swarm=self._swarm.standing,
             listeners=lambda: core.events.listeners,
@@ -168,14 +168,14 @@ class Daemon:
         if self._rest is not None:
             await self._rest.registries.close()
 
-    def _make_swarming(self) -> "Swarming":
-        from sampan.daemon.swarming import Swarming  # swarm_seat.py says when
+    def _make_swarming(self) -> "SwarmWiring":
+        from sampan.daemon.swarm_wiring import SwarmWiring  # swarm_seat.py says when
 
         assert self._rest is not None  # what asks for a swarm is part of it
-        return Swarming(self._core, self._parts, self._rest.images, self._containers)
+        return SwarmWiring(self._core, self._parts, self._rest.images, self._containers)
 
     async def _start_metrics(
-        self, containers: Containers, stack: AsyncExitStack
+        self, containers: ContainerWiring, stack: AsyncExitStack
     ) -> "EngineMetrics | None":
         if not self._config.metrics_addr:
             return None
@@ -220,9 +220,9 @@ class Daemon:
             volume_drivers=tuple(Volumes.drivers()),
             runtimes={name: (one.path, tuple(one.args)) for name, one in known.items()},
             default_runtime=default.name,
-            component_versions={default.name: version(default.path)},
-            commit=provenance.commit(),
-            built=provenance.built(),
+            component_versions={default.name: read_version(default.path)},
+            commit=provenance.read_commit(),
+            built=provenance.read_build_time(),
             init_binary=Path(self._parts.init_path).name,
             labels=config.labels,
             insecure_registries=config.insecure_registries,
@@ -231,14 +231,14 @@ class Daemon:
             warnings=(
                 *filter(None, [runtimes.note, self._driver.warning]),
                 *tls.list_warnings(config),
-                *(subids.warnings(userns.ids) if userns else ()),
+                *(subids.list_warnings(userns.ids) if userns else ()),
             ),
             experimental=config.experimental,
             live_restore=config.live_restore,
             security_options=_list_security_options(config, remapped=userns is not None),
         )
 
-    def reload(self, config: Config) -> None:
+    def reload(self, config: DaemonConfig) -> None:
         """Apply the settings that may change at run time (SIGHUP). Raises UnknownRuntime."""
         changed = [
             one
@@ -267,12 +267,12 @@ class Daemon:
 
 def _load_rest() -> "MakeRest":
     """Import the late parts of the engine, two fifths of its modules. Blocks."""
-    from sampan.daemon.completing import make_late_parts
+    from sampan.daemon.late_parts import make_late_parts
 
     return make_late_parts
 
 
-def _list_security_options(config: Config, *, remapped: bool) -> tuple[str, ...]:
+def _list_security_options(config: DaemonConfig, *, remapped: bool) -> tuple[str, ...]:
     """Return the security options that every container gets, as /info names them."""
     return (
         f"name=seccomp,profile={config.seccomp_profile or 'builtin'}",

@@ -17,16 +17,16 @@ import msgspec
 
 from sampan.engine.builds.cache_use import BuildCacheUse
 from sampan.engine.containers.views.listing import Lister
-from sampan.engine.images.layers import chains_of
+from sampan.engine.images.layers import list_chain_ids
 from sampan.engine.images.listing import ImageListing
 from sampan.engine.volumes import Volumes
 from sampan.errors import NotFound
-from sampan.lib import gotime
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
-from sampan.lib.workers import Workers
+from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
 from sampan.store.content import ContentStore
-from sampan.store.disk import allocated_bytes
+from sampan.store.disk import measure_allocated
 from sampan.store.images import Image, ImageStore
 from sampan.store.snapshots import Snapshotter
 from sampan.wire.container_views import ContainerSummary
@@ -85,18 +85,20 @@ class DiskUsages:
     def _measure_layer(self, chain: str) -> int:
         if chain not in self._layers:
             with suppress(NotFound):
-                self._layers[chain] = allocated_bytes(self.snapshots.upper(chain).parent)
+                self._layers[chain] = measure_allocated(self.snapshots.upper(chain).parent)
         return self._layers.get(chain, 0)
 
     def _measure_blob(self, digest: Digest) -> int:
-        return allocated_bytes(self.content.path(digest))
+        return measure_allocated(self.content.path(digest))
 
     def _measure_parts(self, image: Image) -> Parts:
         """Return the sizes of an image's layers and blobs (one digest may be both)."""
         blobs = {image.id, *(layer.digest for layer in image.layers)}
         if image.manifest is not None:
             blobs.add(image.manifest.digest)
-        layers = {("layer", chain): self._measure_layer(chain) for chain in chains_of(image.spec)}
+        layers = {
+            ("layer", chain): self._measure_layer(chain) for chain in list_chain_ids(image.spec)
+        }
         return layers | {("blob", digest): self._measure_blob(digest) for digest in blobs}
 
     def _fill_image_rows(self, shown: Iterable[ImageSummary]) -> list[ImageSummary]:
@@ -121,7 +123,7 @@ class DiskUsages:
         rows = []
         for row in found:
             with suppress(NotFound):  # removed meanwhile
-                own = allocated_bytes(self.snapshots.upper(row.Id), below_only=True)
+                own = measure_allocated(self.snapshots.upper(row.Id), below_only=True)
                 below = self._measure_lowers(row.Id)
                 rows.append(msgspec.structs.replace(row, SizeRw=own, SizeRootFs=own + below))
         return rows

@@ -8,15 +8,15 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from sampan.lib import gotime
-from sampan.lib.broadcast import Broadcaster, Subscription
+from sampan.lib.concurrency.broadcast import Broadcaster, Subscription
 from sampan.lib.dataclass import dataclass, field
+from sampan.lib.go import gotime
 
 KEPT = 1024  # dockerd keeps 256; clients ask with `since` for at least those
 
 
 @dataclass(frozen=True, slots=True)
-class Event:
+class EngineEvent:
     """`type` container|image|volume|network|daemon|builder; `attributes` as the API names them."""
 
     type: str
@@ -31,8 +31,8 @@ class EventLog:
     """Publishing never blocks; a reader that is too slow loses the oldest events."""
 
     def __init__(self, *, kept: int = KEPT) -> None:
-        self._history: deque[Event] = deque(maxlen=kept)
-        self._live: Broadcaster[Event] = Broadcaster()
+        self._history: deque[EngineEvent] = deque(maxlen=kept)
+        self._live: Broadcaster[EngineEvent] = Broadcaster()
         self.published = 0
 
     def publish(
@@ -47,7 +47,7 @@ class EventLog:
     ) -> None:
         """Record an event and pass it to all readers; `time_ns` 0 means now."""
         moment = time_ns or gotime.now_ns()
-        event = Event(kind, action, actor_id, dict(attributes or {}), scope, moment)
+        event = EngineEvent(kind, action, actor_id, dict(attributes or {}), scope, moment)
         self._history.append(event)
         self.published += 1
         self._live.publish(event)
@@ -56,7 +56,7 @@ class EventLog:
     def listeners(self) -> int:
         return len(self._live)
 
-    def history(self, since_ns: int, until_ns: int | None = None) -> list[Event]:
+    def history(self, since_ns: int, until_ns: int | None = None) -> list[EngineEvent]:
         return [
             event
             for event in self._history
@@ -64,7 +64,7 @@ class EventLog:
         ]
 
     @contextmanager
-    def subscribe(self) -> Iterator[Subscription[Event]]:
+    def subscribe(self) -> Iterator[Subscription[EngineEvent]]:
         with self._live.subscribe() as subscription:
             yield subscription
 

@@ -10,10 +10,10 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass, field
-from sampan.lib.proxies import read_proxies
-from sampan.lib.urlsecrets import hide_in_address
+from sampan.lib.go import gotime
+from sampan.lib.web.proxies import read_proxies
+from sampan.lib.web.url_secrets import hide_in_address
 from sampan.wire.swarm_views import SwarmStanding
 from sampan.wire.system import (
     AddressPool,
@@ -35,7 +35,7 @@ _GO_ARCH = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "i686": "386
 
 
 @dataclass(frozen=True, slots=True)
-class HostFacts:
+class MachineInfo:
     """The machine, as /proc and os-release describe it."""
 
     kernel: str
@@ -95,11 +95,11 @@ class EngineFacts:
     security_options: Sequence[str] = ("name=seccomp,profile=builtin",)
 
 
-def host_facts() -> HostFacts:
+def read_machine_info() -> MachineInfo:
     uname = platform.uname()
     release = _read_os_release()
     page = os.sysconf("SC_PAGE_SIZE")
-    return HostFacts(
+    return MachineInfo(
         kernel=uname.release,
         architecture=uname.machine,
         os_name=release.get("PRETTY_NAME", "Linux"),
@@ -133,7 +133,7 @@ class SystemInfo:
     """Answers /info and /version. `tally` and `listeners` are cheap and may be called often."""
 
     facts: EngineFacts
-    host: HostFacts
+    host: MachineInfo
     tally: Callable[[], Tally]
     listeners: Callable[[], int] = lambda: 0
     swarm: Callable[[], SwarmStanding] = SwarmStanding

@@ -13,26 +13,26 @@ from sampan.engine.containers.create.names import check_length
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
 from sampan.errors import Denied, InvalidArgument, NotFound
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
 from sampan.network.model import (
     BRIDGE,
     OPTION_ENABLE_IPV4,
     OPTION_ENABLE_IPV6,
     PREDEFINED,
-    Endpoint,
-    Network,
+    LocalNetwork,
     NetworkSpec,
     Pool,
+    SandboxEndpoint,
 )
 from sampan.network.options import parse_truth
-from sampan.network.service import NetworkService
+from sampan.network.service import NodeNetworking
 from sampan.wire.filters import Filters, InvalidFilter
 from sampan.wire.networks import (
-    ConfigReference,
     IPAMConfig,
     IPAMStatus,
     IPAMView,
+    NetworkConfigReference,
     NetworkContainer,
     NetworkCreate,
     NetworkCreated,
@@ -48,10 +48,10 @@ PRUNED_AT_ONCE = 32  # containers that start meanwhile wait for so many
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Networks:
+class LocalNetworks:
     """The use cases of `docker network`, without connect and disconnect."""
 
-    service: NetworkService
+    service: NodeNetworking
     containers: ContainerRegistry
     events: EventLog
 
@@ -71,7 +71,7 @@ class Networks:
         if scope and scope != network.scope:
             raise NotFound(f"network {text} not found")
         shown = view(network, await self._containers_on(network))
-        counts = await self.service.address_counts(network.id)
+        counts = await self.service.count_addresses(network.id)
         subnets = {
             subnet: SubnetStatus(IPsInUse=used, DynamicIPsAvailable=free)
             for subnet, (used, free) in counts.items()
@@ -87,7 +87,7 @@ class Networks:
             networks = [one for one in networks if await self._is_dangling(one) == wanted]
         return [view(network, {}) for network in networks if _matches(network, filters)]
 
-    async def _is_dangling(self, network: Network) -> bool:
+    async def _is_dangling(self, network: LocalNetwork) -> bool:
         """Return whether a user-defined network has no running container."""
         return not network.predefined and not await self.service.containers_on(network.id)
 
@@ -124,7 +124,7 @@ class Networks:
         self.events.publish("network", "prune", "", {"reclaimed": "0"})
         return NetworksPruned(NetworksDeleted=removed or None)
 
-    async def _containers_on(self, network: Network) -> dict[str, NetworkContainer]:
+    async def _containers_on(self, network: LocalNetwork) -> dict[str, NetworkContainer]:
         endpoints = await self.service.containers_on(network.id)
         return {
             container_id: _container_view(
@@ -135,12 +135,12 @@ class Networks:
             for container_id, endpoint in endpoints.items()
         }
 
-    def _publish(self, action: str, network: Network) -> None:
+    def _publish(self, action: str, network: LocalNetwork) -> None:
         attributes = {"name": network.name, "type": network.driver}
         self.events.publish("network", action, network.id, attributes)
 
 
-def view(network: Network, containers: dict[str, NetworkContainer]) -> NetworkView:
+def view(network: LocalNetwork, containers: dict[str, NetworkContainer]) -> NetworkView:
     """Describe a network for the API, IPv4 subnets first: scripts read the first one."""
     configs = [
         IPAMConfig(
@@ -167,7 +167,7 @@ def view(network: Network, containers: dict[str, NetworkContainer]) -> NetworkVi
         Internal=network.internal,
         Attachable=network.attachable,
         Ingress=network.ingress,
-        ConfigFrom=ConfigReference(Network=network.config_from),
+        ConfigFrom=NetworkConfigReference(Network=network.config_from),
         ConfigOnly=network.config_only,
         Containers=containers,
         Options=dict(network.options),
@@ -175,7 +175,7 @@ def view(network: Network, containers: dict[str, NetworkContainer]) -> NetworkVi
     )
 
 
-def _container_view(name: str, endpoint: Endpoint) -> NetworkContainer:
+def _container_view(name: str, endpoint: SandboxEndpoint) -> NetworkContainer:
     return NetworkContainer(
         Name=name,
         EndpointID=endpoint.id,
@@ -231,7 +231,7 @@ def _resolve_switch(options: dict[str, str], option: str, asked: bool | None) ->
     return parse_truth(option, options[option]) if option in options else None
 
 
-def _matches(network: Network, filters: Filters) -> bool:
+def _matches(network: LocalNetwork, filters: Filters) -> bool:
     if "type" in filters and not _type_matches(network, filters.get("type")):
         return False
     return (
@@ -243,7 +243,7 @@ def _matches(network: Network, filters: Filters) -> bool:
     )
 
 
-def _type_matches(network: Network, wanted: Sequence[str]) -> bool:
+def _type_matches(network: LocalNetwork, wanted: Sequence[str]) -> bool:
     kind = "builtin" if network.name in PREDEFINED else "custom"
     for value in wanted:
         if value not in {"builtin", "custom"}:

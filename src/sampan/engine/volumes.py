@@ -13,12 +13,12 @@ from typing import Protocol
 
 from sampan.engine.events import EventLog
 from sampan.errors import Conflict
-from sampan.lib import gotime
+from sampan.lib.concurrency.locks import KeyedLocks
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
-from sampan.lib.locks import KeyedLocks
-from sampan.lib.workers import Workers
+from sampan.lib.go import gotime
 from sampan.volumes.drivers import DRIVERS
-from sampan.volumes.model import NoSuchVolume, Volume
+from sampan.volumes.model import LocalVolume, NoSuchVolume
 from sampan.volumes.store import VolumeStore
 from sampan.wire.filters import Filters
 from sampan.wire.volumes import VolumeCreate, VolumeList, VolumesPruned, VolumeUsage, VolumeView
@@ -78,7 +78,7 @@ class Volumes:
         options: Mapping[str, str] | None = None,
         labels: Mapping[str, str] | None = None,
         owner: str = "",
-    ) -> Volume:
+    ) -> LocalVolume:
         """Return the named volume, created if need be; without a name a new anonymous one.
 
         An anonymous volume is removed with the container `owner`, even if that is never committed.
@@ -167,7 +167,7 @@ class Volumes:
         return DRIVERS
 
 
-def view(volume: Volume, usage: VolumeUsage | None = None) -> VolumeView:
+def view(volume: LocalVolume, usage: VolumeUsage | None = None) -> VolumeView:
     return VolumeView(
         CreatedAt=gotime.format_ns(volume.created_ns // gotime.NANOS * gotime.NANOS),
         Driver=volume.driver,
@@ -179,7 +179,7 @@ def view(volume: Volume, usage: VolumeUsage | None = None) -> VolumeView:
     )
 
 
-def _matches(volume: Volume, filters: Filters, used: Mapping[str, list[str]]) -> bool:
+def _matches(volume: LocalVolume, filters: Filters, used: Mapping[str, list[str]]) -> bool:
     if "dangling" in filters and filters.boolean("dangling") != (volume.name not in used):
         return False
     return (

@@ -12,11 +12,11 @@ from sampan.hub.accounts.throttle import Throttle
 from sampan.hub.auth.access import RegistryAccess
 from sampan.hub.auth.endpoint import TokenEndpoint
 from sampan.hub.auth.grants import Creation
-from sampan.hub.config import Config
+from sampan.hub.config import HubConfig
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.login_setup import LogIns
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
 
 DOORS = 8  # threads for logins and sign-ups, of which few hash at once (passwords.py)
 
@@ -37,7 +37,7 @@ class Guard:
     tokens: TokenEndpoint
 
     @classmethod
-    def make(cls, config: Config, database: HubDatabase) -> Self:
+    def make(cls, config: HubConfig, database: HubDatabase) -> Self:
         """Read the keys and settings. Blocks. Raises InvalidArgument for unusable settings."""
         log_ins = LogIns(config, database)
         signer = Signer(load_key(config.root / KEY_FILE))

@@ -62,7 +62,7 @@ class BadHubUsage(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Config:
+class HubConfig:
     root: Path
     listen: str = "127.0.0.1:5000"
     public_url: str = ""  # where browsers and clients reach us; derived from `listen` when empty
@@ -308,27 +308,27 @@ def add_storage_flags(found: argparse.ArgumentParser, *, has_blobs: bool = True)
     add_blob_flag("--log-level", "least level of log lines (default info)", choices=sorted(LEVELS))
 
 
-def build(given: argparse.Namespace) -> Config:
+def build(given: argparse.Namespace) -> HubConfig:
     """Make the configuration from parsed flags and defaults. Raises BadUsage."""
-    names = {field.name for field in fields(Config)}
+    names = {field.name for field in fields(HubConfig)}
     values = {key: value for key, value in vars(given).items() if key in names}
     values = {key: tuple(each) if isinstance(each, list) else each for key, each in values.items()}
-    config = Config(**{key: value for key, value in values.items() if value is not None})
+    config = HubConfig(**{key: value for key, value in values.items() if value is not None})
     check(config)
     return config
 
 
-def check_hub_exists(config: Config) -> None:
+def check_hub_exists(config: HubConfig) -> None:
     """Raise NotFound if the root has no hub: a mistyped root mustn't become a new one."""
     if not config.has_database():
         raise NotFound(f"no hub in {config.root}")
 
 
-def load(arguments: list[str]) -> Config:
+def load(arguments: list[str]) -> HubConfig:
     return build(make_hub_parser().parse_args(arguments))
 
 
-def check(config: Config) -> None:
+def check(config: HubConfig) -> None:
     host, _, port = config.listen.rpartition(":")
     if not host or not port.isdecimal() or int(port) > 65535:
         raise BadHubUsage(f"--listen: {config.listen!r} is not ADDR:PORT")

@@ -9,15 +9,15 @@ from collections.abc import Awaitable, Callable
 from aiohttp import web
 
 from sampan.hub.access_setup import Guard
-from sampan.hub.automating import make_automation, make_copies
 from sampan.hub.automation.service import Automation
-from sampan.hub.config import Config
+from sampan.hub.automation_setup import make_automation, make_copies
+from sampan.hub.config import HubConfig
 from sampan.hub.contents.scanner import Watch
 from sampan.hub.copying.runner import Runner
 from sampan.hub.frontends import Faces
 from sampan.hub.resources import Ground
+from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.dataclass import dataclass
-from sampan.lib.tasks import TaskGroup
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class HubExtras:
 
 
 def make_rest(
-    config: Config, ground: Ground, guard: Guard, collect: Callable[[], Awaitable[str]]
+    config: HubConfig, ground: Ground, guard: Guard, collect: Callable[[], Awaitable[str]]
 ) -> HubExtras:
     """Blocks. Raises InvalidArgument for settings that can't be used."""
     database, storage = ground.database, ground.storage

@@ -16,7 +16,7 @@ from sampan.hub.api.openapi import describe
 from sampan.hub.api.routes import HubApi
 from sampan.hub.api.webhook_endpoints import WebhookEndpoints
 from sampan.hub.automation.service import Automation
-from sampan.hub.config import Config
+from sampan.hub.config import HubConfig
 from sampan.hub.contents.search import FaultFinder
 from sampan.hub.resources import Ground
 from sampan.hub.services import HubServices
@@ -33,7 +33,7 @@ class Faces:
 
     def __init__(
         self,
-        config: Config,
+        config: HubConfig,
         ground: Ground,
         guard: Guard,
         automation: Automation,

@@ -16,11 +16,11 @@ from sampan.hub.company.ldap_login import DirectoryDoor
 from sampan.hub.company.people import AdmissionRules
 from sampan.hub.company.settings import Ldap, Oidc, TeamRule
 from sampan.hub.company.suspension import WARNED_DAYS, suspend_unseen, warn_unseen
-from sampan.hub.config import Config
+from sampan.hub.config import HubConfig
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.mail.letters import LetterWriter, Post
-from sampan.lib.tasks import TaskGroup, repeat
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.tasks import TaskGroup, repeat
+from sampan.lib.concurrency.workers import Workers
 
 if TYPE_CHECKING:
     from sampan.hub.company.oidc_refresh import Renewer  # it loads aiohttp's client
@@ -33,7 +33,7 @@ ISSUER_MOST = 255
 class LogIns:
     """Mail and single sign-on. Blocks while it is made; raises InvalidArgument for bad settings."""
 
-    def __init__(self, config: Config, database: HubDatabase) -> None:
+    def __init__(self, config: HubConfig, database: HubDatabase) -> None:
         settings = config.login_settings
         self._database = database
         self._settings = settings
@@ -124,7 +124,7 @@ def make_door(ldap: Ldap, teams: tuple[TeamRule, ...], database: HubDatabase) ->
     return DirectoryDoor(LdapDirectory(ldap), rules, database)
 
 
-def _check_address(config: Config) -> None:
+def _check_address(config: HubConfig) -> None:
     """Refuse mail settings without an address of the hub that links in e-mails can use."""
     host = config.address[0]
     try:

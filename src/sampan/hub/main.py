@@ -25,12 +25,12 @@ from pathlib import Path
 from aiohttp import web
 
 from sampan.errors import Conflict, InvalidArgument, SampanError
-from sampan.hub.config import BadHubUsage, Config, load
+from sampan.hub.config import BadHubUsage, HubConfig, load
 from sampan.hub.stalls import StallWatch
 from sampan.lib import log as logs
+from sampan.lib.concurrency.tasks import handle_signal, tasks_beside
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
-from sampan.lib.tasks import handle_signal, tasks_beside
 
 log = logging.getLogger("sampan.hub")
 
@@ -66,7 +66,7 @@ def entry(words: list[str]) -> int:
     return EXIT_FAILURE
 
 
-def _run(config: Config) -> int:
+def _run(config: HubConfig) -> int:
     os.umask(0o077)
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # two for each transfer
@@ -91,7 +91,7 @@ def _claim(root: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def _bind(config: Config) -> socket.socket:
+def _bind(config: HubConfig) -> socket.socket:
     host, port = config.address
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
@@ -102,7 +102,7 @@ def _bind(config: Config) -> socket.socket:
         raise InvalidArgument(f"can't listen on {config.listen}: {reason}") from error
 
 
-def _make_tls_context(config: Config) -> ssl.SSLContext | None:
+def _make_tls_context(config: HubConfig) -> ssl.SSLContext | None:
     if not config.tls_cert:
         return None
     # asyncio gives each connection two buffers of this size, by default of 256 KiB
@@ -117,7 +117,7 @@ def _make_tls_context(config: Config) -> ssl.SSLContext | None:
     return context
 
 
-async def _serve(config: Config, listener: socket.socket, tls: ssl.SSLContext | None) -> None:
+async def _serve(config: HubConfig, listener: socket.socket, tls: ssl.SSLContext | None) -> None:
     from sampan.hub.wiring import Hub  # imported once the root and the address are ours
 
     stop = asyncio.Event()

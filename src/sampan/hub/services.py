@@ -16,8 +16,8 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.hub.mail.letters import Post
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2.disk_reserve import DiskRoom
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
-from sampan.lib.workers import Workers
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

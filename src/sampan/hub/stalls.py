@@ -18,8 +18,8 @@ from functools import partial
 
 from aiohttp import web
 
+from sampan.lib.concurrency.tasks import repeat
 from sampan.lib.log import fields
-from sampan.lib.tasks import repeat
 
 log = logging.getLogger(__name__)
 

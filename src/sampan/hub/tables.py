@@ -3,13 +3,13 @@
 from sampan.hub import keys
 from sampan.hub.accounts import schema as accounts
 from sampan.hub.automation import schema as automation
-from sampan.hub.config import Config
+from sampan.hub.config import HubConfig
 from sampan.hub.contents import schema as contents
 from sampan.hub.copying import schema as copying
 from sampan.hub.db import schema
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import SchemaPart, migrate
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 # in the order of their references; other parts of the hub add theirs at the end
 PARTS: tuple[SchemaPart, ...] = (
@@ -22,7 +22,7 @@ PARTS: tuple[SchemaPart, ...] = (
 )
 
 
-def open_database(config: Config, workers: Workers) -> HubDatabase:
+def open_database(config: HubConfig, workers: Workers) -> HubDatabase:
     """Connect to the database and migrate it, creating the root if need be. Blocks."""
     config.root.mkdir(parents=True, exist_ok=True, mode=0o700)
     database = HubDatabase(config.database, workers)

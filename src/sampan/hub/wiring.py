@@ -21,7 +21,7 @@ from sampan.hub import path_prefix, proxies
 from sampan.hub.access_setup import Guard
 from sampan.hub.audit.entries import prune
 from sampan.hub.automation.addresses import parse_network
-from sampan.hub.config import HOUR_S, Config
+from sampan.hub.config import HOUR_S, HubConfig
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.locks import JOBS, SweepLock, Turn, take_turns
 from sampan.hub.keys import check_keys
@@ -41,10 +41,10 @@ from sampan.hub.v2.quotas import Quotas
 from sampan.hub.v2.routes import Registry
 from sampan.hub.v2.serving import BlobSender
 from sampan.hub.v2.uploads import BlobUploads
-from sampan.lib.cleanup import shielded
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.concurrency.tasks import TaskGroup, repeat, tasks_beside
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.tasks import TaskGroup, repeat, tasks_beside
-from sampan.lib.workers import Workers
 from sampan.linux.heap import give_back_memory
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ log = logging.getLogger(__name__)
 RELIEF_S = 60.0
 
 
-def _make_mirror(config: Config, database: HubDatabase, workers: Workers) -> "Mirror":
+def _make_mirror(config: HubConfig, database: HubDatabase, workers: Workers) -> "Mirror":
     from sampan.hub.mirror.serving import Mirror  # few hubs are one
 
     return Mirror(
@@ -80,7 +80,7 @@ class Hub:
     _tasks: TaskGroup
     _guard: Guard | None = None
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: HubConfig) -> None:
         self._config = config
         self._undo = AsyncExitStack()
         self._later = Later()
@@ -136,7 +136,7 @@ class Hub:
                 await workers.run(check_keys, database, config.root)
         Registry(self._make_parts(self._choose_access(), ground)).add_to(self.application)
         self.application.router.register_resource(self._later)
-        undo.push_async_callback(shielded, pulls.flush, what="pull counts")
+        undo.push_async_callback(run_shielded, pulls.flush, what="pull counts")
         self._tasks = await undo.enter_async_context(tasks_beside())
         undo.callback(collector.stop)
         self._tasks.create_task(self._relieve(ground))

@@ -17,8 +17,8 @@ from pathlib import Path
 
 from sampan.errors import Unavailable, Unsupported
 from sampan.lib import needs
-from sampan.lib.cleanup import shielded
-from sampan.lib.urlsecrets import hide_credentials
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.web.url_secrets import hide_credentials
 
 NETWORK_PROTOCOLS = ("http", "https", "git", "ssh")
 # Nothing of the daemon's own user, no keys and no configuration, but for the hosts that it knows.
@@ -32,7 +32,7 @@ _PASSED_ON = re.compile(r"(?i)(?:https?|all|no)_proxy|SSL_CERT_(?:FILE|DIR)|GIT_
 _SAID_BYTES = 4096
 
 
-class GitMissing(Unsupported):
+class GitNotInstalled(Unsupported):
     def __init__(self) -> None:
         super().__init__(
             "this needs the git program, which is not installed", hint=needs.GIT.hint()
@@ -86,13 +86,13 @@ class Git:
                 start_new_session=True,
             )
         except FileNotFoundError as error:
-            raise GitMissing from error
+            raise GitNotInstalled from error
         try:
             output, said = await process.communicate()
         except BaseException:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
-            await shielded(process.wait, what="git of somebody cancelled")
+            await run_shielded(process.wait, what="git of somebody cancelled")
             raise
         if process.returncode:
             reason = said[-_SAID_BYTES:].decode("utf-8", "replace").strip()

@@ -20,6 +20,6 @@ class LatePattern:
         return found
 
 
-def late(pattern: str, flags: int = 0) -> re.Pattern[str]:
+def compile_late(pattern: str, flags: int = 0) -> re.Pattern[str]:
     """Return a pattern that is compiled at its first use. Functions of `re` don't take it."""
     return LatePattern(pattern, flags)  # type: ignore[return-value]  # has the same methods

@@ -48,7 +48,7 @@ class Need:
 
     def hint(self, release: Path = OS_RELEASE) -> str:
         """Return advice on how to install it on this machine."""
-        command = install_command([self], family(release))
+        command = make_install_command([self], find_family(release))
         return f"install it: {' '.join(command)}" if command else f"install {self.name}"
 
 
@@ -197,7 +197,7 @@ NEEDS = (
 )
 
 
-def family(release: Path = OS_RELEASE) -> str:
+def find_family(release: Path = OS_RELEASE) -> str:
     """Return this distribution's package manager by os-release(5): apt, dnf, apk or ""."""
     try:
         rows = release.read_text().splitlines()
@@ -208,13 +208,13 @@ def family(release: Path = OS_RELEASE) -> str:
     return next((_FAMILIES[word] for word in words if word in _FAMILIES), "")
 
 
-def packages(needs: Iterable[Need], of_family: str) -> list[str]:
+def list_packages(needs: Iterable[Need], of_family: str) -> list[str]:
     """Return the names of the packages for `needs`, each once, in order."""
     found = (need.packages.get(of_family, "") for need in needs)
     return list(dict.fromkeys(filter(None, found)))
 
 
-def install_command(needs: Iterable[Need], of_family: str) -> list[str]:
+def make_install_command(needs: Iterable[Need], of_family: str) -> list[str]:
     """Return the command that installs `needs`; it is empty if no package is known."""
-    names = packages(needs, of_family)
+    names = list_packages(needs, of_family)
     return [*_INSTALL[of_family], *names] if names else []

@@ -13,13 +13,13 @@ WIDTH = 80
 LEAST_TEXT = 24
 
 
-def option_head(name: str, short: str, kind: str) -> str:
+def format_option(name: str, short: str, kind: str) -> str:
     """Format an option as `-s, --name kind`; `kind` is "" for a switch."""
     head = f"  -{short}, --{name}" if short else f"      --{name}"
     return f"{head} {kind}".rstrip()
 
 
-def option_lines(entries: Sequence[tuple[str, str]]) -> list[str]:
+def lay_out_options(entries: Sequence[tuple[str, str]]) -> list[str]:
     """Lay out pairs of option and explanation in two columns."""
     column = max((len(head) for head, _ in entries), default=0) + 3
     lines = []

@@ -12,14 +12,14 @@ installed or checked out.
 
 from pathlib import Path
 
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 
 UNKNOWN = "unknown"
 SHORT = 7  # as git and Docker show commits
 _PACKAGE = Path(__file__).parents[1]
 
 
-def commit(package: Path = _PACKAGE) -> str:
+def read_commit(package: Path = _PACKAGE) -> str:
     """Return the checkout's short commit id, or "unknown" for an installed package."""
     try:
         return (_read_head(package.parents[1] / ".git") or UNKNOWN)[:SHORT]
@@ -27,7 +27,7 @@ def commit(package: Path = _PACKAGE) -> str:
         return UNKNOWN
 
 
-def built(package: Path = _PACKAGE) -> str:
+def read_build_time(package: Path = _PACKAGE) -> str:
     """Return when the program's files were written, as RFC 3339, or "" if that is unknown."""
     try:
         seconds = int((package / "__init__.py").stat().st_mtime)
@@ -36,7 +36,7 @@ def built(package: Path = _PACKAGE) -> str:
     return gotime.format_ns(seconds * gotime.NANOS)
 
 
-def stamp(package: Path = _PACKAGE) -> tuple[int, int]:
+def read_stamp(package: Path = _PACKAGE) -> tuple[int, int]:
     """Return a value that changes when an upgrade replaces the program's files."""
     try:
         found = (package / "__init__.py").stat()

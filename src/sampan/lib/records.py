@@ -17,12 +17,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar, TypeVar, dataclass_transform
 
-T = TypeVar("T", bound="Record")
+T = TypeVar("T", bound="LightRecord")
 TYPE_CHECKING = False
 
 
 @dataclass_transform()
-class Record:
+class LightRecord:
     """The base class of records. A subclass may give the keywords `frozen` and `kw_only`."""
 
     __fields__: ClassVar[tuple[str, ...]] = ()
@@ -69,7 +69,7 @@ class Record:
 
 
 def _name_values(
-    cls: type[Record], values: tuple[object, ...], more: dict[str, object]
+    cls: type[LightRecord], values: tuple[object, ...], more: dict[str, object]
 ) -> dict[str, object]:
     names = cls.__fields__[: len(values)]
     if len(values) > len(names) or cls.__kw_only__ or not more.keys().isdisjoint(names):
@@ -77,7 +77,7 @@ def _name_values(
     return {**dict(zip(names, values, strict=True)), **more}
 
 
-def _describe_mismatch(cls: type[Record], given: Mapping[str, object]) -> str:
+def _describe_mismatch(cls: type[LightRecord], given: Mapping[str, object]) -> str:
     missing = sorted(cls.__required__ - given.keys())
     unknown = sorted(given.keys() - set(cls.__fields__))
     return f"{cls.__name__}: missing fields {missing}, unknown fields {unknown}"
@@ -88,6 +88,6 @@ def replace(record: T, **changes: object) -> T:
     return type(record)(**{**record.__dict__, **changes})
 
 
-def defaults(kind: type[Record]) -> list[tuple[str, Any]]:
+def defaults(kind: type[LightRecord]) -> list[tuple[str, Any]]:
     """Return the fields' names in order, each with its default, or None if it has none."""
     return [(name, kind.__defaults__.get(name)) for name in kind.__fields__]

@@ -7,7 +7,7 @@ named after the folder, or kept by its path, stays the same from release to rele
 import os
 
 
-def current_directory() -> str:
+def find_current_directory() -> str:
     """Return $PWD if it leads to the working directory, else the kernel's path for that."""
     said = os.environ.get("PWD", "")
     if said.startswith("/"):
@@ -19,6 +19,6 @@ def current_directory() -> str:
     return os.getcwd()  # noqa: PTH109 - pathlib is slow to load
 
 
-def absolute(path: str) -> str:
+def make_absolute(path: str) -> str:
     """Return an absolute path; `..` is resolved without following links, as in Go."""
-    return os.path.normpath(os.path.join(current_directory(), path))  # noqa: PTH118 - as above
+    return os.path.normpath(os.path.join(find_current_directory(), path))  # noqa: PTH118 - as above

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from sampan.linux import libc
-from sampan.linux.acting import get_current_owner
+from sampan.linux.file_owner import get_current_owner
 
 _LINK_LIMIT = 40  # as the kernel's MAXSYMLINKS
 

@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from sampan.lib.dataclass import dataclass, field
-from sampan.linux.cgroups import CgroupLayout, Version
+from sampan.linux.cgroups import CgroupLayout, CgroupVersion
 
 _TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CpuStats:
+class CgroupCpuStats:
     total_ns: int = 0
     user_ns: int = 0
     kernel_ns: int = 0
@@ -26,7 +26,7 @@ class CpuStats:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemoryStats:
+class CgroupMemoryStats:
     usage_bytes: int = 0
     max_usage_bytes: int = 0
     limit_bytes: int = 0  # 0: none
@@ -46,8 +46,8 @@ class IoEntry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupStats:
-    cpu: CpuStats
-    memory: MemoryStats
+    cpu: CgroupCpuStats
+    memory: CgroupMemoryStats
     pids: int = 0
     pids_limit: int = 0  # 0: none
     io_bytes: tuple[IoEntry, ...] = ()
@@ -55,7 +55,7 @@ class GroupStats:
 
 
 def read_stats(layout: CgroupLayout, group: str) -> GroupStats:
-    if layout.version is Version.V2:
+    if layout.version is CgroupVersion.V2:
         folder = layout.folder(group, "")
         assert folder is not None
         return GroupStats(
@@ -95,14 +95,14 @@ def _read_rows(path: Path) -> dict[str, int]:
         return {}
 
 
-def _read_cpu_v1(layout: CgroupLayout, group: str) -> CpuStats:
+def _read_cpu_v1(layout: CgroupLayout, group: str) -> CgroupCpuStats:
     account = layout.folder(group, "cpuacct")
     if account is None:
-        return CpuStats()
+        return CgroupCpuStats()
     ticks = _read_rows(account / "cpuacct.stat")
     cpu = layout.folder(group, "cpu")
     throttling = _read_rows(cpu / "cpu.stat") if cpu else {}
-    return CpuStats(
+    return CgroupCpuStats(
         total_ns=_read_number(account / "cpuacct.usage"),
         user_ns=ticks.get("user", 0) * _TICK_NS,
         kernel_ns=ticks.get("system", 0) * _TICK_NS,
@@ -113,9 +113,9 @@ def _read_cpu_v1(layout: CgroupLayout, group: str) -> CpuStats:
     )
 
 
-def _read_cpu_v2(folder: Path) -> CpuStats:
+def _read_cpu_v2(folder: Path) -> CgroupCpuStats:
     rows = _read_rows(folder / "cpu.stat")
-    return CpuStats(
+    return CgroupCpuStats(
         total_ns=rows.get("usage_usec", 0) * 1000,
         user_ns=rows.get("user_usec", 0) * 1000,
         kernel_ns=rows.get("system_usec", 0) * 1000,
@@ -125,11 +125,11 @@ def _read_cpu_v2(folder: Path) -> CpuStats:
     )
 
 
-def _read_memory_v1(folder: Path | None) -> MemoryStats:
+def _read_memory_v1(folder: Path | None) -> CgroupMemoryStats:
     if folder is None:
-        return MemoryStats()
+        return CgroupMemoryStats()
     limit = _read_number(folder / "memory.limit_in_bytes")
-    return MemoryStats(
+    return CgroupMemoryStats(
         usage_bytes=_read_number(folder / "memory.usage_in_bytes"),
         max_usage_bytes=_read_number(folder / "memory.max_usage_in_bytes"),
         limit_bytes=0 if limit >= 1 << 62 else limit,
@@ -138,8 +138,8 @@ def _read_memory_v1(folder: Path | None) -> MemoryStats:
     )
 
 
-def _read_memory_v2(folder: Path) -> MemoryStats:
-    return MemoryStats(
+def _read_memory_v2(folder: Path) -> CgroupMemoryStats:
+    return CgroupMemoryStats(
         usage_bytes=_read_number(folder / "memory.current"),
         max_usage_bytes=_read_number(folder / "memory.peak"),
         limit_bytes=_read_number(folder / "memory.max"),

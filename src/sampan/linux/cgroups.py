@@ -34,7 +34,7 @@ _SWAP = {"memory.memsw.limit_in_bytes", "memory.swap.max"}
 _CPU_PERIOD_US = 100_000  # the kernel's default
 
 
-class Version(StrEnum):
+class CgroupVersion(StrEnum):
     V1 = "v1"
     HYBRID = "hybrid"
     V2 = "v2"
@@ -50,7 +50,7 @@ def join_group(parent: str, name: str) -> str:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Limits:
+class CgroupLimits:
     """The limits that `update` changes; None leaves a limit as it is, -1 lifts it.
 
     Memory and swap, and quota and period, are pairs: who changes one half gives the other as well,
@@ -86,7 +86,7 @@ class DeviceLimit:
 class CgroupLayout:
     """The mounted hierarchies: version 1's in `controllers`, version 2's in `unified`."""
 
-    version: Version
+    version: CgroupVersion
     controllers: dict[str, Path]
     unified: Path | None
 
@@ -107,29 +107,33 @@ class CgroupLayout:
                     if option not in {"rw", "ro", "xattr", "noprefix", "clone_children"}:
                         controllers.setdefault(option.removeprefix("name="), target)
         if not controllers:
-            return cls(Version.V2, {}, unified or ROOT)
-        return cls(Version.V1 if unified is None else Version.HYBRID, controllers, unified)
+            return cls(CgroupVersion.V2, {}, unified or ROOT)
+        return cls(
+            CgroupVersion.V1 if unified is None else CgroupVersion.HYBRID, controllers, unified
+        )
 
     @property
     def docker_version(self) -> str:
         """The value of CgroupVersion in `docker info`."""
-        return "2" if self.version is Version.V2 else "1"
+        return "2" if self.version is CgroupVersion.V2 else "1"
 
-    def on_unified(self) -> tuple[str, ...]:
+    def list_unified_controllers(self) -> tuple[str, ...]:
         """Return the controllers that hybrid mode leaves to version 2."""
-        if self.version is not Version.HYBRID or self.unified is None:
+        if self.version is not CgroupVersion.HYBRID or self.unified is None:
             return ()
         return tuple((self.unified / "cgroup.controllers").read_text().split())
 
     def has(self, controller: str) -> bool:
-        if self.version is Version.V2:
+        if self.version is CgroupVersion.V2:
             assert self.unified is not None
             return controller in (self.unified / "cgroup.controllers").read_text().split()
         return controller in self.controllers
 
     def folder(self, group: str, controller: str) -> Path | None:
         """Return the group's folder in the hierarchy of a (version 1) controller."""
-        base = self.unified if self.version is Version.V2 else self.controllers.get(controller)
+        base = (
+            self.unified if self.version is CgroupVersion.V2 else self.controllers.get(controller)
+        )
         return None if base is None else base / group.lstrip("/")
 
     def folders(self, group: str) -> list[Path]:
@@ -137,7 +141,7 @@ class CgroupLayout:
         bases = {*self.controllers.values(), *([self.unified] if self.unified else [])}
         return [base / group.lstrip("/") for base in sorted(bases)]
 
-    def tracking_folders(self, group: str) -> list[Path]:
+    def list_tracking_folders(self, group: str) -> list[Path]:
         """Return the group's folders in the hierarchies by which systemd tracks processes."""
         bases = (self.controllers.get("systemd"), self.unified)
         return [base / group.lstrip("/") for base in bases if base is not None]
@@ -145,13 +149,13 @@ class CgroupLayout:
     def oom_file(self, group: str) -> Path | None:
         """Return a file with an `oom_kill N` row that counts the group's OOM kills."""
         folder = self.folder(group, "memory")
-        name = "memory.events" if self.version is Version.V2 else "memory.oom_control"
+        name = "memory.events" if self.version is CgroupVersion.V2 else "memory.oom_control"
         return None if folder is None else folder / name
 
     def processes(self, group: str) -> list[int]:
         """Return the pids in the group and below it."""
         found: set[int] = set()
-        anchor = "" if self.version is Version.V2 else _V1_DEVICES
+        anchor = "" if self.version is CgroupVersion.V2 else _V1_DEVICES
         folder = self.folder(group, anchor)
         if folder is None:
             return []
@@ -168,9 +172,9 @@ class CgroupLayout:
             for below, _, _ in os.walk(folder, topdown=False):
                 Path(below).rmdir()
 
-    def update(self, group: str, limits: Limits) -> None:
+    def update(self, group: str, limits: CgroupLimits) -> None:
         """Change limits of a living group."""
-        as_settings = v2_settings if self.version is Version.V2 else render_v1_settings
+        as_settings = render_v2_settings if self.version is CgroupVersion.V2 else render_v1_settings
         settings = as_settings(limits)
         if "io.weight" in settings and self._find_setting(group, "io.bfq.weight"):
             del settings["io.weight"]  # the scheduler that counts, with a range of its own
@@ -193,14 +197,14 @@ class CgroupLayout:
         """Return the file name and the line that set one device's limit."""
         device = f"{limit.major}:{limit.minor}"
         weight = limit.value or "default"
-        if self.version is not Version.V2:
+        if self.version is not CgroupVersion.V2:
             value = weight if limit.kind == "weight" else limit.value
             return _V1_DEVICE_FILES[limit.kind], f"{device} {value}"
         if limit.kind == "weight":
             return "io.bfq.weight", f"{device} {weight}"
         return "io.max", f"{device} {limit.kind}={limit.value or 'max'}"
 
-    def _is_swap_growing(self, group: str, limits: Limits) -> bool:
+    def _is_swap_growing(self, group: str, limits: CgroupLimits) -> bool:
         """Return whether the limit of memory plus swap grows, and so must be written first."""
         swap = self._find_setting(group, "memory.memsw.limit_in_bytes")
         if limits.memory_swap_bytes is None or swap is None:
@@ -217,7 +221,7 @@ def _write(setting: Path, value: str) -> None:
         raise Internal(f"writing {value} to {setting.name}: {why}") from error
 
 
-def render_v1_settings(limits: Limits) -> dict[str, str]:
+def render_v1_settings(limits: CgroupLimits) -> dict[str, str]:
     """Return the limits as texts by version 1's file names, in the order of writing."""
     pairs = {
         "memory.limit_in_bytes": limits.memory_bytes,
@@ -236,7 +240,7 @@ def render_v1_settings(limits: Limits) -> dict[str, str]:
     return {name: str(value) for name, value in pairs.items() if value is not None}
 
 
-def v2_settings(limits: Limits) -> dict[str, str]:
+def render_v2_settings(limits: CgroupLimits) -> dict[str, str]:
     """Return the limits as texts by version 2's file names."""
     settings: dict[str, str] = {}
 
@@ -302,7 +306,7 @@ def mount_missing(layout: CgroupLayout) -> tuple[CgroupLayout, tuple[str, ...]]:
     Returns the new layout and those that couldn't be moved (in use, or not permitted); crun can't
     run then.
     """
-    for controller in layout.on_unified():
+    for controller in layout.list_unified_controllers():
         target = ROOT / controller
         try:
             target.mkdir(exist_ok=True)
@@ -311,4 +315,4 @@ def mount_missing(layout: CgroupLayout) -> tuple[CgroupLayout, tuple[str, ...]]:
         except OSError:
             continue
     found = CgroupLayout.detect()
-    return found, found.on_unified()
+    return found, found.list_unified_controllers()

@@ -11,8 +11,8 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from sampan.lib.tasks import repeat
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.tasks import repeat
+from sampan.lib.concurrency.workers import Workers
 
 EVERY_S = 15.0
 WORK_S = 0.5  # of processor time: less leaves too little behind

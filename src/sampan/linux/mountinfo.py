@@ -16,7 +16,7 @@ class HostMount:
     fstype: str = ""
 
 
-def mount_of(path: Path) -> HostMount:
+def find_mount(path: Path) -> HostMount:
     """Return the uppermost mount at or above `path`, following links."""
     wanted = str(path.resolve())
     best = HostMount("/", shared=False, slave=False)

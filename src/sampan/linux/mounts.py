@@ -1,8 +1,8 @@
 """Describe mounts, parse their options, and mount or unmount them.
 
-A `Mount` says what to mount but not where: snapshotters, volumes and the spec builder hand them
-around, `mount_all` puts them at a target. Options are the words of fstab and OCI ("ro", "nosuid",
-"rbind", "rslave", "size=64m"); words that aren't flags go to the file system as data.
+A `KernelMount` says what to mount but not where: snapshotters, volumes and the spec builder hand
+them around, `mount_all` puts them at a target. Options are the words of fstab and OCI ("ro",
+"nosuid", "rbind", "rslave", "size=64m"); words that aren't flags go to the file system as data.
 
 Overlay mounts name their lower directories in `lowers` (uppermost first), not as an option: the
 data of mount(2) ends at one page, which a hundred layers fill. Longer lists go one by one through
@@ -19,7 +19,7 @@ from pathlib import Path
 
 from sampan.lib.dataclass import dataclass
 from sampan.linux import libc
-from sampan.linux.acting import acting_as
+from sampan.linux.file_owner import act_as
 
 _PAGE_BYTES = 4096  # mount(2) copies one page of data; the last byte is its NUL
 
@@ -79,9 +79,9 @@ _LOCKED = {
 
 
 @dataclass(frozen=True, slots=True)
-class Mount:
+class KernelMount:
     """A mount without a target. `source` of a bind is a path. Only overlays have `lowers`, and
-    `owner`, who gets the files that overlayfs makes for itself (see acting.py).
+    `owner`, who gets the files that overlayfs makes for itself (see file_owner.py).
     """
 
     fstype: str
@@ -98,20 +98,20 @@ class ParsedOptions:
     data: tuple[str, ...]
 
 
-def overlay(
+def describe_overlay(
     lowers: Sequence[Path],
     *,
     upper: Path | None = None,
     work: Path | None = None,
     options: tuple[str, ...] = (),
     owner: tuple[int, int] | None = None,
-) -> Mount:
+) -> KernelMount:
     """Describe an overlay mount. `lowers` come uppermost first; without `upper` it is read-only and
     needs two.
     """
     if upper is not None:
         options = (f"upperdir={upper}", f"workdir={work}", *options)
-    return Mount("overlay", "overlay", options, tuple(str(lower) for lower in lowers), owner)
+    return KernelMount("overlay", "overlay", options, tuple(str(lower) for lower in lowers), owner)
 
 
 def parse_options(options: Iterable[str]) -> ParsedOptions:
@@ -129,7 +129,7 @@ def parse_options(options: Iterable[str]) -> ParsedOptions:
     return ParsedOptions(flags, propagation, tuple(data))
 
 
-def mount_all(mounts: Sequence[Mount], target: Path) -> None:
+def mount_all(mounts: Sequence[KernelMount], target: Path) -> None:
     """Mount one over the other at `target`; on failure nothing stays mounted."""
     for done, mount in enumerate(mounts):
         try:
@@ -140,12 +140,12 @@ def mount_all(mounts: Sequence[Mount], target: Path) -> None:
             raise
 
 
-def mount_one(mount: Mount, target: Path) -> None:
+def mount_one(mount: KernelMount, target: Path) -> None:
     parsed = parse_options(mount.options)
     if mount.fstype == "bind" or parsed.flags & libc.MS_BIND:
         _bind(mount.source, target, parsed)
     elif mount.lowers:
-        with acting_as(mount.owner):
+        with act_as(mount.owner):
             _mount_overlay(mount, parsed, target)
     else:
         libc.mount(mount.source, target, mount.fstype, parsed.flags, ",".join(parsed.data))
@@ -164,7 +164,8 @@ def bind(
     """Bind `source` at `target`; read-only covers the mounts below as well when recursive."""
     options = ("rbind" if recursive else "bind", *(("ro",) if readonly else ()))
     mount_one(
-        Mount("bind", str(source), (*options, *((propagation,) if propagation else ()))), target
+        KernelMount("bind", str(source), (*options, *((propagation,) if propagation else ()))),
+        target,
     )
 
 
@@ -185,7 +186,7 @@ def _bind(source: str, target: Path, parsed: ParsedOptions) -> None:
         libc.mount("", target, "", parsed.propagation)
 
 
-def locked_options(source: str) -> tuple[str, ...]:
+def list_locked_options(source: str) -> tuple[str, ...]:
     """Return the options of `source`'s mount that a bind in a user namespace must repeat; none if
     it's missing.
     """
@@ -210,7 +211,7 @@ def _format_overlay_data(lowers: Iterable[str], data: Iterable[str]) -> str:
     return ",".join(("lowerdir=" + ":".join(map(_escape, lowers)), *data))
 
 
-def _mount_overlay(mount: Mount, parsed: ParsedOptions, target: Path) -> None:
+def _mount_overlay(mount: KernelMount, parsed: ParsedOptions, target: Path) -> None:
     data = _format_overlay_data(mount.lowers, parsed.data)
     if len(os.fsencode(data)) < _PAGE_BYTES:
         libc.mount(mount.source, target, "overlay", parsed.flags, data)
@@ -223,7 +224,7 @@ def _mount_overlay(mount: Mount, parsed: ParsedOptions, target: Path) -> None:
         _mount_overlay_relative(mount, parsed, target)
 
 
-def _mount_overlay_stepwise(mount: Mount, parsed: ParsedOptions, target: Path) -> None:
+def _mount_overlay_stepwise(mount: KernelMount, parsed: ParsedOptions, target: Path) -> None:
     context = libc.fsopen("overlay")
     try:
         libc.fsconfig_string(context, "source", mount.source)
@@ -245,7 +246,7 @@ def _mount_overlay_stepwise(mount: Mount, parsed: ParsedOptions, target: Path) -
         os.close(mounted)
 
 
-def _mount_overlay_relative(mount: Mount, parsed: ParsedOptions, target: Path) -> None:
+def _mount_overlay_relative(mount: KernelMount, parsed: ParsedOptions, target: Path) -> None:
     """Mount an overlay by relative paths, for kernels without `lowerdir+`."""
     folder = os.path.commonpath(mount.lowers)
     data = _format_overlay_data(
@@ -287,7 +288,7 @@ def make_private(target: Path, *, recursive: bool = True) -> None:
     libc.mount("", target, "", libc.MS_PRIVATE | (libc.MS_REC if recursive else 0))
 
 
-def mounts_below(path: Path) -> list[str]:
+def list_mounts_below(path: Path) -> list[str]:
     """Return the mount points at or below `path`, in the order in which they were mounted."""
     wanted = os.path.realpath(path)
     prefix = wanted.rstrip("/") + "/"
@@ -307,5 +308,5 @@ def _unescape(field: bytes) -> str:
 
 def unmount_below(path: Path) -> None:
     """Detach everything at or below `path`."""
-    for point in reversed(mounts_below(path)):
+    for point in reversed(list_mounts_below(path)):
         unmount(Path(point), lazy=True)

@@ -61,7 +61,7 @@ def enter_new_netns() -> Iterator[None]:
 
 
 @contextmanager
-def entered_path(path: Path) -> Iterator[None]:
+def enter_netns_at(path: Path) -> Iterator[None]:
     netns = open_netns(path)
     try:
         with enter_netns(netns):

@@ -13,7 +13,7 @@ ends; nobody else may, since it watches a file in the group and would never hear
 import re
 from pathlib import Path
 
-from sampan.linux.cgroups import CgroupLayout, Version
+from sampan.linux.cgroups import CgroupLayout, CgroupVersion
 
 RUNTIME_FLAG = "--systemd-cgroup"
 DEFAULT_SLICE = "system.slice"
@@ -27,7 +27,7 @@ _PATH = re.compile(rf"/(?:[^/]+\.slice/)*?(?:([^/]+\.slice)/)?{_PREFIX}-([^/]+)\
 
 def find_obstacle(layout: CgroupLayout, running: Path = RUNNING, bus: Path = BUS) -> str:
     """Return why systemd can't make groups for containers here; "" if it can."""
-    if layout.version is not Version.V2:
+    if layout.version is not CgroupVersion.V2:
         return "the host's control groups aren't version 2 alone"
     if not running.is_dir():
         return "systemd doesn't run here"
@@ -39,7 +39,7 @@ def is_slice(parent: str) -> bool:
     return _SLICE.fullmatch(parent) is not None
 
 
-def scope_path(slice_name: str, name: str) -> str:
+def make_scope_path(slice_name: str, name: str) -> str:
     """Return the cgroup path of the scope `name` in a slice; `a-b.slice` lies in `a.slice`."""
     words = slice_name.removesuffix(".slice").split("-") if slice_name != _ROOT else []
     slices = ["-".join(words[: count + 1]) + ".slice/" for count in range(len(words))]
@@ -59,8 +59,8 @@ def format_cgroups_path(group: str) -> str:
 def parse_cgroups_path(runtime_path: str) -> str:
     """Return the cgroup path that OCI's `linux.cgroupsPath` means."""
     slice_name, _, rest = runtime_path.partition(f":{_PREFIX}:")
-    return scope_path(slice_name, rest) if rest else runtime_path
+    return make_scope_path(slice_name, rest) if rest else runtime_path
 
 
-def unit(group: str) -> str:
+def get_unit_name(group: str) -> str:
     return group.rpartition("/")[2]

@@ -18,7 +18,7 @@ from pathlib import Path
 from sampan.errors import Unavailable, Unsupported
 from sampan.linux import idmap, libc, nsmaker
 from sampan.linux.idmap import IdMap
-from sampan.linux.mountinfo import mount_of
+from sampan.linux.mountinfo import find_mount
 
 _WAIT_S = 10.0
 
@@ -29,7 +29,7 @@ class NoShiftedOwners(Unsupported):
     def __init__(self, path: Path, reason: str) -> None:
         super().__init__(
             f"{path} can't be shown to containers with user namespaces: its file system"
-            f" ({mount_of(path).fstype}) or the kernel has no id-mapped mounts: {reason}",
+            f" ({find_mount(path).fstype}) or the kernel has no id-mapped mounts: {reason}",
             hint="userns-remap wants Linux 5.19 and a data root on ext4, xfs or btrfs",
         )
 

@@ -123,7 +123,7 @@ def _choose_url(options: Mapping[str, str]) -> str:
     return f"{parts.scheme}://{parts.netloc}/"
 
 
-def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
     stream = tags.render(options.get("tag") or "{{.FullID}}", facts)
     return {
         "url": _choose_url(options),

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
-from sampan.lib.gobool import BOOLEANS
+from sampan.lib.go.gobool import BOOLEANS
 from sampan.logs import tags
 from sampan.logs.remotes import ATTRIBUTES, REMOTES
 
@@ -61,7 +61,7 @@ class UnknownDriver(InvalidArgument):
         super().__init__(f"logger: no log driver named '{name}' is registered")
 
 
-def writes_file(driver: str, options: Mapping[str, str] | None = None) -> bool:
+def has_log_file(driver: str, options: Mapping[str, str] | None = None) -> bool:
     """Return whether the driver keeps a file that `docker logs` can read: the log, or a cache."""
     if driver in _DEFAULTS:
         return True
@@ -69,7 +69,7 @@ def writes_file(driver: str, options: Mapping[str, str] | None = None) -> bool:
     return cached and not BOOLEANS.get((options or {}).get("cache-disabled", ""), False)
 
 
-def shows_file(driver: str) -> bool:
+def is_file_shown(driver: str) -> bool:
     """Return whether inspect shows the file's path; it hides that of a cache."""
     return driver in _DEFAULTS
 
@@ -81,7 +81,7 @@ def check_defaults(driver: str, options: Mapping[str, str]) -> None:
     for name in sorted(options):
         if name not in DRIVERS[driver] | _COMMON:
             raise InvalidArgument(f"unknown log opt '{name}' for {driver} log driver")
-    buffering(options)
+    parse_buffering(options)
     if (text := options.get("cache-disabled")) and text not in BOOLEANS:
         raise InvalidArgument(f"invalid value for option cache-disabled: {text}")
     for name in ("labels-regex", "env-regex"):
@@ -90,7 +90,7 @@ def check_defaults(driver: str, options: Mapping[str, str]) -> None:
     if driver in REMOTES and options:
         REMOTES[driver].check(options)
     if driver != "none":
-        rotation(driver, options)
+        parse_rotation(driver, options)
 
 
 def check(driver: str, options: Mapping[str, str]) -> None:
@@ -101,7 +101,7 @@ def check(driver: str, options: Mapping[str, str]) -> None:
         REMOTES[driver].check_complete(options)
 
 
-def buffering(options: Mapping[str, str]) -> Buffering:
+def parse_buffering(options: Mapping[str, str]) -> Buffering:
     mode = options.get("mode", "")
     if mode not in {"", "blocking", "non-blocking"}:
         raise InvalidArgument(f"logger: logging mode not supported: {mode}")
@@ -115,13 +115,13 @@ def buffering(options: Mapping[str, str]) -> Buffering:
     return Buffering(_parse_size("max-buffer-size", options["max-buffer-size"], unit=1024), drops)
 
 
-def rotation(driver: str, options: Mapping[str, str]) -> RotationSettings:
+def parse_rotation(driver: str, options: Mapping[str, str]) -> RotationSettings:
     """Return how the driver's file, log or cache, is rotated. Raises InvalidArgument."""
     if driver not in _DEFAULTS:
         own = {
             name.removeprefix(_CACHE): v for name, v in options.items() if name.startswith(_CACHE)
         }
-        return rotation("local", own)
+        return parse_rotation("local", own)
     default = _DEFAULTS[driver]
     size, files = default.max_size_bytes, default.max_files
     if "max-size" in options:

@@ -16,7 +16,7 @@ from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
 from sampan.errors import InvalidArgument
-from sampan.lib.goduration import format_duration
+from sampan.lib.go.goduration import format_duration
 from sampan.lib.units import parse_size_bytes
 from sampan.logs import tags
 from sampan.logs.destinations import SocketDestination
@@ -96,7 +96,7 @@ def _read_renewal_s(options: Mapping[str, str]) -> float:
     return found
 
 
-def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
     chosen = tags.select_attributes(options, facts)
     own = {"container_id": facts.id, "container_name": f"/{facts.name}"}
     found: dict[str, Any] = {

@@ -70,7 +70,7 @@ def check(options: Mapping[str, str]) -> None:
             raise InvalidArgument(f'"{name}" must be a positive integer')
 
 
-def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
     scheme, host, port = _parse_address(options["gelf-address"])
     chosen = tags.select_attributes(options, facts)
     extra = {

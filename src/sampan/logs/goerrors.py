@@ -1,8 +1,8 @@
 """Parse values of log options, and refuse them in the words of Go's parsers, as dockerd does."""
 
 from sampan.errors import InvalidArgument
-from sampan.lib.gobool import BOOLEANS
-from sampan.lib.goduration import parse_duration_ns
+from sampan.lib.go.gobool import BOOLEANS
+from sampan.lib.go.goduration import parse_duration_ns
 
 
 def read_flag(text: str, prefix: str = "") -> bool:

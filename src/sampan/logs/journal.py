@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from sampan.errors import Unavailable, Unsupported
-from sampan.logs.jsonfile import Record
+from sampan.logs.jsonfile import JsonLogRecord
 
 _ID_FIELD = "CONTAINER_ID_FULL"
 _STDERR_PRIORITY = "3"
@@ -47,7 +47,7 @@ class JournalFailed(Unavailable):
         super().__init__(f"error reading the journal: {said}")
 
 
-def parse_entry(line: bytes) -> tuple[Record, str] | None:
+def parse_entry(line: bytes) -> tuple[JsonLogRecord, str] | None:
     """Return the record and the cursor of a line of journalctl; None if the line is no entry."""
     try:
         # Any: journalctl's values are of the shapes that the module's docstring names
@@ -65,7 +65,7 @@ def parse_entry(line: bytes) -> tuple[Record, str] | None:
         for name, value in fields.items()
         if not name.startswith("_") and name not in _OWN
     }
-    return Record.make(stream, time_ns, text, attrs or None), cursor
+    return JsonLogRecord.make(stream, time_ns, text, attrs or None), cursor
 
 
 def _decode_value(value: object) -> bytes:
@@ -85,7 +85,7 @@ def _format_seconds(time_ns: int) -> str:
     return f"{time_ns // 1_000_000_000}.{time_ns % 1_000_000_000 // 1000:06d}"
 
 
-class Journal:
+class JournalReader:
     """A reader of the systemd journal. `program` is journalctl, perhaps with options."""
 
     def __init__(self, program: Sequence[str] = ("journalctl",)) -> None:
@@ -104,7 +104,7 @@ class Journal:
         since_ns: int = 0,
         until_ns: int = 0,
         stop: "asyncio.Future[Any] | None" = None,
-    ) -> AsyncGenerator[list[Record], None]:
+    ) -> AsyncGenerator[list[JsonLogRecord], None]:
         """Yield the container's records in batches, oldest first; with `stop`, follow until it is
         done. Raises JournalFailed.
         """
@@ -144,7 +144,7 @@ class Journal:
         container_id: str,
         options: Sequence[str],
         stop: "asyncio.Future[Any] | None" = None,
-    ) -> AsyncIterator[tuple[list[Record], str]]:
+    ) -> AsyncIterator[tuple[list[JsonLogRecord], str]]:
         """Yield journalctl's batches with their last cursor, until it ends or `stop` is done."""
         process = await asyncio.create_subprocess_exec(
             *(*self._program, "--quiet", "--no-pager", "--all", "--output=json"),

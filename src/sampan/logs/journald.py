@@ -20,7 +20,7 @@ JOURNAL_SOCKET = "/run/systemd/journal/socket"
 _ALL_SEALS = 0xF  # <linux/fcntl.h>
 
 
-def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
     tag = tags.render_tag(options, facts)
     own = {
         "CONTAINER_ID": facts.id[:12],

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.lib import gotime
-from sampan.lib.gotime import NANOS, parse_ns
+from sampan.lib.go import gotime
+from sampan.lib.go.gotime import NANOS, parse_ns
 
 PIECE_BYTES = 16384  # of a longer line are several records; each may be 3 bytes short of this
 
 
-class Record(msgspec.Struct, frozen=True):
+class JsonLogRecord(msgspec.Struct, frozen=True):
     """One record, as it's stored: what nobody asks for isn't worked out."""
 
     log: str = ""
@@ -27,7 +27,9 @@ class Record(msgspec.Struct, frozen=True):
     attrs: dict[str, str] | None = None
 
     @classmethod
-    def make(cls, stream: str, time_ns: int, line: bytes, attrs: dict[str, str] | None) -> "Record":
+    def make(
+        cls, stream: str, time_ns: int, line: bytes, attrs: dict[str, str] | None
+    ) -> "JsonLogRecord":
         text = line.decode(errors="surrogateescape")
         return cls(text, stream, gotime.format_ns(time_ns), attrs)
 
@@ -74,16 +76,16 @@ class JsonLogParser:
     """A parser of the log's lines that skips damaged ones."""
 
     def __init__(self) -> None:
-        self._one = msgspec.json.Decoder(Record)
-        self._many = msgspec.json.Decoder(list[Record])
+        self._one = msgspec.json.Decoder(JsonLogRecord)
+        self._many = msgspec.json.Decoder(list[JsonLogRecord])
 
-    def parse(self, line: bytes) -> Record | None:
+    def parse(self, line: bytes) -> JsonLogRecord | None:
         try:
             return self._one.decode(line)
         except msgspec.DecodeError:
             return None
 
-    def parse_all(self, lines: list[bytes]) -> list[Record]:
+    def parse_all(self, lines: list[bytes]) -> list[JsonLogRecord]:
         try:
             return self._many.decode(b"[%b]" % b",".join(lines))
         except msgspec.DecodeError:

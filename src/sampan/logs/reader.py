@@ -15,7 +15,7 @@ from typing import Any
 from sampan.lib.dataclass import dataclass
 from sampan.linux.inotify import FolderWatch
 from sampan.logs.handover import Handover
-from sampan.logs.jsonfile import JsonLogParser, Record
+from sampan.logs.jsonfile import JsonLogParser, JsonLogRecord
 from sampan.logs.segments import Segment, close_all, open_segments
 
 POLL_S = 1.0  # besides inotify: a lost event, or no inotify at all
@@ -29,16 +29,16 @@ class _Selection:
     stdout: bool
     stderr: bool
 
-    def is_wanted(self, record: Record) -> bool:
+    def is_wanted(self, record: JsonLogRecord) -> bool:
         if self.since_ns and record.time_ns < self.since_ns:
             return False
         return self.stdout if record.stream == "stdout" else self.stderr
 
-    def select(self, records: list[Record]) -> tuple[list[Record], bool]:
+    def select(self, records: list[JsonLogRecord]) -> tuple[list[JsonLogRecord], bool]:
         """Return the wanted records, and whether `until_ns` has been passed."""
         if self.stdout and self.stderr and not self.since_ns and not self.until_ns:
             return records, False
-        wanted: list[Record] = []
+        wanted: list[JsonLogRecord] = []
         for record in records:
             if self.is_wanted(record):
                 if self.is_over(record):
@@ -46,7 +46,7 @@ class _Selection:
                 wanted.append(record)
         return wanted, False
 
-    def is_over(self, record: Record) -> bool:
+    def is_over(self, record: JsonLogRecord) -> bool:
         return bool(self.until_ns) and record.time_ns > self.until_ns
 
 
@@ -58,7 +58,7 @@ def read(
     until_ns: int = 0,
     stdout: bool = True,
     stderr: bool = True,
-) -> Iterator[list[Record]]:
+) -> Iterator[list[JsonLogRecord]]:
     """Yield batches of the records that are in the log now, oldest first. `tail` None means all."""
     selection = _Selection(since_ns, until_ns, stdout, stderr)
     segments = open_segments(path)
@@ -127,7 +127,7 @@ async def follow(
     stdout: bool = True,
     stderr: bool = True,
     stop: "asyncio.Future[Any]",
-) -> AsyncIterator[list[Record]]:
+) -> AsyncIterator[list[JsonLogRecord]]:
     """Yield batches of stored records, then of new ones, until `stop` is done and all is read."""
     selection = _Selection(since_ns, until_ns, stdout, stderr)
     follower = _Follower(path, tail, since_ns)
@@ -195,7 +195,7 @@ class _Follower:
         close_all(self._segments)
         self._handover.close()
 
-    async def read_batches(self) -> AsyncIterator[list[Record]]:
+    async def read_batches(self) -> AsyncIterator[list[JsonLogRecord]]:
         """Yield all records that can be read now, moving on through rotated files."""
         if not self._segments:
             self._segments = open_segments(self._path)

@@ -20,7 +20,7 @@ class RemoteDriver:
     `check_complete` sees only those of a container. Both raise InvalidArgument."""
 
     options: frozenset[str]
-    settings: Callable[[Mapping[str, str], tags.Facts], dict[str, Any]]
+    settings: Callable[[Mapping[str, str], tags.LogTagFacts], dict[str, Any]]
     destination: type[Destination]
     check: Callable[[Mapping[str, str]], None] = _accept
     check_complete: Callable[[Mapping[str, str]], None] = _accept

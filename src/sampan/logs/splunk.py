@@ -88,7 +88,7 @@ def _parse_url(text: str) -> str:
     return f"{parts.scheme}://{parts.netloc}{_PATH}"
 
 
-def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
     common = {"host": facts.hostname} | {
         name: options[f"splunk-{name}"]
         for name in ("source", "sourcetype", "index")

@@ -74,7 +74,7 @@ def parse_facility(text: str) -> int:
     raise InvalidArgument("invalid syslog facility")
 
 
-def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
     return parse_address(options.get("syslog-address", "")) | {
         "facility": parse_facility(options.get("syslog-facility", "")),
         "format": options.get("syslog-format", ""),

@@ -1,6 +1,6 @@
 """Attributes of log records: a tag made from a template, and chosen labels and variables.
 
-A tag is a Go template over dockerd's facts of a container (`Facts.fields`), with the maps
+A tag is a Go template over dockerd's facts of a container (`LogTagFacts.fields`), with the maps
 `.ContainerLabels` and `.ContainerEnv`.
 """
 
@@ -17,7 +17,7 @@ DEFAULT_TAG = "{{.ID}}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Facts:
+class LogTagFacts:
     """The facts of a container that tag templates may name. `image_id` begins with `sha256:`."""
 
     id: str
@@ -54,7 +54,7 @@ class Facts:
 
 
 # of no container: to find out whether a template can be used
-SAMPLE = Facts(
+SAMPLE = LogTagFacts(
     id="0" * 64,
     name="name",
     image_id=f"sha256:{'0' * 64}",
@@ -74,7 +74,7 @@ class BadTag(InvalidArgument):
         super().__init__(f"failed to initialize logging driver: {named}")
 
 
-def render(template: str, facts: Facts) -> str:
+def render(template: str, facts: LogTagFacts) -> str:
     """Render a tag's template for a container. Raises InvalidArgument."""
     fields = facts.fields() | {"ContainerLabels": facts.labels, "ContainerEnv": facts.env}
     try:
@@ -83,7 +83,7 @@ def render(template: str, facts: Facts) -> str:
         raise BadTag(str(error)) from error
 
 
-def render_tag(options: Mapping[str, str], facts: Facts) -> str:
+def render_tag(options: Mapping[str, str], facts: LogTagFacts) -> str:
     """Render the option `tag`, by default the short container id, for a remote driver."""
     return render(options.get("tag") or DEFAULT_TAG, facts)
 
@@ -96,7 +96,7 @@ def compile_pattern(text: str) -> re.Pattern[str]:
         raise InvalidArgument(f"invalid regular expression '{text}': {error}") from error
 
 
-def select_attributes(options: Mapping[str, str], facts: Facts) -> dict[str, str]:
+def select_attributes(options: Mapping[str, str], facts: LogTagFacts) -> dict[str, str]:
     """Return the labels and variables that `labels`, `env` and their `-regex` forms name."""
     found: dict[str, str] = {}
     for names, source in ((options.get("labels"), facts.labels), (options.get("env"), facts.env)):
@@ -113,7 +113,7 @@ def select_attributes(options: Mapping[str, str], facts: Facts) -> dict[str, str
     return found
 
 
-def attributes(options: Mapping[str, str], facts: Facts) -> dict[str, str]:
+def build_attributes(options: Mapping[str, str], facts: LogTagFacts) -> dict[str, str]:
     """Return the `attrs` of json-file records: chosen labels and variables, and the tag if set."""
     found = select_attributes(options, facts)
     if tag := options.get("tag"):

@@ -30,13 +30,13 @@ from sampan.network.model import (
     BRIDGE,
     OPTION_HOST_IP,
     OVERLAY,
-    Endpoint,
     EndpointRequest,
-    Network,
+    LocalNetwork,
     NetworkInUse,
     NetworkSettings,
     PortRequest,
     PublishedPort,
+    SandboxEndpoint,
 )
 from sampan.network.names import dns_rules
 from sampan.network.names.table import HOST_NAMES, NameTable, View
@@ -55,12 +55,12 @@ class Sandbox:
     """One container's networking; it has a namespace of ours only if `path` is there."""
 
     path: Path
-    endpoints: dict[str, Endpoint] = field(default_factory=dict)  # by network id
+    endpoints: dict[str, SandboxEndpoint] = field(default_factory=dict)  # by network id
     view: View = field(default_factory=View)
 
 
 class EndpointMissing(Internal):
-    def __init__(self, container_id: str, network: Network) -> None:
+    def __init__(self, container_id: str, network: LocalNetwork) -> None:
         super().__init__(f"container {container_id} is not connected to network {network.name}")
 
 
@@ -95,7 +95,7 @@ class SandboxController:
         found = self._sandboxes.get(container_id)
         return found.view if found else View()
 
-    def containers_on(self, network_id: str) -> dict[str, Endpoint]:
+    def containers_on(self, network_id: str) -> dict[str, SandboxEndpoint]:
         """Return the endpoints in a network, by container id."""
         return {
             container_id: found.endpoints[network_id]
@@ -103,7 +103,7 @@ class SandboxController:
             if network_id in found.endpoints
         }
 
-    def remove_network(self, text: str) -> Network:
+    def remove_network(self, text: str) -> LocalNetwork:
         network = self._table.get(text)
         users = self.containers_on(network.id)
         if users and not network.predefined:
@@ -112,7 +112,7 @@ class SandboxController:
         self._provisioner.remove(network)
         return network
 
-    def remove_unused(self, identifiers: Iterable[str]) -> list[Network]:
+    def remove_unused(self, identifiers: Iterable[str]) -> list[LocalNetwork]:
         """Remove those of the networks that have no container, and return them."""
         known = [found for one in identifiers if (found := self._table.find(one))]
         free = [one for one in known if not one.predefined and not self.containers_on(one.id)]
@@ -139,7 +139,7 @@ class SandboxController:
                 steps.callback(self._release, self.sandbox_path(container_id), endpoint)
             steps.callback(self._publisher.withdraw, container_id)
 
-    def _release(self, path: Path, endpoint: Endpoint) -> None:
+    def _release(self, path: Path, endpoint: SandboxEndpoint) -> None:
         self._names.remove(endpoint)
         self._attachments.abandon(path, endpoint)
 
@@ -165,7 +165,7 @@ class SandboxController:
         request: EndpointRequest,
         *,
         is_noted: bool = False,
-    ) -> Endpoint:
+    ) -> SandboxEndpoint:
         """Connect the container to a network. With `is_noted`, the next daemon undoes that unless
         `settle` was called.
 
@@ -181,7 +181,7 @@ class SandboxController:
             raise Denied(
                 f"endpoint with name {container_name} already exists in network {network.name}"
             )
-        endpoint = Endpoint(
+        endpoint = SandboxEndpoint(
             id=random_id(),
             network_id=network.id,
             network_name=network.name,
@@ -216,18 +216,18 @@ class SandboxController:
         """Connect the sandbox to docker_gwbridge or disconnect it, as its overlay networks need."""
         present = list(found.endpoints.values())
         outlet, wanted = self._outlets.find(present), self._outlets.is_needed(present)
-        if wanted and endpoints.gateway_endpoint(present) is None:
+        if wanted and endpoints.find_gateway_endpoint(present) is None:
             outlet = self._outlets.attach(container_id, found.path, present)
             self._enter(container_id, found, outlet)
         elif outlet and not wanted:
             self._take_out(container_id, found, outlet)
 
-    def _forget(self, found: Sandbox, endpoint: Endpoint) -> None:
+    def _forget(self, found: Sandbox, endpoint: SandboxEndpoint) -> None:
         found.endpoints.pop(endpoint.network_id, None)
         self._names.remove(endpoint)
         self._refresh_view(found)
 
-    def _enter(self, container_id: str, found: Sandbox, endpoint: Endpoint) -> None:
+    def _enter(self, container_id: str, found: Sandbox, endpoint: SandboxEndpoint) -> None:
         """Record an attached endpoint, register its names, and give ports a target if needed."""
         found.endpoints[endpoint.network_id] = endpoint
         if endpoint.dns_names:
@@ -248,7 +248,7 @@ class SandboxController:
         """Remove the note of a changing endpoint, once the container's record is current."""
         self._unsettled.settle(container_id)
 
-    def leave(self, container_id: str, network_id: str) -> Endpoint:
+    def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
         """Disconnect the container from a network and return the removed endpoint."""
         network = self._table.get(network_id)
         found = self._sandboxes.get(container_id)
@@ -262,7 +262,7 @@ class SandboxController:
         self.settle(container_id)
         return endpoint
 
-    def _take_out(self, container_id: str, found: Sandbox, endpoint: Endpoint) -> None:
+    def _take_out(self, container_id: str, found: Sandbox, endpoint: SandboxEndpoint) -> None:
         """Remove an endpoint from its sandbox; move its ports and routes to the others."""
         before = endpoints.list_default_routes(found.endpoints.values())
         self._forget(found, endpoint)
@@ -286,7 +286,7 @@ class SandboxController:
             for end in found.endpoints.values()
             for name, alias in end.links
         }
-        outward = endpoints.gateway_endpoint(found.endpoints.values()) is not None
+        outward = endpoints.find_gateway_endpoint(found.endpoints.values()) is not None
         found.view = View(networks, links, outward, self._list_host_names(found))
 
     def _list_host_names(self, found: Sandbox) -> dict[str, tuple[str, ...]]:
@@ -314,7 +314,7 @@ class SandboxController:
     # --- ports -------------------------------------------------------------------------------
 
     def publish(
-        self, container_id: str, endpoint: Endpoint, requests: Sequence[PortRequest]
+        self, container_id: str, endpoint: SandboxEndpoint, requests: Sequence[PortRequest]
     ) -> tuple[PublishedPort, ...]:
         """Publish ports towards the container's bridge addresses; return none if it has no bridge
         that leads outside.
@@ -323,7 +323,7 @@ class SandboxController:
         target = self._choose_ports_target(found)
         if not any(target):
             return ()
-        outward = endpoints.gateway_endpoint(found.endpoints.values()) or endpoint
+        outward = endpoints.find_gateway_endpoint(found.endpoints.values()) or endpoint
         network = self._table.get(outward.network_id)
         host_ip = network.options.get(OPTION_HOST_IP) or self._settings.host_ip
         return self._publisher.publish(container_id, target, requests, host_ip)
@@ -335,7 +335,7 @@ class SandboxController:
     # --- after a restart ---------------------------------------------------------------------
 
     def restore(
-        self, container_id: str, restored: Sequence[Endpoint], ports: Sequence[PublishedPort]
+        self, container_id: str, restored: Sequence[SandboxEndpoint], ports: Sequence[PublishedPort]
     ) -> None:
         """Take up a running container again. Raises NotFound if its namespace is gone.
 
@@ -359,7 +359,7 @@ class SandboxController:
             self._restore_outlet(container_id, found)
         self._publisher.restore(container_id, self._choose_ports_target(found), ports)
 
-    def _undo_unsettled(self, container_id: str, found: Sandbox) -> Endpoint | None:
+    def _undo_unsettled(self, container_id: str, found: Sandbox) -> SandboxEndpoint | None:
         """Remove and return an endpoint that a killed daemon noted but never recorded."""
         endpoint = self._unsettled.find(container_id)
         present = list(found.endpoints.values())

@@ -13,10 +13,10 @@ from sampan.network.model import (
     IPVLAN,
     OPTION_IFACE_PREFIX,
     OPTION_IFNAME,
-    Endpoint,
     EndpointRequest,
-    Network,
+    LocalNetwork,
     Pool,
+    SandboxEndpoint,
     parse_address,
 )
 
@@ -28,14 +28,14 @@ _MAC = re.compile(r"[0-9a-fA-F]{2}(:[0-9a-fA-F]{2}){5}")
 Route = tuple[str, str]  # interface, gateway
 
 
-def rename(endpoint: Endpoint, container_name: str) -> Endpoint:
+def rename(endpoint: SandboxEndpoint, container_name: str) -> SandboxEndpoint:
     """Return the endpoint with the container's new name, also among its DNS names."""
     old = endpoint.container_name
     names = tuple(container_name if known == old else known for known in endpoint.dns_names)
     return replace(endpoint, dns_names=names, container_name=container_name)
 
 
-def check_request(network: Network, request: EndpointRequest) -> None:
+def check_request(network: LocalNetwork, request: EndpointRequest) -> None:
     """Raise InvalidArgument for addresses or options that the network can't give."""
     if network.config_only:
         raise Denied("cannot create endpoint on configuration-only network")
@@ -67,7 +67,7 @@ def check_request(network: Network, request: EndpointRequest) -> None:
         )
 
 
-def _check_address(network: Network, text: str) -> list[str]:
+def _check_address(network: LocalNetwork, text: str) -> list[str]:
     try:
         address = parse_address(text)
     except ValueError:
@@ -92,7 +92,11 @@ def _has_address(pools: Iterable[Pool], address: IPv4Address | IPv6Address) -> b
 
 
 def list_dns_names(
-    network: Network, container_id: str, container_name: str, aliases: Iterable[str], hostname: str
+    network: LocalNetwork,
+    container_id: str,
+    container_name: str,
+    aliases: Iterable[str],
+    hostname: str,
 ) -> tuple[str, ...]:
     """Return all names that resolve to the container in `network`; none on the default bridge."""
     if not network.user_defined:
@@ -108,7 +112,7 @@ def list_container_names(
 
 
 def choose_interface_name(
-    endpoints: Iterable[Endpoint], network: Network, request: EndpointRequest
+    endpoints: Iterable[SandboxEndpoint], network: LocalNetwork, request: EndpointRequest
 ) -> str:
     """Return the requested interface name, or the lowest free one of eth0, eth1, ..."""
     asked = request.driver_opts.get(OPTION_IFNAME)
@@ -122,12 +126,12 @@ def choose_interface_name(
     return f"{prefix}{number}"
 
 
-def gateway_endpoint(endpoints: Iterable[Endpoint]) -> Endpoint | None:
+def find_gateway_endpoint(endpoints: Iterable[SandboxEndpoint]) -> SandboxEndpoint | None:
     """Return the best endpoint that leads outside, if there is one."""
     return next(iter(_rank(endpoints)), None)
 
 
-def choose_gateways(endpoints: Iterable[Endpoint]) -> dict[int, Endpoint]:
+def choose_gateways(endpoints: Iterable[SandboxEndpoint]) -> dict[int, SandboxEndpoint]:
     """Return the endpoint that has the default route, by IP version."""
     ranked = _rank(endpoints)
     return {
@@ -137,7 +141,7 @@ def choose_gateways(endpoints: Iterable[Endpoint]) -> dict[int, Endpoint]:
     }
 
 
-def list_default_routes(endpoints: Iterable[Endpoint]) -> dict[int, Route]:
+def list_default_routes(endpoints: Iterable[SandboxEndpoint]) -> dict[int, Route]:
     """Return interface and gateway of the default route, by IP version."""
     return {
         version: (endpoint.interface, _get_gateway(endpoint, version))
@@ -145,7 +149,7 @@ def list_default_routes(endpoints: Iterable[Endpoint]) -> dict[int, Route]:
     }
 
 
-def _rank(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
+def _rank(endpoints: Iterable[SandboxEndpoint]) -> list[SandboxEndpoint]:
     """Return the endpoints that lead outside in dockerd's order: highest priority, then dual-stack,
     then by name.
 
@@ -160,7 +164,7 @@ def _rank(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
     return [way[-1] for way in sorted(ways)]
 
 
-def _get_gateway(endpoint: Endpoint, version: int) -> str:
+def _get_gateway(endpoint: SandboxEndpoint, version: int) -> str:
     """Return the endpoint's gateway: the unspecified address if it needs none, "" if it doesn't
     lead outside.
     """

@@ -15,7 +15,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_add
 from typing import NamedTuple
 
 from sampan.errors import Denied, NotFound, Unavailable
-from sampan.network.model import Network, Pool, parse_address
+from sampan.network.model import LocalNetwork, Pool, parse_address
 
 Address = IPv4Address | IPv6Address
 Net = IPv4Network | IPv6Network
@@ -235,7 +235,7 @@ class NetworkAddresses:
     def __init__(self) -> None:
         self._pools: dict[str, list[SubnetAllocator]] = {}
 
-    def open(self, network: Network) -> None:
+    def open(self, network: LocalNetwork) -> None:
         """Start handing out addresses of `network`; a second time, of subnets that are new."""
         pools = self._pools.setdefault(network.id, [])
         known = {pool.subnet for pool in pools}

@@ -155,7 +155,7 @@ class NetworkSpec:
 
 
 @dataclass(frozen=True, slots=True)
-class Network:
+class LocalNetwork:
     id: str
     name: str
     driver: str
@@ -256,7 +256,7 @@ class EndpointRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class Endpoint:
+class SandboxEndpoint:
     """A container's place in a network. Host and none networks have no addresses."""
 
     id: str
@@ -307,7 +307,7 @@ class NoSuchNetwork(NotFound):
 class NetworkInUse(Denied):
     """The network can't be removed because containers are connected."""
 
-    def __init__(self, network: Network, endpoints: Mapping[str, str]) -> None:
+    def __init__(self, network: LocalNetwork, endpoints: Mapping[str, str]) -> None:
         users = ", ".join(f'name:"{name}" id:"{short}"' for short, name in endpoints.items())
         super().__init__(
             f"error while removing network: network {network.name} has active endpoints ({users})"

@@ -14,7 +14,7 @@ import msgspec
 
 from sampan.errors import Conflict
 from sampan.network.ipam import Net
-from sampan.network.model import Network, NoSuchNetwork
+from sampan.network.model import LocalNetwork, NoSuchNetwork
 
 
 class NetworkDocuments(Protocol):
@@ -28,27 +28,27 @@ class NetworkDocuments(Protocol):
 class NetworkTable:
     def __init__(self, documents: NetworkDocuments) -> None:
         self._documents = documents
-        self._networks: dict[str, Network] = {}
+        self._networks: dict[str, LocalNetwork] = {}
 
     def load(self) -> None:
-        decoder = msgspec.json.Decoder(Network)
+        decoder = msgspec.json.Decoder(LocalNetwork)
         self._networks = {key: decoder.decode(body) for key, body in self._documents.all()}
 
-    def all(self) -> list[Network]:
+    def all(self) -> list[LocalNetwork]:
         return sorted(self._networks.values(), key=lambda network: network.created_ns)
 
-    def list_with_devices(self) -> Iterable[Network]:
+    def list_with_devices(self) -> Iterable[LocalNetwork]:
         """Return the networks that have an interface in the kernel."""
         return [network for network in self.all() if network.addressed]
 
-    def find_name(self, name: str) -> Network | None:
+    def find_name(self, name: str) -> LocalNetwork | None:
         return next((entry for entry in self._networks.values() if entry.name == name), None)
 
-    def find(self, identifier: str) -> Network | None:
+    def find(self, identifier: str) -> LocalNetwork | None:
         """Return the network with this full id, or None."""
         return self._networks.get(identifier)
 
-    def get(self, text: str) -> Network:
+    def get(self, text: str) -> LocalNetwork:
         """Return the network with this id, name or unique id prefix, tried in this order. Raises
         NoSuchNetwork, Conflict.
         """
@@ -64,14 +64,14 @@ class NetworkTable:
             )
         return matches[0]
 
-    def put(self, network: Network) -> None:
+    def put(self, network: LocalNetwork) -> None:
         self._documents.put(network.id, msgspec.json.encode(network))
         self._networks = {**self._networks, network.id: network}
 
-    def remove(self, network: Network) -> None:
+    def remove(self, network: LocalNetwork) -> None:
         self.remove_many([network])
 
-    def remove_many(self, networks: Iterable[Network]) -> None:
+    def remove_many(self, networks: Iterable[LocalNetwork]) -> None:
         """Delete the networks' documents in one transaction."""
         gone = {network.id for network in networks}
         self._documents.remove_many(gone)

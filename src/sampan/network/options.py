@@ -7,8 +7,8 @@ import re
 from collections.abc import Mapping
 
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.gobool import BOOLEANS
-from sampan.linux.rtmessages import IPVLAN_FLAGS, IPVLAN_MODES, MACVLAN_MODES
+from sampan.lib.go.gobool import BOOLEANS
+from sampan.linux.net.rtmessages import IPVLAN_FLAGS, IPVLAN_MODES, MACVLAN_MODES
 from sampan.network.bridge.parents import split_vlan
 from sampan.network.model import (
     IPVLAN,

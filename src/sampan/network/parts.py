@@ -7,10 +7,10 @@ import threading
 from contextlib import ExitStack
 
 from sampan.lib.dataclass import dataclass
-from sampan.lib.gotime import now_ns
-from sampan.linux.netlink import Netlink
-from sampan.linux.nftwin import NftTwin
-from sampan.linux.nfwatch import RulesetWatch
+from sampan.lib.go.gotime import now_ns
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.nftwin import NftTwin
+from sampan.linux.net.nfwatch import RulesetWatch
 from sampan.network.bridge.attachments import EndpointDevices
 from sampan.network.bridge.outlets import GatewayBridge
 from sampan.network.bridge.provision import Provisioner

@@ -29,7 +29,7 @@ from sampan.network.model import (
     OPTION_PARENT,
     PREDEFINED,
     InvalidNetwork,
-    Network,
+    LocalNetwork,
     NetworkSpec,
     Pool,
 )
@@ -111,7 +111,7 @@ def plan_network(
     host: Sequence[Net],
     default_pools: Sequence[tuple[str, int]],
     bridges: Mapping[str, str],
-) -> Network:
+) -> LocalNetwork:
     """Check a request and return the network's record. `ours` are the subnets of existing networks,
     `host` the machine's.
 
@@ -119,7 +119,7 @@ def plan_network(
     """
     check_spec(spec)
     identifier = random_id()
-    network = Network(
+    network = LocalNetwork(
         id=identifier,
         name=spec.name,
         driver=spec.driver,
@@ -166,7 +166,7 @@ def _normalise(pool: Pool, default_pools: Sequence[tuple[str, int]], taken: Sequ
     return replace(pool, subnet=str(subnet))
 
 
-def _add_gateway(network: Network, pool: Pool) -> Pool:
+def _add_gateway(network: LocalNetwork, pool: Pool) -> Pool:
     return complete_pool(pool, choose=network.needs_gateway(ip_network(pool.subnet).version))
 
 
@@ -183,7 +183,7 @@ def _choose_device(spec: NetworkSpec, identifier: str, taken: Mapping[str, str])
     return name
 
 
-def can_share_parent(one: Network, other: Network) -> bool:
+def can_share_parent(one: LocalNetwork, other: LocalNetwork) -> bool:
     """Return whether two networks can have the same parent: they need the same driver and ipvlan
     mode, and no passthru.
     """

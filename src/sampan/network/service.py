@@ -20,27 +20,27 @@ from pathlib import Path
 from typing import TypeVar
 
 from sampan.errors import AlreadyExists, Unsupported
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, replace
-from sampan.lib.gotime import now_ns
-from sampan.lib.workers import Workers
+from sampan.lib.go.gotime import now_ns
 from sampan.linux.namespaces import MakeNetns
 from sampan.network.endpoints import list_container_names
 from sampan.network.model import (
     BRIDGE,
-    Endpoint,
     EndpointRequest,
-    Network,
+    LocalNetwork,
     NetworkSettings,
     NetworkSpec,
     NoSuchNetwork,
     PortRequest,
     PublishedPort,
+    SandboxEndpoint,
 )
 from sampan.network.names.resolvers import Resolvers, ResolverSettings, Sockets
 from sampan.network.names.table import NameTable
 from sampan.network.networks import NetworkDocuments, NetworkTable
 from sampan.network.overlay.applier import Applier
-from sampan.network.overlay.attacher import Attacher
+from sampan.network.overlay.attacher import OverlayAttacher
 from sampan.network.overlay.model import Topology
 from sampan.network.parts import NetworkParts, open_parts
 from sampan.network.ports.relays import Doors, Relays
@@ -65,7 +65,7 @@ class NewSandbox:
     make: MakeNetns | None = None
 
 
-class NetworkService:
+class NodeNetworking:
     def __init__(self, *, documents: NetworkDocuments, settings: NetworkSettings) -> None:
         self._settings = settings
         self._table = NetworkTable(documents)
@@ -74,7 +74,7 @@ class NetworkService:
         self._resolvers = Resolvers(self._names, self._call)
         self._relays = Relays(self._open_doors, everywhere=not settings.rules)
         self._started = False
-        self.attacher: Attacher | None = None  # of a node that is in a swarm
+        self.attacher: OverlayAttacher | None = None  # of a node that is in a swarm
 
     async def _call(
         self, function: Callable[..., Result], *args: object, **kwargs: object
@@ -114,20 +114,20 @@ class NetworkService:
 
     # --- networks ----------------------------------------------------------------------------
 
-    async def list(self) -> list[Network]:
+    async def list(self) -> list[LocalNetwork]:
         return self._table.all()
 
-    async def get(self, text: str) -> Network:
+    async def get(self, text: str) -> LocalNetwork:
         return self._table.get(text)
 
     def default_options(self, driver: str) -> Mapping[str, str]:
         """Return the options that the daemon's settings give to a new network of this driver."""
         return self._settings.default_options.get(driver, {})
 
-    async def create(self, spec: NetworkSpec) -> Network:
+    async def create(self, spec: NetworkSpec) -> LocalNetwork:
         return await self._call(self._create, spec)
 
-    def _create(self, spec: NetworkSpec) -> Network:
+    def _create(self, spec: NetworkSpec) -> LocalNetwork:
         if spec.config_only:
             if self._table.find_name(spec.name):
                 raise AlreadyExists(f"network with name {spec.name} already exists")
@@ -138,14 +138,14 @@ class NetworkService:
             spec = fill_in(spec, self._table.find_name(spec.config_from))
         return self._parts.provisioner.create(spec)
 
-    async def list_warnings(self, network: Network) -> Sequence[str]:
+    async def list_warnings(self, network: LocalNetwork) -> Sequence[str]:
         """Return a warning for each subnet of a bridge that another interface of the host has."""
         return await self._call(self._parts.provisioner.list_warnings, network)
 
-    async def remove(self, text: str) -> Network:
+    async def remove(self, text: str) -> LocalNetwork:
         return await self._call(self._remove, text)
 
-    def _remove(self, text: str) -> Network:
+    def _remove(self, text: str) -> LocalNetwork:
         network = self._table.get(text)
         if not network.config_only:
             return self._controller.remove_network(text)
@@ -153,15 +153,15 @@ class NetworkService:
         self._table.remove(network)
         return network
 
-    async def remove_unused(self, identifiers: Sequence[str]) -> Sequence[Network]:
+    async def remove_unused(self, identifiers: Sequence[str]) -> Sequence[LocalNetwork]:
         """Remove those of the networks in which no container runs, and return them."""
         return await self._call(self._controller.remove_unused, identifiers)
 
-    async def containers_on(self, network_id: str) -> dict[str, Endpoint]:
+    async def containers_on(self, network_id: str) -> dict[str, SandboxEndpoint]:
         """Return the endpoints in a network, by container id."""
         return await self._call(self._controller.containers_on, network_id)
 
-    async def address_counts(self, network_id: str) -> dict[str, tuple[int, int]]:
+    async def count_addresses(self, network_id: str) -> dict[str, tuple[int, int]]:
         """Return the numbers of used and of free addresses, by subnet."""
         return await self._call(self._parts.addresses.count_addresses, network_id)
 
@@ -210,7 +210,7 @@ class NetworkService:
             self._overlays.destroy_sandbox(container_id)
 
     @property
-    def links_need_leave(self) -> bool:
+    def needs_link_rules(self) -> bool:
         """True if containers of the default bridge reach each other only through links."""
         return not self._settings.icc
 
@@ -230,7 +230,7 @@ class NetworkService:
         *,
         is_running: bool = False,
         sandbox: NewSandbox | None = None,
-    ) -> Endpoint:
+    ) -> SandboxEndpoint:
         """Connect a container to a network, first creating its `sandbox` if one is given. For a
         running container, call `settle` or `leave` afterwards.
         """
@@ -239,7 +239,7 @@ class NetworkService:
         request = await self._ask_swarm(container_id, container_name, request)
         lacking = self._resolvers.find_pending_settings(container_id)
 
-        def join() -> tuple[Endpoint, Sockets | None]:
+        def join() -> tuple[SandboxEndpoint, Sockets | None]:
             """Do all work of the networking thread in one call, since each hand-over takes time."""
             if sandbox is not None:
                 self._controller.create_sandbox(container_id, sandbox.make)
@@ -273,7 +273,7 @@ class NetworkService:
         """Note on disk that a `leave` follows, before the container's record changes."""
         await self._call(self._controller.announce_leave, container_id, network_id)
 
-    async def leave(self, container_id: str, network_id: str) -> Endpoint:
+    async def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
         endpoint = await self._call(self._overlays.leave, container_id, network_id)
         if endpoint.network_name == BRIDGE:
             await self._call(self._linking.forget, container_id)
@@ -304,7 +304,7 @@ class NetworkService:
 
     async def summon(
         self, text: str, container_id: str, name: str, aliases: Sequence[str] = ()
-    ) -> Network:
+    ) -> LocalNetwork:
         """Return a network for a container to join, asking the swarm if it's unknown here."""
         try:
             return await self.get(text)
@@ -317,7 +317,7 @@ class NetworkService:
         await self._call(self._controller.rename, container_id, name)
 
     async def publish(
-        self, container_id: str, endpoint: Endpoint, requests: Sequence[PortRequest]
+        self, container_id: str, endpoint: SandboxEndpoint, requests: Sequence[PortRequest]
     ) -> tuple[PublishedPort, ...]:
         """Publish all of the ports or none, and start the relays that they need."""
         ports = await self._call(self._controller.publish, container_id, endpoint, requests)
@@ -337,7 +337,7 @@ class NetworkService:
     async def restore(
         self,
         container_id: str,
-        endpoints: Sequence[Endpoint],
+        endpoints: Sequence[SandboxEndpoint],
         ports: Sequence[PublishedPort],
         *,
         dns: Sequence[str] = (),

@@ -9,11 +9,11 @@ from collections.abc import Iterable
 from sampan.errors import Denied, NotFound
 from sampan.lib.dataclass import replace
 from sampan.lib.ids import random_id
-from sampan.network.model import NULL_DRIVER, Network, NetworkSpec
+from sampan.network.model import NULL_DRIVER, LocalNetwork, NetworkSpec
 from sampan.network.plan import check_name, check_pools
 
 
-def plan_template(spec: NetworkSpec, *, created_ns: int) -> Network:
+def plan_template(spec: NetworkSpec, *, created_ns: int) -> LocalNetwork:
     """Return the record of a `--config-only` network. Raises Denied for wrong options."""
     if spec.config_from:
         raise Denied("a configuration network cannot depend on another configuration network")
@@ -24,7 +24,7 @@ def plan_template(spec: NetworkSpec, *, created_ns: int) -> Network:
         )
     check_name(spec.name)
     check_pools(spec)
-    return Network(
+    return LocalNetwork(
         id=random_id(),
         name=spec.name,
         driver=NULL_DRIVER,
@@ -40,7 +40,7 @@ def plan_template(spec: NetworkSpec, *, created_ns: int) -> Network:
     )
 
 
-def fill_in(spec: NetworkSpec, template: Network | None) -> NetworkSpec:
+def fill_in(spec: NetworkSpec, template: LocalNetwork | None) -> NetworkSpec:
     """Return the request with the settings of the template that it names."""
     if template is None or not template.config_only:
         raise NotFound(f'configuration network "{spec.config_from}" does not exist')
@@ -67,7 +67,7 @@ def fill_in(spec: NetworkSpec, template: Network | None) -> NetworkSpec:
     )
 
 
-def check_unused(template: Network, others: Iterable[Network]) -> None:
+def check_unused(template: LocalNetwork, others: Iterable[LocalNetwork]) -> None:
     if any(other.config_from == template.name for other in others):
         raise Denied(
             f'error while removing network: configuration network "{template.name}" is in use'

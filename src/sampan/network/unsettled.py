@@ -13,21 +13,23 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.network.model import Endpoint
+from sampan.network.model import SandboxEndpoint
 
 
 class UnsettledEndpoints:
     def __init__(self, root: Path) -> None:
         self._root = root
 
-    def note(self, container_id: str, endpoint: Endpoint) -> None:
+    def note(self, container_id: str, endpoint: SandboxEndpoint) -> None:
         """Store the endpoint on disk, before the kernel or the container's record changes."""
         self._root.mkdir(parents=True, exist_ok=True)
         (self._root / container_id).write_bytes(msgspec.json.encode(endpoint))
 
-    def find(self, container_id: str) -> Endpoint | None:
+    def find(self, container_id: str) -> SandboxEndpoint | None:
         with suppress(FileNotFoundError, msgspec.DecodeError):  # torn: nothing was changed yet
-            return msgspec.json.decode((self._root / container_id).read_bytes(), type=Endpoint)
+            return msgspec.json.decode(
+                (self._root / container_id).read_bytes(), type=SandboxEndpoint
+            )
         return None
 
     def settle(self, container_id: str) -> None:

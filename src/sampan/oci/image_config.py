@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from sampan.errors import InvalidArgument
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import Digest, parse_digest
 from sampan.oci.manifest import drop_nulls

@@ -14,8 +14,8 @@ from urllib.parse import urlencode
 
 import msgspec
 
+from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.dataclass import dataclass, field
-from sampan.lib.locks import KeyedLocks
 from sampan.registry.failures import (
     ErrorAnswer,
     ErrorItem,

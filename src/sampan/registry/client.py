@@ -32,7 +32,12 @@ from sampan.registry.failures import (
     read_error,
 )
 from sampan.registry.keychain import ANONYMOUS, Credentials
-from sampan.registry.settings import Endpoint, RegistrySettings, endpoints, registry_host
+from sampan.registry.settings import (
+    RegistryEndpoint,
+    RegistrySettings,
+    list_endpoints,
+    registry_host,
+)
 from sampan.registry.transport import SILENCE_S, Body, Transport
 
 PULL = "pull"
@@ -88,7 +93,7 @@ class Registries:
         finally:
             await other.close()
 
-    async def discover(self, endpoint: Endpoint) -> tuple[Challenge, ...]:
+    async def discover(self, endpoint: RegistryEndpoint) -> tuple[Challenge, ...]:
         """Return an endpoint's challenges, cached; empty if it has none. Raises Unreachable."""
         known = self._discovered.get(endpoint.base)
         if known is None or not self.is_remembered(endpoint):
@@ -99,15 +104,17 @@ class Registries:
             self._discovered[endpoint.base] = known
         return known.challenges
 
-    def is_remembered(self, endpoint: Endpoint) -> bool:
+    def is_remembered(self, endpoint: RegistryEndpoint) -> bool:
         known = self._discovered.get(endpoint.base)
         return known is not None and known.expires_s >= self._clock()
 
-    async def rediscover(self, endpoint: Endpoint) -> tuple[Endpoint, tuple[Challenge, ...]]:
+    async def rediscover(
+        self, endpoint: RegistryEndpoint
+    ) -> tuple[RegistryEndpoint, tuple[Challenge, ...]]:
         """Ask a host for its challenges again, without TLS too if allowed. Raises Unreachable."""
         found = [endpoint]
         if not endpoint.mirror:
-            found = endpoints(self.settings, endpoint.host, pull=False)
+            found = list_endpoints(self.settings, endpoint.host, pull=False)
         for one in found:
             self._discovered.pop(one.base, None)
         for one in found[:-1]:
@@ -115,13 +122,13 @@ class Registries:
                 return one, await self.discover(one)
         return found[-1], await self.discover(found[-1])
 
-    async def reconsider(self, endpoint: Endpoint) -> list[Endpoint]:
+    async def reconsider(self, endpoint: RegistryEndpoint) -> list[RegistryEndpoint]:
         """Return insecure endpoints to try if a host that failed over TLS has a trusted address."""
         if endpoint.insecure or not await self.transport.learn_insecure(endpoint.host):
             return []
         if endpoint.mirror:
             return [replace(endpoint, insecure=True)]
-        return endpoints(self.settings, endpoint.host, pull=False)
+        return list_endpoints(self.settings, endpoint.host, pull=False)
 
     async def repositories(
         self,
@@ -138,7 +145,7 @@ class Registries:
         """
         failure: SampanError | None = None
         answered: set[str] = set()
-        waiting = endpoints(self.settings, reference.domain, pull=actions == PULL)
+        waiting = list_endpoints(self.settings, reference.domain, pull=actions == PULL)
         while waiting:
             endpoint = waiting.pop(0)
             if endpoint.base in without if endpoint.mirror else endpoint.host in answered:
@@ -184,7 +191,7 @@ class Repository:
     def __init__(
         self,
         registries: Registries,
-        endpoint: Endpoint,
+        endpoint: RegistryEndpoint,
         name: str,
         *,
         credentials: Credentials,

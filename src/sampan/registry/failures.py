@@ -15,7 +15,7 @@ import msgspec
 
 from sampan.errors import DataLoss, Internal
 from sampan.lib.dataclass import dataclass
-from sampan.lib.webfailures import reason_of
+from sampan.lib.web.failures import describe_failure
 
 CAP_BYTES = 64 * 1024  # of an error body; the rest isn't read
 PAUSE_S = 0.25  # before the second attempt; doubled for each further one
@@ -140,7 +140,7 @@ def _find_denial(response: aiohttp.ClientResponse) -> str:
 
 def unreachable(method: str, url: str, error: BaseException) -> Unreachable:
     """Name the cause as Go's net package does, because users search for those words."""
-    return Unreachable(method=method, url=url, reason=reason_of(error))
+    return Unreachable(method=method, url=url, reason=describe_failure(error))
 
 
 def is_temporary(error: ErrorAnswer) -> bool:
@@ -150,7 +150,7 @@ def is_temporary(error: ErrorAnswer) -> bool:
     return error.status in _TEMPORARY and (error.retry_after_s or 0.0) <= MAX_RETRY_AFTER_S
 
 
-def is_blob_worth_it(error: ErrorAnswer) -> bool:
+def is_transfer_retryable(error: ErrorAnswer) -> bool:
     """Return whether to begin a blob's transfer anew after this error.
 
     Besides temporary errors, that is after a 500 of the storage or a lost upload session.

@@ -19,7 +19,7 @@ from sampan.registry.failures import (
     BlobCorrupt,
     ErrorAnswer,
     Unreachable,
-    is_blob_worth_it,
+    is_transfer_retryable,
     pause,
     unreachable,
 )
@@ -52,7 +52,7 @@ async def stream_blob(
             elif is_missing(error) and len(sources) > 1:
                 del sources[0]
                 ranged = True
-            elif is_blob_worth_it(error) and attempt < repository.max_attempts:
+            elif is_transfer_retryable(error) and attempt < repository.max_attempts:
                 await pause(attempt, error)
                 continue
             else:

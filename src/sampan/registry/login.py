@@ -5,7 +5,7 @@ from sampan.registry.auth import Challenge, basic, parse_challenges
 from sampan.registry.client import Registries
 from sampan.registry.failures import ErrorAnswer, Unreachable, read_error
 from sampan.registry.keychain import Credentials, parse_server
-from sampan.registry.settings import HUB_DOMAIN, Endpoint, endpoints
+from sampan.registry.settings import HUB_DOMAIN, RegistryEndpoint, list_endpoints
 
 _LOGIN_CLIENT = "docker"  # token servers know this one as the client that may have refresh tokens
 
@@ -15,7 +15,7 @@ class LoginRefused(Unauthenticated):
         super().__init__(f"login attempt to {url} failed with status: {reason}")
 
 
-class Logins:
+class RegistryLogins:
     def __init__(self, *, registries: Registries) -> None:
         self._registries = registries
 
@@ -26,7 +26,7 @@ class Logins:
         """
         domain = parse_server(credentials.server_address) or HUB_DOMAIN
         failure: Unreachable | None = None
-        waiting = endpoints(self._registries.settings, domain, pull=False)
+        waiting = list_endpoints(self._registries.settings, domain, pull=False)
         while waiting:
             endpoint = waiting.pop(0)
             try:
@@ -37,7 +37,9 @@ class Logins:
         raise failure or Internal("no registry to log in to")
 
 
-async def _login_at(registries: Registries, endpoint: Endpoint, credentials: Credentials) -> str:
+async def _login_at(
+    registries: Registries, endpoint: RegistryEndpoint, credentials: Credentials
+) -> str:
     url = f"{endpoint.base}/v2/"
     headers = {}
     identity = ""

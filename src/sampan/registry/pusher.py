@@ -13,12 +13,12 @@ from urllib.parse import urlencode
 from yarl import URL
 
 from sampan.errors import Internal
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.oci.digest import Digest
 from sampan.oci.mediatypes import ACCEPTED
 from sampan.registry.auth import repository_scope
 from sampan.registry.client import PULL, Repository, is_missing
-from sampan.registry.failures import ErrorAnswer, Unreachable, is_blob_worth_it, pause
+from sampan.registry.failures import ErrorAnswer, Unreachable, is_transfer_retryable, pause
 
 CHUNK_BYTES = 256 * 1024
 
@@ -103,7 +103,7 @@ class BlobPusher:
             except Unreachable:
                 await pause(attempt)
             except ErrorAnswer as error:
-                if not is_blob_worth_it(error):
+                if not is_transfer_retryable(error):
                     raise
                 await pause(attempt, error)
         await self._upload_once(digest, size_bytes, chunks, progress)

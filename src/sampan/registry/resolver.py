@@ -59,7 +59,7 @@ class NotAnImage(Unsupported):
 
 
 @dataclass(frozen=True, slots=True)
-class Blob:
+class ManifestBlob:
     """A manifest's exact bytes with their description."""
 
     descriptor: Descriptor
@@ -67,13 +67,13 @@ class Blob:
 
 
 @dataclass(frozen=True, slots=True)
-class Resolved:
+class ResolvedManifest:
     """`top` is what the reference names (maybe an index), `manifest` one image of it."""
 
     reference: Reference
     repository: Repository
-    top: Blob
-    manifest_blob: Blob
+    top: ManifestBlob
+    manifest_blob: ManifestBlob
     manifest: Manifest
 
 
@@ -81,7 +81,7 @@ class _Tags(msgspec.Struct, frozen=True):
     tags: list[str] | None = None
 
 
-class Sources(Protocol):
+class RepositorySources(Protocol):
     """Provides repositories: `client.Registries`, or the other nodes of a swarm."""
 
     def repositories(
@@ -94,8 +94,8 @@ class Sources(Protocol):
     ) -> AsyncIterator[Repository]: ...
 
 
-class Resolver:
-    def __init__(self, registries: Sources) -> None:
+class ManifestResolver:
+    def __init__(self, registries: RepositorySources) -> None:
         self._registries = registries
 
     async def resolve(
@@ -105,7 +105,7 @@ class Resolver:
         credentials: Credentials,
         platform: Platform | None = None,
         without: Collection[str] = (),
-    ) -> Resolved:
+    ) -> ResolvedManifest:
         """Fetch the manifest that a reference means for a platform; `without` are failed mirrors.
 
         Raises NotFound, Unreachable, ErrorAnswer.
@@ -122,7 +122,7 @@ class Resolver:
 
     async def top(
         self, reference: Reference, *, credentials: Credentials, without: Collection[str] = ()
-    ) -> tuple[Repository, Blob]:
+    ) -> tuple[Repository, ManifestBlob]:
         """Fetch the manifest or index that a reference names, and return it with its repository."""
         target = reference.digest or reference.tag or "latest"
         failure: Exception | None = None
@@ -174,8 +174,8 @@ class Resolver:
 
 
 async def _select(
-    reference: Reference, repository: Repository, top: Blob, platform: Platform | None
-) -> Resolved:
+    reference: Reference, repository: Repository, top: ManifestBlob, platform: Platform | None
+) -> ResolvedManifest:
     document = _parse(top)
     blob = top
     while isinstance(document, Index):  # an index of indexes is legal; digests can't loop
@@ -184,7 +184,7 @@ async def _select(
         document = _parse(blob)
     if document.config.mediaType not in mediatypes.CONFIGS | mediatypes.OLD_CONFIGS:
         raise NotAnImage(media_type=document.config.mediaType)
-    return Resolved(reference, repository, top, blob, document)
+    return ResolvedManifest(reference, repository, top, blob, document)
 
 
 async def _fetch_tags(repository: Repository) -> list[str]:
@@ -201,7 +201,7 @@ async def _fetch_tags(repository: Repository) -> list[str]:
 
 async def fetch_manifest(
     repository: Repository, target: str, *, expected: Descriptor | None = None
-) -> Blob:
+) -> ManifestBlob:
     """Fetch a manifest by tag or digest, and verify it. Raises ErrorAnswer, ManifestCorrupt."""
     async with repository.request(
         "GET", f"manifests/{target}", headers={"Accept": _ACCEPT}
@@ -217,7 +217,7 @@ async def fetch_manifest(
         media_type = _read_media_type(data) or mediatypes.DOCKER_MANIFEST
     platform = expected.platform if expected else None
     descriptor = Descriptor(mediaType=media_type, digest=digest, size=len(data), platform=platform)
-    return Blob(descriptor, data)
+    return ManifestBlob(descriptor, data)
 
 
 async def fetch_small(
@@ -264,5 +264,5 @@ def _read_media_type(data: bytes) -> str | None:
         return None
 
 
-def _parse(blob: Blob) -> Manifest | Index:
+def _parse(blob: ManifestBlob) -> Manifest | Index:
     return parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)

@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, field
-from sampan.lib.proxies import Proxies, split_port
+from sampan.lib.web.proxies import Proxies, split_port
 
 HUB_DOMAIN = "docker.io"
 HUB_REGISTRY = "registry-1.docker.io"
@@ -48,7 +48,7 @@ class RegistrySettings:
 
 
 @dataclass(frozen=True, slots=True)
-class Endpoint:
+class RegistryEndpoint:
     """One base URL to try: `https://host[:port]`, without a slash at the end."""
 
     base: str
@@ -113,18 +113,20 @@ def mirrors_of(settings: RegistrySettings, domain: str) -> tuple[str, ...]:
     return (*settings.mirrors, *own) if domain == HUB_DOMAIN else own
 
 
-def endpoints(settings: RegistrySettings, domain: str, *, pull: bool) -> list[Endpoint]:
+def list_endpoints(
+    settings: RegistrySettings, domain: str, *, pull: bool
+) -> list[RegistryEndpoint]:
     """Return the URLs to try for a registry, in order; mirrors only for a `pull`."""
     found = []
     for mirror in mirrors_of(settings, domain) if pull else ():
         host = urlsplit(mirror).netloc
         insecure = is_insecure(settings, host)
-        found.append(Endpoint(mirror.rstrip("/"), host, insecure, mirror=True))
+        found.append(RegistryEndpoint(mirror.rstrip("/"), host, insecure, mirror=True))
     host = registry_host(settings, domain)
     insecure = is_insecure(settings, host)
-    found.append(Endpoint(f"https://{host}", host, insecure))
+    found.append(RegistryEndpoint(f"https://{host}", host, insecure))
     if insecure:
-        found.append(Endpoint(f"http://{host}", host, insecure))
+        found.append(RegistryEndpoint(f"http://{host}", host, insecure))
     return found
 
 

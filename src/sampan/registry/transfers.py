@@ -18,7 +18,7 @@ Watch = Callable[[Progress], None]
 Work = Callable[[Watch[Progress], AsyncExitStack], Awaitable[Result]]
 
 
-class Transfer(Generic[Progress, Result]):
+class SharedTransfer(Generic[Progress, Result]):
     """One piece of work and its waiters; made by `Transfers.join` only."""
 
     def __init__(self) -> None:
@@ -68,16 +68,16 @@ class Transfers(Generic[Progress, Result]):
     """The transfers under way, by key. Used on one event loop."""
 
     def __init__(self) -> None:
-        self._active: dict[str, Transfer[Progress, Result]] = {}
+        self._active: dict[str, SharedTransfer[Progress, Result]] = {}
 
     @asynccontextmanager
     async def join(
         self, key: str, work: Work[Progress, Result], watcher: Watch[Progress]
-    ) -> AsyncIterator[Transfer[Progress, Result]]:
+    ) -> AsyncIterator[SharedTransfer[Progress, Result]]:
         """Start the work for `key` or join it; its resources stay held until all have left."""
         transfer = self._active.get(key)
         if transfer is None or transfer.done:
-            transfer = Transfer()
+            transfer = SharedTransfer()
             transfer.start(work)
             self._active[key] = transfer
         transfer.users += 1

@@ -20,8 +20,8 @@ from yarl import URL
 
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, replace
-from sampan.lib.proxies import split_port
 from sampan.lib.tls import client_context
+from sampan.lib.web.proxies import split_port
 from sampan.registry.failures import ErrorAnswer, ErrorItem, unreachable
 from sampan.registry.settings import LOOPBACK, RegistrySettings, is_insecure, is_within
 

@@ -1,6 +1,6 @@
 """Calls as both ends see them: one exchange of messages, and how it ended.
 
-A failure is a google.rpc.Status. `status_of` is the one map from our kinds of errors to gRPC's
+A failure is a google.rpc.Status. `make_status` is the one map from our kinds of errors to gRPC's
 codes; on the calling side a status that isn't OK is raised as `CallFailed`, as it came.
 """
 
@@ -35,7 +35,7 @@ _CODES: dict[type[SampanError], Code] = {
 Metadata = Sequence[tuple[str, str]]
 
 
-class Exchange(Protocol):
+class GrpcExchange(Protocol):
     """One call in progress; messages are encoded protobuf."""
 
     async def send(self, message: bytes) -> None: ...
@@ -49,14 +49,14 @@ class Exchange(Protocol):
         ...
 
 
-class Caller(Protocol):
+class GrpcCaller(Protocol):
     """The services at the other end of a connection."""
 
     def supports(self, method: str) -> bool: ...
 
     def call(
         self, method: str, metadata: Metadata = ()
-    ) -> AbstractAsyncContextManager[Exchange]: ...
+    ) -> AbstractAsyncContextManager[GrpcExchange]: ...
 
 
 class CallFailed(SampanError):
@@ -77,7 +77,7 @@ def failure(code: Code, message: str, details: Sequence[AnyValue] = ()) -> CallF
     return CallFailed(Status(code, message, list(details)))
 
 
-def status_of(error: SampanError) -> Status:
+def make_status(error: SampanError) -> Status:
     if isinstance(error, CallFailed):
         return error.status
     code = next((_CODES[kind] for kind in type(error).__mro__ if kind in _CODES), Code.UNKNOWN)
@@ -85,7 +85,7 @@ def status_of(error: SampanError) -> Status:
     return Status(code, message)
 
 
-async def ask(caller: Caller, method: str, message: bytes, metadata: Metadata = ()) -> bytes:
+async def ask(caller: GrpcCaller, method: str, message: bytes, metadata: Metadata = ()) -> bytes:
     """Make a call with one message each way; return the reply. Raises CallFailed and
     SessionLost.
     """

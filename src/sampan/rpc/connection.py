@@ -33,15 +33,15 @@ from h2.exceptions import ProtocolError, StreamClosedError
 from h2.settings import SettingCodes
 
 from sampan.errors import Cancelled, Internal, SampanError
-from sampan.rpc.calls import Metadata, SessionLost, status_of
+from sampan.rpc.calls import Metadata, SessionLost, make_status
 from sampan.rpc.framing import Headers, make_trailers
 from sampan.rpc.inflow import FlowControlExceeded, Inflow
-from sampan.rpc.streams import Stream
+from sampan.rpc.streams import GrpcStream
 from sampan.wire.buildkit.common import Code, Status
 
 log = logging.getLogger(__name__)
 
-Handler = Callable[[Stream], Awaitable[None]]
+Handler = Callable[[GrpcStream], Awaitable[None]]
 
 Unexpected = Callable[[Exception, str], SampanError]  # with the path of the method
 
@@ -97,7 +97,7 @@ class GrpcConnection(asyncio.Protocol):
         self._connection = connection
         self._methods = methods
         self._unexpected = unexpected
-        self._streams: dict[int, Stream] = {}
+        self._streams: dict[int, GrpcStream] = {}
         self._tasks: dict[int, asyncio.Task[None]] = {}
         self._writable = asyncio.Event()
         self._writable.set()
@@ -146,12 +146,12 @@ class GrpcConnection(asyncio.Protocol):
     # --- calls to the other side ------------------------------------------------------------
 
     @asynccontextmanager
-    async def call(self, method: str, metadata: Metadata = ()) -> AsyncIterator[Stream]:
+    async def call(self, method: str, metadata: Metadata = ()) -> AsyncIterator[GrpcStream]:
         """Open a call to the other side; leaving the block early resets it."""
         if self.lost:
             raise SessionLost
         stream_id = self._h2.get_next_available_stream_id()
-        stream = self._streams[stream_id] = Stream(self, stream_id)
+        stream = self._streams[stream_id] = GrpcStream(self, stream_id)
         headers = [
             (":method", "POST"),
             (":scheme", "http"),
@@ -277,7 +277,7 @@ class GrpcConnection(asyncio.Protocol):
             task.cancel()
 
     def _accept(self, stream_id: int, headers: Headers) -> None:
-        stream = self._streams[stream_id] = Stream(self, stream_id)
+        stream = self._streams[stream_id] = GrpcStream(self, stream_id)
         stream.on_headers(headers)
         task = asyncio.ensure_future(self._serve(stream))
         self._tasks[stream_id] = task
@@ -291,7 +291,7 @@ class GrpcConnection(asyncio.Protocol):
         self._streams.pop(stream_id).settle()
         self._flush(self._inflow.forget(stream_id))
 
-    async def _serve(self, stream: Stream) -> None:
+    async def _serve(self, stream: GrpcStream) -> None:
         path = stream.headers.get(":path", "")
         method = self._methods.get(path)
         try:
@@ -313,12 +313,12 @@ class GrpcConnection(asyncio.Protocol):
         try:
             await work
         except SampanError as error:
-            return status_of(error)
+            return make_status(error)
         except Exception as error:  # noqa: BLE001 - the boundary of a call: `unexpected` logs it
-            return status_of(self._unexpected(error, path))
+            return make_status(self._unexpected(error, path))
         return Status(Code.OK)
 
-    def _answer(self, stream: Stream, status: Status) -> None:
+    def _answer(self, stream: GrpcStream, status: Status) -> None:
         head = [(":status", "200"), ("content-type", CONTENT_TYPE), *make_trailers(status)]
         self.write_headers(stream.id, head, end=True)
 

@@ -16,8 +16,8 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Protocol
 
 from sampan.errors import InvalidArgument
-from sampan.lib.tarstream import Entry, Kind
-from sampan.rpc.calls import Exchange, SessionLost
+from sampan.lib.tar.reader import TarEntry, TarKind
+from sampan.rpc.calls import GrpcExchange, SessionLost
 from sampan.wire.buildkit.protobuf import decode, encode
 from sampan.wire.buildkit.session import Packet, PacketType, Stat
 
@@ -26,18 +26,18 @@ NextPiece = Callable[[Iterator[bytes]], Awaitable[bytes]]  # b"" at the end
 
 # Go's os.FileMode, as far as kinds go.
 _MODES = {
-    Kind.REGULAR: 0,
-    Kind.DIRECTORY: 1 << 31,
-    Kind.SYMLINK: 1 << 27,
-    Kind.BLOCK_DEVICE: 1 << 26,
-    Kind.CHARACTER: 1 << 26 | 1 << 21,
-    Kind.FIFO: 1 << 25,
+    TarKind.REGULAR: 0,
+    TarKind.DIRECTORY: 1 << 31,
+    TarKind.SYMLINK: 1 << 27,
+    TarKind.BLOCK_DEVICE: 1 << 26,
+    TarKind.CHARACTER: 1 << 26 | 1 << 21,
+    TarKind.FIFO: 1 << 25,
 }
 _KINDS = {mode: kind for kind, mode in _MODES.items()}
 _KIND_BITS = 1 << 31 | 1 << 27 | 1 << 26 | 1 << 25 | 1 << 24 | 1 << 21 | 1 << 19
 _SPECIAL_BITS = ((1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000))
 
-SENDABLE = frozenset({*_MODES, Kind.HARD_LINK})
+SENDABLE = frozenset({*_MODES, TarKind.HARD_LINK})
 
 
 class SenderFailed(InvalidArgument):
@@ -46,7 +46,7 @@ class SenderFailed(InvalidArgument):
 
 
 class ReceiverSink(Protocol):
-    """The destination of the files that a `Receiver` gets."""
+    """The destination of the files that a `FileReceiver` gets."""
 
     def recall(self, said: bytes, /) -> bool:
         """Return whether the entry in this message is known already, with its content.
@@ -55,7 +55,7 @@ class ReceiverSink(Protocol):
         """
         ...
 
-    def announce(self, entry: Entry, said: bytes, /) -> int | None:
+    def announce(self, entry: TarEntry, said: bytes, /) -> int | None:
         """Record an entry; return its number if its content is wanted."""
         ...
 
@@ -63,21 +63,21 @@ class ReceiverSink(Protocol):
     def end(self, index: int) -> None: ...
 
 
-class Sender:
+class FileSender:
     """Sends a tree of files. `content` yields a file's bytes; `piece` awaits the next of them."""
 
     def __init__(
         self,
-        exchange: Exchange,
-        entries: Iterable[Entry],
-        content: Callable[[Entry], Iterator[bytes]],
+        exchange: GrpcExchange,
+        entries: Iterable[TarEntry],
+        content: Callable[[TarEntry], Iterator[bytes]],
         piece: NextPiece,
     ) -> None:
         self._exchange = exchange
         self._entries = entries
         self._content = content
         self._piece = piece
-        self._sent: list[Entry] = []
+        self._sent: list[TarEntry] = []
         self._wanted: asyncio.Queue[int | None] = asyncio.Queue()
 
     async def run(self) -> None:
@@ -89,7 +89,7 @@ class Sender:
         try:
             for entry in self._entries:
                 self._sent.append(entry)
-                await self._send(Packet(PacketType.STAT, stat_of(entry)))
+                await self._send(Packet(PacketType.STAT, make_stat(entry)))
             await self._send(Packet(PacketType.STAT))
             while (index := await self._wanted.get()) is not None:
                 await self._send_content(index)
@@ -127,8 +127,8 @@ class Sender:
         await self._exchange.send(encode(packet))
 
 
-class Receiver:
-    def __init__(self, exchange: Exchange, sink: ReceiverSink, on_progress: OnProgress) -> None:
+class FileReceiver:
+    def __init__(self, exchange: GrpcExchange, sink: ReceiverSink, on_progress: OnProgress) -> None:
         self._exchange = exchange
         self._sink = sink
         self._on_progress = on_progress
@@ -193,30 +193,30 @@ class Receiver:
             self._outgoing.put_nowait(Packet(PacketType.REQ, ID=index))
 
 
-def convert_stat(stat: Stat) -> Entry:
+def convert_stat(stat: Stat) -> TarEntry:
     """Convert fsutil's description of a file to a tar entry."""
-    kind = _KINDS.get(stat.mode & _KIND_BITS, Kind.UNKNOWN)
-    if kind is Kind.REGULAR and stat.linkname:
-        kind = Kind.HARD_LINK
+    kind = _KINDS.get(stat.mode & _KIND_BITS, TarKind.UNKNOWN)
+    if kind is TarKind.REGULAR and stat.linkname:
+        kind = TarKind.HARD_LINK
     mode = stat.mode & 0o777
     for bit, meaning in _SPECIAL_BITS:
         if stat.mode & bit:
             mode |= meaning
-    return Entry(
+    return TarEntry(
         name=stat.path,
         kind=kind,
         mode=mode,
         uid=stat.uid,
         gid=stat.gid,
-        size_bytes=stat.size if kind is Kind.REGULAR else 0,
+        size_bytes=stat.size if kind is TarKind.REGULAR else 0,
         mtime_ns=stat.modTime,
         link=stat.linkname,
         device=(stat.devmajor, stat.devminor),
-        xattrs=stat.xattrs if kind in {Kind.REGULAR, Kind.DIRECTORY} else {},
+        xattrs=stat.xattrs if kind in {TarKind.REGULAR, TarKind.DIRECTORY} else {},
     )
 
 
-def stat_of(entry: Entry) -> Stat:
+def make_stat(entry: TarEntry) -> Stat:
     """Convert a tar entry to fsutil's form, where a hard link is a regular file with a link
     name.
     """

@@ -4,13 +4,13 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from sampan.rpc.connection import Handler
-from sampan.rpc.streams import Stream
+from sampan.rpc.streams import GrpcStream
 from sampan.wire.buildkit.protobuf import Message, decode, encode
 
 Request = TypeVar("Request", bound=Message)
 
 
-async def read(stream: Stream, kind: type[Request]) -> Request:
+async def read(stream: GrpcStream, kind: type[Request]) -> Request:
     """Receive and decode the next message of a call."""
     return decode(kind, await stream.receive() or b"")
 
@@ -18,7 +18,7 @@ async def read(stream: Stream, kind: type[Request]) -> Request:
 def unary(kind: type[Request], method: Callable[[Request], Awaitable[Message]]) -> Handler:
     """Return the handler of a method with one request and one reply."""
 
-    async def handle(stream: Stream) -> None:
+    async def handle(stream: GrpcStream) -> None:
         reply = await method(await read(stream, kind))
         await stream.send(encode(reply))
 

@@ -9,7 +9,7 @@ import asyncio
 from contextlib import suppress
 
 from sampan.errors import SampanError
-from sampan.rpc.calls import Exchange
+from sampan.rpc.calls import GrpcExchange
 from sampan.wire.buildkit.common import BytesMessage
 from sampan.wire.buildkit.protobuf import decode, encode
 
@@ -68,7 +68,7 @@ class Tunnel:
 
 
 class Nested(Tunnel):
-    def __init__(self, exchange: Exchange) -> None:
+    def __init__(self, exchange: GrpcExchange) -> None:
         super().__init__()
         self._exchange = exchange
 

@@ -30,7 +30,7 @@ class StreamLink(Protocol):
     def acknowledge(self, stream_id: int, size_bytes: int) -> None: ...
 
 
-class Stream:
+class GrpcStream:
     """One gRPC call. `headers` are the first that came, in lower case; the last value wins."""
 
     def __init__(self, link: StreamLink, stream_id: int) -> None:

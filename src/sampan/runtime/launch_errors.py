@@ -60,7 +60,9 @@ def choose_exit_code(cause: str) -> int:
     return 128
 
 
-def launch_failed(text: str, *, runtime: str, command: str, verb: str = "create") -> LaunchFailed:
+def make_launch_error(
+    text: str, *, runtime: str, command: str, verb: str = "create"
+) -> LaunchFailed:
     """Return Docker's error for the runtime's output. `verb` is "create" or "exec"."""
     cause = extract_cause(text, command)
     code = choose_exit_code(cause)

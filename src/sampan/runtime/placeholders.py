@@ -1,11 +1,11 @@
 """The mount points and marker files that every container's root file system gets.
 
 Before it mounts /proc or binds /etc/hosts, the OCI runtime creates the directory or an empty file
-if the image has none. `lay` makes some of them itself, with Docker's modes, and two that programs
-look for: /.dockerenv (am I in a container?) and /etc/mtab (what is mounted?). All of them end up in
-the container's writable layer, where they would show in `diff` and in images made from it. Docker
-keeps them in a layer of their own; we name them here and the readers of a writable layer leave them
-out.
+if the image has none. `create_placeholders` makes some of them itself, with Docker's modes, and two
+that programs look for: /.dockerenv (am I in a container?) and /etc/mtab (what is mounted?). All of
+them end up in the container's writable layer, where they would show in `diff` and in images made
+from it. Docker keeps them in a layer of their own; we name them here and the readers of a writable
+layer leave them out.
 """
 
 import errno
@@ -39,7 +39,7 @@ DIRECTORIES = (
 )
 
 
-def lay(root: Path) -> None:
+def create_placeholders(root: Path) -> None:
     """Create /.dockerenv, /etc/mtab and the mount points in /etc where the image lacks them.
 
     An image in which they can't be made (its /etc is a file) goes without. Raises OSError (EROFS)
@@ -78,7 +78,7 @@ def _touch(name: str, folder: int) -> None:
         os.fchmod(made, 0o755)
 
 
-def placeholders(upper: Path, lowers: Sequence[Path]) -> frozenset[str]:
+def find_placeholders(upper: Path, lowers: Sequence[Path]) -> frozenset[str]:
     """Return the paths in `upper`, relative to it, that are only mount points or lead to one.
 
     An empty file (or /etc/mtab) that no lower layer has; an empty directory (but for other

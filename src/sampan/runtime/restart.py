@@ -18,7 +18,7 @@ _NAMES = ("", "no", "always", "on-failure", "unless-stopped")
 
 
 @dataclass(frozen=True, slots=True)
-class Decision:
+class RestartDecision:
     restart: bool
     delay_s: float  # before it, and the base of the next one
     reason: str
@@ -38,7 +38,7 @@ def check(policy: RestartSettings, *, auto_remove: bool) -> None:
         raise InvalidArgument("can't create 'AutoRemove' container with restart policy")
 
 
-def after_exit(
+def decide_after_exit(
     policy: RestartSettings,
     *,
     exit_code: int,
@@ -46,20 +46,20 @@ def after_exit(
     restart_count: int,
     last_delay_s: float,
     stopped_by_user: bool,
-) -> Decision:
+) -> RestartDecision:
     """Decide whether and when to restart an ended container. `last_delay_s` is 0 before its first
     restart.
     """
     wanted, reason = _decide(policy, exit_code, restart_count)
     if stopped_by_user:
-        return Decision(False, 0.0, "stopped by the user")
+        return RestartDecision(False, 0.0, "stopped by the user")
     if not wanted:
-        return Decision(False, 0.0, reason)
+        return RestartDecision(False, 0.0, reason)
     if run_s >= GOOD_RUN_S or not last_delay_s:
         delay_s = FIRST_DELAY_S
     else:
         delay_s = min(last_delay_s * 2, MAX_DELAY_S)
-    return Decision(True, delay_s, reason)
+    return RestartDecision(True, delay_s, reason)
 
 
 def _decide(policy: RestartSettings, exit_code: int, restart_count: int) -> tuple[bool, str]:
@@ -78,14 +78,14 @@ def _decide(policy: RestartSettings, exit_code: int, restart_count: int) -> tupl
             return False, "no policy"
 
 
-def at_daemon_start(
+def decide_at_daemon_start(
     policy: RestartSettings,
     *,
     was_running: bool,
     exit_code: int,
     restart_count: int,
     stopped_by_user: bool,
-) -> Decision:
+) -> RestartDecision:
     """Decide whether to start a stopped container when the daemon comes up.
 
     `always` starts again even after a manual stop, `unless-stopped` doesn't; `on-failure` only
@@ -93,13 +93,13 @@ def at_daemon_start(
     """
     match policy.Name:
         case "always":
-            return Decision(True, 0.0, "policy always")
+            return RestartDecision(True, 0.0, "policy always")
         case "unless-stopped":
             if stopped_by_user:
-                return Decision(False, 0.0, "stopped by the user")
-            return Decision(True, 0.0, "policy unless-stopped")
+                return RestartDecision(False, 0.0, "stopped by the user")
+            return RestartDecision(True, 0.0, "policy unless-stopped")
         case "on-failure":
             wanted, reason = _decide(policy, exit_code, restart_count)
-            return Decision(wanted and (was_running or exit_code != 0), 0.0, reason)
+            return RestartDecision(wanted and (was_running or exit_code != 0), 0.0, reason)
         case _:
-            return Decision(False, 0.0, "no policy")
+            return RestartDecision(False, 0.0, "no policy")

@@ -15,9 +15,9 @@ from pathlib import Path
 
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib import needs
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.log import fields
-from sampan.lib.workers import Workers
 from sampan.linux import scopes
 
 CALL_S = 20.0
@@ -134,13 +134,13 @@ class RuntimeProgram:
             log.info(fields("runtime delete", id=container_id, why=text))
 
 
-def version(path: str) -> str:
+def read_version(path: str) -> str:
     """Return the version that the program reports, e.g. "1.8.1"; "" if it doesn't run."""
     words = _ask_version(path).split()
     return words[2] if len(words) > 2 and words[1] == "version" else ""
 
 
-def knows_systemd(path: str) -> bool:
+def has_systemd_support(path: str) -> bool:
     """Return whether the runtime can have systemd make cgroups; crun may be built without that."""
     said = _ask_version(path)
     return not said.startswith("crun ") or "+SYSTEMD" in said.split()

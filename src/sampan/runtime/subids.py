@@ -64,7 +64,7 @@ def find_ids(text: str, make_user: MakeUser, etc: Path = ETC) -> IdMap | None:
     return IdMap(uids, gids)
 
 
-def ids_of_root(uid: int, gid: int, etc: Path = ETC) -> IdMap:
+def find_ids_of_root(uid: int, gid: int, etc: Path = ETC) -> IdMap:
     """Return the mapping whose root is `uid` and `gid`: all ranges of their owner, or 65536 ids
     from there.
     """
@@ -87,7 +87,7 @@ def check(text: str, etc: Path = ETC) -> None:
         find_ids(text, lambda _: None, etc)
 
 
-def warnings(ids: IdMap) -> list[str]:
+def list_warnings(ids: IdMap) -> list[str]:
     """Return warnings if the mapping has fewer users or groups than images expect."""
     found = []
     for kind, ranges in (("users", ids.uids), ("groups", ids.gids)):

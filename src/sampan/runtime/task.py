@@ -1,9 +1,9 @@
 """One run of a container, seen from the daemon: a conversation with its monitor.
 
-A `Task` comes from `TaskService.create` (monitor there, nothing runs; `launch` starts it) or from
-`TaskService.adopt` (runs already). It may be used by many callers at once. Its exit status is set
-exactly once: by the monitor's word, or, when the monitor was killed, by `_bury`, which ends the
-container and records status 137 in the monitor's place. Who hears of it makes it durable before
+A `ContainerTask` comes from `TaskService.create` (monitor there, nothing runs; `launch` starts it)
+or from `TaskService.adopt` (runs already). It may be used by many callers at once. Its exit status
+is set exactly once: by the monitor's word, or, when the monitor was killed, by `_bury`, which ends
+the container and records status 137 in the monitor's place. Who hears of it makes it durable before
 telling anybody: the monitor's record may come a moment later.
 """
 
@@ -21,12 +21,13 @@ from pathlib import Path
 from typing import Any
 
 from sampan.errors import Conflict, Internal, Unavailable
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.lib.spans import note, span
-from sampan.lib.workers import Workers
 from sampan.linux.pidfd import PidFd
+from sampan.runtime.cgroup_warmup import GroupWarmth
 from sampan.runtime.exec_task import ExecTask, ensure_crun_root, make_request
-from sampan.runtime.launch_errors import launch_failed
+from sampan.runtime.launch_errors import make_launch_error
 from sampan.runtime.monitor import exitfile
 from sampan.runtime.monitor.client import connect, end_monitor, request_line
 from sampan.runtime.monitor.control import (
@@ -37,8 +38,7 @@ from sampan.runtime.monitor.control import (
 )
 from sampan.runtime.runtimes import RuntimeProgram
 from sampan.runtime.streams import TaskStream
-from sampan.runtime.task_spec import ExecSpec, ExitStatus, TaskSpec
-from sampan.runtime.warmth import GroupWarmth
+from sampan.runtime.task_spec import ContainerTaskSpec, ExecSpec, ExitStatus
 
 READY_S = 15.0
 GONE_S = 30.0
@@ -53,10 +53,10 @@ def _ignore() -> None:
     return
 
 
-class Task:
+class ContainerTask:
     def __init__(
         self,
-        spec: TaskSpec,
+        spec: ContainerTaskSpec,
         program: RuntimeProgram,
         *,
         workers: Workers,
@@ -135,7 +135,7 @@ class Task:
             note("start.runtime create", before_ns / 1e9, between_ns / 1e9)
             note("start.runtime start", between_ns / 1e9, after_ns / 1e9)
         except MonitorRefused as error:
-            raise launch_failed(
+            raise make_launch_error(
                 error.message, runtime=self.program.name, command=self._read_command()
             ) from error
         except MonitorGone:
@@ -222,7 +222,9 @@ class Task:
         return TaskStream(sock)
 
     def expect_exec(self) -> None:
-        """Prepare the kernel for an exec that follows in some milliseconds (see warmth.py)."""
+        """Prepare the kernel for an exec that follows in some milliseconds (see
+        cgroup_warmup.py).
+        """
         self._warmth.expect_moves()
 
     async def exec(self, spec: ExecSpec) -> ExecTask:
@@ -264,7 +266,7 @@ class Task:
         if "is not running" in answer.get("error", ""):  # the monitor's and crun's words
             raise MonitorGone(answer["error"])
         if "error" in answer:
-            raise launch_failed(
+            raise make_launch_error(
                 answer["error"],
                 runtime=self.program.name,
                 command=str(spec.process["args"][0]),
@@ -390,7 +392,7 @@ def _resolve(future: "asyncio.Future[Any]", value: object) -> None:
         future.set_result(value)
 
 
-def read_exit(spec: TaskSpec) -> ExitStatus | None:
+def read_exit(spec: ContainerTaskSpec) -> ExitStatus | None:
     """Return the durable record of the task's end, if there is one."""
     try:
         record = json.loads((spec.state_dir / exitfile.NAME).read_bytes())
@@ -399,7 +401,7 @@ def read_exit(spec: TaskSpec) -> ExitStatus | None:
     return ExitStatus(record["code"], record["exited_ns"], record["oom_killed"])
 
 
-def write_exit(spec: TaskSpec, code: int) -> ExitStatus:
+def write_exit(spec: ContainerTaskSpec, code: int) -> ExitStatus:
     """Record an end in the monitor's place; an earlier record wins."""
     folder = os.open(spec.state_dir, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

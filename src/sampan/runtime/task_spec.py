@@ -30,7 +30,7 @@ class RemoteLog:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TaskSpec:
+class ContainerTaskSpec:
     """One run of a container. `bundle` holds config.json; `state_dir` is made for the task."""
 
     id: str

@@ -20,42 +20,42 @@ from typing import Any
 
 import msgspec
 
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.lib.log import fields
-from sampan.lib.workers import Workers
 from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout, find_own_procs_file
 from sampan.linux.pidfd import read_start_tick
+from sampan.runtime.cgroup_warmup import GroupWarmth
 from sampan.runtime.exec_task import ExecTask
 from sampan.runtime.log_sender import LogSenderProcess
 from sampan.runtime.monitor import files, runningfile
 from sampan.runtime.monitor.client import Zygote, connect, end_monitor
 from sampan.runtime.monitor.control import MonitorGone
 from sampan.runtime.runtimes import RuntimeProgram
-from sampan.runtime.sealed import SealedPrograms
-from sampan.runtime.seccomp import SeccompPrograms
+from sampan.runtime.sealed_programs import SealedPrograms
+from sampan.runtime.spec.seccomp import SeccompPrograms
 from sampan.runtime.streams import TaskStream
-from sampan.runtime.task import KILLED, Task, read_exit, write_exit
+from sampan.runtime.task import KILLED, ContainerTask, read_exit, write_exit
 from sampan.runtime.task_spec import (
+    ContainerTaskSpec,
     ExecSpec,
     ExitStatus,
     LaunchFailed,
     LogTarget,
     RemoteLog,
-    TaskSpec,
 )
-from sampan.runtime.warmth import GroupWarmth
 
 __all__ = [
+    "ContainerTask",
+    "ContainerTaskSpec",
     "ExecSpec",
     "ExecTask",
     "ExitStatus",
     "LaunchFailed",
     "LogTarget",
     "RemoteLog",
-    "Task",
     "TaskService",
-    "TaskSpec",
     "TaskStream",
 ]
 
@@ -90,7 +90,7 @@ class TaskService:
         self._workers = workers or Workers(4)
         self._programs = SeccompPrograms()
         self._sealed = SealedPrograms()
-        self._monitors = self._layout.tracking_folders(monitors) if monitors else []
+        self._monitors = self._layout.list_tracking_folders(monitors) if monitors else []
         groups = [folder / "cgroup.procs" for folder in self._monitors]
         self._zygote = Zygote(python, groups)
         self._log_sender = LogSenderProcess(log_queues or root / "log-queues", python, groups)
@@ -118,10 +118,12 @@ class TaskService:
         self._sealed.close()
 
     def warm_up(self) -> None:
-        """Prepare the kernel for a container or an exec that is about to start (see warmth.py)."""
+        """Prepare the kernel for a container or an exec that is about to start (see
+        cgroup_warmup.py).
+        """
         self._warmth.expect_moves()
 
-    async def create(self, spec: TaskSpec) -> Task:
+    async def create(self, spec: ContainerTaskSpec) -> ContainerTask:
         """Start a monitor for `spec` and wait until it listens; nothing is launched yet."""
         task = await self.begin(spec)
         try:
@@ -132,7 +134,7 @@ class TaskService:
             raise
         return task
 
-    async def begin(self, spec: TaskSpec) -> Task:
+    async def begin(self, spec: ContainerTaskSpec) -> ContainerTask:
         """Start a monitor for `spec`; the caller waits with the task's `await_ready`."""
         self.warm_up()
         if isinstance(spec.log, RemoteLog):
@@ -147,7 +149,7 @@ class TaskService:
             raise
         return task
 
-    def _prepare(self, spec: TaskSpec, program: RuntimeProgram) -> None:
+    def _prepare(self, spec: ContainerTaskSpec, program: RuntimeProgram) -> None:
         """Create or empty the state folder, and write the monitor's task.json."""
         try:
             spec.state_dir.mkdir(parents=True, mode=0o700)
@@ -158,7 +160,9 @@ class TaskService:
                 self._programs.annotate(config)
         files.write(f"{spec.state_dir}/task.json", self._render_task_file(spec, program))
 
-    async def adopt(self, task_id: str, spec: TaskSpec) -> Task | ExitStatus | None:
+    async def adopt(
+        self, task_id: str, spec: ContainerTaskSpec
+    ) -> ContainerTask | ExitStatus | None:
         """Find a task after the daemon's restart: return it if it runs, else its exit status, or
         None if it was never launched.
 
@@ -175,13 +179,13 @@ class TaskService:
         await self._delete(spec)
         return recorded
 
-    async def discard(self, spec: TaskSpec) -> None:
+    async def discard(self, spec: ContainerTaskSpec) -> None:
         """Remove what is left of a task that doesn't run any more. Idempotent."""
         if spec.state_dir.exists():
             await self._delete(spec)
             shutil.rmtree(spec.state_dir, ignore_errors=True)
 
-    async def _reach(self, spec: TaskSpec) -> Task | None:
+    async def _reach(self, spec: ContainerTaskSpec) -> ContainerTask | None:
         """Return the running task; None if its monitor is gone or nothing runs."""
         try:
             sock = await connect(spec.state_dir)
@@ -204,7 +208,9 @@ class TaskService:
         await task.detach()
         return None
 
-    async def _await_answer(self, spec: TaskSpec, answer: "asyncio.Task[dict[str, Any]]") -> bool:
+    async def _await_answer(
+        self, spec: ContainerTaskSpec, answer: "asyncio.Task[dict[str, Any]]"
+    ) -> bool:
         """Return whether the monitor answers in time. All silent monitors share one time budget."""
         is_running = (spec.state_dir / runningfile.NAME).exists()  # nothing is lost by going on
         limit_s = max(self._patience_s, LEAST_PATIENCE_S if is_running else START_PATIENCE_S)
@@ -215,8 +221,8 @@ class TaskService:
         return answer.done()
 
     async def _reach_silent(
-        self, spec: TaskSpec, task: Task, answer: "asyncio.Task[dict[str, Any]]"
-    ) -> Task | None:
+        self, spec: ContainerTaskSpec, task: ContainerTask, answer: "asyncio.Task[dict[str, Any]]"
+    ) -> ContainerTask | None:
         """Adopt a silent monitor's container; if none runs, kill the monitor and return None."""
         running = _read_running(spec)
         if running is not None and read_exit(spec) is None:
@@ -228,7 +234,7 @@ class TaskService:
         await end_monitor(spec.state_dir)
         return None
 
-    async def _end_orphan(self, spec: TaskSpec) -> ExitStatus | None:
+    async def _end_orphan(self, spec: ContainerTaskSpec) -> ExitStatus | None:
         """Kill a container whose monitor died without an exit record; record status 137."""
         if not (spec.state_dir / runningfile.NAME).exists():
             return None
@@ -237,7 +243,7 @@ class TaskService:
         await self._delete(spec)
         return write_exit(spec, KILLED)
 
-    async def _delete(self, spec: TaskSpec) -> None:
+    async def _delete(self, spec: ContainerTaskSpec) -> None:
         """Leave nothing in the runtime. One that hangs is no reason for the daemon not to start."""
         limit_s = max(self._delete_patience_s, LEAST_DELETE_PATIENCE_S)
         try:
@@ -246,10 +252,12 @@ class TaskService:
             self._delete_patience_s -= limit_s
             log.warning(fields("runtime delete hangs", id=spec.id))
 
-    def _make_task(self, spec: TaskSpec) -> Task:
-        return Task(spec, self._make_program(spec), workers=self._workers, warmth=self._warmth)
+    def _make_task(self, spec: ContainerTaskSpec) -> ContainerTask:
+        return ContainerTask(
+            spec, self._make_program(spec), workers=self._workers, warmth=self._warmth
+        )
 
-    def _make_program(self, spec: TaskSpec) -> RuntimeProgram:
+    def _make_program(self, spec: ContainerTaskSpec) -> RuntimeProgram:
         return RuntimeProgram(
             spec.runtime_path,
             spec.runtime_args,
@@ -258,7 +266,7 @@ class TaskService:
             group=spec.cgroup_path,
         )
 
-    def _render_task_file(self, spec: TaskSpec, program: RuntimeProgram) -> bytes:
+    def _render_task_file(self, spec: ContainerTaskSpec, program: RuntimeProgram) -> bytes:
         oom_file = self._layout.oom_file(spec.cgroup_path) if spec.cgroup_path else None
         beside = spec.log.path.parent if isinstance(spec.log, LogTarget) else spec.state_dir
         task = {
@@ -278,7 +286,7 @@ class TaskService:
         return json.dumps(task).encode()
 
 
-def _read_running(spec: TaskSpec) -> dict[str, Any] | None:
+def _read_running(spec: ContainerTaskSpec) -> dict[str, Any] | None:
     """Return the monitor's record of the container's process; None if that process is gone."""
     try:
         running: dict[str, Any] = json.loads((spec.state_dir / runningfile.NAME).read_bytes())
@@ -295,7 +303,7 @@ class _Config(msgspec.Struct):
     linux: _Linux
 
 
-def _restore_cgroup(spec: TaskSpec) -> TaskSpec:
+def _restore_cgroup(spec: ContainerTaskSpec) -> ContainerTaskSpec:
     """Return the spec with its bundle's cgroup, which other settings may have chosen."""
     try:
         config = msgspec.json.decode((spec.bundle / "config.json").read_bytes(), type=_Config)
@@ -304,7 +312,7 @@ def _restore_cgroup(spec: TaskSpec) -> TaskSpec:
     return replace(spec, cgroup_path=scopes.parse_cgroups_path(config.linux.cgroupsPath))
 
 
-def _clear(spec: TaskSpec) -> None:
+def _clear(spec: ContainerTaskSpec) -> None:
     """Remove an earlier run's files; the new bundle may be in the same folder."""
     for path in spec.state_dir.iterdir():
         if path == spec.bundle:

@@ -27,7 +27,7 @@ from sampan.lib.spans import span
 from sampan.server.call import BODY_LIMIT_BYTES, EngineCall
 from sampan.server.connection import ClientConnection, Hangups, NoResponse
 from sampan.server.errors import PageNotFound, convert_error, find_status, make_error_response
-from sampan.server.routes import Route, RouteTable
+from sampan.server.routes import EngineRoute, RouteTable
 from sampan.server.tls import TlsLink
 from sampan.wire.versions import MAXIMUM, REPORTED_VERSION, split_path
 
@@ -90,7 +90,7 @@ class ApiServer:
 
     def __init__(
         self,
-        routes: Iterable[Route],
+        routes: Iterable[EngineRoute],
         *,
         more_follow: bool = False,
         experimental: bool = False,
@@ -110,7 +110,7 @@ class ApiServer:
         self._listeners: list[asyncio.Server] = []
         self._is_closing = False
 
-    def add(self, routes: Iterable[Route]) -> None:
+    def add(self, routes: Iterable[EngineRoute]) -> None:
         """Add the remaining routes, and release the requests that waited for them."""
         self._routes += routes
         self._table = RouteTable(self._routes)

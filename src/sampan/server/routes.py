@@ -24,7 +24,7 @@ _HOLE = re.compile(r"\{(\w+)(?::(\.\*))?\}")
 
 
 @dataclass(frozen=True, slots=True)
-class Route:
+class EngineRoute:
     """One endpoint. Clients with an API version before `since` get 'page not found'."""
 
     method: str
@@ -43,7 +43,7 @@ def _compile_template(template: str) -> re.Pattern[str]:
     return re.compile("".join(parts))
 
 
-def _is_greedy(route: Route) -> bool:
+def _is_greedy(route: EngineRoute) -> bool:
     return any(hole[2] for hole in _HOLE.finditer(route.template))
 
 
@@ -55,9 +55,9 @@ def _cut_first_segment(path: str) -> str:
 class RouteTable:
     """The routes of a server, indexed for lookup. Immutable."""
 
-    def __init__(self, routes: Iterable[Route]) -> None:
-        self._literal: dict[tuple[str, str], Route] = {}
-        self._open: dict[tuple[str, str], list[tuple[re.Pattern[str], Route]]] = {}
+    def __init__(self, routes: Iterable[EngineRoute]) -> None:
+        self._literal: dict[tuple[str, str], EngineRoute] = {}
+        self._open: dict[tuple[str, str], list[tuple[re.Pattern[str], EngineRoute]]] = {}
         for route in sorted(routes, key=_is_greedy):  # sorting is stable
             if "{" not in route.template:
                 self._literal[route.method, route.template] = route
@@ -67,7 +67,7 @@ class RouteTable:
 
     def find(
         self, method: str, path: str, version: ApiVersion
-    ) -> tuple[Route, Mapping[str, str]] | None:
+    ) -> tuple[EngineRoute, Mapping[str, str]] | None:
         """Return the route for a request, with the values of its template's holes."""
         literal = self._literal.get((method, path))
         if literal is not None and version >= literal.since:

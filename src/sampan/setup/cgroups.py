@@ -5,8 +5,8 @@ machine with both, the engine mounts the controllers that version 2 still holds 
 they aren't missing.
 """
 
-from sampan.linux.cgroups import CgroupLayout, Version
-from sampan.setup.findings import Finding, Status
+from sampan.linux.cgroups import CgroupLayout, CgroupVersion
+from sampan.setup.findings import Finding, FindingStatus
 
 # what a container's limits need: (version 1's name, version 2's name, why)
 _CONTROLLERS = (
@@ -25,14 +25,14 @@ def check_cgroups(layout: CgroupLayout) -> list[Finding]:
 
 def _check_hierarchies(layout: CgroupLayout) -> Finding:
     mounted, lacking = True, []
-    if layout.version is Version.V2:
+    if layout.version is CgroupVersion.V2:
         mounted = bool(layout.unified and (layout.unified / "cgroup.controllers").exists())
     else:
         lacking = [name for name in _KEPT_ON_V1 if not _has_controller(layout, name, name)]
     whole = mounted and not lacking
     return Finding(
         name="cgroups",
-        status=Status.OK if whole else Status.MISSING,
+        status=FindingStatus.OK if whole else FindingStatus.MISSING,
         found=_describe_layout(layout, lacking) if mounted else "not mounted",
         why="limits, counting, pausing, devices",
         remedy="" if whole else "mount /sys/fs/cgroup (the packages systemd, cgroupfs-mount do)",
@@ -41,7 +41,7 @@ def _check_hierarchies(layout: CgroupLayout) -> Finding:
 
 def _describe_layout(layout: CgroupLayout, lacking: list[str]) -> str:
     said = {"v1": "version 1", "v2": "version 2", "hybrid": "versions 1 and 2"}[layout.version]
-    moved = layout.on_unified()
+    moved = layout.list_unified_controllers()
     if lacking:
         return f"{said}, without {' '.join(lacking)}"
     return f"{said}; the engine moves {' '.join(moved)} to version 1" if moved else said
@@ -49,10 +49,10 @@ def _describe_layout(layout: CgroupLayout, lacking: list[str]) -> str:
 
 def _check_limits(layout: CgroupLayout) -> Finding:
     absent = [entry for entry in _CONTROLLERS if not _has_controller(layout, *entry[:2])]
-    names = [two if layout.version is Version.V2 else one for one, two, _ in absent]
+    names = [two if layout.version is CgroupVersion.V2 else one for one, two, _ in absent]
     return Finding(
         name="limits",
-        status=Status.OPTIONAL if absent else Status.OK,
+        status=FindingStatus.OPTIONAL if absent else FindingStatus.OK,
         found=f"no controller {' '.join(names)}" if absent else "all controllers",
         why=", ".join(flags for _, _, flags in absent) or "--memory, --cpus, --pids-limit",
         remedy="boot parameters (cgroup_enable=memory) or the kernel" if absent else "",
@@ -61,8 +61,8 @@ def _check_limits(layout: CgroupLayout) -> Finding:
 
 def _has_controller(layout: CgroupLayout, one: str, two: str) -> bool:
     """Return whether a controller is usable, given its names in versions 1 and 2."""
-    name = two if layout.version is Version.V2 else one
+    name = two if layout.version is CgroupVersion.V2 else one
     try:
-        return layout.has(name) or two in layout.on_unified()
+        return layout.has(name) or two in layout.list_unified_controllers()
     except OSError:
         return False

@@ -13,7 +13,7 @@ from enum import StrEnum
 from sampan.lib.needs import Need
 
 
-class Status(StrEnum):
+class FindingStatus(StrEnum):
     OK = "ok"
     MISSING = "missing"
     OPTIONAL = "optional"
@@ -25,7 +25,7 @@ class Finding:
     """One checked thing: `found` describes its state, `why` its purpose, `remedy` the fix."""
 
     name: str
-    status: Status
+    status: FindingStatus
     found: str
     why: str
     area: str = "engine"
@@ -33,15 +33,15 @@ class Finding:
     need: Need | None = None  # that a package can satisfy
 
 
-def rate_absence(*, required: bool) -> Status:
-    return Status.MISSING if required else Status.OPTIONAL
+def rate_absence(*, required: bool) -> FindingStatus:
+    return FindingStatus.MISSING if required else FindingStatus.OPTIONAL
 
 
-def would_run(findings: Sequence[Finding]) -> bool:
+def can_engine_run(findings: Sequence[Finding]) -> bool:
     """Return whether an engine would run here: nothing needed is missing or unknown."""
-    return all(finding.status in {Status.OK, Status.OPTIONAL} for finding in findings)
+    return all(finding.status in {FindingStatus.OK, FindingStatus.OPTIONAL} for finding in findings)
 
 
-def needs_of(findings: Sequence[Finding], *statuses: Status) -> list[Need]:
+def list_needs(findings: Sequence[Finding], *statuses: FindingStatus) -> list[Need]:
     """Return the installable programs and libraries of the findings with these statuses."""
     return [each.need for each in findings if each.need is not None and each.status in statuses]

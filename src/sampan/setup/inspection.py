@@ -10,13 +10,13 @@ from pathlib import Path
 
 from sampan.lib import needs
 from sampan.linux.cgroups import CgroupLayout
-from sampan.linux.mountinfo import mount_of
+from sampan.linux.mountinfo import find_mount
 from sampan.setup import cgroups, kernel, machine, neighbours, programs
-from sampan.setup.findings import Finding, Status
+from sampan.setup.findings import Finding, FindingStatus
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class EnginePlaces:
     """The data root, socket address and default bridge that the engine would use."""
 
     data_root: Path
@@ -24,11 +24,11 @@ class Place:
     bridge: str
 
 
-def inspect(place: Place, family: str) -> list[Finding]:
+def inspect(place: EnginePlaces, family: str) -> list[Finding]:
     """Check this machine. `family` is its package manager, for the commands in remedies."""
     layout = CgroupLayout.detect()
     # what version 2 still holds bars crun until the engine has moved it
-    runtime = "" if layout.on_unified() else needs.RUNTIME.find()
+    runtime = "" if layout.list_unified_controllers() else needs.RUNTIME.find()
     answers = (
         {}
         if os.geteuid()
@@ -49,14 +49,14 @@ def _report_container(runtime: str, answers: Mapping[str, str]) -> Finding:
     said = answers["container"]
     return Finding(
         name="a container",
-        status=Status.MISSING if said else Status.OK,
+        status=FindingStatus.MISSING if said else FindingStatus.OK,
         found=said or f"started and ended by {Path(runtime).name}",
         why="the host's `true`, with namespaces and limits",
     )
 
 
 def _read_file_system_type(data_root: Path) -> str:
-    point = mount_of(machine.find_existing_folder(data_root)).point
+    point = find_mount(machine.find_existing_folder(data_root)).point
     rows = Path("/proc/self/mountinfo").read_text().splitlines()
     kinds = [row.partition(" - ")[2].split()[0] for row in rows if row.split()[4] == point]
     return kinds[-1] if kinds else ""

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from sampan.setup.findings import Finding, Status, rate_absence
+from sampan.setup.findings import Finding, FindingStatus, rate_absence
 
 _TRIAL_S = 60.0
 
@@ -102,16 +102,16 @@ def check_feature(
     absent = [name for name in feature.options if name not in options] if options else []
     if feature.key in answers:
         said = answers[feature.key]
-        status = rate_absence(required=feature.required) if said else Status.OK
+        status = rate_absence(required=feature.required) if said else FindingStatus.OK
         found = said or "works"
     elif absent:
         status, found = rate_absence(required=feature.required), "not in this kernel"
     elif not feature.options:
-        status, found = Status.OK, "goes by the kernel's version"
+        status, found = FindingStatus.OK, "goes by the kernel's version"
     elif options:
-        status, found = Status.OK, "in this kernel's configuration"
+        status, found = FindingStatus.OK, "in this kernel's configuration"
     else:
-        status = Status.UNKNOWN if feature.required else Status.OPTIONAL
+        status = FindingStatus.UNKNOWN if feature.required else FindingStatus.OPTIONAL
         found = "not tried"
     return Finding(
         name=feature.name,
@@ -123,8 +123,8 @@ def check_feature(
     )
 
 
-def _suggest_remedy(status: Status, absent: list[str]) -> str:
-    if status is Status.OK:
+def _suggest_remedy(status: FindingStatus, absent: list[str]) -> str:
+    if status is FindingStatus.OK:
         return ""
     if absent:
         return f"a kernel with {' '.join(f'CONFIG_{name}' for name in absent)}"

@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from sampan.linux.sysctl import read_sysctl
-from sampan.runtime import apparmor
-from sampan.runtime.facts import own_capabilities
-from sampan.setup.findings import Finding, Status
+from sampan.runtime.spec import apparmor
+from sampan.runtime.spec.facts import parse_capabilities
+from sampan.setup.findings import Finding, FindingStatus
 
 _GIB = 1 << 30
 LEAST_FREE_BYTES, ROOMY_BYTES = _GIB // 2, 5 * _GIB
@@ -23,7 +23,7 @@ def check_machine() -> list[Finding]:
         _check_kernel_version(platform.release()),
         Finding(
             name="python",
-            status=Status.OK,  # or this line wouldn't be reached
+            status=FindingStatus.OK,  # or this line wouldn't be reached
             found=f"{platform.python_version()}, SQLite {sqlite3.sqlite_version}",
             why="Sampan is written in it (3.11 or later)",
         ),
@@ -38,7 +38,7 @@ def _check_kernel_version(release: str) -> Finding:
     new = tuple(int(part) for part in parts[:2] if part.isdecimal()) >= _OLDEST_KERNEL
     return Finding(
         name="kernel",
-        status=Status.OK if new else Status.MISSING,
+        status=FindingStatus.OK if new else FindingStatus.MISSING,
         found=release,
         why="Linux 5.12 or later",
         remedy="" if new else "a newer kernel",
@@ -52,15 +52,17 @@ def is_machines_root(uid_map: str) -> bool:
 
 def check_privileges(status: str, uid_map: str) -> Finding:
     """Check that root has the capabilities that an engine needs; `status` is /proc/self/status."""
-    held = own_capabilities(status)
+    held = parse_capabilities(status)
     name, why = "privileges", "an engine runs as root; containers get no more than it has"
     if os.geteuid():
-        return Finding(name=name, status=Status.OK, found="this check doesn't run as root", why=why)
+        return Finding(
+            name=name, status=FindingStatus.OK, found="this check doesn't run as root", why=why
+        )
     vital = [each for each in ("CAP_SYS_ADMIN", "CAP_NET_ADMIN") if each not in held]
     if vital or not is_machines_root(uid_map):
         return Finding(
             name=name,
-            status=Status.MISSING,
+            status=FindingStatus.MISSING,
             found=f"root without {' '.join(vital)}" if vital else "root of a user namespace only",
             why=why,
             remedy="a machine of its own, or a privileged container",
@@ -68,17 +70,17 @@ def check_privileges(status: str, uid_map: str) -> Finding:
     limits = "CAP_SYS_RESOURCE" in held
     return Finding(
         name=name,
-        status=Status.OK if limits else Status.OPTIONAL,
+        status=FindingStatus.OK if limits else FindingStatus.OPTIONAL,
         found="root" if limits else "root without CAP_SYS_RESOURCE: no limit can be raised",
         why=why,
     )
 
 
 def _check_apparmor() -> Finding:
-    on = apparmor.enabled()
+    on = apparmor.is_enabled()
     return Finding(
         name="AppArmor",
-        status=Status.OK if on else Status.OPTIONAL,
+        status=FindingStatus.OK if on else FindingStatus.OPTIONAL,
         found="on" if on else "not in use",
         why="confines containers; --security-opt apparmor=PROFILE",
     )
@@ -90,13 +92,13 @@ def _check_network_settings() -> list[Finding]:
     return [
         Finding(
             name="ip_forward",
-            status=Status.OK if forwarding else Status.MISSING,
+            status=FindingStatus.OK if forwarding else FindingStatus.MISSING,
             found={"1": "on", "0": "off: the engine switches it on"}.get(forwarding, "no IPv4"),
             why="containers reach other machines",
         ),
         Finding(
             name="br_netfilter",
-            status=Status.OK,
+            status=FindingStatus.OK,
             found={"1": "on", "0": "off"}.get(filtered, "not loaded"),
             why="not needed: either way is fine",
         ),
@@ -121,14 +123,14 @@ def check_disk(data_root: Path, file_system: str, answers: Mapping[str, str]) ->
     free_bytes = shutil.disk_usage(find_existing_folder(data_root)).free
     said = answers.get("overlay", "")
     room = f"{file_system or 'disk'}, {free_bytes / _GIB:.1f} GiB free"
-    status, remedy = Status.OK, ""
+    status, remedy = FindingStatus.OK, ""
     if said:
-        status, remedy = Status.MISSING, "--data-root on ext4, XFS (ftype=1) or Btrfs"
+        status, remedy = FindingStatus.MISSING, "--data-root on ext4, XFS (ftype=1) or Btrfs"
         room = f"{room}; overlay: {said}"
     elif free_bytes < LEAST_FREE_BYTES:
-        status, remedy = Status.MISSING, "make room, or --data-root on a larger disk"
+        status, remedy = FindingStatus.MISSING, "make room, or --data-root on a larger disk"
     elif free_bytes < ROOMY_BYTES:
-        status, remedy = Status.OPTIONAL, "images are large: have some 5 GiB"
+        status, remedy = FindingStatus.OPTIONAL, "images are large: have some 5 GiB"
     return Finding(
         name="data root",
         status=status,

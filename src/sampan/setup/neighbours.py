@@ -5,11 +5,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from sampan.errors import NotFound
-from sampan.linux.netlink import Netlink
-from sampan.linux.rtroutes import Net
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtroutes import Net
 from sampan.network.ipam import choose_subnet
 from sampan.network.model import DEFAULT_ADDRESS_POOLS
-from sampan.setup.findings import Finding, Status
+from sampan.setup.findings import Finding, FindingStatus
 
 _LINKS = Path("/sys/class/net")
 _SOCKETS = {
@@ -29,8 +29,10 @@ def check_neighbours(address: str, bridge: str) -> list[Finding]:
     others = ", ".join(find_engines()) or "none"
     beside = "they may run beside this one: nothing is shared"
     return [
-        Finding(name="socket", status=Status.OK, found=listener, why="where clients come in"),
-        Finding(name="other engines", status=Status.OK, found=others, why=beside),
+        Finding(
+            name="socket", status=FindingStatus.OK, found=listener, why="where clients come in"
+        ),
+        Finding(name="other engines", status=FindingStatus.OK, found=others, why=beside),
         check_subnets(claimed, ours=ours or (_LINKS / bridge).exists()),
     ]
 
@@ -71,7 +73,7 @@ def check_subnets(claimed: Sequence[Net], *, ours: bool) -> Finding:
         found, enough = "routes of this machine claim all default pools", ours
     return Finding(
         name="subnets",
-        status=Status.OK if enough else Status.MISSING,
+        status=FindingStatus.OK if enough else FindingStatus.MISSING,
         found=found,
         why="addresses of containers",
         remedy="" if enough else "--bip and --default-address-pool with a free range",

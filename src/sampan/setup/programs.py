@@ -7,7 +7,7 @@ import subprocess
 
 from sampan.lib import needs
 from sampan.lib.needs import Need
-from sampan.setup.findings import Finding, Status, rate_absence
+from sampan.setup.findings import Finding, FindingStatus, rate_absence
 
 _ASK_S = 10.0
 _VERSION = re.compile(r"\d+(?:\.\d+)+")
@@ -44,10 +44,10 @@ def check_programs(family: str) -> list[Finding]:
 
 def _check_program(need: Need, family: str) -> Finding:
     there, found = find_installed(need)
-    command = needs.install_command([need], family)
+    command = needs.make_install_command([need], family)
     return Finding(
         name=need.name,
-        status=Status.OK if there else rate_absence(required=need.required),
+        status=FindingStatus.OK if there else rate_absence(required=need.required),
         found=found,
         why=need.why,
         area=need.area,

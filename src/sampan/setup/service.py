@@ -74,7 +74,7 @@ def detect(root: Path = Path("/")) -> tuple[Init, bool]:
     raise NoInit
 
 
-def own_command(argument_zero: str, interpreter: str) -> list[str]:
+def find_own_command(argument_zero: str, interpreter: str) -> list[str]:
     """Return the command that starts this program. Links aren't resolved: they outlast upgrades."""
     found = shutil.which(argument_zero)
     if found is None or argument_zero.endswith(".py"):

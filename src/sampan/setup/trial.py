@@ -22,18 +22,19 @@ from functools import partial
 from pathlib import Path
 
 from sampan.errors import SampanError
-from sampan.linux import libc, mounts, rtneigh
-from sampan.linux import rtmessages as rt
+from sampan.linux import libc, mounts
 from sampan.linux.beneath import open_beneath
 from sampan.linux.cgroup_mounts import HierarchyMounts
-from sampan.linux.netlink import Netlink
-from sampan.linux.nfmessages import commit
-from sampan.linux.nft import Nft
+from sampan.linux.net import rtmessages as rt
+from sampan.linux.net import rtneigh
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.nfmessages import commit
+from sampan.linux.net.nft import Nft
 from sampan.linux.sysctl import write_sysctl
 from sampan.network.overlay.model import MeshPort, OverlayService
-from sampan.network.overlay.rules import mesh_text
-from sampan.network.overlay.vip_rules import whole_table
-from sampan.network.ports.ruleset import IPV4, IPV6, table_text
+from sampan.network.overlay.rules import render_mesh_table
+from sampan.network.overlay.vip_rules import make_whole_table
+from sampan.network.ports.ruleset import IPV4, IPV6, render_table
 
 _CLONE_NEWCGROUP, _CLONE_NEWUTS = 0x02000000, 0x04000000  # <linux/sched.h>
 _CLONE_NEWIPC, _CLONE_NEWPID = 0x08000000, 0x20000000
@@ -84,7 +85,7 @@ def try_overlay(folder: Path) -> None:
     for each in (lower, upper, work, merged, lower / "dir"):
         each.mkdir()
     (lower / "file").touch()
-    mounts.mount_one(mounts.overlay([lower], upper=upper, work=work), merged)
+    mounts.mount_one(mounts.describe_overlay([lower], upper=upper, work=work), merged)
     try:
         (merged / "file").unlink()
         (merged / "dir").rmdir()
@@ -103,7 +104,7 @@ def try_veth(netlink: Netlink) -> None:
     master = netlink.get_link("trial0").index
     netlink.execute(*rt.create_veth_pair("trial1", "trial2"))
     netlink.execute(rt.set_master(netlink.get_link("trial1").index, master))
-    netlink.execute(rt.bridge_port("trial1", hairpin=True))
+    netlink.execute(rt.set_bridge_port("trial1", hairpin=True))
 
 
 def try_vxlan(netlink: Netlink) -> None:
@@ -130,7 +131,7 @@ def try_interface(kind: str, netlink: Netlink) -> None:
 
 def try_nat() -> None:
     with Nft() as nft:
-        nft.run(table_text(IPV4, _TABLE))
+        nft.run(render_table(IPV4, _TABLE))
         nft.run(f"add element ip {_TABLE} ports {{ tcp . 80 : 10.0.0.2 . 80 }}\n")
     write_sysctl("net/ipv4/ip_forward", "1")
     write_sysctl("net/ipv4/conf/all/route_localnet", "1")
@@ -138,7 +139,7 @@ def try_nat() -> None:
 
 def try_nat6() -> None:
     with Nft() as nft:
-        nft.run(table_text(IPV6, _TABLE))
+        nft.run(render_table(IPV6, _TABLE))
     write_sysctl("net/ipv6/conf/all/forwarding", "1")
 
 
@@ -150,9 +151,9 @@ def try_balancing() -> None:
         OverlayService(name="unserved", vip="10.0.0.8"),
     ]
     port = MeshPort(proto="tcp", published=8080, target=80, backends=backends)
-    commit(whole_table(4097, services))
+    commit(make_whole_table(4097, services))
     with Nft() as nft:
-        nft.run(mesh_text("trial0", [port]))
+        nft.run(render_mesh_table("trial0", [port]))
 
 
 def try_container(folder: Path, runtime: str) -> None:

@@ -10,7 +10,7 @@ from sampan.lib.dataclass import dataclass
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import Digest
 from sampan.oci.manifest import Index, Manifest
-from sampan.store.image_records import Named
+from sampan.store.image_records import NamedImage
 from sampan.store.tops import Tops
 
 STATEMENT = "application/vnd.in-toto+json"
@@ -30,24 +30,26 @@ class Stated:
     predicate_type: str
 
 
-def entries_about(document: Index | Manifest | None, manifest: Digest) -> Sequence[Descriptor]:
+def list_attestation_entries(
+    document: Index | Manifest | None, manifest: Digest
+) -> Sequence[Descriptor]:
     """Return the attestation entries of an index that are about one of its manifests."""
     entries = document.manifests if isinstance(document, Index) else ()
-    return [one for one in entries if is_about(one) == manifest]
+    return [one for one in entries if find_subject(one) == manifest]
 
 
-def is_about(entry: Descriptor) -> str:
+def find_subject(entry: Descriptor) -> str:
     """Return the digest of the manifest that an attestation's entry is about; else ""."""
     told = entry.annotations or {}
     return told.get(REFERENCE_DIGEST, "") if told.get(REFERENCE_TYPE) == ATTESTATION else ""
 
 
-def find_statements(tops: Tops, found: Named) -> list[Stated]:
+def find_statements(tops: Tops, found: NamedImage) -> list[Stated]:
     """Return the stored statements about one platform's image. Blocks."""
     manifest = tops.manifest_of(found)
     if manifest is None or found.top is None:
         return []
-    entries = entries_about(tops.document(found.top), manifest)
+    entries = list_attestation_entries(tops.document(found.top), manifest)
     documents = [tops.document(entry.digest) for entry in entries]
     return [
         Stated(layer, (layer.annotations or {}).get(PREDICATE, ""))

@@ -28,7 +28,7 @@ from sampan.lib.atomicfile import fsync_dir
 from sampan.lib.dataclass import dataclass
 from sampan.linux.sync import start_writeback
 from sampan.oci.digest import PREFIX, Digest, encoded, parse_digest
-from sampan.store.members import NoSpace, is_full
+from sampan.store.trees.members import NoSpace, is_full
 
 PARTIAL_LEAST_BYTES = 1 << 20  # less is quickly fetched again
 
@@ -42,7 +42,7 @@ PARTIAL_TOTAL_BYTES = 10 << 30
 
 
 @dataclass(frozen=True, slots=True)
-class Info:
+class StoredBlob:
     digest: Digest
     size_bytes: int
 
@@ -53,7 +53,7 @@ class BlobNotFound(NotFound):
         self.digest = digest
 
 
-class WrongDigest(DataLoss):
+class WrongBlobDigest(DataLoss):
     def __init__(self, *, expected: Digest, found: Digest) -> None:
         super().__init__(f"content has digest {found}, expected {expected}")
         self.expected = expected
@@ -78,7 +78,7 @@ def _reporting_full_disk() -> Iterator[None]:
         raise
 
 
-class Writer:
+class BlobWriter:
     """Writes one blob from one thread; leaving the context without `commit` deletes the file.
 
     Gathers small pieces, and starts writeback early so that the final fsync has little to do.
@@ -151,7 +151,9 @@ class Writer:
             start_writeback(self._descriptor, self._flushed, self._size - self._flushed)
             self._flushed = self._size
 
-    def commit(self, expected: Digest | None = None, expected_size: int | None = None) -> Info:
+    def commit(
+        self, expected: Digest | None = None, expected_size: int | None = None
+    ) -> StoredBlob:
         """Make the blob visible, durably. Raises WrongDigest or WrongSize, and then doesn't."""
         if not self._open:
             raise Internal("the content writer is closed")
@@ -159,13 +161,13 @@ class Writer:
         if expected_size is not None and expected_size != self._size:
             raise WrongSize(expected_bytes=expected_size, found_bytes=self._size)
         if expected is not None and expected != self.digest:
-            raise WrongDigest(expected=expected, found=self.digest)
+            raise WrongBlobDigest(expected=expected, found=self.digest)
         with _reporting_full_disk():
             os.fchmod(self._descriptor, 0o400)
             os.fsync(self._descriptor)
             self._publish(self._path, self.digest)
         self._close()
-        return Info(self.digest, self._size)
+        return StoredBlob(self.digest, self._size)
 
     def _close(self) -> None:
         self._open = False
@@ -185,7 +187,7 @@ class Writer:
             self._close()
 
 
-class PartialWriter(Writer):
+class PartialWriter(BlobWriter):
     """Continues a file in the folder of partial downloads, locked by its descriptor."""
 
     def __init__(
@@ -234,13 +236,13 @@ class ContentStore:
         self._ingest.mkdir(exist_ok=True, mode=0o700)
         self._partial.mkdir(exist_ok=True, mode=0o700)
 
-    def writer(self) -> Writer:
+    def writer(self) -> BlobWriter:
         """Begin a new blob, which can't be resumed."""
         path = self._ingest / secrets.token_hex(16)
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-        return Writer(self.publish, path, os.open(path, flags, 0o400))
+        return BlobWriter(self.publish, path, os.open(path, flags, 0o400))
 
-    def resume(self, expected: Digest, size_bytes: int) -> Writer:
+    def resume(self, expected: Digest, size_bytes: int) -> BlobWriter:
         """Continue the partial download of a blob, or begin anew if another writer has it."""
         path = self._partial / encoded(parse_digest(expected))
         descriptor = lock_partial(path)
@@ -250,11 +252,11 @@ class ContentStore:
             os.truncate(descriptor, 0)
         return PartialWriter(self.publish, path, descriptor)
 
-    def put(self, data: bytes, expected: Digest | None = None) -> Info:
+    def put(self, data: bytes, expected: Digest | None = None) -> StoredBlob:
         with self.writer() as writer:
             writer.write(data)
             if self.has(writer.digest) and expected in {None, writer.digest}:
-                return Info(writer.digest, writer.size_bytes)
+                return StoredBlob(writer.digest, writer.size_bytes)
             return writer.commit(expected)
 
     def publish(self, written: Path, digest: Digest) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 _BLOCK = 512  # the unit of st_blocks, whatever the file system's own
 
 
-def allocated_bytes(path: Path, *, below_only: bool = False) -> int:
+def measure_allocated(path: Path, *, below_only: bool = False) -> int:
     """Return the disk space of a file or tree as `du` counts it: blocks, each inode once.
 
     `below_only` leaves the directory itself out, so that an empty one counts nothing.

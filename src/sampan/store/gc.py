@@ -26,13 +26,13 @@ _THREADS = 4  # that remove files: each waits for the file system's journal
 
 
 @dataclass(frozen=True, slots=True)
-class Collected:
+class CollectedGarbage:
     blobs: int
     snapshots: int
     freed_bytes: int
 
 
-class Collector:
+class GarbageCollector:
     """Thread-safe: collections wait for each other.
 
     `active` names the active snapshots in use (containers, build steps); `keep` may name more
@@ -59,7 +59,7 @@ class Collector:
         self._keep_content = keep_content
         self._running = threading.Lock()
 
-    def collect(self) -> Collected:
+    def collect(self) -> CollectedGarbage:
         """Mark and sweep once."""
         with self._running, self._leases.collecting():
             # candidates first: what is made while the roots are being read is none
@@ -69,7 +69,7 @@ class Collector:
             removed, snapshot_bytes = self._sweep_snapshots(everything, snapshots)
             blobs, blob_bytes = self._sweep_content(digests, content)
             self._content.clean_partial()
-        return Collected(blobs, removed, snapshot_bytes + blob_bytes)
+        return CollectedGarbage(blobs, removed, snapshot_bytes + blob_bytes)
 
     def _mark(self) -> tuple[set[str], set[str]]:
         """Return the snapshot keys and the digests that are referred to."""

@@ -38,7 +38,7 @@ class Image:
 
 
 @dataclass(frozen=True, slots=True)
-class Named:
+class NamedImage:
     """An image with the manifest or index that it was published as (`top`, see tops.py)."""
 
     image: Image

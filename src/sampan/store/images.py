@@ -8,17 +8,17 @@ import re
 import threading
 from collections.abc import Iterable, Mapping, Sequence
 
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.oci.digest import PREFIX, Digest, InvalidDigest, parse_digest
 from sampan.oci.platform import Platform, PlatformMismatch, best, host_platform
 from sampan.oci.reference import Reference, parse_reference
 from sampan.store.content import ContentStore
-from sampan.store.image_records import Image, Named
+from sampan.store.image_records import Image, NamedImage
 from sampan.store.image_rows import RECLAIM, ImageRows, Images, NoSuchImage
 from sampan.store.metadata import Database
 from sampan.store.tops import FORGET_UNNAMED, Tops, forget_member, is_there, write_top
 
-__all__ = ["Image", "ImageStore", "Named", "NoSuchImage"]
+__all__ = ["Image", "ImageStore", "NamedImage", "NoSuchImage"]
 
 _ID_PREFIX = re.compile(r"(?:sha256:)?([0-9a-f]{1,64})")
 References = list[Reference]
@@ -176,7 +176,7 @@ class ImageStore(ImageRows):
         found = self.find_named(reference)
         return None if found is None else found.image
 
-    def find_named(self, reference: Reference) -> Named | None:
+    def find_named(self, reference: Reference) -> NamedImage | None:
         """Find an image as `find` does, with the manifest or index it was published as."""
         if reference.digest is None:
             query = "SELECT image, top FROM image_refs WHERE reference = ?"
@@ -186,7 +186,7 @@ class ImageStore(ImageRows):
             values = (reference.name, reference.digest)
         with self._database.reading() as cursor:
             row = cursor.execute(query, values).fetchone()
-        return Named(self.get(row[0]), row[1]) if row else None
+        return NamedImage(self.get(row[0]), row[1]) if row else None
 
     def resolve(self, text: str, platform: Platform | None = None) -> Image:
         """Return the image for a name, name@digest, id, id prefix or manifest digest.
@@ -195,20 +195,20 @@ class ImageStore(ImageRows):
         """
         return self.resolve_named(text, platform).image
 
-    def resolve_named(self, text: str, platform: Platform | None = None) -> Named:
+    def resolve_named(self, text: str, platform: Platform | None = None) -> NamedImage:
         """Resolve an image as `resolve` does, with the manifest or index it was published as."""
         found = self._resolve(text)
         return found if platform is None else self.for_platform(text, found, platform)
 
-    def for_platform(self, text: str, found: Named, platform: Platform) -> Named:
+    def for_platform(self, text: str, found: NamedImage, platform: Platform) -> NamedImage:
         """Pick the best of an image's platforms. Raises PlatformMismatch, naming `text`."""
         images = [found.image, *self.companions(found)]
         place = best([image.spec.platform for image in images], platform)
         if place is None:
             raise PlatformMismatch(text, wanted=platform, actual=found.image.spec.platform)
-        return Named(images[place], found.top)
+        return NamedImage(images[place], found.top)
 
-    def companions(self, found: Named) -> Images:
+    def companions(self, found: NamedImage) -> Images:
         """Return the same image's other platforms that are here."""
         members = self.tops.members(found.top) if found.top is not None else []
         others = dict.fromkeys(member.image for member in members)
@@ -219,7 +219,7 @@ class ImageStore(ImageRows):
         found = self._resolve(text)
         return {found.image.id, *(image.id for image in self.companions(found))}
 
-    def _resolve(self, text: str) -> Named:
+    def _resolve(self, text: str) -> NamedImage:
         identifier = _parse_whole_id(text)
         if identifier is not None:
             return self._resolve_id(identifier)
@@ -229,17 +229,17 @@ class ImageStore(ImageRows):
             raise NoSuchImage(reference.with_default_tag().familiar)
         return found
 
-    def _resolve_id(self, identifier: Digest) -> Named:
+    def _resolve_id(self, identifier: Digest) -> NamedImage:
         """Resolve an image id, or a manifest digest, which newer clients show as id."""
         try:
-            return Named(self.get(identifier), self.tops.of_image(identifier))
+            return NamedImage(self.get(identifier), self.tops.of_image(identifier))
         except NoSuchImage:
             found = self.tops.find_published(identifier)
             if found is None:
                 raise
-            return Named(self.get(found[0]), found[1])
+            return NamedImage(self.get(found[0]), found[1])
 
-    def _find_by_prefix(self, text: str) -> Named | None:
+    def _find_by_prefix(self, text: str) -> NamedImage | None:
         match = _ID_PREFIX.fullmatch(text)
         if match is None:
             return None

@@ -33,10 +33,10 @@ from sampan.store.attestations import (
     REFERENCE_TYPE,
     STATEMENT,
 )
-from sampan.store.compress import Form, pack
 from sampan.store.content import ContentStore
 from sampan.store.images import Image, ImageStore
 from sampan.store.leases import Lease
+from sampan.store.trees.compress import Form, pack
 
 DEFAULT_FORM = Form()
 
@@ -50,7 +50,7 @@ class Attestation:
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class IndexPart:
     """One platform of an index. `platform` is the image's own unless said."""
 
     image: Image
@@ -106,7 +106,7 @@ class IndexWriter:
 
     def write_index(
         self,
-        parts: Sequence[Part],
+        parts: Sequence[IndexPart],
         lease: Lease,
         annotations: Mapping[str, str] | None = None,
         *,
@@ -134,7 +134,7 @@ class IndexWriter:
     def publish(
         self,
         top: Descriptor,
-        parts: Sequence[Part],
+        parts: Sequence[IndexPart],
         *,
         tags: Sequence[Reference],
         known_as: Sequence[str] = (),
@@ -145,7 +145,7 @@ class IndexWriter:
             top.digest, members, tags=tags, known_as=known_as, by_user=bool(tags)
         )
 
-    def _attest(self, part: Part, lease: Lease, *, as_artifact: bool) -> Descriptor:
+    def _attest(self, part: IndexPart, lease: Lease, *, as_artifact: bool) -> Descriptor:
         layers = [
             msgspec.structs.replace(
                 self._write(one.statement, STATEMENT, lease),
@@ -179,7 +179,7 @@ class IndexWriter:
         return Descriptor(mediaType=media_type, digest=digest, size=len(data))
 
 
-def _entry(part: Part) -> Descriptor:
+def _entry(part: IndexPart) -> Descriptor:
     return msgspec.structs.replace(
         part.manifest,
         platform=part.platform or part.image.spec.platform,

@@ -23,13 +23,13 @@ from typing import BinaryIO, Self
 
 from sampan.errors import Cancelled, DataLoss
 from sampan.lib.dataclass import dataclass
-from sampan.lib.tarstream import CHUNK, Bytes, Readable
+from sampan.lib.tar.reader import CHUNK, Bytes, Readable
 from sampan.oci.digest import Digest
-from sampan.store.apply import Unpacked, extract
-from sampan.store.content import ContentStore, Info
-from sampan.store.decompress import Compression
+from sampan.store.content import ContentStore, StoredBlob
 from sampan.store.leases import Lease
-from sampan.store.snapshots import Snapshotter, Stage, Usage
+from sampan.store.snapshots import LayerStage, Snapshotter, Usage
+from sampan.store.trees.apply import Unpacked, extract
+from sampan.store.trees.decompress import Compression
 
 _CAPACITY_BYTES = 4 << 20
 
@@ -42,7 +42,7 @@ class IngestedLayer:
     size_bytes: int
     diff_id: Digest
     compression: Compression
-    stage: Stage
+    stage: LayerStage
     usage: Usage
 
 
@@ -147,7 +147,7 @@ class LayerIngest:
         self._suspended = False
         self._to_blob, self._to_tree, self._decompressed = _Pipe(), _Pipe(), _Pipe()
         self._expected: tuple[Digest | None, int | None] = (None, None)
-        self._info: Info | None = None
+        self._info: StoredBlob | None = None
         self._unpacked: Unpacked | None = None
         self._failure: BaseException | None = None
         self._handed_over = False

@@ -16,7 +16,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
 
 CLOCK_SLACK_NS = 1_000_000_000  # file times lag behind the clock by up to a tick

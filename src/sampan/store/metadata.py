@@ -22,7 +22,7 @@ from threading import Lock
 from sampan.errors import Internal, NotFound
 from sampan.lib.sqlitespare import CHECKPOINT_PAGES, keep_spare_pages, reserve_log
 from sampan.store import schema
-from sampan.store.members import NoSpace
+from sampan.store.trees.members import NoSpace
 
 _CHECK_EVERY = 200  # transactions
 _PUT = "INSERT OR REPLACE INTO documents VALUES (?, ?, ?)"

@@ -9,8 +9,8 @@ import tempfile
 from pathlib import Path
 
 from sampan.errors import Unsupported
-from sampan.linux.mountinfo import mount_of
-from sampan.linux.mounts import mount_all, overlay, unmount, unmount_below
+from sampan.linux.mountinfo import find_mount
+from sampan.linux.mounts import describe_overlay, mount_all, unmount, unmount_below
 
 _PREFIX = "trial-"
 
@@ -18,7 +18,7 @@ _PREFIX = "trial-"
 class UnfitFolder(Unsupported):
     def __init__(self, root: Path, reason: str) -> None:
         super().__init__(
-            f"{root} can't hold images: its file system ({mount_of(root).fstype}) refuses overlay"
+            f"{root} can't hold images: its file system ({find_mount(root).fstype}) refuses overlay"
             f" mounts: {reason}",
             hint="put the data root on a disk; in a privileged container, on a volume",
         )
@@ -48,7 +48,7 @@ def try_overlay(
         seen = (seen_at or root) / Path(folder).name
         lower, upper, work = (seen / name for name in names[:3])
         target = Path(folder) / "t"
-        wanted = overlay([lower], upper=upper, work=work, options=options, owner=owner)
+        wanted = describe_overlay([lower], upper=upper, work=work, options=options, owner=owner)
         try:
             mount_all([wanted], target)
         except OSError as error:

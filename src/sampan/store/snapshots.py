@@ -28,11 +28,11 @@ from pathlib import Path
 from typing import NewType
 
 from sampan.errors import AlreadyExists, Conflict, NotFound
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.linux.idmap import IdMap
-from sampan.linux.mounts import Mount, overlay
+from sampan.linux.mounts import KernelMount, describe_overlay
 from sampan.linux.sync import syncfs
 from sampan.oci.digest import ChainId
 from sampan.store.disk import measure_files
@@ -65,7 +65,7 @@ class Usage:
 
 
 @dataclass(frozen=True, slots=True)
-class Stage:
+class LayerStage:
     """An empty directory to extract a layer into; no snapshot yet."""
 
     key: SnapshotKey
@@ -76,7 +76,7 @@ class Stage:
 class StagedLayer:
     """A filled stage and the place it is to take. `usage` spares a walk if it is known."""
 
-    stage: Stage
+    stage: LayerStage
     name: ChainId
     parent: ChainId | None
     usage: Usage | None = None
@@ -189,7 +189,7 @@ class Snapshotter:
 
     # --- layers -----------------------------------------------------------------------------
 
-    def stage(self) -> Stage:
+    def stage(self) -> LayerStage:
         if self._unfit:
             raise self._unfit
         name = secrets.token_hex(4)
@@ -197,15 +197,15 @@ class Snapshotter:
         path = self._root / name / "fs"
         path.mkdir(parents=True)
         path.chmod(0o755)
-        return Stage(SnapshotKey(name), path)
+        return LayerStage(SnapshotKey(name), path)
 
-    def drop_stage(self, stage: Stage) -> None:
+    def drop_stage(self, stage: LayerStage) -> None:
         if stage.key in self._stages:
             self._stages.discard(stage.key)
             self._discard(stage.key)
 
     def commit_stage(
-        self, stage: Stage, name: ChainId, parent: ChainId | None, usage: Usage | None = None
+        self, stage: LayerStage, name: ChainId, parent: ChainId | None, usage: Usage | None = None
     ) -> None:
         self.commit_stages([StagedLayer(stage, name, parent, usage)])
 
@@ -234,7 +234,7 @@ class Snapshotter:
     def prepare_all(self, parents: Mapping[SnapshotKey, ChainId | None]) -> None:
         """Make active snapshots, all or none. Raises SnapshotExists, SnapshotNotFound."""
         models = {parent: self.upper(parent) for parent in {*parents.values()} if parent}
-        stages: dict[SnapshotKey, Stage] = {}
+        stages: dict[SnapshotKey, LayerStage] = {}
         try:
             for key, parent in parents.items():
                 stage = stages[key] = self.stage()
@@ -301,7 +301,9 @@ class Snapshotter:
 
     # --- looking ----------------------------------------------------------------------------
 
-    def mounts(self, key: str, *, volatile: bool = False, shifted: bool = False) -> list[Mount]:
+    def mounts(
+        self, key: str, *, volatile: bool = False, shifted: bool = False
+    ) -> list[KernelMount]:
         """Return the mounts of a snapshot, read-only if it is committed; use them next, and once.
 
         `volatile` makes syncs do nothing. `shifted` shows the owners of the `ShiftedView`.
@@ -314,13 +316,15 @@ class Snapshotter:
         lowers = [root / row[3] / "fs" for row in chain]
         if committed:
             # overlay without an upper directory wants two lower ones
-            return [overlay([*lowers, root / _EMPTY], options=(*OPTIONS, "ro"), owner=owner)]
+            return [
+                describe_overlay([*lowers, root / _EMPTY], options=(*OPTIONS, "ro"), owner=owner)
+            ]
         below = lowers[1:] or [root / _EMPTY]
         with suppress(FileNotFoundError):
             remove_tree(self._root / directory / "work" / _MARK)
         options = (*OPTIONS, "volatile") if volatile else OPTIONS
         work = root / directory / "work"
-        return [overlay(below, upper=lowers[0], work=work, options=options, owner=owner)]
+        return [describe_overlay(below, upper=lowers[0], work=work, options=options, owner=owner)]
 
     def upper(self, key: str) -> Path:
         """Return the directory of the snapshot's own files."""
@@ -424,7 +428,7 @@ def _insert(
 
 
 def _insert_active(
-    cursor: sqlite3.Cursor, key: SnapshotKey, parent: ChainId | None, stage: Stage
+    cursor: sqlite3.Cursor, key: SnapshotKey, parent: ChainId | None, stage: LayerStage
 ) -> None:
     if _find_row(cursor, key) is not None:
         raise SnapshotExists(key)

@@ -17,7 +17,7 @@ from sampan.oci.digest import Digest
 from sampan.oci.manifest import Index, Manifest, parse_manifest
 from sampan.oci.reference import Reference, parse_reference
 from sampan.store.content import ContentStore
-from sampan.store.image_records import Named
+from sampan.store.image_records import NamedImage
 from sampan.store.metadata import Database
 
 _IS_UNNAMED = (
@@ -33,7 +33,7 @@ FORGET_UNNAMED = (
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class TopMember:
     """One manifest of a top, and the image that it describes."""
 
     manifest: Digest
@@ -73,13 +73,13 @@ class Tops:
             size=self._content.size(digest),
         )
 
-    def members(self, top: Digest) -> list[Member]:
+    def members(self, top: Digest) -> list[TopMember]:
         """Return the local images of a top, in the order of their arrival."""
         with self._database.reading() as cursor:
             rows = cursor.execute(
                 "SELECT manifest, image FROM image_members WHERE top = ? ORDER BY rowid", (top,)
             ).fetchall()
-        return [Member(manifest, image) for manifest, image in rows]
+        return [TopMember(manifest, image) for manifest, image in rows]
 
     def of_image(self, image: Digest) -> Digest | None:
         """Return the top whose names mean this image, else the image's own manifest."""
@@ -113,7 +113,7 @@ class Tops:
             ).fetchall()
         return [parse_reference(text) for (text,) in rows]
 
-    def manifest_of(self, found: Named) -> Digest | None:
+    def manifest_of(self, found: NamedImage) -> Digest | None:
         """Return the digest of this one platform's manifest."""
         members = self.members(found.top) if found.top is not None else []
         return next((one.manifest for one in members if one.image == found.image.id), found.top)

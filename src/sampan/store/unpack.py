@@ -13,11 +13,11 @@ from weakref import WeakValueDictionary
 from sampan.errors import DataLoss, InvalidArgument
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, Digest, chain_ids
-from sampan.store.apply import extract
 from sampan.store.content import ContentStore
 from sampan.store.ingest import IngestedLayer
 from sampan.store.leases import Lease
 from sampan.store.snapshots import Snapshotter, StagedLayer, Usage
+from sampan.store.trees.apply import extract
 
 PARALLEL = 2  # decompression is bound by processors, writing by the disk
 

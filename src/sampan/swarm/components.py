@@ -10,7 +10,7 @@ time. Only the starter and the updates are told of by those that make tasks for 
 
 from collections.abc import Sequence
 
-from sampan.lib.clock import Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.swarm.allocator.allocator import Allocator
 from sampan.swarm.leader import SwarmComponent
 from sampan.swarm.orchestrator.autoscaler import Autoscaler

@@ -20,7 +20,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from sampan.errors import SampanError
-from sampan.lib.clock import NANOS
+from sampan.lib.concurrency.clock import NANOS
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent

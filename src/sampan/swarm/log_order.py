@@ -3,15 +3,15 @@
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import AsyncExitStack, aclosing
 
-from sampan.swarm.messages import LogLine
+from sampan.swarm.messages import TaskLogLine
 
-Batches = AsyncGenerator[Sequence[LogLine], None]
+Batches = AsyncGenerator[Sequence[TaskLogLine], None]
 
 
 async def merge_by_time(streams: Sequence[Batches]) -> Batches:
     """Merge streams that are each in order. Hold one batch of each, however long they are."""
     async with AsyncExitStack() as stack:
-        held: dict[Batches, list[LogLine]] = {}
+        held: dict[Batches, list[TaskLogLine]] = {}
         for stream in streams:
             held[await stack.enter_async_context(aclosing(stream))] = []
         while held:
@@ -25,9 +25,9 @@ async def merge_by_time(streams: Sequence[Batches]) -> Batches:
                 yield sorted(_take(held, until_ns), key=lambda line: line.time_ns)
 
 
-def _take(held: dict[Batches, list[LogLine]], until_ns: int) -> list[LogLine]:
+def _take(held: dict[Batches, list[TaskLogLine]], until_ns: int) -> list[TaskLogLine]:
     """Remove the lines up to a moment from what is held, and return them."""
-    taken: list[LogLine] = []
+    taken: list[TaskLogLine] = []
     for lines in held.values():
         count = next((at for at, one in enumerate(lines) if one.time_ns > until_ns), len(lines))
         taken += lines[:count]

@@ -77,7 +77,7 @@ class Assigned(DownMessage, frozen=True, kw_only=True, omit_defaults=True):
     removed_configs: tuple[str, ...] = ()
 
 
-class LogOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class TaskLogOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Selects log records. `tail` None means all; times are nanoseconds, 0 for no bound."""
 
     stdout: bool = True
@@ -93,7 +93,7 @@ class LogsWanted(DownMessage, frozen=True, kw_only=True):
 
     subscription: str
     tasks: tuple[str, ...]
-    options: LogOptions
+    options: TaskLogOptions
 
 
 class LogsUnwanted(DownMessage, frozen=True, kw_only=True):
@@ -134,7 +134,7 @@ class TaskReport(msgspec.Struct, frozen=True, kw_only=True):
     status: TaskStatus
 
 
-class LogLine(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class TaskLogLine(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One record of a task's log. `data` ends with a newline unless the text was cut."""
 
     task_id: str
@@ -148,7 +148,7 @@ class LogLines(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A batch of a subscription. `ended` marks the node's last; `errors` names unreadable logs."""
 
     subscription: str
-    lines: tuple[LogLine, ...] = ()
+    lines: tuple[TaskLogLine, ...] = ()
     errors: tuple[str, ...] = ()
     ended: bool = False
 

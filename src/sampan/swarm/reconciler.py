@@ -24,8 +24,8 @@ from typing import Generic, TypeVar
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib import log
-from sampan.lib.clock import NANOS, Clock
-from sampan.lib.tasks import tasks_beside
+from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.swarm.store.interface import (
     Change,
     ObjectMissing,

@@ -11,8 +11,8 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
-from sampan.lib.clock import NANOS
-from sampan.lib.goduration import parse_duration_ns
+from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.labels import HEALTH_ON_FAILURE
 from sampan.swarm.orchestrator.policies import list_networks
 from sampan.swarm.orchestrator.scaling import Scaling

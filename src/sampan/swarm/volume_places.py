@@ -23,7 +23,7 @@ import msgspec
 from msgspec.structs import replace
 
 from sampan.errors import Conflict, Denied, NotFound
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.swarm.control.lookup import find
 from sampan.swarm.model import Node, Task, Volume, VolumeCopy, generate_id
 from sampan.swarm.orchestrator.tasks import is_on_node, is_wanted

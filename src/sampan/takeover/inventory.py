@@ -10,7 +10,7 @@ from sampan.client.api import Client
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.linux.idmap import IdMap
-from sampan.runtime.subids import ids_of_root
+from sampan.runtime.subids import find_ids_of_root
 from sampan.takeover.bodies import Json
 
 _SWARM_TASK = "com.docker.swarm.task.id"
@@ -108,7 +108,7 @@ def find_shift(info: Json) -> IdMap | None:
     uid, dot, gid = info["DockerRootDir"].rpartition("/")[2].partition(".")
     if not (dot and uid.isdecimal() and gid.isdecimal()):
         return None
-    return ids_of_root(int(uid), int(gid))
+    return find_ids_of_root(int(uid), int(gid))
 
 
 def _find_unlisted(
@@ -117,7 +117,7 @@ def _find_unlisted(
     """Yield the containers' images that `listed` lacks (parents, lost ones), and add them to it."""
     for one in containers:
         identifier = one["Image"]
-        if identifier in listed or why_container_stays(one):
+        if identifier in listed or explain_unmovable_container(one):
             continue
         listed.add(identifier)
         if image := find_object(client, f"/images/{identifier}/json"):
@@ -137,7 +137,7 @@ def find_bip(networks: Sequence[Json]) -> str:
     return ""
 
 
-def why_network_stays(network: Json) -> str:
+def explain_unmovable_network(network: Json) -> str:
     """Return why the network can't move; "" if it can."""
     if network["Name"] in PREDEFINED:
         return "every engine has its own"
@@ -148,12 +148,12 @@ def why_network_stays(network: Json) -> str:
     return ""
 
 
-def why_volume_stays(volume: Json) -> str:
+def explain_unmovable_volume(volume: Json) -> str:
     """Return why the volume can't move; "" if it can."""
     return "" if volume["Driver"] == "local" else f"no driver {volume['Driver']}"
 
 
-def why_container_stays(container: Json) -> str:
+def explain_unmovable_container(container: Json) -> str:
     """Return why the container can't move; "" if it can."""
     if _SWARM_TASK in (container["Config"].get("Labels") or {}):
         return "it is a task of a swarm"

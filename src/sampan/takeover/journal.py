@@ -28,7 +28,7 @@ from sampan.takeover.inventory import Inventory
 FOLDER = "from-docker"
 
 
-class Stage(StrEnum):
+class TakeOverStage(StrEnum):
     PREPARING = "preparing"
     SWITCHING = "switching"
     MOVED = "moved"
@@ -44,7 +44,7 @@ class TakeOverJournal(msgspec.Struct, kw_only=True):
     engine that was stopped last.
     """
 
-    stage: Stage = Stage.PREPARING
+    stage: TakeOverStage = TakeOverStage.PREPARING
     images: dict[str, str] = {}
     volumes: dict[str, bool] = {}
     networks: list[str] = []

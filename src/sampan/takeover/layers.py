@@ -17,15 +17,15 @@ from typing import Any, cast
 
 from sampan.client.api import Client
 from sampan.client.exchange import quote
-from sampan.lib.tarstream import TarReader
+from sampan.lib.tar.reader import TarReader
 from sampan.linux.beneath import open_beneath
 from sampan.linux.idmap import IdMap
-from sampan.runtime.placeholders import placeholders
-from sampan.store.entry_owners import Translation, to_machine
-from sampan.store.extractor import Extractor
+from sampan.runtime.placeholders import find_placeholders
+from sampan.store.trees.entry_owners import OwnerTranslation, to_machine
+from sampan.store.trees.extractor import Extractor
 from sampan.takeover.bodies import Json
-from sampan.takeover.mirror import AS_IT_IS, Progress, TreeCopy, remove_entry
 from sampan.takeover.processes import find_server
+from sampan.takeover.tree_copy import AS_IT_IS, Progress, TreeCopy, remove_entry
 
 _DELETED = 2  # Kind of GET /containers/{id}/changes
 _WHITEOUT = ".wh."
@@ -65,14 +65,16 @@ def read_upper(mounts: str, identifier: str) -> Path | None:
 
 
 def copy_upper(
-    container: Json, target: Path, progress: Progress, translation: Translation = AS_IT_IS
+    container: Json, target: Path, progress: Progress, translation: OwnerTranslation = AS_IT_IS
 ) -> None:
     """Copy the container's upper directory, without the mount points that the engine made there."""
     data = container["GraphDriver"]["Data"]
     source = Path(data["UpperDir"])
     TreeCopy(source, target, progress, translation).run()
     if lowers := data.get("LowerDir"):
-        _remove_paths(target, placeholders(source, [Path(lower) for lower in lowers.split(":")]))
+        _remove_paths(
+            target, find_placeholders(source, [Path(lower) for lower in lowers.split(":")])
+        )
 
 
 def _remove_paths(target: Path, paths: Iterable[str]) -> None:

@@ -14,25 +14,25 @@ from sampan.errors import Conflict, Unavailable
 from sampan.takeover import layers, processes
 from sampan.takeover.bodies import name_container, order_to_start
 from sampan.takeover.containers import keep_stopped, recall_state, start_again, stop_containers
-from sampan.takeover.images import ensure_tags, keep_image, load_image, name_image, read_archive
-from sampan.takeover.inventory import (
-    Inventory,
-    find_object,
-    has_own_folder,
-    read_inventory,
-    why_container_stays,
-)
-from sampan.takeover.journal import JournalFile, Stage
-from sampan.takeover.making import Maker, MoveReporter
-from sampan.takeover.mirror import TreeCopy, translate_owners
-from sampan.takeover.settings import withdraw_settings
-from sampan.takeover.succession import (
-    answers,
+from sampan.takeover.docker_socket import (
     await_answer,
     find_own_service,
     give_place,
+    is_answering,
     is_other,
 )
+from sampan.takeover.images import ensure_tags, keep_image, load_image, name_image, read_archive
+from sampan.takeover.inventory import (
+    Inventory,
+    explain_unmovable_container,
+    find_object,
+    has_own_folder,
+    read_inventory,
+)
+from sampan.takeover.journal import JournalFile, TakeOverStage
+from sampan.takeover.recreation import Maker, MoveReporter
+from sampan.takeover.settings import withdraw_settings
+from sampan.takeover.tree_copy import TreeCopy, translate_owners
 
 
 class NothingMoved(Conflict):
@@ -86,11 +86,11 @@ class MovingBack:
         data = self._journal.data
         if is_other(self._docker, self._ours):
             raise DockerRuns
-        if answers(self._ours):
+        if is_answering(self._ours):
             here = read_inventory(self._ours)
             if only_moved:
                 here = self._select_moved(here)
-            if data.stage is Stage.RETURNING:
+            if data.stage is TakeOverStage.RETURNING:
                 self._begin_again(here)
             else:
                 self._begin(here)
@@ -110,11 +110,12 @@ class MovingBack:
         """Note the start of the move back. Only complete copies may overwrite Docker's data."""
         data = self._journal.data
         assert data.docker is not None
-        data.old, data.stage = here, Stage.RETURNING
+        data.old, data.stage = here, TakeOverStage.RETURNING
         data.unmoved = [
             one["Id"]
             for one in data.docker.running
-            if not why_container_stays(one) and data.containers.get(one["Id"]) not in data.started
+            if not explain_unmovable_container(one)
+            and data.containers.get(one["Id"]) not in data.started
         ]
         data.volumes = {name: False for name, whole in data.volumes.items() if whole}
         data.filled = [
@@ -150,14 +151,14 @@ class MovingBack:
     def cancel(self) -> bool:
         """Start Docker's containers again if the take-over only stopped them; return whether so."""
         data = self._journal.data
-        if data.stage is not Stage.SWITCHING or data.started:
+        if data.stage is not TakeOverStage.SWITCHING or data.started:
             return False
         if data.old is None or not is_other(self._docker, self._ours):
             return False
         start_again(self._docker, order_to_start(data.source.running), self._report.say)
         withdraw_settings(data.settings)
         self._journal.forget_copies()
-        data.stage = Stage.PREPARING
+        data.stage = TakeOverStage.PREPARING
         self._journal.save()
         return True
 
@@ -240,7 +241,7 @@ class MovingBack:
         unmoved = [one for one in data.docker.containers if one["Id"] in data.unmoved]
         failures = maker.failures + start_again(self._docker, unmoved, self._report.say)
         if not failures:
-            data.stage = Stage.RETURNED
+            data.stage = TakeOverStage.RETURNED
             self._journal.clear_archives()
         self._journal.save()
         return failures

@@ -9,6 +9,7 @@ from sampan.client.api import Client
 from sampan.takeover import layers, processes
 from sampan.takeover.bodies import Json, name_container
 from sampan.takeover.containers import recall_state, remove_container, stop_containers
+from sampan.takeover.docker_socket import take_place
 from sampan.takeover.images import (
     ensure_tags,
     find_image,
@@ -19,13 +20,12 @@ from sampan.takeover.images import (
 )
 from sampan.takeover.inventory import (
     Inventory,
+    explain_unmovable_container,
+    explain_unmovable_network,
     read_inventory,
-    why_container_stays,
-    why_network_stays,
 )
-from sampan.takeover.journal import JournalFile, Stage
-from sampan.takeover.making import Maker, MoveReporter, is_leftover_copy
-from sampan.takeover.succession import take_place
+from sampan.takeover.journal import JournalFile, TakeOverStage
+from sampan.takeover.recreation import Maker, MoveReporter, is_leftover_copy
 
 
 class MovingIn:
@@ -87,18 +87,18 @@ class MovingIn:
         old = read_inventory(self.docker)
         self._bring_images(old)  # the last chance for those that came since
         self.journal.forget_copies()
-        stopped = data.old.running if data.stage is Stage.SWITCHING and data.old else []
+        stopped = data.old.running if data.stage is TakeOverStage.SWITCHING and data.old else []
         before = {one["Id"]: one for one in stopped}
         for container in old.containers:
             recall_state(container, before.get(container["Id"], container))
         data.old = data.docker = old
-        data.stage = Stage.SWITCHING
+        data.stage = TakeOverStage.SWITCHING
         self.journal.save()
         self._report.say("stopping Docker's containers")
-        moving = [one for one in old.running if not why_container_stays(one)]
+        moving = [one for one in old.running if not explain_unmovable_container(one)]
         stop_containers(self.docker, moving)
         for container in data.old.containers:
-            if layers.read_upper_path(container) or why_container_stays(container):
+            if layers.read_upper_path(container) or explain_unmovable_container(container):
                 continue
             if upper := layers.find_upper(self.docker, container):
                 container["GraphDriver"] = {"Data": {"UpperDir": str(upper)}}
@@ -127,7 +127,7 @@ class MovingIn:
         maker.make_containers()
         maker.start(data.source.running)
         if not maker.failures:
-            data.stage, data.arrived = Stage.MOVED, True
+            data.stage, data.arrived = TakeOverStage.MOVED, True
             self.journal.save()
             self.journal.clear_archives()
         return maker.failures
@@ -146,7 +146,7 @@ def find_conflicts(new: Inventory, here: Inventory, journal: JournalFile) -> lis
         if present and not is_leftover_copy(one, present):
             found.append(f"container {name_container(one)}")
     networks = {one["Name"]: _list_subnets(one) for one in here.networks}
-    moving = [one for one in new.networks if not why_network_stays(one)]
+    moving = [one for one in new.networks if not explain_unmovable_network(one)]
     return found + [
         f"network {one['Name']}"
         for one in moving

@@ -16,8 +16,8 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from sampan.errors import Conflict, Unavailable
-from sampan.linux import rtmessages
-from sampan.linux.netlink import Netlink
+from sampan.linux.net import rtmessages
+from sampan.linux.net.netlink import Netlink
 from sampan.setup.service import run
 from sampan.takeover.bodies import Json
 

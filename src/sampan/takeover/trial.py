@@ -13,10 +13,10 @@ from pathlib import Path
 
 from sampan.client.api import Client
 from sampan.client.errors import EngineError
-from sampan.client.transport import Endpoint
+from sampan.client.transport import EngineAddress
 from sampan.errors import Unavailable
 from sampan.takeover.containers import remove_container
-from sampan.takeover.succession import await_answer
+from sampan.takeover.docker_socket import await_answer
 
 HOW_CONTAINERS_RUN = (
     "cgroup-parent",
@@ -76,7 +76,7 @@ def _run_engine(program: list[str], folder: Path) -> Iterator[Client]:
     with (folder / "log").open("wb") as log:
         engine = subprocess.Popen([*program, "daemon", *own, *no_network], stderr=log, stdout=log)
     try:
-        client = Client(Endpoint(socket))
+        client = Client(EngineAddress(socket))
         if not await_answer(client, lambda: engine.poll() is not None):
             lines = (folder / "log").read_text(errors="replace").strip().splitlines()
             why = lines[-1] if lines else "it says nothing"

@@ -18,18 +18,18 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.lib import gotime
 from sampan.lib.atomicfile import fsync_dir, write_atomic
-from sampan.lib.bridge import Readable, Writable
+from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
+from sampan.lib.go import gotime
 from sampan.linux.sync import syncfs
 from sampan.store.removal import remove_tree
-from sampan.volumes.departure import Departure, read_tree
 from sampan.volumes.store import VolumeStore
+from sampan.volumes.tree_stream import TreeSender, read_tree
 
 FOLDER = ".moving"
 
 
-class Copy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class ReceivedCopy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A received copy; `placed_ns` is when it became the volume's content, 0 until then."""
 
     mark: str
@@ -56,12 +56,12 @@ class Copies:
         """Mark a volume as one that moves between nodes."""
         self._folder(name).mkdir(parents=True, exist_ok=True, mode=0o700)
 
-    def find(self, name: str) -> Copy | None:
+    def find(self, name: str) -> ReceivedCopy | None:
         try:
             body = (self._folder(name) / "copy.json").read_bytes()
         except FileNotFoundError:
             return None
-        return msgspec.json.decode(body, type=Copy)
+        return msgspec.json.decode(body, type=ReceivedCopy)
 
     def is_empty(self, name: str) -> bool:
         """Return whether this node has no files in a volume of that name."""
@@ -80,7 +80,7 @@ class Copies:
         data = self._volumes.mountpoint(name)
         return found.mark if data.is_dir() and not _has_changed_since(data, found.placed_ns) else ""
 
-    def receive(self, name: str, mark: str, base: str, source: Readable) -> None:
+    def receive(self, name: str, mark: str, base: str, source: BlockingSource) -> None:
         """Receive the copy `mark`, sharing unchanged files with the copy `base`.
 
         Raises DataLoss, InvalidArgument, OSError; then everything is as before.
@@ -100,7 +100,7 @@ class Copies:
         except BaseException:
             remove_tree(tree)
             raise
-        self._keep(name, Copy(mark=mark))
+        self._keep(name, ReceivedCopy(mark=mark))
         self._clean(name, self.find(name))
 
     def put_in_place(self, name: str) -> None:
@@ -111,7 +111,7 @@ class Copies:
         tree = self._folder(name) / found.mark
         if tree.is_dir():  # else a crash came between these two steps
             self._volumes.replace(name, tree)
-        self._keep(name, Copy(mark=found.mark, placed_ns=gotime.now_ns()))
+        self._keep(name, ReceivedCopy(mark=found.mark, placed_ns=gotime.now_ns()))
 
     def drop_copy(self, name: str) -> None:
         """Delete the received copy; the volume stays."""
@@ -126,11 +126,11 @@ class Copies:
 
     # --- what goes --------------------------------------------------------------------------------
 
-    def send(self, name: str, node: str, mark: str, base: str, out: Writable) -> int:
+    def send(self, name: str, node: str, mark: str, base: str, out: BlockingSink) -> int:
         """Write the changes since `base` for a node; return the bytes of the files sent."""
         self.note(name)
         record = self._folder(name) / f"sent-{node}"
-        leaving = Departure(self._volumes.mountpoint(name), self._read_signatures(record, base))
+        leaving = TreeSender(self._volumes.mountpoint(name), self._read_signatures(record, base))
         leaving.write(out)
         sent = _Sent(mark=mark, signatures=leaving.signatures)
         write_atomic(record, msgspec.msgpack.encode(sent), durable=False)
@@ -154,10 +154,10 @@ class Copies:
     def _folder(self, name: str) -> Path:
         return self._root / name
 
-    def _keep(self, name: str, copy: Copy) -> None:
+    def _keep(self, name: str, copy: ReceivedCopy) -> None:
         write_atomic(self._folder(name) / "copy.json", msgspec.json.encode(copy))
 
-    def _clean(self, name: str, kept: Copy | None) -> None:
+    def _clean(self, name: str, kept: ReceivedCopy | None) -> None:
         """Delete all received trees but `kept`."""
         for path in list(self._folder(name).iterdir()):
             if path.is_dir() and (kept is None or path.name != kept.mark):

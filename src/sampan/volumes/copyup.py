@@ -10,11 +10,11 @@ import stat
 from collections.abc import Iterator
 from pathlib import Path
 
-from sampan.lib.fileentry import entry_of, kind_of
-from sampan.lib.tarstream import CHUNK, Entry, Kind, TarReader
+from sampan.lib.tar.file_entries import find_kind, make_entry
+from sampan.lib.tar.reader import CHUNK, TarEntry, TarKind, TarReader
 from sampan.linux.idmap import IdMap
-from sampan.store.entry_owners import to_machine
-from sampan.store.extractor import Extractor
+from sampan.store.trees.entry_owners import to_machine
+from sampan.store.trees.extractor import Extractor
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
@@ -45,7 +45,7 @@ def _copy_attributes(source: Path, target: Path, ids: IdMap | None) -> None:
         os.close(held)
 
 
-def _walk(source: Path) -> Iterator[tuple[str, Entry]]:
+def _walk(source: Path) -> Iterator[tuple[str, TarEntry]]:
     """Yield each file's path and entry, parents first; no recursion, as images nest deeply."""
     links: dict[tuple[int, int], str] = {}
     pending = [""]
@@ -59,22 +59,22 @@ def _walk(source: Path) -> Iterator[tuple[str, Entry]]:
             if entry is None:
                 continue
             yield f"{source}/{inner}", entry
-            if entry.kind is Kind.DIRECTORY:
+            if entry.kind is TarKind.DIRECTORY:
                 pending.append(inner)
 
 
-def _entry(path: str, name: str, links: dict[tuple[int, int], str]) -> Entry | None:
+def _entry(path: str, name: str, links: dict[tuple[int, int], str]) -> TarEntry | None:
     facts = os.lstat(path)
-    kind = kind_of(facts)
+    kind = find_kind(facts)
     if kind is None:
         return None
-    link = os.readlink(path) if kind is Kind.SYMLINK else ""  # noqa: PTH115 - hot, and no Path
-    if facts.st_nlink > 1 and kind is not Kind.DIRECTORY:
+    link = os.readlink(path) if kind is TarKind.SYMLINK else ""  # noqa: PTH115 - hot, and no Path
+    if facts.st_nlink > 1 and kind is not TarKind.DIRECTORY:
         first = links.setdefault((facts.st_dev, facts.st_ino), name)
         if first != name:
-            kind, link = Kind.HARD_LINK, first
-    xattrs = _xattrs(path) if kind in {Kind.REGULAR, Kind.DIRECTORY} else {}
-    return entry_of(name, facts, kind, link=link, xattrs=xattrs)
+            kind, link = TarKind.HARD_LINK, first
+    xattrs = _xattrs(path) if kind in {TarKind.REGULAR, TarKind.DIRECTORY} else {}
+    return make_entry(name, facts, kind, link=link, xattrs=xattrs)
 
 
 def _xattrs(path: str) -> dict[str, bytes]:

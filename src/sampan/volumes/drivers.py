@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.units import parse_size_bytes
-from sampan.linux.mounts import Mount
+from sampan.linux.mounts import KernelMount
 
 DRIVERS = ("local",)
 
@@ -41,7 +41,7 @@ def check_options(name: str, options: Mapping[str, str]) -> None:
             raise InvalidArgument(f'create {name}: missing required option: "{key}"')
 
 
-def mount_of(options: Mapping[str, str]) -> Mount | None:
+def parse_mount_options(options: Mapping[str, str]) -> KernelMount | None:
     """Return the mount that a volume's options describe; None for a plain directory."""
     fstype, source = options.get("type", ""), options.get("device", "")
     if not (fstype or source):
@@ -52,10 +52,10 @@ def mount_of(options: Mapping[str, str]) -> Mount | None:
         if fstype == "cifs" and not any(word.startswith(("addr=", "ip=")) for word in words):
             host, slash, share = source.removeprefix("//").partition("/")
             source = f"//{_resolve(host)}{slash}{share}"
-    return Mount(fstype=fstype, source=source, options=tuple(words))
+    return KernelMount(fstype=fstype, source=source, options=tuple(words))
 
 
-def shows_host(options: Mapping[str, str]) -> bool:
+def is_host_bind(options: Mapping[str, str]) -> bool:
     """Return whether a volume's options bind a directory of the host."""
     words = {options.get("type", ""), *options.get("o", "").split(",")}
     return bool(words & {"bind", "rbind"})

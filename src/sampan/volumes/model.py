@@ -14,7 +14,7 @@ _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
 
 
 @dataclass(frozen=True, slots=True)
-class Volume:
+class LocalVolume:
     """`mountpoint` is where the data lies on the host; `options` are the local driver's."""
 
     name: str

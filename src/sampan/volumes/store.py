@@ -31,14 +31,14 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from sampan.errors import Conflict, Internal, NotFound
-from sampan.lib import gotime
 from sampan.lib.atomicfile import fsync_dir
+from sampan.lib.go import gotime
 from sampan.lib.ids import random_id
 from sampan.lib.log import fields
 from sampan.linux.beneath import open_beneath
 from sampan.linux.idmap import IdMap
-from sampan.linux.mounts import Mount, mount_all, mounts_below, unmount
-from sampan.store.disk import allocated_bytes
+from sampan.linux.mounts import KernelMount, list_mounts_below, mount_all, unmount
+from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
 from sampan.store.removal import remove_tree
 from sampan.volumes.copyup import copy_tree
@@ -46,10 +46,16 @@ from sampan.volumes.drivers import (
     DRIVERS,
     NoSuchDriver,
     check_options,
-    mount_of,
-    shows_host,
+    is_host_bind,
+    parse_mount_options,
 )
-from sampan.volumes.model import ANONYMOUS_LABEL, DriverMismatch, NoSuchVolume, Volume, check_name
+from sampan.volumes.model import (
+    ANONYMOUS_LABEL,
+    DriverMismatch,
+    LocalVolume,
+    NoSuchVolume,
+    check_name,
+)
 
 log = logging.getLogger(__name__)
 
@@ -85,7 +91,7 @@ class VolumeStore:
         options: Mapping[str, str] | None = None,
         labels: Mapping[str, str] | None = None,
         owner: str = "",
-    ) -> tuple[Volume, bool]:
+    ) -> tuple[LocalVolume, bool]:
         """Return the named volume, made if need be, and whether it is new.
 
         Without a name it is anonymous, and belongs to the container `owner`.
@@ -128,18 +134,18 @@ class VolumeStore:
         with self._lock:
             return self._locks.setdefault(name, threading.Lock())
 
-    def find(self, name: str) -> Volume | None:
+    def find(self, name: str) -> LocalVolume | None:
         document = self._find_document(name)
         return self._make_record(name, document) if document else None
 
-    def get(self, name: str) -> Volume:
+    def get(self, name: str) -> LocalVolume:
         """Raises NoSuchVolume."""
         volume = self.find(name)
         if volume is None:
             raise NoSuchVolume(name)
         return volume
 
-    def list(self) -> list[Volume]:
+    def list(self) -> list[LocalVolume]:
         """Return all volumes, sorted by name."""
         return [
             self._make_record(name, msgspec.json.decode(body, type=_Document))
@@ -179,7 +185,7 @@ class VolumeStore:
         if aside != folder and not folder.exists():
             aside.rename(folder)
 
-    def replace(self, name: str, tree: Path) -> Volume:
+    def replace(self, name: str, tree: Path) -> LocalVolume:
         """Make the directory `tree`, of the same file system, the content of that volume, which is
         made if need be. What it had goes. After a crash in between it can be done again."""
         volume, _ = self.create(name)
@@ -246,7 +252,7 @@ class VolumeStore:
                 else:
                     _remove_folder(aside)
 
-    def acquire(self, volume: Volume, user: str) -> None:
+    def acquire(self, volume: LocalVolume, user: str) -> None:
         """Mount a volume with options, until its last user's `release`.
 
         Raises Internal for a device that can't be mounted.
@@ -256,7 +262,7 @@ class VolumeStore:
                 self._mount(volume)
                 self._users[volume.name].add(user)
 
-    def release(self, volume: Volume, user: str, *, is_used: bool = False) -> None:
+    def release(self, volume: LocalVolume, user: str, *, is_used: bool = False) -> None:
         """Undo `acquire`; idempotent. `is_used`: a container of an earlier daemon needs the
         mount.
         """
@@ -269,7 +275,7 @@ class VolumeStore:
                         self._unmount(volume)
 
     def copy_up(
-        self, volume: Volume, source: Path, *, subpath: str = "", ids: IdMap | None = None
+        self, volume: LocalVolume, source: Path, *, subpath: str = "", ids: IdMap | None = None
     ) -> bool:
         """Fill an empty volume with the directory `source`; False when there was nothing to do.
 
@@ -293,15 +299,15 @@ class VolumeStore:
                 target = Path(f"/proc/self/fd/{held}")
             if any(target.iterdir()):
                 return False
-            copy_tree(source, target, ids if shows_host(volume.options) else None)
+            copy_tree(source, target, ids if is_host_bind(volume.options) else None)
             return True
 
-    def usage_bytes(self, volume: Volume) -> int:
+    def usage_bytes(self, volume: LocalVolume) -> int:
         """Return the disk space of the volume's content, as `du` counts it.
 
         A volume with options takes none here, and its server may not answer: it isn't measured.
         """
-        return 0 if volume.options else allocated_bytes(volume.mountpoint, below_only=True)
+        return 0 if volume.options else measure_allocated(volume.mountpoint, below_only=True)
 
     def _find_document(self, name: str) -> _Document | None:
         try:
@@ -310,8 +316,8 @@ class VolumeStore:
             return None
         return msgspec.json.decode(body, type=_Document)
 
-    def _make_record(self, name: str, document: _Document) -> Volume:
-        return Volume(
+    def _make_record(self, name: str, document: _Document) -> LocalVolume:
+        return LocalVolume(
             name=name,
             driver=document.driver,
             mountpoint=self.mountpoint(name),
@@ -320,18 +326,20 @@ class VolumeStore:
             labels=document.labels,
         )
 
-    def _mount(self, volume: Volume) -> bool:
+    def _mount(self, volume: LocalVolume) -> bool:
         """Mount a volume with options unless it is mounted; return whether it did."""
-        wanted = mount_of(volume.options)
+        wanted = parse_mount_options(volume.options)
         if wanted is None or self._is_mounted(volume):
             return False
         _mount_device(wanted, volume.mountpoint)
         return True
 
-    def _is_mounted(self, volume: Volume) -> bool:
-        return str(volume.mountpoint) in {str(path) for path in mounts_below(volume.mountpoint)}
+    def _is_mounted(self, volume: LocalVolume) -> bool:
+        return str(volume.mountpoint) in {
+            str(path) for path in list_mounts_below(volume.mountpoint)
+        }
 
-    def _unmount(self, volume: Volume) -> None:
+    def _unmount(self, volume: LocalVolume) -> None:
         if volume.options and self._is_mounted(volume):
             unmount(volume.mountpoint, lazy=True)
 
@@ -345,7 +353,7 @@ def _remove_folder(path: Path) -> None:
             remove_tree(path)
 
 
-def _mount_device(wanted: Mount, target: Path) -> None:
+def _mount_device(wanted: KernelMount, target: Path) -> None:
     try:
         mount_all([wanted], target)
     except OSError as error:  # the options may have passwords

@@ -41,7 +41,7 @@ class FilesystemChange(Wire, frozen=True, kw_only=True):
     Kind: int
 
 
-def go_mode(mode: int) -> int:
+def convert_mode(mode: int) -> int:
     """Convert a Unix st_mode to Go's FileMode."""
     special = sum(bit for flag, bit in _SPECIAL.items() if mode & flag)
     return (mode & 0o777) | _TYPES.get(stat.S_IFMT(mode), 0) | special

@@ -2,7 +2,7 @@
 
 Field names and null-or-empty habits are pinned by JSON recorded from a real engine
 (tests/unit/engine/images/golden). The structs are those of the newest API version served;
-`summary_for` and `inspect_for` give them the members that older versions have besides.
+`adapt_summary` and `adapt_inspect` give them the members that older versions have besides.
 """
 
 from typing import Any
@@ -187,7 +187,7 @@ class DistributionInspect(Wire, frozen=True, kw_only=True):
     Platforms: list[OciPlatform]
 
 
-def summary_for(version: Version, summary: ImageSummary) -> dict[str, Any]:
+def adapt_summary(version: Version, summary: ImageSummary) -> dict[str, Any]:
     """Return a row as API `version` shows it: `<none>` before 1.43, VirtualSize before 1.44."""
     plain: dict[str, Any] = to_plain(summary)
     if version < (1, 43) and not summary.RepoTags and not summary.RepoDigests:
@@ -199,7 +199,7 @@ def summary_for(version: Version, summary: ImageSummary) -> dict[str, Any]:
     return plain
 
 
-def inspect_for(version: Version, image: ImageInspect) -> dict[str, Any]:
+def adapt_inspect(version: Version, image: ImageInspect) -> dict[str, Any]:
     """Return an image's inspect as API `version` shows it: with VirtualSize before 1.44.
 
     The build's container is there in all versions, though dockerd dropped it with 1.45: docker-py

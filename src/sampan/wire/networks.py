@@ -18,7 +18,7 @@ class IPAMView(Wire, frozen=True, kw_only=True):
     Config: list[IPAMConfig] | None = None
 
 
-class ConfigReference(Wire, frozen=True, kw_only=True):
+class NetworkConfigReference(Wire, frozen=True, kw_only=True):
     Network: str = ""
 
 
@@ -85,7 +85,7 @@ class NetworkView(Wire, frozen=True, kw_only=True):
     Internal: bool = False
     Attachable: bool = False
     Ingress: bool = False
-    ConfigFrom: ConfigReference = ConfigReference()
+    ConfigFrom: NetworkConfigReference = NetworkConfigReference()
     ConfigOnly: bool = False
     Containers: dict[str, NetworkContainer] = {}
     Options: dict[str, str] = {}
@@ -107,7 +107,7 @@ class NetworkCreate(Wire, frozen=True, kw_only=True):
     Attachable: bool = False
     Ingress: bool = False
     ConfigOnly: bool = False
-    ConfigFrom: ConfigReference | None = None
+    ConfigFrom: NetworkConfigReference | None = None
     Options: dict[str, str] | None = None
     Labels: dict[str, str] | None = None
 

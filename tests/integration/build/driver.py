@@ -8,9 +8,9 @@ import pytest
 
 from integration.build.test_llb import IMAGE, define, program
 from sampan.client.api import Client
-from sampan.client.buildkit.asking import open_upgraded
-from sampan.client.buildkit.bridged import Switched
-from sampan.client.transport import Endpoint
+from sampan.client.buildkit.calls import open_upgraded
+from sampan.client.buildkit.transport import Switched
+from sampan.client.transport import EngineAddress
 from sampan.rpc.calls import CallFailed
 from sampan.rpc.connection import GrpcConnection
 from sampan.wire.buildkit import gateway
@@ -97,7 +97,7 @@ class Driver:
 
 @asynccontextmanager
 async def driving(engine):
-    client = Client(Endpoint(engine.host))
+    client = Client(EngineAddress(engine.host))
     async with (
         connected(client) as control,
         control.call("/moby.buildkit.v1.Control/Solve") as solving,

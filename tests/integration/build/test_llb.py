@@ -5,9 +5,9 @@ import json
 import pytest
 
 from sampan.client.api import Client
-from sampan.client.buildkit.session import Offer
+from sampan.client.buildkit.session import SessionOffer
 from sampan.client.buildkit.solve import solve
-from sampan.client.transport import Endpoint
+from sampan.client.transport import EngineAddress
 from sampan.oci.digest import sha256_of
 from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit.common import Definition, OpInput, SourceOp
@@ -51,8 +51,10 @@ def solved(engine, context):
             Exporters=[Exporter("moby", {"name": name})],
             Cache=caches,
         )
-        offer = Offer(directories={"src": str(context)}, caches={"c": str(context.parent / "c")})
-        client = Client(Endpoint(engine.host))
+        offer = SessionOffer(
+            directories={"src": str(context)}, caches={"c": str(context.parent / "c")}
+        )
+        client = Client(EngineAddress(engine.host))
         return solve(client, request, offer, on_status=lambda _: None, tick=lambda: None)
 
     return run

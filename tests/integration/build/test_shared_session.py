@@ -6,8 +6,8 @@ import pytest
 
 from integration.build.driver import connected
 from sampan.client.api import Client
-from sampan.client.buildkit.session import Offer, SessionServices
-from sampan.client.transport import Endpoint
+from sampan.client.buildkit.session import SessionOffer, SessionServices
+from sampan.client.transport import EngineAddress
 from sampan.rpc.connection import GrpcConnection
 from sampan.rpc.nested import Nested
 from sampan.wire.buildkit.control import Exporter, SolveRequest, SolveResponse
@@ -19,7 +19,9 @@ CONTROL = "/moby.buildkit.v1.Control/"
 
 
 async def build_both(client, context):
-    services = SessionServices(Offer(directories=dict.fromkeys(("context", "dockerfile"), context)))
+    services = SessionServices(
+        SessionOffer(directories=dict.fromkeys(("context", "dockerfile"), context))
+    )
     methods = services.methods()
     names = [("x-docker-expose-session-grpc-method", name) for name in methods]
     headers = [("x-docker-expose-session-uuid", "shared"), *names]
@@ -51,7 +53,7 @@ def test_two_builds_of_one_session(engine, context, shown):
     dockerfile = "FROM busybox\nARG NAME\nCOPY f /f\nRUN echo $NAME > /name\n"
     (context / "Dockerfile").write_text(dockerfile)
     (context / "f").write_text("both\n")
-    client = Client(Endpoint(engine.host))
+    client = Client(EngineAddress(engine.host))
     answers = asyncio.run(build_both(client, str(context)))
     assert len({one["containerimage.digest"] for one in answers}) == 2
     for name in ("t-shared-a", "t-shared-b"):

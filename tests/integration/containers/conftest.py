@@ -23,10 +23,8 @@ from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.registry import ContainerRegistry
-from sampan.engine.containers.run.bundle import Bundles
 from sampan.engine.containers.run.eraser import Eraser
-from sampan.engine.containers.run.etc_files import EtcFiles
-from sampan.engine.containers.run.exits import Exits
+from sampan.engine.containers.run.exits import ExitHandler
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.run.remove import Remover
@@ -35,38 +33,40 @@ from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.restore import Restorer
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.run.run_resources import RunResources
-from sampan.engine.containers.run.seccomp_choice import SeccompChoice
 from sampan.engine.containers.run.shm import SharedMemory
-from sampan.engine.containers.run.start import Starter
+from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.containers.run.task_files import TaskFiles
 from sampan.engine.containers.run.update import Updater
 from sampan.engine.containers.run.volume_mounts import VolumeMounts
 from sampan.engine.containers.run.wait import Waiter
+from sampan.engine.containers.spec.bundle import BundleWriter
+from sampan.engine.containers.spec.etc_files import EtcFiles
+from sampan.engine.containers.spec.seccomp_choice import SeccompChoice
+from sampan.engine.containers.spec.task import TaskFiles
 from sampan.engine.containers.verb import Shared
 from sampan.engine.containers.views.inspect import Inspector
 from sampan.engine.containers.views.listing import Lister
-from sampan.engine.events import Event, EventLog
+from sampan.engine.events import EngineEvent, EventLog
 from sampan.engine.volumes import Volumes
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.linux.cgroups import CgroupLayout
 from sampan.network.model import NetworkSettings
-from sampan.network.service import NetworkService
+from sampan.network.service import NodeNetworking
 from sampan.oci import image_config
 from sampan.oci.digest import chain_ids
 from sampan.oci.image_config import ImageRunConfig, ImageSpec, RootFS
 from sampan.oci.platform import host_platform
 from sampan.oci.reference import parse_reference
-from sampan.runtime.facts import HostFacts
 from sampan.runtime.runtimes import Runtimes
-from sampan.runtime.seccomp import SeccompPrograms
+from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.seccomp import SeccompPrograms
 from sampan.runtime.tasks import TaskService
-from sampan.store.apply import extract
 from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database, Documents
 from sampan.store.snapshots import Snapshotter
+from sampan.store.trees.apply import extract
 from sampan.volumes.store import VolumeStore
 from sampan.wire.containers import CreateRequest, HostSettings
 
@@ -99,7 +99,7 @@ class World:
         )
         await self.registry.load()
         self.live, self.hub, self.background = LiveContainers(), AttachHub(), Background()
-        self.network = NetworkService(
+        self.network = NodeNetworking(
             documents=Documents(self.database, "network"),
             settings=NetworkSettings(
                 netns_root=self.home / "exec" / "netns",
@@ -126,7 +126,7 @@ class World:
             workers=workers,
         )
         layout = CgroupLayout.detect()
-        facts = HostFacts.detect(layout)
+        facts = HostLimits.detect(layout)
         runtimes = Runtimes({})
         self.volume_store = VolumeStore(
             documents=Documents(self.database, "volume"), root=self.home / "data" / "volumes"
@@ -156,14 +156,14 @@ class World:
         )
         eraser = Eraser(**self.shared, hub=self.hub, rootfs=self.rootfs, volumes=self.volumes)
         restarts = Restarts()
-        exits = Exits(
+        exits = ExitHandler(
             **self.shared, resources=resources, restarts=restarts, eraser=eraser, probes=NoProbes()
         )
-        self.starter = Starter(
+        self.starter = ContainerStarter(
             **self.shared,
             hub=self.hub,
             resources=resources,
-            bundles=Bundles(
+            bundles=BundleWriter(
                 registry=registry,
                 networking=networking,
                 files=EtcFiles(paths=paths),
@@ -269,7 +269,7 @@ class World:
     def story(self, identifier: str) -> list[str]:
         return [event.action for event in self.events_of(identifier)]
 
-    def events_of(self, identifier: str) -> list[Event]:
+    def events_of(self, identifier: str) -> list[EngineEvent]:
         return [one for one in self.events.history(0) if one.actor_id == identifier]
 
     async def reborn(self) -> "World":

@@ -156,7 +156,7 @@ async def test_leftovers_without_a_record_are_cleaned(world):
 
 async def test_an_interrupted_removal_is_finished(world):
     identifier = await world.create("true")
-    await world.registry.update(identifier, record.removing)
+    await world.registry.update(identifier, record.mark_removing)
     world = await world.reborn()
     assert world.registry.find(identifier) is None
     assert not world.paths.home(identifier).exists()

@@ -7,15 +7,15 @@ from pathlib import Path
 import pytest
 
 from integration.containers.waiting import eventually
-from sampan.engine.containers.io.attach import Attacher, AttachOptions
-from sampan.engine.containers.registry import NameTaken, NoSuchContainer
+from sampan.engine.containers.io.attach import AttachOptions, ContainerAttacher
+from sampan.engine.containers.registry import ContainerNameTaken, NoSuchContainer
 from sampan.engine.containers.run.remove import CannotRemove
-from sampan.engine.containers.run.start import CommandFailed
+from sampan.engine.containers.run.start import CommandNotStarted
 from sampan.engine.containers.run.stop import CannotKill
 from sampan.errors import Conflict, InvalidArgument, NotFound, NotModified, SampanError
-from sampan.linux.mounts import mounts_below
-from sampan.store.members import NoSpace
+from sampan.linux.mounts import list_mounts_below
 from sampan.store.metadata import Documents
+from sampan.store.trees.members import NoSpace
 from sampan.wire.container_views import UpdateRequest
 from sampan.wire.containers import (
     LogSettings,
@@ -35,7 +35,7 @@ def nothing_left(world, identifier: str) -> bool:
         not any(place.exists() for place in places)
         and not world.snapshots.exists(identifier)
         and not (world.home / "exec" / "netns" / identifier).exists()
-        and not mounts_below(world.paths.rootfs_mounts)
+        and not list_mounts_below(world.paths.rootfs_mounts)
     )
 
 
@@ -79,7 +79,7 @@ async def test_auto_removed_containers_leave_nothing(world):
 )
 async def test_a_command_that_cannot_run_is_told_and_kept(world, command, code, text):
     identifier = await world.create(command)
-    with pytest.raises(CommandFailed, match=text) as failure:
+    with pytest.raises(CommandNotStarted, match=text) as failure:
         await world.starter.start(identifier)
     assert failure.value.message.startswith("failed to create task for container: ")
     state = world.registry.get(identifier).state
@@ -93,7 +93,7 @@ async def test_a_command_that_cannot_run_is_told_and_kept(world, command, code, 
 async def test_a_failed_start_of_an_auto_removed_container_removes_it(world):
     identifier = await world.create("nosuch", AutoRemove=True)
     ticket = world.waiter.register(identifier, "removed")
-    with pytest.raises(CommandFailed):
+    with pytest.raises(CommandNotStarted):
         await world.starter.start(identifier)
     assert (await ticket.result()).exit_code == 127
     assert nothing_left(world, identifier)
@@ -116,7 +116,7 @@ async def test_a_taken_port_leaves_the_second_container_created(world):
 
 async def test_names_are_unique_and_come_back(world):
     first = await world.create("true", name="one")
-    with pytest.raises(NameTaken, match=first):
+    with pytest.raises(ContainerNameTaken, match=first):
         await world.create("true", name="one")
     await world.renamer.rename("one", "two")
     again = await world.create("true", name="one")
@@ -315,7 +315,7 @@ async def test_who_attached_before_the_start_misses_nothing(world):
 
 
 async def test_the_output_of_who_attached_ends_with_the_run(world):
-    attacher = Attacher(**world.shared, hub=world.hub, logs=None)
+    attacher = ContainerAttacher(**world.shared, hub=world.hub, logs=None)
     options = AttachOptions(stdout=True, stderr=True, stream=True)
     identifier = await world.create("sh", "-c", "echo x; exec >&- 2>&-; sleep 0.3; exit 3")
     for _ in range(2):

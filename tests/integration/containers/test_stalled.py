@@ -8,7 +8,7 @@ import pytest
 from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.changes import Changes
 from sampan.engine.containers.io.rootview import RootViews
-from sampan.engine.containers.run import spec_mounts
+from sampan.engine.containers.spec import mounts
 from sampan.wire.filters import Filters
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 async def test_starts_that_hang_on_a_bind_hold_up_no_other_container(world, monkeypatch, tmp_path):
     answers = threading.Event()
-    monkeypatch.setattr(spec_mounts, "make_sources", lambda binds: binds and answers.wait(120))
+    monkeypatch.setattr(mounts, "make_sources", lambda binds: binds and answers.wait(120))
 
     hung = [await world.create("true", Binds=[f"{tmp_path}:/m", "v1:/v"]) for _ in range(3)]
     starts = [asyncio.create_task(world.starter.start(one)) for one in hung]

@@ -7,7 +7,7 @@ from sampan.hub.accounts import login_tables
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import migrate
 from sampan.hub.tables import PARTS
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from unit.hub.api import test_api as api
 from unit.hub.conftest import _organise
 from unit.hub.db.test_migrations import check_that_links_are_kept

@@ -5,7 +5,7 @@ import pytest
 from sampan.hub.accounts import users
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import migrate
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from unit.hub.automation import test_builds as builds
 from unit.hub.automation import test_webhooks as webhooks
 from unit.hub.automation.local_git import make_repository

@@ -13,7 +13,7 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import migrate
 from sampan.hub.tidying import rules, tidier
 from sampan.hub.tidying.retention import Retention
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from unit.hub.running import LEASE_S, RunningRegistry, digest_of
 
 pytestmark = pytest.mark.integration

@@ -15,9 +15,9 @@ from integration.harness import BUSYBOX
 from integration.hub.hubs import Hub
 from sampan.hub.accounts import teams, users
 from sampan.hub.accounts.repository_access import find_repository
-from sampan.hub.config import Config
+from sampan.hub.config import HubConfig
 from sampan.hub.tables import open_database
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 PASSWORD = "ahoy-ahoy-7"
 # what a git server does after a push, in one line: the signed call of GitHub
@@ -82,7 +82,7 @@ class Yard:
             other = users.get(connection, account)
             teams.set_collaborator(connection, found.id, other, role)
 
-        database = open_database(Config(root=self.hub.root), Workers())
+        database = open_database(HubConfig(root=self.hub.root), Workers())
         try:
             database.write_now(work)
         finally:

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.integration
 def arena(tmp_path):
     yield tmp_path
     mounts.unmount_below(tmp_path)
-    assert mounts.mounts_below(tmp_path) == []
+    assert mounts.list_mounts_below(tmp_path) == []
 
 
 @pytest.fixture

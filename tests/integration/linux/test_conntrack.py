@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from sampan.linux import conntrack, namespaces
-from sampan.linux.conntrack import forget_udp_address, forget_udp_ports
-from sampan.linux.nft import Nft
+from sampan.linux import namespaces
+from sampan.linux.net import conntrack
+from sampan.linux.net.conntrack import forget_udp_address, forget_udp_ports
+from sampan.linux.net.nft import Nft
 from sampan.network.bridge import sandbox
 
 pytestmark = pytest.mark.integration
@@ -22,7 +23,7 @@ def flows(tmp_path):
     """Makes flows to ports of 127.0.0.1 and ::1; tells those that the kernel knows."""
     path = tmp_path / "ns"
     sandbox.create_sandbox(path)
-    with namespaces.entered_path(path), Nft() as nft:
+    with namespaces.enter_netns_at(path), Nft() as nft:
         for family in ("ip", "ip6"):
             nft.run(
                 f"table {family} t {{ chain c {{ type filter hook output priority 0;"

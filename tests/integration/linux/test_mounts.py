@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from sampan.linux import mounts
-from sampan.linux.mounts import Mount
+from sampan.linux.mounts import KernelMount
 
 pytestmark = pytest.mark.integration
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.integration
 def arena(tmp_path):
     yield tmp_path
     mounts.unmount_below(tmp_path)
-    assert mounts.mounts_below(tmp_path) == []
+    assert mounts.list_mounts_below(tmp_path) == []
 
 
 def layer(folder: Path, name: str, content: str) -> Path:
@@ -27,12 +27,12 @@ def layer(folder: Path, name: str, content: str) -> Path:
     return made
 
 
-def overlay_of(arena: Path, count: int) -> tuple[Mount, Path]:
+def overlay_of(arena: Path, count: int) -> tuple[KernelMount, Path]:
     # names long enough that 130 of them don't fit mount(2)'s page
     lowers = [layer(arena / ("layers-" + "x" * 60), f"layer{n:03}", str(n)) for n in range(count)]
     for name in ("upper", "work", "merged"):
         (arena / name).mkdir()
-    mount = mounts.overlay(lowers, upper=arena / "upper", work=arena / "work")
+    mount = mounts.describe_overlay(lowers, upper=arena / "upper", work=arena / "work")
     return mount, arena / "merged"
 
 
@@ -58,16 +58,18 @@ def test_a_failed_mount_leaves_none_of_its_predecessors(arena):
     target = arena / "t"
     target.mkdir()
     with pytest.raises(OSError) as failure:
-        mounts.mount_all([Mount("tmpfs", "tmpfs"), Mount("bind", str(arena / "missing"))], target)
+        mounts.mount_all(
+            [KernelMount("tmpfs", "tmpfs"), KernelMount("bind", str(arena / "missing"))], target
+        )
     assert failure.value.errno == errno.ENOENT
-    assert mounts.mounts_below(target) == []
+    assert mounts.list_mounts_below(target) == []
 
 
 def test_readonly_bind_covers_submounts(arena):
     source, target = arena / "source", arena / "target"
     (source / "sub").mkdir(parents=True)
     target.mkdir()
-    mounts.mount_all([Mount("tmpfs", "tmpfs")], source / "sub")
+    mounts.mount_all([KernelMount("tmpfs", "tmpfs")], source / "sub")
     mounts.bind(source, target, readonly=True)
     for folder in (target, target / "sub"):
         with pytest.raises(OSError) as failure:
@@ -90,7 +92,7 @@ def test_tmpfs_options_are_split_into_flags_and_data(arena):
     target = arena / "t"
     target.mkdir()
     mounts.mount_all(
-        [Mount("tmpfs", "tmpfs", ("nosuid", "size=1m", "mode=700", "rprivate"))], target
+        [KernelMount("tmpfs", "tmpfs", ("nosuid", "size=1m", "mode=700", "rprivate"))], target
     )
     assert target.stat().st_mode & 0o777 == 0o700
     assert os.statvfs(target).f_flag & os.ST_NOSUID
@@ -99,5 +101,5 @@ def test_tmpfs_options_are_split_into_flags_and_data(arena):
 def test_mount_points_with_blanks_are_found(arena):
     target = arena / "with blank"
     target.mkdir()
-    mounts.mount_all([Mount("tmpfs", "tmpfs")], target)
-    assert mounts.mounts_below(arena) == [str(target)]
+    mounts.mount_all([KernelMount("tmpfs", "tmpfs")], target)
+    assert mounts.list_mounts_below(arena) == [str(target)]

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from sampan.linux import namespaces
-from sampan.linux.mounts import mounts_below
+from sampan.linux.mounts import list_mounts_below
 
 pytestmark = pytest.mark.integration
 
@@ -17,7 +17,7 @@ def surroundings() -> dict[str, object]:
     return {
         "mounts": Path("/proc/thread-self/ns/mnt").readlink(),
         "cgroup": Path("/proc/thread-self/cgroup").read_text(),
-        "below /sys": mounts_below(Path("/sys")),
+        "below /sys": list_mounts_below(Path("/sys")),
         "cgroups": {
             path.name
             for path in Path("/sys/fs/cgroup").iterdir()
@@ -32,7 +32,7 @@ def test_who_enters_a_network_keeps_mounts_and_cgroups(tmp_path):
     home = NETWORK.readlink()
     namespaces.create_netns(path, lambda: None)
     try:
-        with namespaces.entered_path(path):
+        with namespaces.enter_netns_at(path):
             assert NETWORK.readlink() != home
             inside = surroundings()
         assert NETWORK.readlink() == home

@@ -8,11 +8,12 @@ from ipaddress import IPv4Interface, ip_address, ip_network
 
 import pytest
 
-from sampan.linux import mounts, namespaces, rtmessages, rtroutes
-from sampan.linux.netlink import Netlink
-from sampan.linux.nft import Nft, RulesetRefused
-from sampan.linux.nfwatch import RulesetChange, RulesetWatch
-from sampan.linux.rtmessages import NetlinkError
+from sampan.linux import mounts, namespaces
+from sampan.linux.net import rtmessages, rtroutes
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.nft import Nft, RulesetRefused
+from sampan.linux.net.nfwatch import RulesetChange, RulesetWatch
+from sampan.linux.net.rtmessages import NetlinkError
 
 pytestmark = pytest.mark.integration
 
@@ -22,10 +23,10 @@ def inside(tmp_path):
     """The test runs in a namespace of its own."""
     path = tmp_path / "ns"
     namespaces.create_netns(path, lambda: None)
-    with namespaces.entered_path(path):
+    with namespaces.enter_netns_at(path):
         yield path
     namespaces.remove_netns(path)
-    assert mounts.mounts_below(tmp_path) == []
+    assert mounts.list_mounts_below(tmp_path) == []
 
 
 def test_bridge_with_address_and_route(inside):
@@ -150,8 +151,8 @@ def test_watch_knows_its_owner_in_a_container_too():
     """There the thread's id isn't the one that notices carry."""
     script = """if True:
         import threading
-        from sampan.linux.nft import Nft
-        from sampan.linux.nfwatch import RulesetWatch
+        from sampan.linux.net.nft import Nft
+        from sampan.linux.net.nfwatch import RulesetWatch
         watch = RulesetWatch(threading.get_native_id())
         with Nft() as nft:
             nft.run("add table ip mine")
@@ -169,5 +170,5 @@ def test_watch_knows_its_owner_in_a_container_too():
 
 
 def _in_namespace(path, commands):
-    with namespaces.entered_path(path), Nft() as nft:
+    with namespaces.enter_netns_at(path), Nft() as nft:
         nft.run(commands)

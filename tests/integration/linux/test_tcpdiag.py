@@ -5,8 +5,9 @@ import time
 
 import pytest
 
-from sampan.linux import namespaces, rtmessages, tcpdiag
-from sampan.linux.netlink import Netlink
+from sampan.linux import namespaces
+from sampan.linux.net import rtmessages, tcpdiag
+from sampan.linux.net.netlink import Netlink
 
 pytestmark = pytest.mark.integration
 
@@ -15,7 +16,7 @@ pytestmark = pytest.mark.integration
 def own_netns(tmp_path):
     path = tmp_path / "netns"
     namespaces.create_netns(path, _raise_loopback)
-    with namespaces.entered_path(path):
+    with namespaces.enter_netns_at(path):
         yield
     namespaces.remove_netns(path)
 
@@ -35,8 +36,8 @@ def _pair():
 def test_a_connection_is_found_from_both_sides_and_ended(own_netns):
     client, accepted = _pair()
     port = accepted.getsockname()[1]
-    (near,) = tcpdiag.established(remote_port=port)
-    (far,) = tcpdiag.established(local_port=port)
+    (near,) = tcpdiag.list_established(remote_port=port)
+    (far,) = tcpdiag.list_established(local_port=port)
     assert near.local_port == far.remote_port == client.getsockname()[1]
     assert str(near.remote) == "127.0.0.1"
     assert near.repeats == 0
@@ -46,7 +47,7 @@ def test_a_connection_is_found_from_both_sides_and_ended(own_netns):
     with pytest.raises(ConnectionError):
         client.recv(1)
     tcpdiag.abort(near)  # has gone: no failure
-    assert tcpdiag.established(remote_port=port) == []
+    assert tcpdiag.list_established(remote_port=port) == []
     client.close()
     accepted.close()
 
@@ -58,7 +59,7 @@ def test_data_that_nobody_acknowledges_is_counted(own_netns):
         netlink.execute(rtmessages.set_up(netlink.get_link("lo").index, up=False))
     client.send(b"anybody there?")
     deadline = time.monotonic() + 60
-    while tcpdiag.established(remote_port=port)[0].repeats < 2:
+    while tcpdiag.list_established(remote_port=port)[0].repeats < 2:
         assert time.monotonic() < deadline
         time.sleep(0.05)
     client.close()

@@ -9,13 +9,14 @@ from pathlib import Path
 import pytest
 
 from sampan.lib.dataclass import replace
-from sampan.linux import mounts, namespaces, rtmessages, rtroutes
-from sampan.linux.netlink import Netlink
-from sampan.linux.nft import Nft
+from sampan.linux import mounts, namespaces
+from sampan.linux.net import rtmessages, rtroutes
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.nft import Nft
 from sampan.linux.sysctl import write_sysctl
 from sampan.network.bridge import sandbox
 from sampan.network.model import EndpointRequest, NetworkSettings
-from sampan.network.service import NetworkService
+from sampan.network.service import NodeNetworking
 
 TAG = f"st{os.getpid() % 100000}"
 TIMEOUT_S = 2.0
@@ -58,7 +59,7 @@ class Arena:
         self.opened = []
 
     def new_service(self):
-        return NetworkService(documents=self.documents, settings=self.settings)
+        return NodeNetworking(documents=self.documents, settings=self.settings)
 
     async def start_anew(self, **settings):
         """Start the next daemon's service, with these settings changed; the last one is closed."""
@@ -137,7 +138,7 @@ class Outside:
                 rtroutes.add_address(index, IPv6Interface(f"{self.router6}/64")),
             )
         os.close(netns)
-        with namespaces.entered_path(self.path), Netlink() as inside:
+        with namespaces.enter_netns_at(self.path), Netlink() as inside:
             index = inside.get_link("eth0").index
             write_sysctl("net/ipv6/conf/eth0/disable_ipv6", "0")
             inside.execute(
@@ -174,7 +175,7 @@ def private_host(request, tmp_path_factory):
         return
     path = tmp_path_factory.mktemp("host") / "netns"
     sandbox.create_sandbox(path)
-    with namespaces.entered_path(path):
+    with namespaces.enter_netns_at(path):
         yield
     namespaces.remove_netns(path)
 
@@ -199,7 +200,7 @@ async def arena(tmp_path):
             tables = [entry["table"]["name"] for entry in nft.list("tables")]
         assert not [name for name in left if not name.startswith(made.settings.veth_prefix)]
         assert made.settings.table_name not in tables
-        assert mounts.mounts_below(tmp_path) == []
+        assert mounts.list_mounts_below(tmp_path) == []
 
 
 @pytest.fixture

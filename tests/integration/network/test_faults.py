@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from sampan.linux import namespaces, nfmessages, rtmessages, rtroutes, sysctl
-from sampan.linux.netlink import Netlink
-from sampan.linux.nft import Nft
+from sampan.linux import namespaces, sysctl
+from sampan.linux.net import nfmessages, rtmessages, rtroutes
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.nft import Nft
 from sampan.network.bridge import device as bridge
 from sampan.network.bridge import sandbox
 from sampan.network.model import OPTION_BRIDGE_NAME, EndpointRequest, NetworkSpec, Pool, PortRequest
@@ -96,7 +97,7 @@ def facts(arena, *containers):
             if entry["table"]["name"] == arena.settings.table_name
         ]
     for container in containers:
-        with namespaces.entered_path(arena.sandbox(container)), Netlink() as inside:
+        with namespaces.enter_netns_at(arena.sandbox(container)), Netlink() as inside:
             found[container] = (
                 sorted(link.name for link in inside.links()),
                 sorted(map(str, inside.routes(4))),

@@ -3,11 +3,11 @@
 import pytest
 
 from sampan.linux import namespaces
-from sampan.linux import nfmessages as nf
-from sampan.linux.nfchains import list_tables
-from sampan.linux.nft import Nft, RulesetRefused
-from sampan.linux.nftwin import NftTwin
-from sampan.linux.rtmessages import NetlinkError
+from sampan.linux.net import nfmessages as nf
+from sampan.linux.net.nfchains import list_tables
+from sampan.linux.net.nft import Nft, RulesetRefused
+from sampan.linux.net.nftwin import NftTwin
+from sampan.linux.net.rtmessages import NetlinkError
 from sampan.network.ports.firewall import Firewall
 from sampan.network.ports.ruleset import BridgeRules, PortRule
 

@@ -8,9 +8,9 @@ import pytest
 from integration.network.conftest import Outside
 from integration.network.test_service import A, joined, published
 from programs import program
-from sampan.linux import nfchains, nfmessages
-from sampan.linux.nft import Nft
-from sampan.linux.nftwin import NftTwin
+from sampan.linux.net import nfchains, nfmessages
+from sampan.linux.net.nft import Nft
+from sampan.linux.net.nftwin import NftTwin
 from sampan.linux.sysctl import read_sysctl, write_sysctl
 from sampan.network.model import NetworkSpec, Pool, PortRequest
 from sampan.network.ports.firewall import Firewall

@@ -8,9 +8,10 @@ import pytest
 
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import replace
-from sampan.linux import namespaces, rtroutes
-from sampan.linux.netlink import Netlink
-from sampan.linux.nft import Nft
+from sampan.linux import namespaces
+from sampan.linux.net import rtroutes
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.nft import Nft
 from sampan.linux.sysctl import write_sysctl
 from sampan.network.model import (
     OPTION_HOST_IP,
@@ -262,7 +263,7 @@ async def test_default_bridge_keeps_its_chosen_subnet(arena):
 
 async def test_each_ip_version_goes_its_own_way_out(arena):
     def ways():
-        with namespaces.entered_path(arena.sandbox(A)), Netlink() as inside:
+        with namespaces.enter_netns_at(arena.sandbox(A)), Netlink() as inside:
             routes = [route for version in (4, 6) for route in inside.routes(version)]
         return [str(route.gateway) for route in routes if route.destination.prefixlen == 0]
 

@@ -6,9 +6,10 @@ import struct
 import pytest
 
 from sampan.errors import Internal, InvalidArgument, Unsupported
-from sampan.linux import namespaces, rtmessages
-from sampan.linux.netlink import Netlink
-from sampan.linux.rtmessages import NetlinkError
+from sampan.linux import namespaces
+from sampan.linux.net import rtmessages
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import NetlinkError
 from sampan.network.bridge import sandbox
 from sampan.network.model import (
     OPTION_IPVLAN_FLAG,
@@ -61,7 +62,7 @@ async def create(arena, name="i", subnet="10.217.0.0/24", **options):
 
 
 def routes_in(path):
-    with namespaces.entered_path(path), Netlink() as inside:
+    with namespaces.enter_netns_at(path), Netlink() as inside:
         return [
             str(way.gateway)
             for version in (4, 6)

@@ -5,8 +5,9 @@ import os
 import pytest
 
 from sampan.errors import Internal, InvalidArgument, SampanError
-from sampan.linux import namespaces, rtmessages
-from sampan.linux.netlink import Netlink
+from sampan.linux import namespaces
+from sampan.linux.net import rtmessages
+from sampan.linux.net.netlink import Netlink
 from sampan.network.model import (
     OPTION_IFACE_PREFIX,
     OPTION_MACVLAN_MODE,
@@ -52,7 +53,7 @@ async def test_containers_on_one_parent_reach_each_other(arena, lan):
     assert first.mac == "02:42:0a:d7:00:02"
     server = arena.listen(arena.sandbox(B), 7000)
     assert arena.reaches(arena.sandbox(A), (second.ipv4, 7000), server) == first.ipv4
-    with namespaces.entered_path(arena.sandbox(A)), Netlink() as inside:
+    with namespaces.enter_netns_at(arena.sandbox(A)), Netlink() as inside:
         assert inside.get_link("eth0").kind == "macvlan"
         assert [str(r.gateway) for r in inside.routes() if not r.destination.prefixlen] == [
             "10.215.0.1"
@@ -60,7 +61,7 @@ async def test_containers_on_one_parent_reach_each_other(arena, lan):
     assert await arena.service.publish(A, first, [PortRequest("tcp", 80)]) == ()
     await arena.service.leave(A, network.id)
     await arena.service.leave(B, network.id)
-    with namespaces.entered_path(arena.sandbox(A)), Netlink() as inside:
+    with namespaces.enter_netns_at(arena.sandbox(A)), Netlink() as inside:
         assert inside.find_link("eth0") is None
     await arena.service.remove(network.id)
     assert exists(lan)

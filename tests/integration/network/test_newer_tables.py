@@ -7,9 +7,10 @@ import pytest
 from integration.network.test_foreign_chains import JUMPS, tool
 from integration.network.test_resolver import A, B, ask, member, parse
 from integration.network.test_service import published
-from sampan.linux import namespaces, nfchains
-from sampan.linux import nfmessages as nf
-from sampan.linux.rtmessages import CREATE, attr, pack_text
+from sampan.linux import namespaces
+from sampan.linux.net import nfchains
+from sampan.linux.net import nfmessages as nf
+from sampan.linux.net.rtmessages import CREATE, attr, pack_text
 from sampan.network.model import EndpointRequest, NetworkSpec, PortRequest
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -50,7 +51,7 @@ async def test_networks_and_ports_work_beside_them(arena, outside):
 async def test_names_resolve_in_a_container_that_has_them(arena):
     network = await arena.service.create(NetworkSpec("net"))
     await arena.service.create_sandbox(A, sees_rules=True)
-    with namespaces.entered_path(arena.sandbox(A)):
+    with namespaces.enter_netns_at(arena.sandbox(A)):
         add_unreadable_set()
     web = await member(arena, B, "web", network)
     asking = await arena.service.join(A, "asking", EndpointRequest(network.id))

@@ -5,11 +5,11 @@ import errno
 import pytest
 
 from sampan.errors import Internal
-from sampan.linux import rtmessages
-from sampan.linux.netlink import Netlink
-from sampan.linux.nft import Nft
-from sampan.linux.nftwin import NftTwin
-from sampan.linux.rtmessages import NetlinkError
+from sampan.linux.net import rtmessages
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.nft import Nft
+from sampan.linux.net.nftwin import NftTwin
+from sampan.linux.net.rtmessages import NetlinkError
 from sampan.network.model import EndpointRequest, NetworkSpec
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

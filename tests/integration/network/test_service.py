@@ -10,10 +10,10 @@ from integration.network.conftest import FakeDocuments
 from sampan.errors import Denied, NotFound
 from sampan.lib.dataclass import replace
 from sampan.linux import mounts
-from sampan.linux.nft import Nft
+from sampan.linux.net.nft import Nft
 from sampan.network.model import EndpointRequest, PortRequest
 from sampan.network.ports.portmap import HostPortsExhausted, PortAllocated, PortTaken
-from sampan.network.service import NetworkService
+from sampan.network.service import NodeNetworking
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
@@ -105,11 +105,12 @@ async def test_container_never_reaches_the_hosts_loopback(arena):
     sender.settimeout(0.5)
     sandbox_path = arena.sandbox(A)
     # make the sandbox send 127.0.0.1 to its gateway, as an attacker with NET_ADMIN would
-    from sampan.linux import namespaces, rtmessages, rtroutes
-    from sampan.linux.netlink import Netlink
+    from sampan.linux import namespaces
+    from sampan.linux.net import rtmessages, rtroutes
+    from sampan.linux.net.netlink import Netlink
     from sampan.linux.sysctl import write_sysctl
 
-    with namespaces.entered_path(sandbox_path), Netlink() as inside:
+    with namespaces.enter_netns_at(sandbox_path), Netlink() as inside:
         write_sysctl("net/ipv4/conf/eth0/route_localnet", "1")
         index = inside.get_link("eth0").index
         inside.execute(rtmessages.set_up(1, up=False))
@@ -186,7 +187,7 @@ async def test_destroy_gives_everything_back_and_may_be_repeated(arena):
     await arena.service.destroy_sandbox(A)
     arena.listen(None, port.host_port)
     assert not arena.sandbox(A).exists()
-    assert mounts.mounts_below(arena.settings.netns_root) == []
+    assert mounts.list_mounts_below(arena.settings.netns_root) == []
     assert (await joined(arena, B, "other")).ipv4 != endpoint.ipv4
     assert (await joined(arena, A)).ipv4 == endpoint.ipv4
 
@@ -283,7 +284,7 @@ async def test_a_neighbour_without_a_bridge_leaves_ours_alone(arena, tmp_path):
             table_name=f"{arena.settings.table_name}n",
             veth_prefix=f"{arena.settings.veth_prefix}n",
         )
-        neighbour = NetworkService(documents=documents, settings=settings)
+        neighbour = NodeNetworking(documents=documents, settings=settings)
         await neighbour.start()
         await neighbour.finish_restore()
         await neighbour.close(remove=True)

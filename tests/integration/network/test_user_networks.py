@@ -6,8 +6,9 @@ import subprocess
 import pytest
 
 from sampan.errors import AlreadyExists, Denied, InvalidArgument
-from sampan.linux import namespaces, rtmessages
-from sampan.linux.netlink import Netlink
+from sampan.linux import namespaces
+from sampan.linux.net import rtmessages
+from sampan.linux.net.netlink import Netlink
 from sampan.network.model import (
     OPTION_BRIDGE_NAME,
     OPTION_ICC,
@@ -37,7 +38,7 @@ async def join(arena, container_id, network, **request):
 
 
 def default_gateway(arena, container_id):
-    with namespaces.entered_path(arena.sandbox(container_id)), Netlink() as inside:
+    with namespaces.enter_netns_at(arena.sandbox(container_id)), Netlink() as inside:
         return [str(r.gateway) for r in inside.routes() if r.destination.prefixlen == 0]
 
 
@@ -225,7 +226,7 @@ async def test_ipv6_addresses_on_request(arena):
     assert endpoint.ipv4 != ""
     assert (endpoint.ipv6, endpoint.prefix6) == ("fd00:214::2", 64)
     assert (endpoint.gateway6, other.ipv6) == ("fd00:214::1", "fd00:214::3")
-    with namespaces.entered_path(arena.sandbox(A)), Netlink() as inside:
+    with namespaces.enter_netns_at(arena.sandbox(A)), Netlink() as inside:
         addresses = [str(entry) for _, entry in inside.addresses()]
         ways = [str(r.gateway) for r in inside.routes(6) if r.destination.prefixlen == 0]
     assert "fd00:214::2/64" in addresses

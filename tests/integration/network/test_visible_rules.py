@@ -17,7 +17,7 @@ EMBEDDED = "127.0.0.11"
 
 
 def inside(arena, *command, stdin=None):
-    with namespaces.entered_path(arena.sandbox(A)):
+    with namespaces.enter_netns_at(arena.sandbox(A)):
         return subprocess.run(
             command, input=stdin, capture_output=True, text=True, check=True
         ).stdout

@@ -7,7 +7,7 @@ import pytest
 
 from integration.network.test_service import A, joined, published
 from sampan.errors import Unsupported
-from sampan.linux.nft import Nft
+from sampan.linux.net.nft import Nft
 from sampan.linux.sysctl import read_sysctl
 from sampan.network.model import PortRequest
 

@@ -152,7 +152,7 @@ def test_setup_tries_this_machine_from_there(installed):
 def test_units_start_the_installed_program(installed, tmp_path):
     code = (
         "import sys; from pathlib import Path; from sampan.setup import service;"
-        "command = service.own_command(sys.argv[1], sys.executable);"
+        "command = service.find_own_command(sys.argv[1], sys.executable);"
         "print(*service.write(service.SYSTEMD, command, Path(sys.argv[2])), sep='\\n')"
     )
     done = _run(installed.python, "-c", code, installed.program, tmp_path)

@@ -11,25 +11,25 @@ from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.inspect import ImageInspector
 from sampan.engine.images.new_layer import LayerAdder
 from sampan.engine.images.platforms import PlatformViews
-from sampan.engine.images.pull import Puller
-from sampan.engine.images.push import Pusher
-from sampan.engine.images.pushed_blobs import PushedBlobs
-from sampan.engine.images.remote_archive import RemoteArchives
+from sampan.engine.images.remote.pull import Puller
+from sampan.engine.images.remote.push import Pusher
+from sampan.engine.images.remote.pushed_blobs import PushedBlobs
+from sampan.engine.images.remote.url_archive import RemoteArchives
 from sampan.engine.images.remove import ImageRemover
 from sampan.engine.images.tag import Tagger
 from sampan.engine.images.tar import Importer, Loader, Saver
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.registry.client import Registries
 from sampan.registry.keychain import ANONYMOUS
-from sampan.registry.resolver import Resolver
+from sampan.registry.resolver import ManifestResolver
 from sampan.registry.settings import RegistrySettings
 from sampan.store.content import ContentStore
-from sampan.store.gc import Collector
+from sampan.store.gc import GarbageCollector
 from sampan.store.images import ImageStore
+from sampan.store.layout.load import ImageLoader
+from sampan.store.layout.save import ImageSaver
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database, Documents
-from sampan.store.oci_load import ImageLoader
-from sampan.store.oci_save import ImageSaver
 from sampan.store.snapshots import Snapshotter
 from sampan.store.unpack import Unpacker
 from unit.engine.images.archives import make_tar, once
@@ -100,7 +100,7 @@ class Engine:
         self.workers = Workers()
         self.log = EventLog()
         self.events = ImageEvents(self.log)
-        self.collector = Collector(
+        self.collector = GarbageCollector(
             content=self.content,
             snapshotter=self.snapshots,
             images=self.images,
@@ -114,7 +114,7 @@ class Engine:
         self.puller = Puller(
             snapshots=self.snapshots,
             unpacker=unpacker,
-            resolver=Resolver(self.registries),
+            resolver=ManifestResolver(self.registries),
             **common,
             **stored,
         )

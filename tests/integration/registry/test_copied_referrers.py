@@ -6,8 +6,8 @@ import json
 import pytest
 
 from integration.registry.registry_parts import Server
-from sampan.hub.automating import make_copies
-from sampan.hub.config import Config
+from sampan.hub.automation_setup import make_copies
+from sampan.hub.config import HubConfig
 from sampan.hub.copying import rules, runner
 from unit.hub.running import INDEX, MANIFEST, descriptor, digest_of
 from unit.hub.whole import WholeHub, basic
@@ -34,11 +34,11 @@ def hub(tmp_path, monkeypatch):
 
 
 def copy(hub, source, target, *tags):
-    wanted = rules.Wanted(
+    wanted = rules.NewCopyRule(
         name=f"{source} {target} {len(tags)}", source=source, target=target, tags=tags
     )
     hub.database.write_now(lambda connection: rules.add(connection, wanted, "captain"))
-    config = Config(root=hub.root, listen=f"127.0.0.1:{hub.port}")
+    config = HubConfig(root=hub.root, listen=f"127.0.0.1:{hub.port}")
     copies = make_copies(config, hub.database, hub.services.signer)
     asyncio.run_coroutine_threadsafe(copies.run_due(), hub.loop).result(60)
     done = hub.database.read_now(lambda connection: rules.get_rule(connection, wanted.name))

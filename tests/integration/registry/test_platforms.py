@@ -8,7 +8,7 @@ from sampan.oci.platform import host_platform, parse_platform
 from sampan.oci.reference import parse_reference
 from sampan.registry.keychain import ANONYMOUS
 from sampan.store.attestations import find_statements
-from sampan.store.index_writer import Attestation, IndexWriter, Part
+from sampan.store.index_writer import Attestation, IndexPart, IndexWriter
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
@@ -118,7 +118,7 @@ async def published(engine, name):
             image = await engine.add(":", {str(platform): random_bytes(9000)}, platform=platform)
             manifest = writer.write_manifest(image, lease, {"made": "here"})
             attested = (statement,) if platform is not OTHER else ()
-            parts.append(Part(image, manifest, attested))
+            parts.append(IndexPart(image, manifest, attested))
         top = writer.write_index(parts, lease, {"what": "all of it"})
         writer.publish(top, parts, tags=[parse_reference(f"{name}:1")])
     assert (await pushed(engine, name, "1"))[-1]["aux"]["Digest"] == top.digest

@@ -13,7 +13,7 @@ from integration.registry.registry_parts import (
 )
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.registry.keychain import Credentials
-from sampan.registry.login import LoginRefused, Logins
+from sampan.registry.login import LoginRefused, RegistryLogins
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
@@ -173,7 +173,7 @@ async def test_basic_authentication(registry, make_engine):
         await pulled(engine, name, "x", bad)
     assert await pulled(engine, name, "x", good)
 
-    logins = Logins(registries=engine.registries)
+    logins = RegistryLogins(registries=engine.registries)
     at = {"server_address": registry.host}
     assert await logins.login(Credentials("me", "secret", **at)) == ""
     with pytest.raises(LoginRefused, match="401 Unauthorized"):

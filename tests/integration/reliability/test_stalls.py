@@ -4,7 +4,7 @@ import pytest
 
 from integration.reliability.stalled_engine import stall_engine
 from integration.reliability.stalled_hub import stall_hub
-from sampan.lib.workers import WORKERS
+from sampan.lib.concurrency.workers import WORKERS
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 

@@ -13,15 +13,20 @@ import msgspec
 import pytest
 
 from sampan.linux.cgroups import CgroupLayout, mount_missing
-from sampan.runtime.facts import HostFacts
-from sampan.runtime.seccomp import default_profile, resolve
-from sampan.runtime.spec_builder import SpecInput, SpecNamespaces, build_spec, given_capabilities
+from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.seccomp import load_default_profile, resolve
+from sampan.runtime.spec.spec_builder import (
+    SpecInput,
+    SpecNamespaces,
+    build_spec,
+    list_capabilities,
+)
 from sampan.runtime.tasks import (
+    ContainerTask,
+    ContainerTaskSpec,
     ExitStatus,
     LogTarget,
-    Task,
     TaskService,
-    TaskSpec,
     TaskStream,
 )
 from sampan.wire.containers import HostSettings
@@ -61,15 +66,15 @@ class Bench:
         self.layout = layout
         self.group = f"/sampan-test-{secrets.token_hex(4)}"
         self._rootfs = rootfs
-        self._facts = HostFacts.detect(layout)
-        self._specs: list[TaskSpec] = []
+        self._facts = HostLimits.detect(layout)
+        self._specs: list[ContainerTaskSpec] = []
 
     def service(self) -> TaskService:
         return TaskService(self.root, layout=self.layout)
 
     def spec(
         self, *args: str, host: HostSettings | None = None, log: bool = True, **options: Any
-    ) -> TaskSpec:
+    ) -> ContainerTaskSpec:
         name = secrets.token_hex(8)
         state_dir = self.root / "tasks" / name
         bundle = state_dir / "bundle"
@@ -88,7 +93,7 @@ class Bench:
             namespaces=SpecNamespaces(),
         )
         (bundle / "config.json").write_bytes(msgspec.json.encode(build_spec(wanted)))
-        spec = TaskSpec(
+        spec = ContainerTaskSpec(
             id=name,
             bundle=bundle,
             state_dir=state_dir,
@@ -101,13 +106,13 @@ class Bench:
 
     def _profile(self, settings: HostSettings) -> dict[str, Any]:
         return resolve(
-            default_profile(),
+            load_default_profile(),
             machine=self._facts.machine,
-            capabilities=given_capabilities(settings, self._facts),
+            capabilities=list_capabilities(settings, self._facts),
             kernel=self._facts.kernel,
         )
 
-    def log(self, spec: TaskSpec) -> list[dict[str, Any]]:
+    def log(self, spec: ContainerTaskSpec) -> list[dict[str, Any]]:
         assert spec.log is not None
         return [msgspec.json.decode(row) for row in spec.log.path.read_bytes().splitlines()]
 
@@ -159,7 +164,7 @@ def run(bench: Bench) -> Callable[[Scenario], None]:
     return play
 
 
-async def collect(task: Task, **streams: bool) -> Callable[[], Awaitable[bytes]]:
+async def collect(task: ContainerTask, **streams: bool) -> Callable[[], Awaitable[bytes]]:
     """Attach now; the function returned reads to the end."""
     chosen = {"stdin": False, "stdout": True, "stderr": True, **streams}
     stream = await task.attach(**chosen)
@@ -187,7 +192,7 @@ async def rest_of(stream: TaskStream) -> bytes:
     return bytes(found)
 
 
-async def finish(task: Task) -> ExitStatus:
+async def finish(task: ContainerTask) -> ExitStatus:
     status = await task.wait()
     await task.delete()
     return status

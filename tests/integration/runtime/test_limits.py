@@ -6,8 +6,8 @@ import pytest
 
 from integration.runtime.conftest import collect
 from sampan.linux.cgroup_stats import read_stats
-from sampan.linux.cgroups import Limits, find_own_procs_file
-from sampan.runtime.warmth import rejoin
+from sampan.linux.cgroups import CgroupLimits, find_own_procs_file
+from sampan.runtime.cgroup_warmup import rejoin
 from sampan.wire.containers import HostSettings, Ulimit
 from sampan.wire.stdcopy import Demultiplexer
 
@@ -43,7 +43,9 @@ def test_statistics_and_update_of_a_living_group(bench, run):
         assert stats.cpu.total_ns > 0
         assert bench.layout.processes(spec.cgroup_path) == [task.pid]
         for memory, swap in ((256 << 20, 300 << 20), (32 << 20, 40 << 20)):
-            wanted = Limits(memory_bytes=memory, memory_swap_bytes=swap, pids=20, cpu_shares=256)
+            wanted = CgroupLimits(
+                memory_bytes=memory, memory_swap_bytes=swap, pids=20, cpu_shares=256
+            )
             bench.layout.update(spec.cgroup_path, wanted)
             stats = read_stats(bench.layout, spec.cgroup_path)
             assert (stats.memory.limit_bytes, stats.pids_limit) == (memory, 20)

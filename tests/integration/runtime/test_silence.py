@@ -17,7 +17,7 @@ from sampan.runtime import tasks as tasks_module
 from sampan.runtime.monitor import control
 from sampan.runtime.monitor.client import connect
 from sampan.runtime.monitor.control import MonitorRefused
-from sampan.runtime.tasks import Task
+from sampan.runtime.tasks import ContainerTask
 
 pytestmark = pytest.mark.integration
 
@@ -94,7 +94,7 @@ def test_a_silent_monitor_is_taken_over_when_it_answers_again(bench, run):
 
     async def second(service):
         task = await asyncio.wait_for(service.adopt(spec.id, spec), 60)
-        assert isinstance(task, Task)
+        assert isinstance(task, ContainerTask)
         assert task.pid == pids[0]
         with pytest.raises(Unavailable, match="doesn't answer"):
             await task.pause()

@@ -10,7 +10,7 @@ import pytest
 from integration.runtime.conftest import finish, output, rest_of
 from sampan.lib.dataclass import replace
 from sampan.linux import scopes
-from sampan.runtime.tasks import ExitStatus, Task
+from sampan.runtime.tasks import ContainerTask, ExitStatus
 
 pytestmark = pytest.mark.integration
 
@@ -26,7 +26,7 @@ def test_a_container_outlives_its_daemon_and_is_adopted(bench, run):
 
     async def second(service):
         task = await service.adopt(spec.id, spec)
-        assert isinstance(task, Task)
+        assert isinstance(task, ContainerTask)
         assert task.pid == pids[0]
         stream = await task.attach(stdin=True, stdout=True, stderr=True)
         await stream.write(b"two\n")

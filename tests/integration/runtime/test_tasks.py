@@ -14,7 +14,7 @@ import pytest
 from integration.runtime.conftest import collect, finish, output, rest_of
 from sampan.errors import Conflict
 from sampan.lib.dataclass import replace
-from sampan.linux.cgroups import Version
+from sampan.linux.cgroups import CgroupVersion
 from sampan.runtime.tasks import ExecSpec, LaunchFailed
 from sampan.wire.containers import HostSettings
 from sampan.wire.stdcopy import Stream
@@ -320,7 +320,7 @@ def test_execs_end_with_their_container(bench, run):
 
 def is_frozen(layout, group):
     folder = layout.folder(group, "freezer")
-    if layout.version is Version.V2:
+    if layout.version is CgroupVersion.V2:
         return "frozen 1" in (folder / "cgroup.events").read_text()
     return (folder / "freezer.state").read_text().strip() == "FROZEN"
 

@@ -15,9 +15,9 @@ from sampan.errors import Internal
 from sampan.oci.digest import chain_ids, sha256_of
 from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
+from sampan.store.layout.load import ImageLoader
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database
-from sampan.store.oci_load import ImageLoader
 from sampan.store.snapshots import Snapshotter
 from sampan.store.unpack import Unpacker
 from unit.engine.images.archives import make_tar

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from sampan.linux.mounts import mount_all, mounts_below, unmount
+from sampan.linux.mounts import list_mounts_below, mount_all, unmount
 from sampan.oci.digest import chain_ids, sha256_of
-from sampan.store.apply import extract
-from sampan.store.diff import changes, write_layer
 from sampan.store.metadata import Database
 from sampan.store.overlay_trial import UnfitFolder
 from sampan.store.snapshots import Snapshotter, StagedLayer
+from sampan.store.trees.apply import extract
+from sampan.store.trees.diff import list_changes, write_layer
 from unit.engine.images.archives import make_tar
 
 pytestmark = pytest.mark.integration
@@ -37,7 +37,7 @@ def mounted(snapshotter, tmp_path):
         return target
 
     yield mount
-    while mounts_below(target):
+    while list_mounts_below(target):
         unmount(target)
 
 
@@ -93,7 +93,7 @@ def test_what_a_container_does_becomes_a_layer_that_does_the_same(snapshotter, m
     (root / "srv").mkdir()
     (root / "moved").rename(root / "new")
     upper, lowers = snapshotter.upper("c"), snapshotter.lowers("c")
-    assert [("CAD"[change.kind], change.path) for change in changes(upper, lowers)] == [
+    assert [("CAD"[change.kind], change.path) for change in list_changes(upper, lowers)] == [
         ("C", "/etc"),
         ("C", "/etc/a"),
         ("D", "/etc/b"),

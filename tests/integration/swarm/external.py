@@ -7,7 +7,7 @@ import time
 from contextlib import asynccontextmanager, contextmanager, suppress
 
 from integration.swarm.membership import Lab, parts
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.etcd.external import ExternalEtcd
 from sampan.swarm.etcd.process import find_free_port
 from sampan.swarm.membership.addresses import Interface

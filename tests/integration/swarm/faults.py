@@ -188,7 +188,7 @@ class Swarm:
         if names != {"vip": {virtual}, "task": self.addresses(at, name)}:
             return False
         pid = self.get(node, f"/containers/{probe}/json")["State"]["Pid"]
-        with namespaces.entered_path(Path(f"/proc/{pid}/ns/net")):
+        with namespaces.enter_netns_at(Path(f"/proc/{pid}/ns/net")):
             pages = {fetch(virtual, 80) for _ in range(3)}
         return pages <= self.pages(at, name)
 

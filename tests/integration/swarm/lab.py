@@ -25,8 +25,9 @@ from pathlib import Path
 from typing import Self, TypeVar
 
 from programs import program
-from sampan.linux import namespaces, rtmessages, rtroutes
-from sampan.linux.netlink import Netlink
+from sampan.linux import namespaces
+from sampan.linux.net import rtmessages, rtroutes
+from sampan.linux.net.netlink import Netlink
 from sampan.linux.sysctl import ensure_sysctl
 
 SUBNET = "10.99.0.0/24"
@@ -66,7 +67,7 @@ class Wires:
     def _connect(self, number: int) -> None:
         netns = namespaces.open_netns(self.paths[number])
         try:
-            with namespaces.entered_path(self.switch), Netlink() as netlink:
+            with namespaces.enter_netns_at(self.switch), Netlink() as netlink:
                 veth = rtmessages.Veth(
                     name=f"port{number + 1}",
                     master=netlink.get_link("switch").index,
@@ -77,20 +78,20 @@ class Wires:
                 netlink.execute(rtmessages.create_veth(veth))
         finally:
             os.close(netns)
-        with namespaces.entered_path(self.paths[number]), Netlink() as inside:
+        with namespaces.enter_netns_at(self.paths[number]), Netlink() as inside:
             index = inside.get_link("eth0").index
             address = IPv4Interface(f"{self.addresses[number]}/{self.prefix}")
             inside.execute(rtroutes.add_address(index, address), rtmessages.set_up(index))
 
     def plug(self, number: int, *, connected: bool) -> None:
         """Pull the cable of node `number` (from 0) out of the switch, or put it back."""
-        with namespaces.entered_path(self.switch), Netlink() as netlink:
+        with namespaces.enter_netns_at(self.switch), Netlink() as netlink:
             index = netlink.get_link(f"port{number + 1}").index
             netlink.execute(rtmessages.set_up(index, up=connected))
 
     def inside(self, number: int, function: Callable[[], Result]) -> Result:
         """Call `function` on this thread in a node's namespace."""
-        with namespaces.entered_path(self.paths[number]):
+        with namespaces.enter_netns_at(self.paths[number]):
             return function()
 
     def close(self) -> None:

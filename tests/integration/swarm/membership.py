@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.membership.addresses import Interface
 from sampan.swarm.membership.files import NodeFiles
 from sampan.swarm.node import join as swarm_joining

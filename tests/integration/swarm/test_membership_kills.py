@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from integration.swarm.membership import request, until
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.etcd.backups import Backups
 from sampan.swarm.membership.files import NodeFiles
 from sampan.swarm.model import Node

@@ -14,8 +14,8 @@ import pytest
 
 from integration.swarm.membership import until
 from sampan.errors import SampanError
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
-from sampan.lib.workers import Workers
 from sampan.swarm import model
 from sampan.swarm.etcd.backups import Backups, restore
 from sampan.swarm.store.interface import Create, NoQuorum, OutOfDate, Update

@@ -10,9 +10,9 @@ import pytest
 
 from integration.harness import BUSYBOX, running_engine
 from sampan.client.api import Client
-from sampan.client.transport import Endpoint
+from sampan.client.transport import EngineAddress
 from sampan.takeover.inventory import read_inventory
-from sampan.takeover.journal import JournalFile, Stage
+from sampan.takeover.journal import JournalFile, TakeOverStage
 from sampan.takeover.moving_back import DockerIsOff, DockerRuns, MovingBack
 from sampan.takeover.moving_in import MovingIn, find_conflicts, find_new
 
@@ -38,7 +38,7 @@ def pair():
 
 
 def client_of(engine):
-    return Client(Endpoint(engine.host))
+    return Client(EngineAddress(engine.host))
 
 
 def facts(engine, name):
@@ -114,7 +114,7 @@ def go_back(old, new, docker, ours):
     new.docker("exec", "later", "sh", "-c", "echo own > /own/file")
     new.docker("tag", BUSYBOX, "renamed:1")
     journal = JournalFile.below(new.home / "data")
-    assert journal.data.stage is Stage.MOVED
+    assert journal.data.stage is TakeOverStage.MOVED
     back = MovingBack(docker, ours, journal, Silence())
     back.leave()
     assert new.process.wait(60) == 0

@@ -3,8 +3,8 @@
 import pytest
 
 from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
-from sampan.builder.cache import BuildCache
-from sampan.lib.workers import Workers
+from sampan.builder.cache.records import BuildCache
+from sampan.lib.concurrency.workers import Workers
 from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.metadata import Database, Documents

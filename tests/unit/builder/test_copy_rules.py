@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from sampan.builder.context import read_context
-from sampan.builder.directory import DirectoryTree
-from sampan.builder.modes import parse_mode
-from sampan.builder.placing import CopyFailed, CopyRules, ManySources, lay_out, place
-from sampan.builder.selection import SourceMissing, select, select_with_parents
+from sampan.builder.files.context import read_context
+from sampan.builder.files.directory import DirectoryTree
+from sampan.builder.files.modes import parse_mode
+from sampan.builder.files.placement import CopyFailed, CopyRules, ManySources, lay_out, place
+from sampan.builder.files.selection import SourceMissing, select, select_with_parents
 from sampan.builder.step_mounts import SourceNotThere, find_source
 from sampan.errors import InvalidArgument, SampanError
 from tarballs import folder, member, packed, symlink

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.builder.git_url import BadGitUrl, GitUrl, parse_git_url
+from sampan.builder.git_url import BadGitSource, GitUrl, parse_git_url
 
 COMMIT = "0123456789" * 4
 
@@ -63,5 +63,5 @@ def test_address(text, expected):
     ],
 )
 def test_refused(text, reason):
-    with pytest.raises(BadGitUrl, match=reason):
+    with pytest.raises(BadGitSource, match=reason):
         parse_git_url(text)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 from sampan.builder import progress
-from sampan.builder.cache_keys import make_cache_key
+from sampan.builder.cache.keys import make_cache_key
 from sampan.builder.graph import StepLabel, Vertex
 from sampan.builder.solver import Solver
 from sampan.errors import NotFound

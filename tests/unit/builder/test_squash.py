@@ -4,7 +4,7 @@ import os
 import stat
 
 from sampan.builder.squash import merge
-from sampan.store.extractor import OPAQUE_XATTR
+from sampan.store.trees.extractor import OPAQUE_XATTR
 
 
 def layer(root, name, files):

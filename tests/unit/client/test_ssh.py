@@ -4,7 +4,7 @@ import pytest
 
 from sampan.client.errors import BadHost, ConnectFailed
 from sampan.client.ssh import SshStream, make_command
-from sampan.client.transport import Endpoint
+from sampan.client.transport import EngineAddress
 
 
 def test_the_address_becomes_words_of_ssh():
@@ -13,7 +13,7 @@ def test_the_address_becomes_words_of_ssh():
     assert "-H unix://" in remote
     assert "dial-stdio" in remote
     assert make_command("ssh://[::1]:22")[-2] == "::1"
-    assert Endpoint("ssh://ship").http_host == "docker"
+    assert EngineAddress("ssh://ship").http_host == "docker"
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from sampan.client.api import Client
 from sampan.client.errors import BadHost, ConnectFailed, NotReachable, UpgradeRefused
 from sampan.client.exchange import Response, quote
-from sampan.client.transport import Endpoint, TlsFiles, dial
+from sampan.client.transport import EngineAddress, TlsFiles, dial
 
 
 @pytest.mark.parametrize(
@@ -22,19 +22,19 @@ from sampan.client.transport import Endpoint, TlsFiles, dial
     ],
 )
 def test_endpoints(text, path, host, port):
-    endpoint = Endpoint(text)
+    endpoint = EngineAddress(text)
     assert (endpoint.path, endpoint.host, endpoint.port) == (path, host, port)
 
 
 @pytest.mark.parametrize("text", ["ftp://x", "tcp://x:port"])
 def test_unusable_hosts_are_refused(text):
     with pytest.raises(BadHost):
-        Endpoint(text)
+        EngineAddress(text)
 
 
 def test_nothing_listening_is_named(tmp_path):
     with pytest.raises(NotReachable, match=f"unix://{tmp_path}/no.sock"):
-        dial(Endpoint(f"unix://{tmp_path}/no.sock"))
+        dial(EngineAddress(f"unix://{tmp_path}/no.sock"))
 
 
 class Canned:
@@ -106,7 +106,7 @@ def test_hijacked_streams_keep_early_bytes_and_read_on_after_the_half_close(list
     seen: list[bytes] = []
     thread = threading.Thread(target=_serve_once, args=(listener, UPGRADED, seen))
     thread.start()
-    client = Client(Endpoint(f"tcp://127.0.0.1:{listener.getsockname()[1]}"))
+    client = Client(EngineAddress(f"tcp://127.0.0.1:{listener.getsockname()[1]}"))
     hijacked = client.hijack("/exec/1/start", body={"Tty": False})
     received = hijacked.early
     while len(received) < 5:
@@ -125,7 +125,7 @@ def test_an_engine_that_does_not_upgrade_is_refused(listener):
     reply = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
     thread = threading.Thread(target=_serve_once, args=(listener, reply, []))
     thread.start()
-    client = Client(Endpoint(f"tcp://127.0.0.1:{listener.getsockname()[1]}"))
+    client = Client(EngineAddress(f"tcp://127.0.0.1:{listener.getsockname()[1]}"))
     with pytest.raises(UpgradeRefused, match="received 200"):
         client.hijack("/exec/1/start")
     thread.join()
@@ -145,7 +145,7 @@ def certificate(tmp_path_factory):
 
 def _tls_client(listener, ca, *, verify):
     files = TlsFiles(str(ca), "", "", verify=verify)
-    return Client(Endpoint(f"tcp://127.0.0.1:{listener.getsockname()[1]}", tls=files))
+    return Client(EngineAddress(f"tcp://127.0.0.1:{listener.getsockname()[1]}", tls=files))
 
 
 def test_tls_verifies_and_half_closes(listener, certificate):

@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.daemon.cgroup_driver import choose_driver
-from sampan.daemon.loading import load
+from sampan.daemon.configuration.loader import load
 
 
 def crun(tmp_path, *features):

@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from sampan.daemon import swarm_seat
-from sampan.daemon.swarm_seat import DaemonUpgraded, Sought, SwarmSeat
-from sampan.lib.workers import Workers
+from sampan.daemon.swarm_seat import DaemonUpgraded, SwarmRouteBackend, SwarmSeat
+from sampan.lib.concurrency.workers import Workers
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkCreate
 from sampan.wire.swarm_views import SwarmStanding
@@ -83,7 +83,7 @@ def test_what_only_a_swarm_can_answer_takes_the_seat_once(tmp_path):
     async def work() -> None:
         made = []
         seat = _seat(tmp_path / "state.json", made)
-        await asyncio.gather(*(Sought(seat).refresh() for _ in range(3)))
+        await asyncio.gather(*(SwarmRouteBackend(seat).refresh() for _ in range(3)))
         assert (len(made), made[0].api.refreshed, made[0].system) == (1, 3, "this engine")
         assert seat.standing().LocalNodeState == "active"
         networks = seat.networks(Networks("own"))
@@ -118,7 +118,7 @@ def test_new_modules_aren_t_loaded_into_an_old_daemon(tmp_path, monkeypatch):
 
 def test_the_engine_is_loaded_without_a_swarm():
     asked = (
-        "import sampan.daemon.main, sampan.daemon.completing, sys\n"
+        "import sampan.daemon.main, sampan.daemon.late_parts, sys\n"
         "print([name for name in sys.modules if name.startswith('sampan.swarm')])"
     )
     done = subprocess.run([sys.executable, "-c", asked], capture_output=True, text=True, check=True)

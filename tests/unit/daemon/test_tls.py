@@ -6,7 +6,7 @@ import ssl
 import pytest
 import trustme
 
-from sampan.daemon.loading import load
+from sampan.daemon.configuration.loader import load
 from sampan.daemon.tls import (
     ApiExposed,
     UnusableTls,

@@ -5,15 +5,15 @@ The lists are those of the Engine API (v1.51, ImageBuild) and of BuildKit's fron
 
 import pytest
 
-from sampan.engine.builds.buildkit.annotations import annotations_of
-from sampan.engine.builds.buildkit.exporter_attributes import check_attributes, form_of
-from sampan.engine.builds.buildkit.legacy import solve_request
-from sampan.engine.builds.buildkit.options import parse_options
+from sampan.engine.builds.buildkit.export.annotations import select_image_annotations
+from sampan.engine.builds.buildkit.export.attributes import check_attributes, parse_exporter_form
+from sampan.engine.builds.buildkit.frontends.options import parse_options
+from sampan.engine.builds.buildkit.legacy import make_solve_request
 from sampan.engine.builds.caches import CacheOption, check_targets
 from sampan.engine.builds.request import parse_build_query
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.store.compress import Form
-from sampan.store.decompress import Compression
+from sampan.store.trees.compress import Form
+from sampan.store.trees.decompress import Compression
 from sampan.wire.buildkit.control import Exporter
 
 CLASSIC = {
@@ -66,7 +66,7 @@ def test_every_parameter_of_the_classic_builder_counts(name):
 )  # what is shown is the client's business
 def test_every_parameter_counts_when_it_asks_for_buildkit(name):
     base = {"version": ["2"], "remote": ["client-session"], "buildid": ["b"]}
-    assert changes(solve_request, base, {**base, name: [CLASSIC[name]]})
+    assert changes(make_solve_request, base, {**base, name: [CLASSIC[name]]})
 
 
 ATTRIBUTES = {
@@ -167,11 +167,11 @@ def test_archives_and_files_have_their_own(kind, name, value):
 
 def test_how_layers_are_to_be_packed():
     attributes = {"compression": "zstd", "compression-level": "5", "force-compression": ""}
-    form = form_of(Exporter("image", attributes))
+    form = parse_exporter_form(Exporter("image", attributes))
     assert form == Form(Compression.ZSTD, 5, forces=True, is_oci=True)
-    assert form_of(Exporter("docker")) == Form()
+    assert parse_exporter_form(Exporter("docker")) == Form()
     docker = Exporter("oci", {"oci-mediatypes": "false", "compression": "uncompressed"})
-    assert form_of(docker) == Form(Compression.PLAIN, is_oci=False)
+    assert parse_exporter_form(docker) == Form(Compression.PLAIN, is_oci=False)
 
 
 @pytest.mark.parametrize(
@@ -190,9 +190,9 @@ def test_annotations_of_the_manifest():
     attributes = {"annotation.a": "1", "annotation-manifest[linux/amd64].b.c": "2", "name": "x"}
     exporter = Exporter("image", attributes)
     check_attributes(exporter)
-    assert annotations_of(exporter) == {"a": "1", "b.c": "2"}
+    assert select_image_annotations(exporter) == {"a": "1", "b.c": "2"}
     with pytest.raises(InvalidArgument, match="index annotations not supported"):
-        annotations_of(Exporter("image", {"annotation-index.a": "1"}))
+        select_image_annotations(Exporter("image", {"annotation-index.a": "1"}))
 
 
 def test_what_a_cache_can_not_do_is_refused_by_name():

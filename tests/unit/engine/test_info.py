@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from sampan.engine.info import EngineFacts, SystemInfo, Tally, backing_filesystem, host_facts
+from sampan.engine.info import EngineFacts, SystemInfo, Tally, backing_filesystem, read_machine_info
 from sampan.lib.dataclass import replace
 from sampan.wire import codec
 
@@ -17,7 +17,7 @@ FACTS = EngineFacts(
 
 
 def system(**tally):
-    return SystemInfo(facts=FACTS, host=host_facts(), tally=lambda: Tally(**tally))
+    return SystemInfo(facts=FACTS, host=read_machine_info(), tally=lambda: Tally(**tally))
 
 
 def test_counts_add_up():
@@ -65,7 +65,7 @@ def test_backing_filesystem_is_that_of_the_deepest_mount():
 
 
 def test_apparmor_is_named_where_the_kernel_has_it():
-    with_it = SystemInfo(facts=replace(FACTS, apparmor=True), host=host_facts(), tally=Tally)
+    with_it = SystemInfo(facts=replace(FACTS, apparmor=True), host=read_machine_info(), tally=Tally)
     assert codec.to_plain(with_it.info())["SecurityOptions"][0] == "name=apparmor"
     assert "name=apparmor" not in codec.to_plain(system().info())["SecurityOptions"]
 

@@ -1,10 +1,10 @@
 import pytest
 
-from sampan.engine.networks import Networks, view
+from sampan.engine.networks import LocalNetworks, view
 from sampan.errors import Denied, InvalidArgument
-from sampan.network.model import OPTION_ENABLE_IPV6, OPTION_MTU, Endpoint, Network, Pool
+from sampan.network.model import OPTION_ENABLE_IPV6, OPTION_MTU, LocalNetwork, Pool, SandboxEndpoint
 from sampan.wire.filters import Filters
-from sampan.wire.networks import ConfigReference, NetworkCreate
+from sampan.wire.networks import NetworkConfigReference, NetworkCreate
 
 pytestmark = pytest.mark.anyio
 
@@ -13,7 +13,7 @@ class Service:
     """Networks by name; `busy` are those with endpoints."""
 
     def __init__(self, *names, busy=()):
-        self.networks = [Network(name, name, "bridge", 5) for name in names]
+        self.networks = [LocalNetwork(name, name, "bridge", 5) for name in names]
         self.busy = busy
         self.specs = []
 
@@ -22,7 +22,7 @@ class Service:
 
     async def create(self, spec):
         self.specs.append(spec)
-        return Network("id", spec.name, "bridge", 5)
+        return LocalNetwork("id", spec.name, "bridge", 5)
 
     async def list_warnings(self, network):
         return [f"{network.name} overlaps"]
@@ -43,7 +43,7 @@ class Service:
         return gone
 
     async def containers_on(self, text):
-        return {"c": Endpoint("e", text, text)} if text in self.busy else {}
+        return {"c": SandboxEndpoint("e", text, text)} if text in self.busy else {}
 
 
 class Events:
@@ -52,7 +52,7 @@ class Events:
 
 
 def networks(service):
-    return Networks(service=service, containers=None, events=Events())
+    return LocalNetworks(service=service, containers=None, events=Events())
 
 
 async def test_prune_leaves_only_networks_in_which_a_container_runs():
@@ -71,7 +71,7 @@ async def test_every_field_of_a_request_counts():
     await networks(service).create(
         NetworkCreate(
             Name="n",
-            ConfigFrom=ConfigReference(Network="base"),
+            ConfigFrom=NetworkConfigReference(Network="base"),
             EnableIPv6=False,
             Options={OPTION_ENABLE_IPV6: "true"},
         )
@@ -92,5 +92,5 @@ async def test_the_answer_to_create_carries_the_warnings():
 
 def test_ipv4_subnets_are_shown_first():
     pools = (Pool("fd00::/64"), Pool("10.0.0.0/24"))
-    shown = view(Network("i", "n", "bridge", 5, enable_ipv6=True, pools=pools), {})
+    shown = view(LocalNetwork("i", "n", "bridge", 5, enable_ipv6=True, pools=pools), {})
     assert [one.Subnet for one in shown.IPAM.Config] == ["10.0.0.0/24", "fd00::/64"]

@@ -11,10 +11,10 @@ import pytest
 
 from programs import program
 from sampan.builder.git_url import parse_git_url
-from sampan.builder.given_secrets import Lent
+from sampan.builder.secrets import ClientSecrets
 from sampan.engine.builds.credentials import find_git_authorization, find_web_authorization
 from sampan.engine.builds.git import CloneFailed, GitClones, NoAgent
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 
 class Secrets:
@@ -76,7 +76,7 @@ def server(tmp_path):
 def clone(tmp_path, address, lent=None, **options):
     scratch = tmp_path / "a scratch"
     scratch.mkdir(exist_ok=True)
-    clones = GitClones(scratch, Workers(), lent or Lent())
+    clones = GitClones(scratch, Workers(), lent or ClientSecrets())
     return asyncio.run(clones.clone(parse_git_url(address), **options))
 
 
@@ -119,7 +119,7 @@ def test_a_password_in_the_address_is_in_no_message(tmp_path, server):
 )
 def test_secrets_open_a_private_repository(tmp_path, server, secrets, header):
     server.wanted = header
-    found = clone(tmp_path, f"http://{server.host}/x.git", Lent(Secrets(**secrets)))
+    found = clone(tmp_path, f"http://{server.host}/x.git", ClientSecrets(Secrets(**secrets)))
     assert (found / "f").read_text() == "here\n"
 
 

@@ -7,7 +7,7 @@ import pytest
 from sampan.engine.events import EventLog
 from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, NotFound
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.store.metadata import Database, Documents
 from sampan.volumes.store import VolumeStore
 from sampan.wire.filters import parse

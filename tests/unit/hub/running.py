@@ -23,13 +23,13 @@ from sampan.hub.v2.access import Access, AllowAll
 from sampan.hub.v2.blobs import Blobs
 from sampan.hub.v2.calls import RegistryParts
 from sampan.hub.v2.disk_reserve import DiskRoom
-from sampan.hub.v2.gc import Ages, GarbageCollector
+from sampan.hub.v2.gc import Ages, HubGarbageCollector
 from sampan.hub.v2.pulls import PullCounts
 from sampan.hub.v2.quotas import Quotas
 from sampan.hub.v2.routes import Registry
 from sampan.hub.v2.serving import BlobSender
 from sampan.hub.v2.uploads import BlobUploads
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 LEASE_S = 3600
 MANIFEST = "application/vnd.oci.image.manifest.v1+json"
@@ -162,9 +162,9 @@ class RunningRegistry(HubThread):
         Registry(parts).add_to(application)
         await self._listen(application)
 
-    def collector(self, clock_ns, **ages) -> GarbageCollector:
+    def collector(self, clock_ns, **ages) -> HubGarbageCollector:
         wanted = {"lease_s": LEASE_S, "untagged_s": LEASE_S, "upload_s": LEASE_S} | ages
-        return GarbageCollector(
+        return HubGarbageCollector(
             database=self.database,
             storage=self.storage,
             staging=self.staging,

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import ClientSession, web
 
 from sampan.errors import InvalidArgument
-from sampan.hub.config import Config
+from sampan.hub.config import HubConfig
 from sampan.hub.wiring import Hub
 
 REST = (
@@ -29,7 +29,10 @@ async def _serve(hub: Hub) -> tuple[web.AppRunner, str]:
 
 def test_the_registry_answers_at_once_and_pages_when_they_are_there(tmp_path):
     async def work() -> None:
-        async with Hub(Config(root=tmp_path, gc_interval_s=0)) as hub, ClientSession() as session:
+        async with (
+            Hub(HubConfig(root=tmp_path, gc_interval_s=0)) as hub,
+            ClientSession() as session,
+        ):
             runner, url = await _serve(hub)
             async with session.get(f"{url}/v2/") as answer:
                 assert answer.status == 401
@@ -50,7 +53,7 @@ def test_the_registry_answers_at_once_and_pages_when_they_are_there(tmp_path):
 
 def test_settings_that_only_the_rest_can_judge_end_the_start(tmp_path):
     async def work() -> None:
-        async with Hub(Config(root=tmp_path, webhook_allow=("nowhere",))) as hub:
+        async with Hub(HubConfig(root=tmp_path, webhook_allow=("nowhere",))) as hub:
             with pytest.raises(InvalidArgument, match="isn't a network"):
                 await hub.complete()
 

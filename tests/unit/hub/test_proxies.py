@@ -7,7 +7,7 @@ import pytest
 
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import throttle
-from sampan.hub.config import Config
+from sampan.hub.config import HubConfig
 from sampan.hub.proxies import ForwardedClient, find_client
 from sampan.hub.wiring import Hub
 from unit.hub.whole import Visitor, WholeHub, basic
@@ -155,4 +155,4 @@ def test_pages_and_the_registry_work_through_a_proxy(proxied):
 
 def test_a_network_that_is_none(tmp_path):
     with pytest.raises(InvalidArgument, match="isn't a network"):
-        Hub(Config(root=tmp_path, trusted_proxies=("proxy.example",)))
+        Hub(HubConfig(root=tmp_path, trusted_proxies=("proxy.example",)))

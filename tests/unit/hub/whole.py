@@ -11,7 +11,7 @@ from argon2 import PasswordHasher
 
 from sampan.hub.accounts import users
 from sampan.hub.accounts.passwords import Passwords
-from sampan.hub.config import Config
+from sampan.hub.config import HubConfig
 from sampan.hub.wiring import Hub
 from unit.hub.running import CONFIG, LAYER, MANIFEST, Answer, HubThread, descriptor, digest_of
 
@@ -29,7 +29,7 @@ class WholeHub(HubThread):
 
     def __init__(self, root: Path, users: str = "", admin: str = "", **settings) -> None:
         self.root, self._users, self._admin = root, users, admin
-        self._config = Config(root=root, gc_interval_s=0, **settings)
+        self._config = HubConfig(root=root, gc_interval_s=0, **settings)
 
     def __enter__(self):
         super().__enter__()

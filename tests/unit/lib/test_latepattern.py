@@ -2,14 +2,14 @@
 
 import re
 
-from sampan.lib.latepattern import LatePattern, late
+from sampan.lib.latepattern import LatePattern, compile_late
 
 
 def test_a_pattern_is_compiled_by_its_first_use(monkeypatch):
     compiled = []
     compile_now = re.compile
     monkeypatch.setattr(re, "compile", lambda *given: compiled.append(given) or compile_now(*given))
-    pattern = late("A+", re.IGNORECASE)
+    pattern = compile_late("A+", re.IGNORECASE)
     assert isinstance(pattern, LatePattern)
     assert not compiled
     assert [bool(pattern.fullmatch(text)) for text in ("aaa", "b")] == [True, False]

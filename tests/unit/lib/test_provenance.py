@@ -44,7 +44,7 @@ def write(folder, files):
 )
 def test_the_commit_of_a_checkout(tmp_path, package, files):
     write(tmp_path, files)
-    assert provenance.commit(package) == "35d07fc"
+    assert provenance.read_commit(package) == "35d07fc"
 
 
 @pytest.mark.parametrize(
@@ -52,11 +52,11 @@ def test_the_commit_of_a_checkout(tmp_path, package, files):
 )
 def test_no_checkout_and_no_commit_yet_are_unknown(tmp_path, package, files):
     write(tmp_path, files)
-    assert provenance.commit(package) == "unknown"
+    assert provenance.read_commit(package) == "unknown"
 
 
 def test_built_when_the_files_came_to_their_place(package):
-    assert provenance.built(package) == ""
+    assert provenance.read_build_time(package) == ""
     (package / "__init__.py").touch()
     os.utime(package / "__init__.py", (1_000_000_000, 1_000_000_000))
-    assert provenance.built(package) == "2001-09-09T01:46:40Z"
+    assert provenance.read_build_time(package) == "2001-09-09T01:46:40Z"

@@ -2,10 +2,10 @@
 
 import pytest
 
-from sampan.lib.records import Record, defaults, replace
+from sampan.lib.records import LightRecord, defaults, replace
 
 
-class Point(Record, frozen=True):
+class Point(LightRecord, frozen=True):
     x: int
     y: int = 2
 
@@ -14,7 +14,7 @@ class Named(Point, frozen=True, kw_only=True):
     name: str = ""
 
 
-class Counter(Record):
+class Counter(LightRecord):
     count: int = 0
 
 

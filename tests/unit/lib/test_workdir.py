@@ -1,6 +1,6 @@
 """Folders reached through links."""
 
-from sampan.lib.workdir import absolute, current_directory
+from sampan.lib.workdir import find_current_directory, make_absolute
 
 
 def test_a_folder_keeps_the_name_by_which_it_was_reached(tmp_path, monkeypatch) -> None:
@@ -8,12 +8,12 @@ def test_a_folder_keeps_the_name_by_which_it_was_reached(tmp_path, monkeypatch) 
     (tmp_path / "current").symlink_to("releases/2")
     monkeypatch.chdir(tmp_path / "current")
     monkeypatch.setenv("PWD", str(tmp_path / "current"))
-    assert current_directory() == str(tmp_path / "current")
-    assert absolute("../x") == str(tmp_path / "x")
+    assert find_current_directory() == str(tmp_path / "current")
+    assert make_absolute("../x") == str(tmp_path / "x")
 
 
 def test_a_stale_word_of_the_shell_counts_for_nothing(tmp_path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     for said in ("/", "/nowhere", "relative", ""):
         monkeypatch.setenv("PWD", said)
-        assert current_directory() == str(tmp_path.resolve())
+        assert find_current_directory() == str(tmp_path.resolve())

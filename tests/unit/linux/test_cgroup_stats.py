@@ -1,5 +1,5 @@
 from sampan.linux.cgroup_stats import read_stats
-from sampan.linux.cgroups import CgroupLayout, Version
+from sampan.linux.cgroups import CgroupLayout, CgroupVersion
 
 
 def operations(layout):
@@ -15,8 +15,8 @@ def test_the_words_for_reading_and_writing_are_dockerds_of_each_version(tmp_path
         "8:0 Read 5\n8:0 Write 6\nTotal 11\n"
     )
     v2, v1 = (
-        CgroupLayout(Version.V2, {}, tmp_path),
-        CgroupLayout(Version.V1, {"blkio": tmp_path}, None),
+        CgroupLayout(CgroupVersion.V2, {}, tmp_path),
+        CgroupLayout(CgroupVersion.V1, {"blkio": tmp_path}, None),
     )
     assert operations(v2) == [(8, 0, "read", 5), (8, 0, "write", 6)]
     assert operations(v1) == [(8, 0, "Read", 5), (8, 0, "Write", 6)]

@@ -5,13 +5,13 @@ import pytest
 from sampan.errors import Internal
 from sampan.linux.cgroups import (
     CgroupLayout,
+    CgroupLimits,
+    CgroupVersion,
     DeviceLimit,
-    Limits,
-    Version,
     convert_cpu_shares,
     join_group,
     render_v1_settings,
-    v2_settings,
+    render_v2_settings,
 )
 
 V2 = "30 23 0:26 / /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw,nsdelegate\n"
@@ -26,7 +26,7 @@ HYBRID = V1 + "40 30 0:30 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw\n"
 
 @pytest.mark.parametrize(
     ("text", "version", "docker"),
-    [(V2, Version.V2, "2"), (V1, Version.V1, "1"), (HYBRID, Version.HYBRID, "1")],
+    [(V2, CgroupVersion.V2, "2"), (V1, CgroupVersion.V1, "1"), (HYBRID, CgroupVersion.HYBRID, "1")],
 )
 def test_the_version_is_seen_from_the_mounts(text, version, docker):
     layout = CgroupLayout.detect(text)
@@ -53,21 +53,21 @@ def test_oom_kills_are_counted_in_different_files():
 
 
 def test_version_two_counts_swap_alone():
-    limits = Limits(memory_bytes=100, memory_swap_bytes=250, cpu_quota_us=-1, pids=-1)
-    assert v2_settings(limits) == {
+    limits = CgroupLimits(memory_bytes=100, memory_swap_bytes=250, cpu_quota_us=-1, pids=-1)
+    assert render_v2_settings(limits) == {
         "memory.max": "100",
         "memory.swap.max": "150",
         "cpu.max": "max 100000",
         "pids.max": "max",
     }
-    assert v2_settings(Limits(memory_bytes=-1, memory_swap_bytes=-1)) == {
+    assert render_v2_settings(CgroupLimits(memory_bytes=-1, memory_swap_bytes=-1)) == {
         "memory.max": "max",
         "memory.swap.max": "max",
     }
 
 
 def test_version_one_takes_them_as_they_are():
-    limits = Limits(memory_bytes=100, memory_swap_bytes=250, cpu_shares=5, cpuset_cpus="0")
+    limits = CgroupLimits(memory_bytes=100, memory_swap_bytes=250, cpu_shares=5, cpuset_cpus="0")
     assert render_v1_settings(limits) == {
         "memory.limit_in_bytes": "100",
         "memory.memsw.limit_in_bytes": "250",
@@ -109,22 +109,22 @@ def test_devices_limits_are_written_one_by_one(tmp_path):
     for name in ("io.max", "io.bfq.weight"):
         (group / name).touch()
     weight, none = DeviceLimit("weight", 8, 0, 300), DeviceLimit("rbps", 8, 0, 0)
-    layout = CgroupLayout(Version.V2, {}, tmp_path)
-    layout.update("/a", Limits(blkio_weight=500))
+    layout = CgroupLayout(CgroupVersion.V2, {}, tmp_path)
+    layout.update("/a", CgroupLimits(blkio_weight=500))
     assert written(group) == {"io.bfq.weight": "500"}, "the scheduler's own range"
-    layout.update("/a", Limits(devices=(weight, none)))
+    layout.update("/a", CgroupLimits(devices=(weight, none)))
     assert written(group) == {"io.bfq.weight": "8:0 300", "io.max": "8:0 rbps=max"}
     (group / "blkio.throttle.read_bps_device").touch()
-    layout = CgroupLayout(Version.V1, {"blkio": tmp_path}, None)
-    layout.update("/a", Limits(devices=(none,)))
+    layout = CgroupLayout(CgroupVersion.V1, {"blkio": tmp_path}, None)
+    layout.update("/a", CgroupLimits(devices=(none,)))
     assert written(group)["blkio.throttle.read_bps_device"] == "8:0 0"
 
 
 def test_a_kernel_that_does_not_count_swap_limits_memory_alone(tmp_path):
     (tmp_path / "a").mkdir()
     (tmp_path / "a/memory.limit_in_bytes").touch()
-    layout = CgroupLayout(Version.V1, {"memory": tmp_path}, None)
-    layout.update("/a", Limits(memory_bytes=5, memory_swap_bytes=10))
+    layout = CgroupLayout(CgroupVersion.V1, {"memory": tmp_path}, None)
+    layout.update("/a", CgroupLimits(memory_bytes=5, memory_swap_bytes=10))
     assert written(tmp_path / "a") == {"memory.limit_in_bytes": "5"}
     with pytest.raises(Internal, match=r"no cgroup setting memory\.soft"):
-        layout.update("/a", Limits(memory_reservation_bytes=5))
+        layout.update("/a", CgroupLimits(memory_reservation_bytes=5))

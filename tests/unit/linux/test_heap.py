@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.linux.heap import Heap, find_trim
 
 

@@ -1,7 +1,7 @@
 from pathlib import Path
 
 from sampan.linux import libc
-from sampan.linux.mounts import Mount, overlay, parse_options
+from sampan.linux.mounts import KernelMount, describe_overlay, parse_options
 
 
 def test_flags_propagation_and_data_are_told_apart():
@@ -16,8 +16,8 @@ def test_later_words_override_earlier_ones():
 
 
 def test_overlay_keeps_layers_apart_from_options():
-    made = overlay(
+    made = describe_overlay(
         [Path("/b"), Path("/a")], upper=Path("/u"), work=Path("/w"), options=("index=off",)
     )
     expected = ("upperdir=/u", "workdir=/w", "index=off")
-    assert made == Mount("overlay", "overlay", expected, ("/b", "/a"))
+    assert made == KernelMount("overlay", "overlay", expected, ("/b", "/a"))

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from sampan.linux.mountinfo import mount_of
+from sampan.linux.mountinfo import find_mount
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounts need root")
 
@@ -26,7 +26,7 @@ def mounted(tmp_path):
 def test_propagation_of_the_mount_above(mounted, kind, shared, slave):
     subprocess.run(["mount", f"--make-{kind}", mounted], check=True)
     (mounted / "deep" / "er").mkdir(parents=True)
-    found = mount_of(mounted / "deep" / "er")
+    found = find_mount(mounted / "deep" / "er")
     assert (found.point, found.shared, found.slave) == (str(mounted), shared, slave)
 
 
@@ -35,7 +35,7 @@ def test_slave_has_a_master(mounted):
     (mounted / "below").mkdir()
     subprocess.run(["mount", "--bind", mounted, mounted / "below"], check=True)
     subprocess.run(["mount", "--make-slave", mounted / "below"], check=True)
-    found = mount_of(mounted / "below" / "deep")
+    found = find_mount(mounted / "below" / "deep")
     assert (found.point, found.slave) == (str(mounted / "below"), True)
 
 
@@ -43,13 +43,13 @@ def test_uppermost_mount_counts(mounted):
     subprocess.run(["mount", "--make-shared", mounted], check=True)
     subprocess.run(["mount", "-t", "tmpfs", "on-top", mounted], check=True)
     subprocess.run(["mount", "--make-private", mounted], check=True)
-    shared = mount_of(mounted).shared
+    shared = find_mount(mounted).shared
     subprocess.run(["umount", mounted], check=True)
     assert not shared
 
 
 def test_links_are_followed_and_neighbours_are_no_parents(mounted, tmp_path):
     (tmp_path / "link").symlink_to(mounted)
-    assert mount_of(tmp_path / "link").point == str(mounted)
+    assert find_mount(tmp_path / "link").point == str(mounted)
     (tmp_path / "with space too").mkdir()
-    assert mount_of(tmp_path / "with space too").point != str(mounted)
+    assert find_mount(tmp_path / "with space too").point != str(mounted)

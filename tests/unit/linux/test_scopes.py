@@ -1,16 +1,16 @@
 import pytest
 
-from sampan.linux.cgroups import CgroupLayout, Version
+from sampan.linux.cgroups import CgroupLayout, CgroupVersion
 from sampan.linux.scopes import (
     find_obstacle,
     format_cgroups_path,
     is_scope,
     is_slice,
+    make_scope_path,
     parse_cgroups_path,
-    scope_path,
 )
 
-UNIFIED = CgroupLayout(Version.V2, {}, None)
+UNIFIED = CgroupLayout(CgroupVersion.V2, {}, None)
 
 
 @pytest.mark.parametrize(
@@ -23,7 +23,7 @@ UNIFIED = CgroupLayout(Version.V2, {}, None)
 )
 def test_a_scope_lies_where_its_slice_says(slice_name, path):
     assert is_slice(slice_name)
-    assert scope_path(slice_name, "1f") == path
+    assert make_scope_path(slice_name, "1f") == path
     assert is_scope(path)
     assert format_cgroups_path(path) == f"{slice_name}:docker:1f"
     assert parse_cgroups_path(f"{slice_name}:docker:1f") == path
@@ -48,5 +48,5 @@ def test_systemd_must_run_and_be_reached(tmp_path):
     assert "no system bus" in find_obstacle(UNIFIED, running, bus)
     bus.touch()
     assert find_obstacle(UNIFIED, running, bus) == ""
-    mixed = CgroupLayout(Version.HYBRID, {"memory": tmp_path}, tmp_path)
+    mixed = CgroupLayout(CgroupVersion.HYBRID, {"memory": tmp_path}, tmp_path)
     assert "version 2" in find_obstacle(mixed, running, bus)

@@ -12,7 +12,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from sampan.logs import drivers
 from sampan.logs.remotes import REMOTES
 from sampan.logs.sender import LogSender
-from sampan.logs.tags import Facts
+from sampan.logs.tags import LogTagFacts
 from sampan.runtime.monitor.logqueue import QueueWriter
 from sampan.runtime.monitor.loop import Loop
 
@@ -143,7 +143,7 @@ def make_certificate(folder):
     return folder
 
 
-FACTS = Facts(
+FACTS = LogTagFacts(
     id="0123456789abcdef" * 4,
     name="box",
     image_id="sha256:fe",

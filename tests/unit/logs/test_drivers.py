@@ -5,11 +5,11 @@ from sampan.logs.drivers import (
     DRIVERS,
     Buffering,
     RotationSettings,
-    buffering,
     check,
     check_defaults,
-    rotation,
-    writes_file,
+    has_log_file,
+    parse_buffering,
+    parse_rotation,
 )
 
 GELF = {"gelf-address": "udp://x:1"}
@@ -140,7 +140,7 @@ DEFAULT = RotationSettings(max_size_bytes=10_000_000, max_files=3, compress=True
 )
 def test_rotation(driver, options, expected):
     check(driver, options)
-    assert rotation(driver, options) == expected
+    assert parse_rotation(driver, options) == expected
 
 
 @pytest.mark.parametrize(
@@ -153,13 +153,13 @@ def test_rotation(driver, options, expected):
     ],
 )
 def test_buffering(options, expected):
-    assert buffering(options) == expected
+    assert parse_buffering(options) == expected
 
 
 def test_all_but_the_journal_are_read_back_from_a_file_unless_the_cache_is_off():
-    assert {name for name in DRIVERS if not writes_file(name)} == {"none", "journald"}
-    assert not writes_file("syslog", {"cache-disabled": "true"})
-    assert writes_file("json-file", {"cache-disabled": "true"})
-    assert rotation("syslog", {"cache-max-size": "1m", "cache-max-file": "2"}) == RotationSettings(
-        max_size_bytes=1_000_000, max_files=2, compress=True
-    )
+    assert {name for name in DRIVERS if not has_log_file(name)} == {"none", "journald"}
+    assert not has_log_file("syslog", {"cache-disabled": "true"})
+    assert has_log_file("json-file", {"cache-disabled": "true"})
+    assert parse_rotation(
+        "syslog", {"cache-max-size": "1m", "cache-max-file": "2"}
+    ) == RotationSettings(max_size_bytes=1_000_000, max_files=2, compress=True)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from programs import program
-from sampan.logs.journal import Journal, JournalFailed, NoJournal, parse_entry
+from sampan.logs.journal import JournalFailed, JournalReader, NoJournal, parse_entry
 from sampan.logs.journald import JournaldDestination
 from sampan.logs.queue import QueuedLine
 
@@ -68,7 +68,7 @@ def stub(tmp_path):
         text = f"#!{sys.executable}\nimport sys, time\nopen({str(tmp_path / 'asked')!r}, 'a')"
         program.write_text(f"{text}.write(' '.join(sys.argv[1:]) + '\\n')\n{body}\n")
         program.chmod(0o755)
-        return Journal([str(program)])
+        return JournalReader([str(program)])
 
     return make
 
@@ -95,7 +95,7 @@ def test_what_journalctl_complains_of_is_told(stub):
     with pytest.raises(JournalFailed, match="no such journal"):
         asyncio.run(read(stub("sys.exit('no such journal')")))
     with pytest.raises(NoJournal, match="does not support reading"):
-        Journal(["/nonexistent/journalctl"]).check()
+        JournalReader(["/nonexistent/journalctl"]).check()
 
 
 def test_following_ends_with_the_container_and_misses_nothing(stub):
@@ -154,7 +154,7 @@ def test_a_real_journal_gives_back_what_the_driver_sent(tmp_path):
             ):
                 line = QueuedLine(stream, 0, "", 0, piece.endswith(b"\n"), piece.rstrip(b"\n"))
                 sender.send(journal.encode(line)[0])
-        reader = Journal(["nsenter", "-m", f"-t{daemon.pid}", "journalctl"])
+        reader = JournalReader(["nsenter", "-m", f"-t{daemon.pid}", "journalctl"])
 
         async def follow():
             stop = asyncio.get_running_loop().create_future()

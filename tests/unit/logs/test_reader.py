@@ -3,7 +3,7 @@ import os
 
 import pytest
 
-from sampan.lib.gotime import format_ns
+from sampan.lib.go.gotime import format_ns
 from sampan.logs import reader
 from sampan.logs.handover import Handover
 from sampan.logs.reader import follow

@@ -1,9 +1,9 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.logs.tags import Facts, attributes, render
+from sampan.logs.tags import LogTagFacts, build_attributes, render
 
-FACTS = Facts(
+FACTS = LogTagFacts(
     id="0123456789abcdef",
     name="box",
     image_id="sha256:fedcba9876543210",
@@ -47,8 +47,8 @@ def test_templates_that_go_refuses_are_refused(template):
 
 def test_attributes_are_chosen_labels_variables_and_a_tag():
     options = {"labels": "a,nosuch", "env-regex": "^X", "tag": "{{.Name}}/{{.ID}}"}
-    assert attributes(options, FACTS) == {"a": "1", "X1": "x", "tag": "box/0123456789ab"}
+    assert build_attributes(options, FACTS) == {"a": "1", "X1": "x", "tag": "box/0123456789ab"}
 
 
 def test_without_options_there_are_no_attributes():
-    assert attributes({}, FACTS) == {}
+    assert build_attributes({}, FACTS) == {}

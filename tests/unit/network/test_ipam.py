@@ -14,7 +14,7 @@ from sampan.network.ipam import (
     choose_subnet,
     find_first_address,
 )
-from sampan.network.model import DEFAULT_ADDRESS_POOLS, Network, Pool
+from sampan.network.model import DEFAULT_ADDRESS_POOLS, LocalNetwork, Pool
 
 
 class Clock:
@@ -166,7 +166,7 @@ def test_ipv6_pools_are_not_looked_at_while_ipv6_is_off():
 
 
 def test_a_network_that_gets_another_subnet_keeps_what_is_in_use():
-    network = Network("n", "n", "overlay", 0, pools=(Pool("10.9.0.0/24"), Pool("fd00:9::/64")))
+    network = LocalNetwork("n", "n", "overlay", 0, pools=(Pool("10.9.0.0/24"), Pool("fd00:9::/64")))
     addresses = NetworkAddresses()
     addresses.open(network)
     assert addresses.take("n", 4, "10.9.0.5") == "10.9.0.5/24"

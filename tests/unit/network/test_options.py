@@ -18,7 +18,7 @@ from sampan.network.model import (
     OPTION_PARENT,
     OPTION_SOURCES,
     OPTION_TRUSTED_INTERFACES,
-    Network,
+    LocalNetwork,
     NetworkSpec,
 )
 from sampan.network.options import check_options
@@ -92,7 +92,7 @@ def test_source_addresses_and_trusted_interfaces_reach_the_rules():
         OPTION_TRUSTED_INTERFACES: "eth1::eth2",
     }
     check_options(NetworkSpec("n", options=options))
-    rules = describe_bridge_rules(Network("i", "n", "bridge", 5, options=options))
+    rules = describe_bridge_rules(LocalNetwork("i", "n", "bridge", 5, options=options))
     assert (rules.source, rules.source6, rules.trusted) == ("10.0.0.9", "fd00::9", ("eth1", "eth2"))
 
 

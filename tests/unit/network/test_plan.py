@@ -8,7 +8,7 @@ from sampan.network.bridge.device import list_gateway_addresses
 from sampan.network.endpoints import (
     check_request,
     choose_interface_name,
-    gateway_endpoint,
+    find_gateway_endpoint,
     list_default_routes,
     list_dns_names,
 )
@@ -20,11 +20,11 @@ from sampan.network.model import (
     OPTION_INHIBIT_IPV4,
     OPTION_PARENT,
     OPTION_SYSCTLS,
-    Endpoint,
     EndpointRequest,
-    Network,
+    LocalNetwork,
     NetworkSpec,
     Pool,
+    SandboxEndpoint,
 )
 from sampan.network.plan import check_spec, plan_network
 
@@ -123,8 +123,8 @@ def test_subnets_of_ours_must_not_overlap_those_of_the_host_may():
         plan(pools=asked, ours=["10.0.0.0/8"])
 
 
-USER = Network("i", "n", "bridge", 0, pools=(Pool("10.0.0.0/24"),))
-DEFAULT = Network("i", "bridge", "bridge", 0, pools=(Pool("10.0.0.0/24"),))
+USER = LocalNetwork("i", "n", "bridge", 0, pools=(Pool("10.0.0.0/24"),))
+DEFAULT = LocalNetwork("i", "bridge", "bridge", 0, pools=(Pool("10.0.0.0/24"),))
 
 
 def test_names_are_unique_and_only_in_user_defined_networks():
@@ -141,25 +141,27 @@ def test_all_reasons_against_a_request_are_told():
 
 
 def test_lowest_free_interface_and_best_gateway():
-    one = Endpoint("1", "n1", "b", interface="eth0", gateway="10.0.0.1")
-    two = Endpoint("2", "n2", "a", interface="eth2", gateway="10.0.1.1")
-    dead_end = Endpoint("3", "n3", "0", interface="eth3")
+    one = SandboxEndpoint("1", "n1", "b", interface="eth0", gateway="10.0.0.1")
+    two = SandboxEndpoint("2", "n2", "a", interface="eth2", gateway="10.0.1.1")
+    dead_end = SandboxEndpoint("3", "n3", "0", interface="eth3")
     assert choose_interface_name([one, two], USER, EndpointRequest("i")) == "eth1"
     prefixed = replace(USER, options={OPTION_IFACE_PREFIX: "lan"})
     assert choose_interface_name([one, two], prefixed, EndpointRequest("i")) == "lan0"
     named = EndpointRequest("i", driver_opts={OPTION_IFNAME: "wan"})
     assert choose_interface_name([one, two], prefixed, named) == "wan"
-    assert gateway_endpoint([one, two, dead_end]) is two
-    preferred = Endpoint("4", "n4", "z", gateway="10.0.2.1", gw_priority=1)
-    assert gateway_endpoint([one, two, preferred]) is preferred
-    assert gateway_endpoint([dead_end]) is None
+    assert find_gateway_endpoint([one, two, dead_end]) is two
+    preferred = SandboxEndpoint("4", "n4", "z", gateway="10.0.2.1", gw_priority=1)
+    assert find_gateway_endpoint([one, two, preferred]) is preferred
+    assert find_gateway_endpoint([dead_end]) is None
 
 
 def test_each_ip_version_goes_its_own_best_way():
-    four = Endpoint("1", "n1", "a", interface="eth0", gateway="10.0.0.1")
-    six = Endpoint("2", "n2", "b", interface="eth1", gateway6="fd00::1")
+    four = SandboxEndpoint("1", "n1", "a", interface="eth0", gateway="10.0.0.1")
+    six = SandboxEndpoint("2", "n2", "b", interface="eth1", gateway6="fd00::1")
     assert list_default_routes([six, four]) == {4: ("eth0", "10.0.0.1"), 6: ("eth1", "fd00::1")}
-    both = Endpoint("3", "n3", "c", interface="eth2", gateway="10.0.2.1", gateway6="fd00:2::1")
+    both = SandboxEndpoint(
+        "3", "n3", "c", interface="eth2", gateway="10.0.2.1", gateway6="fd00:2::1"
+    )
     assert list_default_routes([four, six, both]) == {
         4: ("eth2", "10.0.2.1"),
         6: ("eth2", "fd00:2::1"),
@@ -169,16 +171,16 @@ def test_each_ip_version_goes_its_own_best_way():
         4: ("eth0", "10.0.0.1"),
         6: ("eth2", "fd00:2::1"),
     }
-    routed = Endpoint("4", "n4", "d", interface="eth3", ipv4="10.0.3.2", direct=True)
+    routed = SandboxEndpoint("4", "n4", "d", interface="eth3", ipv4="10.0.3.2", direct=True)
     assert list_default_routes([routed]) == {4: ("eth3", "0.0.0.0")}
 
 
 def test_a_network_whose_gateway_nobody_knows_leads_outside_last():
-    lan = Endpoint("1", "n1", "a", outside=True)
-    assert gateway_endpoint([lan]) is lan
+    lan = SandboxEndpoint("1", "n1", "a", outside=True)
+    assert find_gateway_endpoint([lan]) is lan
     assert list_default_routes([lan]) == {}
-    bridge = Endpoint("2", "n2", "b", gateway="10.0.0.1")
-    assert gateway_endpoint([lan, bridge]) is bridge
+    bridge = SandboxEndpoint("2", "n2", "b", gateway="10.0.0.1")
+    assert find_gateway_endpoint([lan, bridge]) is bridge
 
 
 @pytest.mark.parametrize("driver", ["macvlan", "ipvlan"])

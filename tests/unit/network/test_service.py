@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from sampan.network.model import NetworkSettings
-from sampan.network.service import NetworkService
+from sampan.network.service import NodeNetworking
 
 
 class NoDocuments:
@@ -23,7 +23,7 @@ def test_a_cancelled_caller_waits_until_its_call_is_done(tmp_path):
         done.set()
 
     async def scenario():
-        service = NetworkService(
+        service = NodeNetworking(
             documents=NoDocuments(), settings=NetworkSettings(netns_root=tmp_path)
         )
         caller = asyncio.create_task(service._call(work))

@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.errors import Denied, NotFound
-from sampan.network.model import OPTION_MTU, Network, NetworkSpec, Pool
+from sampan.network.model import OPTION_MTU, LocalNetwork, NetworkSpec, Pool
 from sampan.network.templates import check_unused, fill_in, plan_template
 
 SETTINGS = {
@@ -41,14 +41,14 @@ def test_settings_beside_a_template_are_refused(field):
         fill_in(NetworkSpec("n", config_from="base", **{field: SETTINGS[field]}), template())
 
 
-@pytest.mark.parametrize("found", [None, Network("id", "base", "bridge", 5)])
+@pytest.mark.parametrize("found", [None, LocalNetwork("id", "base", "bridge", 5)])
 def test_only_templates_can_be_taken(found):
     with pytest.raises(NotFound, match='"base" does not exist'):
         fill_in(NetworkSpec("n", config_from="base"), found)
 
 
 def test_a_template_in_use_stays():
-    user = Network("id", "n", "bridge", 5, config_from="base")
+    user = LocalNetwork("id", "n", "bridge", 5, config_from="base")
     with pytest.raises(Denied, match="is in use"):
         check_unused(template(), [user])
     check_unused(template(), [])

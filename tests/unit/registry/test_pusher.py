@@ -5,7 +5,7 @@ import pytest
 from aiohttp import web
 from registry_double import RegistryDouble
 
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.oci.digest import sha256_of
 from sampan.oci.reference import parse_reference
 from sampan.registry.client import PUSH, Registries

@@ -13,7 +13,7 @@ from sampan.oci.reference import parse_reference
 from sampan.registry import resolver as module
 from sampan.registry.client import Registries
 from sampan.registry.keychain import ANONYMOUS, Credentials
-from sampan.registry.resolver import ManifestCorrupt, Resolver, fetch_small
+from sampan.registry.resolver import ManifestCorrupt, ManifestResolver, fetch_small
 from sampan.registry.settings import RegistrySettings
 
 CONFIG = b'{"architecture":"amd64","os":"linux"}'
@@ -53,7 +53,7 @@ def resolve(handler, name="a/b:tag", *, settings=None, use=None):
     async def main():
         async with RegistryDouble(handler) as server:
             registries = Registries(settings(server) if settings else RegistrySettings())
-            resolver = Resolver(registries)
+            resolver = ManifestResolver(registries)
             try:
                 full = name if settings else f"{server.host}/{name}"
                 found = await resolver.resolve(parse_reference(full), credentials=ANONYMOUS)
@@ -199,7 +199,7 @@ async def test_a_mirror_that_fails_in_any_way_is_passed_over(make_registries, st
     first = await start_double(mirror)
     second = await start_double(real)
     registries = make_registries(RegistrySettings(mirrors_of={second.host: (first.base,)}))
-    resolver = Resolver(registries)
+    resolver = ManifestResolver(registries)
     reference = parse_reference(f"{second.host}/a/b:tag")
     found = await resolver.resolve(reference, credentials=Credentials("me", "secret"))
     assert not found.repository.endpoint.mirror

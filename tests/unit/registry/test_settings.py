@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.registry.settings import RegistrySettings, check, endpoints, is_insecure
+from sampan.registry.settings import RegistrySettings, check, is_insecure, list_endpoints
 
 
 @pytest.mark.parametrize(
@@ -22,12 +22,12 @@ def test_configured_hosts_and_networks_are_insecure(name):
 
 
 def test_a_secure_registry_is_never_offered_plain_http():
-    found = endpoints(RegistrySettings(), "reg.example", pull=True)
+    found = list_endpoints(RegistrySettings(), "reg.example", pull=True)
     assert [endpoint.base for endpoint in found] == ["https://reg.example"]
 
 
 def test_an_insecure_registry_is_offered_tls_first():
-    found = endpoints(RegistrySettings(), "localhost:5000", pull=True)
+    found = list_endpoints(RegistrySettings(), "localhost:5000", pull=True)
     assert [endpoint.base for endpoint in found] == [
         "https://localhost:5000",
         "http://localhost:5000",
@@ -36,16 +36,16 @@ def test_an_insecure_registry_is_offered_tls_first():
 
 def test_mirrors_serve_only_pulls_of_the_hub():
     settings = RegistrySettings(mirrors=("https://mirror.example/",))
-    bases = [e.base for e in endpoints(settings, "docker.io", pull=True)]
+    bases = [e.base for e in list_endpoints(settings, "docker.io", pull=True)]
     assert bases == ["https://mirror.example", "https://registry-1.docker.io"]
-    assert len(endpoints(settings, "docker.io", pull=False)) == 1
-    assert len(endpoints(settings, "reg.example", pull=True)) == 1
+    assert len(list_endpoints(settings, "docker.io", pull=False)) == 1
+    assert len(list_endpoints(settings, "reg.example", pull=True)) == 1
 
 
 def test_a_mirror_may_have_a_path():
     settings = RegistrySettings(mirrors=("https://cache.example/hub/",))
     check(settings)
-    assert endpoints(settings, "docker.io", pull=True)[0].base == "https://cache.example/hub"
+    assert list_endpoints(settings, "docker.io", pull=True)[0].base == "https://cache.example/hub"
 
 
 def test_any_registry_may_have_mirrors():
@@ -55,20 +55,20 @@ def test_any_registry_may_have_mirrors():
     )
 
     def bases(domain):
-        return [endpoint.base for endpoint in endpoints(settings, domain, pull=True)]
+        return [endpoint.base for endpoint in list_endpoints(settings, domain, pull=True)]
 
     assert bases("docker.io")[:2] == ["https://one.example", "https://two.example"]
     assert bases("reg.example") == ["http://m.example", "https://reg.example"]
     assert bases("other.example") == ["https://other.example"]
-    assert len(endpoints(settings, "reg.example", pull=False)) == 1
+    assert len(list_endpoints(settings, "reg.example", pull=False)) == 1
 
 
 def test_a_default_registry_stands_in_for_docker_hub():
     settings = RegistrySettings(default="hub.example:5000")
     for pull in (True, False):
-        found = endpoints(settings, "docker.io", pull=pull)
+        found = list_endpoints(settings, "docker.io", pull=pull)
         assert [endpoint.base for endpoint in found] == ["https://hub.example:5000"]
-    found = endpoints(RegistrySettings(default="localhost:5000"), "docker.io", pull=True)
+    found = list_endpoints(RegistrySettings(default="localhost:5000"), "docker.io", pull=True)
     assert [endpoint.base for endpoint in found][-1] == "http://localhost:5000"
 
 

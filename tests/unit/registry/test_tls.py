@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from sampan.errors import InvalidArgument
-from sampan.lib.proxies import Proxies
+from sampan.lib.web.proxies import Proxies
 from sampan.oci.reference import parse_reference
 from sampan.registry import transport
 from sampan.registry.client import PULL, Registries

@@ -5,9 +5,9 @@ from contextlib import suppress
 
 import pytest
 
-from sampan.client.buildkit.session import Offer, SessionServices
-from sampan.engine.builds.buildkit.lending import SessionAgents, SessionSecrets
-from sampan.engine.builds.buildkit.uploads import take_upload
+from sampan.client.buildkit.session import SessionOffer, SessionServices
+from sampan.engine.builds.buildkit.session.attachables import SessionAgents, SessionSecrets
+from sampan.engine.builds.buildkit.session.uploads import take_upload
 from unit.rpc.test_connection import played
 
 
@@ -35,14 +35,14 @@ def test_secrets_by_id():
         secrets = SessionSecrets(caller)
         return await secrets.get("a"), await secrets.get("b")
 
-    assert lent(Offer(secrets={"a": lambda: b"value"}), scenario) == (b"value", None)
+    assert lent(SessionOffer(secrets={"a": lambda: b"value"}), scenario) == (b"value", None)
 
 
 def test_a_client_without_secrets_has_none():
     async def scenario(caller):
         return await SessionSecrets(caller).get("a")
 
-    assert lent(Offer(), scenario) is None
+    assert lent(SessionOffer(), scenario) is None
 
 
 def test_an_agent_speaks_through_both_sockets(tmp_path):
@@ -70,7 +70,7 @@ def test_an_agent_speaks_through_both_sockets(tmp_path):
             await asyncio.open_unix_connection(path)
         return said, other != path, missing
 
-    offer = Offer(agents={"mine": str(tmp_path / "agent")})
+    offer = SessionOffer(agents={"mine": str(tmp_path / "agent")})
     assert lent(offer, scenario) == (b"answer to sign this", True, None)
 
 
@@ -79,5 +79,5 @@ def test_an_upload(tmp_path):
         url = "http://buildkit-session/abc"
         await take_upload(await caller(), url, tmp_path / "got")
 
-    lent(Offer(uploads={"abc": lambda: [b"x" * 3_000_000, b"end"]}), scenario)
+    lent(SessionOffer(uploads={"abc": lambda: [b"x" * 3_000_000, b"end"]}), scenario)
     assert (tmp_path / "got").read_bytes() == b"x" * 3_000_000 + b"end"

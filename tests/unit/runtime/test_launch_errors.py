@@ -1,6 +1,6 @@
 import pytest
 
-from sampan.runtime.launch_errors import launch_failed
+from sampan.runtime.launch_errors import make_launch_error
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ from sampan.runtime.launch_errors import launch_failed
     ],
 )
 def test_causes_and_codes_are_dockers(said, command, cause, code):
-    failure = launch_failed(said, runtime="crun", command=command)
+    failure = make_launch_error(said, runtime="crun", command=command)
     assert failure.exit_code == code
     assert failure.message == (
         "failed to create shim task: OCI runtime create failed: crun create failed: "
@@ -84,6 +84,6 @@ def test_causes_and_codes_are_dockers(said, command, cause, code):
 
 def test_a_file_onto_a_directory_gets_dockers_hint():
     said = "open `/rootfs/etc/hosts`: Not a directory"
-    failure = launch_failed(said, runtime="crun", command="x")
+    failure = make_launch_error(said, runtime="crun", command="x")
     assert failure.exit_code == 127
     assert "Are you trying to mount a directory onto a file" in failure.message

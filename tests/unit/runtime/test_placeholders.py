@@ -1,6 +1,6 @@
 from pathlib import Path
 
-from sampan.runtime.placeholders import lay, placeholders
+from sampan.runtime.placeholders import create_placeholders, find_placeholders
 
 
 def _tree(root: Path, *names: str) -> Path:
@@ -20,7 +20,7 @@ def test_empty_mount_points_are_named(tmp_path: Path) -> None:
     upper = _tree(
         tmp_path / "upper", "etc/hosts", "etc/resolv.conf", "proc/", "dev/pts/", "dev/shm/"
     )
-    assert placeholders(upper, [lower]) == {
+    assert find_placeholders(upper, [lower]) == {
         *("etc", "etc/hosts", "etc/resolv.conf"),
         *("proc", "dev", "dev/pts", "dev/shm"),
     }
@@ -30,31 +30,31 @@ def test_what_the_user_wrote_is_never_named(tmp_path: Path) -> None:
     lower = _tree(tmp_path / "lower", "etc/hostname", "srv/")
     upper = _tree(tmp_path / "upper", "etc/hosts", "etc/hostname", "etc/mine", "dev/mine", "srv/")
     (upper / "etc/hosts").write_text("written by hand")
-    assert placeholders(upper, [lower]) == frozenset()
+    assert find_placeholders(upper, [lower]) == frozenset()
 
 
 def test_a_directory_with_other_attributes_is_a_change(tmp_path: Path) -> None:
     lower = _tree(tmp_path / "lower", "etc/")
     upper = _tree(tmp_path / "upper", "etc/hosts")
     (upper / "etc").chmod(0o700)
-    assert placeholders(upper, [lower]) == {"etc/hosts"}
+    assert find_placeholders(upper, [lower]) == {"etc/hosts"}
 
 
 def test_an_empty_directory_of_the_users_is_not_hidden_by_a_placeholder_elsewhere(
     tmp_path: Path,
 ) -> None:
     upper = _tree(tmp_path / "upper", ".dockerenv", "sbin/")
-    assert placeholders(upper, [_tree(tmp_path / "lower")]) == {".dockerenv"}
+    assert find_placeholders(upper, [_tree(tmp_path / "lower")]) == {".dockerenv"}
 
 
 def test_what_is_laid_is_what_docker_has_and_is_named(tmp_path: Path) -> None:
     upper = _tree(tmp_path / "upper")
-    lay(upper)
+    create_placeholders(upper)
     laid = {".dockerenv", "etc/hosts", "etc/hostname", "etc/resolv.conf"}
     assert {path: (upper / path).stat().st_mode for path in laid} == dict.fromkeys(laid, 0o100755)
     assert (upper / "etc/mtab").readlink() == Path("/proc/mounts")
-    lay(upper)
-    assert placeholders(upper, [_tree(tmp_path / "lower")]) == laid | {"etc", "etc/mtab"}
+    create_placeholders(upper)
+    assert find_placeholders(upper, [_tree(tmp_path / "lower")]) == laid | {"etc", "etc/mtab"}
 
 
 def test_what_an_image_has_is_left_alone_and_its_links_stay_inside(tmp_path: Path) -> None:
@@ -64,7 +64,7 @@ def test_what_an_image_has_is_left_alone_and_its_links_stay_inside(tmp_path: Pat
     (root / "etc").symlink_to("/real")
     (root / ".dockerenv").symlink_to(outside / "made")
     (root / "real/hostname").symlink_to(outside / "made")
-    lay(root)
+    create_placeholders(root)
     assert (root / "real/hosts").read_text() == "mine"
     assert (root / "real/resolv.conf").exists()
     assert not list(outside.iterdir())
@@ -72,5 +72,5 @@ def test_what_an_image_has_is_left_alone_and_its_links_stay_inside(tmp_path: Pat
 
 def test_a_root_whose_etc_is_a_file_goes_without(tmp_path: Path) -> None:
     root = _tree(tmp_path / "root", "etc")
-    lay(root)
+    create_placeholders(root)
     assert (root / "etc").is_file()

@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.runtime.restart import after_exit, at_daemon_start, check
+from sampan.runtime.restart import check, decide_after_exit, decide_at_daemon_start
 from sampan.wire.containers import RestartSettings
 
 
@@ -16,7 +16,7 @@ def decide(name: str, **changes):
         **changes,
     }
     policy = RestartSettings(Name=name, MaximumRetryCount=facts.pop("maximum"))
-    return after_exit(policy, **facts)
+    return decide_after_exit(policy, **facts)
 
 
 @pytest.mark.parametrize("name", ["", "no"])
@@ -59,7 +59,7 @@ def test_delay_doubles_up_to_a_minute_and_starts_anew_after_a_good_run():
     ],
 )
 def test_daemon_start(name, stopped, exit_code, expected):
-    decision = at_daemon_start(
+    decision = decide_at_daemon_start(
         RestartSettings(Name=name),
         was_running=False,
         exit_code=exit_code,

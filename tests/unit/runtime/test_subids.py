@@ -8,7 +8,7 @@ import pytest
 from sampan.errors import InvalidArgument, NotFound
 from sampan.linux.idmap import IdMap, IdRange
 from sampan.runtime import subids
-from sampan.runtime.subids import find_ids, warnings
+from sampan.runtime.subids import find_ids, list_warnings
 
 NOBODY = pwd.getpwnam("nobody")
 GROUP = grp.getgrgid(NOBODY.pw_gid).gr_name
@@ -99,10 +99,10 @@ def test_what_is_missing_is_named(find, text, kind, message):
 def test_all_ranges_are_found_by_the_one_that_root_is_in(find):
     rows = "other:1:2\nnobody:300000:1000\nnobody:100000:64536\n"
     known = find("nobody", rows, rows)
-    assert subids.ids_of_root(300000, 300000, find.etc) == known
-    assert subids.ids_of_root(5000, 5000, find.etc) == simple(5000)
+    assert subids.find_ids_of_root(300000, 300000, find.etc) == known
+    assert subids.find_ids_of_root(5000, 5000, find.etc) == simple(5000)
 
 
 def test_a_small_range_is_warned_of():
-    assert not warnings(simple(100000))
-    assert "1000 users and not the usual 65536" in warnings(simple(100000, 1000))[0]
+    assert not list_warnings(simple(100000))
+    assert "1000 users and not the usual 65536" in list_warnings(simple(100000, 1000))[0]

@@ -1,10 +1,10 @@
 import asyncio
 import subprocess
 
-from sampan.lib.workers import Workers
-from sampan.runtime.task import Task
-from sampan.runtime.task_spec import TaskSpec
-from sampan.runtime.warmth import GroupWarmth
+from sampan.lib.concurrency.workers import Workers
+from sampan.runtime.cgroup_warmup import GroupWarmth
+from sampan.runtime.task import ContainerTask
+from sampan.runtime.task_spec import ContainerTaskSpec
 
 
 class Hanging:
@@ -16,8 +16,8 @@ class Hanging:
 
 def test_who_waits_learns_of_the_end_though_the_runtime_hangs(tmp_path):
     async def scenario(pid):
-        spec = TaskSpec(id="c1", bundle=tmp_path, state_dir=tmp_path)
-        task = Task(spec, Hanging(), workers=Workers(), warmth=GroupWarmth(None))
+        spec = ContainerTaskSpec(id="c1", bundle=tmp_path, state_dir=tmp_path)
+        task = ContainerTask(spec, Hanging(), workers=Workers(), warmth=GroupWarmth(None))
         task.take_over({"pid": pid, "started_ns": 1})
         task.control.connection_lost(None)  # there's no monitor any more
         assert (await asyncio.wait_for(task.wait(), 10)).code == 137

@@ -8,7 +8,7 @@ from sampan.server.routers.services import ServicesRouter
 from sampan.server.routers.swarm import SwarmRouter
 from sampan.server.routers.swarm_files import SwarmFilesRouter
 from sampan.server.routers.unsupported import make_refusals
-from sampan.server.routes import Route, RouteTable
+from sampan.server.routes import EngineRoute, RouteTable
 from sampan.swarm.node.refusals import NotInSwarm, NotManager
 from sampan.wire.versions import ApiVersion
 
@@ -39,15 +39,15 @@ async def echo(call):
 
 
 ROUTES = [
-    Route("GET", "/hello", hello),
-    Route("GET", "/slow", slow),
-    Route("GET", "/images/{name:.*}/json", hello),
-    Route("GET", "/images/json", hello),
-    Route("GET", "/new", hello, ApiVersion(1, 41)),
-    Route("POST", "/taken", taken),
-    Route("POST", "/nothing", nothing),
-    Route("GET", "/broken", broken),
-    Route("POST", "/echo", echo),
+    EngineRoute("GET", "/hello", hello),
+    EngineRoute("GET", "/slow", slow),
+    EngineRoute("GET", "/images/{name:.*}/json", hello),
+    EngineRoute("GET", "/images/json", hello),
+    EngineRoute("GET", "/new", hello, ApiVersion(1, 41)),
+    EngineRoute("POST", "/taken", taken),
+    EngineRoute("POST", "/nothing", nothing),
+    EngineRoute("GET", "/broken", broken),
+    EngineRoute("POST", "/echo", echo),
 ]
 
 
@@ -118,8 +118,8 @@ def test_a_greedy_route_takes_what_no_narrower_one_wants():
     async def handler(call):
         raise NotImplementedError
 
-    greedy = Route("DELETE", "/containers/{id:.*}", handler)
-    narrow = Route("DELETE", "/containers/{id}/checkpoints/{name}", handler)
+    greedy = EngineRoute("DELETE", "/containers/{id:.*}", handler)
+    narrow = EngineRoute("DELETE", "/containers/{id}/checkpoints/{name}", handler)
     table = RouteTable([greedy, narrow])
     version = ApiVersion(1, 56)
     assert table.find("DELETE", "/containers/a/checkpoints/b", version)[0] is narrow
@@ -240,7 +240,7 @@ async def test_requests_for_routes_that_follow_wait_for_them(served):
         await asyncio.sleep(0.05)
         assert not early.done()
         assert not unknown.done()
-        client.server.add([Route("GET", "/late/{name}", hello)])
+        client.server.add([EngineRoute("GET", "/late/{name}", hello)])
         assert json.loads((await early).body)["name"] == "a"
         assert message(await unknown) == "page not found"
         assert (await client.ask("GET /hello")).status == 200

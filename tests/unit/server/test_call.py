@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.server.call import BODY_LIMIT_BYTES
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ async def test_flags(served, query, wanted):
     async def handler(call):
         return call.reply(call.flag("f"))
 
-    async with served([Route("GET", "/x", handler)]) as client:
+    async with served([EngineRoute("GET", "/x", handler)]) as client:
         assert (await client.ask(f"GET /x?{query}")).body.decode().strip() == wanted
 
 
@@ -33,7 +33,7 @@ async def test_platforms_come_as_text_or_json(served):
         platform = call.platform()
         return call.reply(str(platform) if platform else None)
 
-    async with served([Route("GET", "/x", handler)]) as client:
+    async with served([EngineRoute("GET", "/x", handler)]) as client:
         assert (await client.ask("GET /x?platform=linux/arm64")).body == b'"linux/arm64"\n'
         given = "%7B%22os%22:%22linux%22,%22architecture%22:%22amd64%22%7D"
         assert (await client.ask(f"GET /x?platform={given}")).body == b'"linux/amd64"\n'
@@ -44,7 +44,7 @@ async def test_credentials_that_cannot_be_read_are_anonymous(served):
     async def handler(call):
         return call.reply(call.credentials().username)
 
-    async with served([Route("GET", "/x", handler)]) as client:
+    async with served([EngineRoute("GET", "/x", handler)]) as client:
         good = await client.ask("GET /x", X_Registry_Auth="eyJ1c2VybmFtZSI6ImJvYiJ9")
         assert good.body == b'"bob"\n'
         assert (await client.ask("GET /x", X_Registry_Auth="???")).body == b'""\n'
@@ -55,7 +55,7 @@ async def test_bad_filters_are_refused(served):
     async def handler(call):
         return call.reply(dict(call.filters().values))
 
-    async with served([Route("GET", "/x", handler)]) as client:
+    async with served([EngineRoute("GET", "/x", handler)]) as client:
         assert (await client.ask("GET /x?filters=abc")).status == 400
         good = await client.ask("GET /x?filters=%7B%22a%22:%5B%22b%22%5D%7D")
         assert good.body == b'{"a":["b"]}\n'
@@ -74,7 +74,7 @@ async def test_members_stay_for_clients_that_take_any_version(served, path, agen
     async def handler(call):
         return call.reply(str(call.answers))
 
-    async with served([Route("GET", "/x", handler)]) as client:
+    async with served([EngineRoute("GET", "/x", handler)]) as client:
         answer = await client.ask(f"GET {path}", User_Agent=agent)
         assert answer.body.decode().strip() == f'"{answers}"'
 
@@ -83,7 +83,7 @@ async def test_a_json_body_beyond_the_limit_is_refused_without_a_traceback(serve
     async def create(call):
         return call.reply(await call.body(dict))
 
-    async with served([Route("POST", "/create", create)]) as client:
+    async with served([EngineRoute("POST", "/create", create)]) as client:
         body = b" " * (BODY_LIMIT_BYTES + 1)
         answer = await client.ask("POST /create", body)
         assert answer.status == 413

@@ -7,7 +7,7 @@ import pytest
 
 from sampan.server.connection import NoResponse
 from sampan.server.hijack import BUFFER_BYTES, bridge, upgrade
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 
 UPGRADE = b"POST /attach HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"
 
@@ -44,7 +44,7 @@ def attach_to(session, *, done=None, tty=False):
             done.set()
         return NoResponse()
 
-    return [Route("POST", "/attach", handler)]
+    return [EngineRoute("POST", "/attach", handler)]
 
 
 async def head_of(reader):

@@ -5,10 +5,10 @@ import threading
 
 import pytest
 
-from sampan.lib.bridge import produced
+from sampan.lib.concurrency.thread_streams import stream_from_thread
 from sampan.server import streams
 from sampan.server.outlet import SocketOutlet
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 
 GET = b"GET /save HTTP/1.1\r\nHost: a\r\n\r\n"
 PIECE = bytes(range(256)) * 700
@@ -17,10 +17,10 @@ PIECE = bytes(range(256)) * 700
 def saving(write):
     async def handler(call):
         outlet = SocketOutlet(call)
-        chunks = produced(write, outlet)
+        chunks = stream_from_thread(write, outlet)
         return await streams.send_bytes(call, chunks, "application/x-tar", outlet=outlet)
 
-    return [Route("GET", "/save", handler)]
+    return [EngineRoute("GET", "/save", handler)]
 
 
 def write_for_ever():

@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
-from sampan.lib.bridge import produced
+from sampan.lib.concurrency.thread_streams import stream_from_thread
 from sampan.server import hijack, streams
 from sampan.server.connection import NoResponse
 from sampan.server.outlet import SocketOutlet
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 
 PIECE = bytes(100_000)
 UPLOAD = b"POST /upload HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n"
@@ -34,7 +34,7 @@ class Calls:
 
         async def download(call):
             outlet = SocketOutlet(call) if call.flag("outlet") else None
-            await streams.send_bytes(call, produced(write, outlet), "a/b", outlet=outlet)
+            await streams.send_bytes(call, stream_from_thread(write, outlet), "a/b", outlet=outlet)
 
         async def attach(call):
             stream = await hijack.upgrade(call, tty=True)
@@ -45,7 +45,9 @@ class Calls:
             await call.gone
 
         named = [("POST", upload), ("GET", download), ("GET", attach), ("GET", wait)]
-        return [Route(method, f"/{work.__name__}", self._watch(work)) for method, work in named]
+        return [
+            EngineRoute(method, f"/{work.__name__}", self._watch(work)) for method, work in named
+        ]
 
     def _watch(self, work):
         async def handler(call):

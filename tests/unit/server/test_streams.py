@@ -5,7 +5,7 @@ import json
 
 from sampan.errors import NotFound
 from sampan.server import streams
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 
 
 def dechunk(body):
@@ -27,7 +27,7 @@ def progress_of(*items, error=None):
     async def handler(call):
         return await streams.send_progress(call, generate())
 
-    return [Route("POST", "/pull", handler)]
+    return [EngineRoute("POST", "/pull", handler)]
 
 
 async def test_progress_objects_are_json_lines(served):
@@ -65,7 +65,7 @@ async def test_work_is_cancelled_and_cleaned_up_when_the_client_leaves(served):
     async def handler(call):
         return await streams.send_progress(call, endless())
 
-    async with served([Route("POST", "/pull", handler)]) as client:
+    async with served([EngineRoute("POST", "/pull", handler)]) as client:
         reader, writer = await client.connect()
         writer.write(b"POST /pull HTTP/1.1\r\nHost: x\r\n\r\n")
         await reader.readuntil(b"started")
@@ -84,7 +84,7 @@ async def test_headers_go_out_at_once_when_asked(served):
     async def handler(call):
         return await streams.send_bytes(call, later(), "application/json", at_once=True)
 
-    async with served([Route("GET", "/events", handler)]) as client:
+    async with served([EngineRoute("GET", "/events", handler)]) as client:
         reader, writer = await client.connect()
         writer.write(b"GET /events HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
         async with asyncio.timeout(60):
@@ -102,7 +102,7 @@ async def test_raw_stream_that_breaks_is_cut_short(served):
     async def handler(call):
         return await streams.send_bytes(call, breaking(), "application/x-tar")
 
-    async with served([Route("GET", "/tar", handler)]) as client:
+    async with served([EngineRoute("GET", "/tar", handler)]) as client:
         answer = await client.ask("GET /tar")
         assert answer.status == 200
         assert not answer.body.endswith(b"0\r\n\r\n")
@@ -116,7 +116,7 @@ async def test_raw_stream_error_before_the_first_byte_is_a_status(served):
     async def handler(call):
         return await streams.send_bytes(call, failing(), "application/x-tar")
 
-    async with served([Route("GET", "/tar", handler)]) as client:
+    async with served([EngineRoute("GET", "/tar", handler)]) as client:
         assert (await client.ask("GET /tar")).status == 404
 
 
@@ -128,7 +128,7 @@ async def test_stopping_the_server_ends_open_streams(served):
     async def handler(call):
         return await streams.send_bytes(call, endless(), "application/json")
 
-    async with served([Route("GET", "/events", handler)]) as client:
+    async with served([EngineRoute("GET", "/events", handler)]) as client:
         reader, writer = await client.connect()
         writer.write(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n")
         await reader.readuntil(b"x\r\n")

@@ -10,7 +10,7 @@ import pytest
 import trustme
 
 from sampan.client.errors import ConnectFailed
-from sampan.client.transport import Endpoint, TlsFiles, dial
+from sampan.client.transport import EngineAddress, TlsFiles, dial
 from sampan.server.tls import TlsLink
 
 AUTHORITY = trustme.CA()
@@ -97,7 +97,7 @@ def read_all(stream):
 
 def test_half_closed_client_still_gets_what_comes(context, files):
     def client(port):
-        stream = dial(Endpoint(f"tcp://127.0.0.1:{port}", tls=files))
+        stream = dial(EngineAddress(f"tcp://127.0.0.1:{port}", tls=files))
         stream.sendall(b"question")
         stream.shutdown_write()
         return read_all(stream)
@@ -110,7 +110,7 @@ def test_megabytes_go_both_ways_at_once(context, files):
     data = bytes(range(256)) * (4 << 12)  # 4 MB: more than all buffers on the way
 
     def client(port):
-        stream = dial(Endpoint(f"tcp://127.0.0.1:{port}", tls=files))
+        stream = dial(EngineAddress(f"tcp://127.0.0.1:{port}", tls=files))
 
         def send():
             stream.sendall(data)
@@ -128,7 +128,7 @@ def test_megabytes_go_both_ways_at_once(context, files):
 
 def test_protocol_that_wants_no_half_open_connection_is_closed(context, files):
     def client(port):
-        stream = dial(Endpoint(f"tcp://127.0.0.1:{port}", tls=files))
+        stream = dial(EngineAddress(f"tcp://127.0.0.1:{port}", tls=files))
         stream.shutdown_write()
         return read_all(stream)
 
@@ -142,7 +142,7 @@ def test_client_without_certificate_never_reaches_the_protocol(context, files):
 
     def client(port):
         try:
-            stream = dial(Endpoint(f"tcp://127.0.0.1:{port}", tls=bare))
+            stream = dial(EngineAddress(f"tcp://127.0.0.1:{port}", tls=bare))
         except ConnectFailed:  # before TLS 1.3 the server has the last word of the handshake
             return
         with closing(stream), pytest.raises(OSError, match=r"(?i)alert|connect"):
@@ -170,7 +170,7 @@ def test_plain_http_is_answered_in_plain_http(context):
 
 def test_vanished_client_is_lost_to_the_protocol(context, files):
     def client(port):
-        stream = dial(Endpoint(f"tcp://127.0.0.1:{port}", tls=files))
+        stream = dial(EngineAddress(f"tcp://127.0.0.1:{port}", tls=files))
         stream.sendall(b"x")
         assert stream.recv(1) == b"x"
         stream.close()

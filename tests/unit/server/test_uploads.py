@@ -3,8 +3,8 @@
 import asyncio
 
 from sampan.errors import NotFound
-from sampan.lib.bridge import consumed
-from sampan.server.routes import Route
+from sampan.lib.concurrency.thread_streams import stream_to_thread
+from sampan.server.routes import EngineRoute
 
 LOAD = b"POST /images/load HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
 
@@ -20,9 +20,9 @@ def reading(wanted=None):
 
     async def handler(call):
         chunks = call.chunks()
-        return call.reply({"read": await consumed(chunks, count)})
+        return call.reply({"read": await stream_to_thread(chunks, count)})
 
-    return [Route("POST", "/images/load", handler)]
+    return [EngineRoute("POST", "/images/load", handler)]
 
 
 async def answer_of(reader):
@@ -46,7 +46,7 @@ async def test_an_archive_that_nobody_wants_is_read_to_its_end(served):
         call.chunks()
         raise NotFound("no such container")
 
-    async with served([Route("POST", "/images/load", refuse)]) as client:
+    async with served([EngineRoute("POST", "/images/load", refuse)]) as client:
         reader, writer = await client.connect()
         for _ in range(2):
             writer.write(LOAD + (b"%x\r\n%b\r\n" % (500_000, bytes(500_000))) * 4 + b"0\r\n\r\n")
@@ -63,13 +63,13 @@ async def test_a_client_that_leaves_in_the_middle_ends_the_reader(served):
 
     async def handler(call):
         try:
-            await consumed(call.chunks(), read_all)
+            await stream_to_thread(call.chunks(), read_all)
         except ConnectionError:
             ended.set()
             raise
         return call.empty()
 
-    async with served([Route("POST", "/images/load", handler)]) as client:
+    async with served([EngineRoute("POST", "/images/load", handler)]) as client:
         _, writer = await client.connect()
         writer.write(LOAD + b"5\r\nab")
         await writer.drain()

@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.lib import needs
-from sampan.setup.findings import Finding, Status, needs_of, would_run
+from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_needs
 
 
 def finding(status, need=None):
@@ -11,20 +11,23 @@ def finding(status, need=None):
 @pytest.mark.parametrize(
     ("statuses", "expected"),
     [
-        ((Status.OK, Status.OPTIONAL), True),
-        ((Status.OK, Status.MISSING), False),
-        ((Status.OK, Status.UNKNOWN), False),
+        ((FindingStatus.OK, FindingStatus.OPTIONAL), True),
+        ((FindingStatus.OK, FindingStatus.MISSING), False),
+        ((FindingStatus.OK, FindingStatus.UNKNOWN), False),
     ],
 )
 def test_an_engine_runs_where_nothing_needed_lacks(statuses, expected):
-    assert would_run([finding(status) for status in statuses]) is expected
+    assert can_engine_run([finding(status) for status in statuses]) is expected
 
 
 def test_needs_are_those_of_the_statuses_asked_for():
     findings = [
-        finding(Status.MISSING, needs.RUNTIME),
-        finding(Status.OPTIONAL, needs.GIT),
-        finding(Status.MISSING),
+        finding(FindingStatus.MISSING, needs.RUNTIME),
+        finding(FindingStatus.OPTIONAL, needs.GIT),
+        finding(FindingStatus.MISSING),
     ]
-    assert needs_of(findings, Status.MISSING) == [needs.RUNTIME]
-    assert needs_of(findings, Status.MISSING, Status.OPTIONAL) == [needs.RUNTIME, needs.GIT]
+    assert list_needs(findings, FindingStatus.MISSING) == [needs.RUNTIME]
+    assert list_needs(findings, FindingStatus.MISSING, FindingStatus.OPTIONAL) == [
+        needs.RUNTIME,
+        needs.GIT,
+    ]

@@ -4,7 +4,7 @@ from typing import NamedTuple
 import pytest
 
 from sampan.setup import machine
-from sampan.setup.findings import Status
+from sampan.setup.findings import FindingStatus
 
 NO_CAPABILITY = "CapPrm:\t0000000000000000\nCapBnd:\t0000000000000000\n"
 FIRST = "         0          0 4294967295\n"
@@ -17,7 +17,11 @@ class Usage(NamedTuple):
 
 @pytest.mark.parametrize(
     ("release", "status"),
-    [("5.10.0-9-amd64", Status.MISSING), ("5.12.1", Status.OK), ("6.1.0-rc2+", Status.OK)],
+    [
+        ("5.10.0-9-amd64", FindingStatus.MISSING),
+        ("5.12.1", FindingStatus.OK),
+        ("6.1.0-rc2+", FindingStatus.OK),
+    ],
 )
 def test_the_kernel_must_be_young_enough(release, status):
     assert machine._check_kernel_version(release).status is status
@@ -25,20 +29,20 @@ def test_the_kernel_must_be_young_enough(release, status):
 
 def test_root_in_a_bare_container_is_not_enough(monkeypatch):
     monkeypatch.setattr(machine.os, "geteuid", lambda: 0)
-    assert machine.check_privileges(NO_CAPABILITY, FIRST).status is Status.MISSING
-    assert machine.check_privileges(ALL_CAPABILITIES, FIRST).status is Status.OK
+    assert machine.check_privileges(NO_CAPABILITY, FIRST).status is FindingStatus.MISSING
+    assert machine.check_privileges(ALL_CAPABILITIES, FIRST).status is FindingStatus.OK
     mapped = machine.check_privileges(ALL_CAPABILITIES, "0 100000 65536\n")
-    assert (mapped.status, mapped.found) == (Status.MISSING, "root of a user namespace only")
+    assert (mapped.status, mapped.found) == (FindingStatus.MISSING, "root of a user namespace only")
 
 
 @pytest.mark.parametrize(
     ("free", "answers", "status"),
     [
-        (100 << 30, {"overlay": ""}, Status.OK),
-        (100 << 30, {}, Status.OK),
-        (100 << 30, {"overlay": "Invalid argument"}, Status.MISSING),
-        (2 << 30, {"overlay": ""}, Status.OPTIONAL),
-        (1 << 20, {"overlay": ""}, Status.MISSING),
+        (100 << 30, {"overlay": ""}, FindingStatus.OK),
+        (100 << 30, {}, FindingStatus.OK),
+        (100 << 30, {"overlay": "Invalid argument"}, FindingStatus.MISSING),
+        (2 << 30, {"overlay": ""}, FindingStatus.OPTIONAL),
+        (1 << 20, {"overlay": ""}, FindingStatus.MISSING),
     ],
 )
 def test_the_disk_needs_overlay_and_room(tmp_path, monkeypatch, free, answers, status):

@@ -5,7 +5,7 @@ import pytest
 
 from sampan.network.model import DEFAULT_ADDRESS_POOLS
 from sampan.setup import neighbours
-from sampan.setup.findings import Status
+from sampan.setup.findings import FindingStatus
 
 
 def test_a_socket_answers_while_somebody_listens(tmp_path):
@@ -35,10 +35,12 @@ def test_other_engines_are_known_by_socket_or_bridge(tmp_path, monkeypatch):
 
 def test_subnets_dodge_the_routes_of_the_machine():
     found = neighbours.check_subnets([ip_network("172.17.0.0/16")], ours=False)
-    assert (found.status, found.found) == (Status.OK, "room in 172.18.0.0/16")
+    assert (found.status, found.found) == (FindingStatus.OK, "room in 172.18.0.0/16")
 
 
-@pytest.mark.parametrize(("ours", "status"), [(False, Status.MISSING), (True, Status.OK)])
+@pytest.mark.parametrize(
+    ("ours", "status"), [(False, FindingStatus.MISSING), (True, FindingStatus.OK)]
+)
 def test_without_a_free_subnet_no_engine_starts(ours, status):
     everything = [ip_network(base) for base, _ in DEFAULT_ADDRESS_POOLS]
     found = neighbours.check_subnets(everything, ours=ours)

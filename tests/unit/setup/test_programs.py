@@ -3,7 +3,7 @@ import pytest
 from sampan.lib import needs
 from sampan.lib.needs import Need
 from sampan.setup import programs
-from sampan.setup.findings import Status
+from sampan.setup.findings import FindingStatus
 
 
 @pytest.fixture
@@ -25,27 +25,27 @@ def findings():
 def test_a_program_is_told_with_its_version(folder):
     install(folder, "git", "git version 2.39.5")
     found = findings()["git"]
-    assert (found.status, found.found, found.need) == (Status.OK, "git 2.39.5", None)
+    assert (found.status, found.found, found.need) == (FindingStatus.OK, "git 2.39.5", None)
 
 
 def test_what_is_missing_says_how_to_get_it(folder):
     found = findings()
-    assert found["crun"].status is Status.MISSING
+    assert found["crun"].status is FindingStatus.MISSING
     assert found["crun"].remedy == "apt-get install -y --no-install-recommends crun"
-    assert found["etcd"].status is Status.OPTIONAL
+    assert found["etcd"].status is FindingStatus.OPTIONAL
     assert found["etcd"].need is needs.ETCD
 
 
 def test_either_runtime_is_enough(folder):
     install(folder, "runc", "runc version 1.1.5\nspec: 1.0.2")
     assert findings()["crun"].found == "runc 1.1.5"
-    assert findings()["crun"].status is Status.OK
+    assert findings()["crun"].status is FindingStatus.OK
 
 
 def test_a_runtime_can_be_too_old(folder):
     install(folder, "crun", "crun version 0.17")
     found = findings()["crun"]
-    assert (found.status, found.found) == (Status.MISSING, "crun 0.17, older than 1.8")
+    assert (found.status, found.found) == (FindingStatus.MISSING, "crun 0.17, older than 1.8")
 
 
 @pytest.mark.parametrize(

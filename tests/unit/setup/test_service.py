@@ -69,9 +69,9 @@ def test_a_name_in_path_is_kept_as_it_is(tmp_path, monkeypatch):
     (tmp_path / "real/sampan").chmod(0o755)
     (tmp_path / "sampan").symlink_to(tmp_path / "real/sampan")  # as pipx makes it
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert service.own_command("sampan", "/python") == [str(tmp_path / "sampan")]
+    assert service.find_own_command("sampan", "/python") == [str(tmp_path / "sampan")]
     module = ["/python", "-m", "sampan.cli"]
-    assert service.own_command("/x/sampan/cli/__main__.py", "/python") == module
+    assert service.find_own_command("/x/sampan/cli/__main__.py", "/python") == module
 
 
 def test_a_command_that_fails_says_why():

@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from sampan.store.disk import allocated_bytes
+from sampan.store.disk import measure_allocated
 
 
 def du(path):
@@ -22,15 +22,15 @@ def test_agrees_with_du_on_a_tree_of_all_kinds(tmp_path):
         sparse.truncate(1 << 30)
     os.mkfifo(tmp_path / "fifo")
     os.sync()
-    assert allocated_bytes(tmp_path) == du(tmp_path)
+    assert measure_allocated(tmp_path) == du(tmp_path)
 
 
 def test_empty_directory_counts_nothing_below(tmp_path):
-    assert allocated_bytes(tmp_path, below_only=True) == 0
+    assert measure_allocated(tmp_path, below_only=True) == 0
 
 
 def test_file_is_measured_alone_and_a_missing_one_is_nothing(tmp_path):
     (tmp_path / "file").write_bytes(b"x" * 5000)
     os.sync()
-    assert allocated_bytes(tmp_path / "file") == du(tmp_path / "file")
-    assert allocated_bytes(tmp_path / "none") == 0
+    assert measure_allocated(tmp_path / "file") == du(tmp_path / "file")
+    assert measure_allocated(tmp_path / "none") == 0

@@ -18,7 +18,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from sampan.errors import SampanError
-from sampan.store.apply import extract, plain_extract
+from sampan.store.trees.apply import extract, plain_extract
 from turns import count_examples
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="device nodes need root")

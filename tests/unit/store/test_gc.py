@@ -8,7 +8,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import chain_ids, sha256_of
 from sampan.oci.image_config import ImageSpec, RootFS
 from sampan.store import leases as leases_module
-from sampan.store.gc import Collector
+from sampan.store.gc import GarbageCollector
 
 
 @pytest.fixture(autouse=True)
@@ -23,7 +23,7 @@ def active():
 
 @pytest.fixture
 def collector(store, active):
-    return Collector(
+    return GarbageCollector(
         content=store.content,
         snapshotter=store.snapshotter,
         images=store.images,

@@ -7,8 +7,8 @@ import pytest
 
 from sampan.errors import DataLoss, InvalidArgument
 from sampan.oci.digest import sha256_of
-from sampan.store.decompress import Compression
 from sampan.store.ingest import LayerIngest
+from sampan.store.trees.decompress import Compression
 
 
 @pytest.fixture

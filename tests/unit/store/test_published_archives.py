@@ -14,12 +14,12 @@ from sampan.oci.reference import parse_reference
 from sampan.store.attestations import find_statements
 from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
-from sampan.store.index_writer import Attestation, IndexWriter, Part
+from sampan.store.index_writer import Attestation, IndexPart, IndexWriter
+from sampan.store.layout.load import ImageLoader
+from sampan.store.layout.save import ImageSaver
+from sampan.store.layout.save_published import find_copy
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database
-from sampan.store.oci_load import ImageLoader
-from sampan.store.oci_save import ImageSaver
-from sampan.store.save_published import find_copy
 from sampan.store.snapshots import Snapshotter
 from sampan.store.unpack import Unpacker
 
@@ -43,7 +43,7 @@ def archive(store, make_tar):
                 rootfs=RootFS(diff_ids=(blob.digest,)),
             )
             image = store.images.add(image_config.encode(spec), [layer], size_bytes=1)
-            parts.append(Part(image, writer.write_manifest(image, lease), (statement,)))
+            parts.append(IndexPart(image, writer.write_manifest(image, lease), (statement,)))
         top = writer.write_index(parts, lease, {"made": "here"})
         writer.publish(top, parts, tags=[APP])
     copy = find_copy(store.images, store.content, store.images.find_named(APP), [APP])

@@ -11,8 +11,8 @@ from sampan.oci.image_config import ImageSpec, RootFS
 from sampan.oci.mediatypes import DOCKER_LAYER
 from sampan.oci.platform import host_platform, parse_platform
 from sampan.oci.reference import parse_reference
-from sampan.store.gc import Collector
-from sampan.store.index_writer import Attestation, IndexWriter, Part
+from sampan.store.gc import GarbageCollector
+from sampan.store.index_writer import Attestation, IndexPart, IndexWriter
 
 HOST = host_platform()
 OTHER = parse_platform("linux/s390x")
@@ -41,7 +41,8 @@ def publish(store, writer):
     def run(*images, tags=("app:1",), attestations=()):
         with store.leases.hold() as lease:
             parts = [
-                Part(image, writer.write_manifest(image, lease), attestations) for image in images
+                IndexPart(image, writer.write_manifest(image, lease), attestations)
+                for image in images
             ]
             top = writer.write_index(parts, lease)
             writer.publish(top, parts, tags=[parse_reference(tag) for tag in tags])
@@ -52,7 +53,7 @@ def publish(store, writer):
 
 @pytest.fixture
 def collect(store):
-    return Collector(
+    return GarbageCollector(
         content=store.content,
         snapshotter=store.snapshotter,
         images=store.images,

@@ -1,12 +1,12 @@
 import asyncio
 
 from sampan.swarm.log_order import merge_by_time
-from sampan.swarm.messages import LogLine
+from sampan.swarm.messages import TaskLogLine
 
 
 async def _stream(task, *batches):
     for batch in batches:
-        yield [LogLine(task_id=task, stream="stdout", time_ns=at, data=b"") for at in batch]
+        yield [TaskLogLine(task_id=task, stream="stdout", time_ns=at, data=b"") for at in batch]
 
 
 def test_lines_of_several_tasks_come_by_time_whatever_their_batches():

@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.lib.clock import NANOS
+from sampan.lib.concurrency.clock import NANOS
 from sampan.swarm.schedules import parse_schedule
 
 

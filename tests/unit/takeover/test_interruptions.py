@@ -7,13 +7,13 @@ import msgspec
 import pytest
 
 from sampan.client.errors import EngineError
-from sampan.takeover import making, moving_back, moving_in, processes
+from sampan.takeover import moving_back, moving_in, processes, recreation
 from sampan.takeover.containers import start_again
 from sampan.takeover.inventory import ImageItem, Inventory, read_inventory
-from sampan.takeover.journal import JournalFile, NoRoom, Stage, TakeOverRuns
-from sampan.takeover.making import Maker
+from sampan.takeover.journal import JournalFile, NoRoom, TakeOverRuns, TakeOverStage
 from sampan.takeover.moving_back import MovingBack
 from sampan.takeover.moving_in import MovingIn
+from sampan.takeover.recreation import Maker
 from sampan.takeover.settings import withdraw_settings
 
 
@@ -91,7 +91,7 @@ def test_images_that_came_or_were_pruned_since_are_brought_before_dockerd_ends(
 
 
 def test_what_was_whole_is_copied_again_when_docker_ran_on(monkeypatch, journal):
-    journal.data.stage, journal.data.volumes = Stage.SWITCHING, {"data": True}
+    journal.data.stage, journal.data.volumes = TakeOverStage.SWITCHING, {"data": True}
     journal.data.filled = ["ours"]
     moving(monkeypatch, journal, inventory()).stop_docker()
     assert journal.data.volumes == {"data": False}
@@ -107,7 +107,7 @@ def test_data_that_is_in_use_here_is_never_copied_over(monkeypatch, journal, arr
 
 
 def test_what_was_paused_is_paused_after_an_interruption(monkeypatch, journal):
-    journal.data.stage = Stage.SWITCHING
+    journal.data.stage = TakeOverStage.SWITCHING
     journal.data.old = inventory(container("was", Paused=True), container("is", Paused=True))
     now = inventory(container("was", running=False, Paused=False), container("is", Paused=False))
     moving(monkeypatch, journal, now).stop_docker()
@@ -128,11 +128,11 @@ def test_what_ran_dockerd_is_noted_before_it_ends(monkeypatch, journal):
 def test_a_way_back_that_goes_on_later_knows_what_is_new(monkeypatch, journal):
     """Only the first run saw the restart policy, and who ran."""
     data = journal.data
-    data.stage, data.old, data.docker = Stage.RETURNING, inventory(container()), inventory()
+    data.stage, data.old, data.docker = TakeOverStage.RETURNING, inventory(container()), inventory()
     here = inventory(container(running=False, policy="no"), container("new"))
     monkeypatch.setattr(moving_back, "read_inventory", lambda client: here)
     monkeypatch.setattr(moving_back, "is_other", lambda docker, ours: False)
-    monkeypatch.setattr(moving_back, "answers", lambda client: True)
+    monkeypatch.setattr(moving_back, "is_answering", lambda client: True)
     monkeypatch.setattr(processes, "switch_off", lambda path, units: "")
     monkeypatch.setattr(processes, "clear_bridges", lambda networks: [])
     ours = Engine()
@@ -211,7 +211,7 @@ def test_a_volume_that_does_not_fit_leaves_no_part(monkeypatch, journal, tmp_pat
     ours = Engine({"/info": {"DockerRootDir": str(tmp_path)}})
     monkeypatch.setattr(ours, "post", lambda path, body: volume)
     ours.delete = ours.posted.append
-    monkeypatch.setattr(making.TreeCopy, "run", fill)
+    monkeypatch.setattr(recreation.TreeCopy, "run", fill)
     old = msgspec.structs.replace(inventory(), volumes=[volume])
     with pytest.raises(NoRoom, match=str(tmp_path)):
         Maker(ours, old, journal, Report(), made={}, images={}).bring_volumes(last=False)

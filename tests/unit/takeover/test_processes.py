@@ -6,11 +6,11 @@ import pytest
 
 from sampan.takeover import processes
 from sampan.takeover.inventory import (
+    explain_unmovable_container,
+    explain_unmovable_network,
+    explain_unmovable_volume,
     find_bip,
     has_own_folder,
-    why_container_stays,
-    why_network_stays,
-    why_volume_stays,
 )
 
 
@@ -85,13 +85,13 @@ def test_a_bridge_of_the_machine_stays(network, name, made):
 
 def test_what_cannot_move_says_why():
     config = {"Config": {"Labels": None}, "HostConfig": {"AutoRemove": False}}
-    assert why_container_stays(config) == ""
-    assert "--rm" in why_container_stays({**config, "HostConfig": {"AutoRemove": True}})
+    assert explain_unmovable_container(config) == ""
+    assert "--rm" in explain_unmovable_container({**config, "HostConfig": {"AutoRemove": True}})
     task = {"Labels": {"com.docker.swarm.task.id": "x"}}
-    assert "swarm" in why_container_stays({**config, "Config": task})
-    assert why_network_stays({"Name": "x", "Driver": "weave", "Scope": "local"})
-    assert why_network_stays({"Name": "x", "Driver": "macvlan", "Scope": "local"}) == ""
-    assert why_volume_stays({"Driver": "rexray"})
+    assert "swarm" in explain_unmovable_container({**config, "Config": task})
+    assert explain_unmovable_network({"Name": "x", "Driver": "weave", "Scope": "local"})
+    assert explain_unmovable_network({"Name": "x", "Driver": "macvlan", "Scope": "local"}) == ""
+    assert explain_unmovable_volume({"Driver": "rexray"})
 
 
 def test_data_that_is_mounted_from_elsewhere_stays_there():

@@ -7,7 +7,7 @@ import pytest
 
 from sampan.errors import DataLoss
 from sampan.store.metadata import Database, Documents
-from sampan.volumes import departure
+from sampan.volumes import tree_stream
 from sampan.volumes.copies import Copies
 from sampan.volumes.store import VolumeStore
 
@@ -24,7 +24,7 @@ class Node:
 
 @pytest.fixture
 def nodes(tmp_path, monkeypatch):
-    monkeypatch.setattr(departure, "SETTLED_NS", -1)
+    monkeypatch.setattr(tree_stream, "SETTLED_NS", -1)
     with ExitStack() as stack:
         made = []
         for name in ("1", "2"):

@@ -9,9 +9,9 @@ from threading import Event
 import pytest
 
 from sampan.errors import Conflict, InvalidArgument, NotFound
-from sampan.linux.mounts import Mount
+from sampan.linux.mounts import KernelMount
 from sampan.store.metadata import Database, Documents
-from sampan.volumes.drivers import mount_of
+from sampan.volumes.drivers import parse_mount_options
 from sampan.volumes.store import VolumeStore
 
 
@@ -70,7 +70,7 @@ def test_options_that_would_have_no_effect_are_refused(
 
 def test_empty_options_make_a_plain_directory(store: VolumeStore) -> None:
     volume, _ = store.create("v1", options={"type": "", "device": "", "size": "0"})
-    assert mount_of(volume.options) is None
+    assert parse_mount_options(volume.options) is None
 
 
 @pytest.mark.parametrize(
@@ -87,8 +87,8 @@ def test_empty_options_make_a_plain_directory(store: VolumeStore) -> None:
 def test_a_server_is_named_by_its_address(
     fstype: str, device: str, words: str, source: str, options: tuple[str, ...]
 ) -> None:
-    wanted = mount_of({"type": fstype, "device": device, "o": words})
-    assert wanted == Mount(fstype=fstype, source=source, options=options)
+    wanted = parse_mount_options({"type": fstype, "device": device, "o": words})
+    assert wanted == KernelMount(fstype=fstype, source=source, options=options)
 
 
 def test_remove_deletes_the_data(store: VolumeStore) -> None:

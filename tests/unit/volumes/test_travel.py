@@ -7,14 +7,14 @@ import subprocess
 
 import pytest
 
-from sampan.volumes import departure
-from sampan.volumes.departure import BrokenOff, Departure, read_tree
+from sampan.volumes import tree_stream
+from sampan.volumes.tree_stream import BrokenOff, TreeSender, read_tree
 
 
 @pytest.fixture(autouse=True)
 def settled(monkeypatch):
     """Files count as settled at once."""
-    monkeypatch.setattr(departure, "SETTLED_NS", -1)
+    monkeypatch.setattr(tree_stream, "SETTLED_NS", -1)
 
 
 @pytest.fixture
@@ -26,7 +26,7 @@ def home(tmp_path):
 
 def send(root, target, *, known=None, before=None):
     out = io.BytesIO()
-    leaving = Departure(root, known or {})
+    leaving = TreeSender(root, known or {})
     leaving.write(out)
     target.mkdir()
     read_tree(io.BytesIO(out.getvalue()), target, before)
@@ -110,7 +110,7 @@ def test_a_new_name_of_an_old_file_is_a_link_again(home, tmp_path):
 
 
 def test_a_file_that_changed_just_now_is_sent_again(home, tmp_path, monkeypatch):
-    monkeypatch.setattr(departure, "SETTLED_NS", 3600 * 10**9)
+    monkeypatch.setattr(tree_stream, "SETTLED_NS", 3600 * 10**9)
     (home / "busy").write_text("x")
     first = send(home, tmp_path / "1")
     assert first.signatures == {}
@@ -119,7 +119,7 @@ def test_a_file_that_changed_just_now_is_sent_again(home, tmp_path, monkeypatch)
 def test_a_stream_that_broke_off_is_no_tree(home, tmp_path):
     fill(home)
     out = io.BytesIO()
-    Departure(home, {}).write(out)
+    TreeSender(home, {}).write(out)
     (tmp_path / "there").mkdir()
     with pytest.raises(BrokenOff):
         read_tree(io.BytesIO(out.getvalue()[: -5 * 512] + bytes(1024)), tmp_path / "there", None)
@@ -131,6 +131,6 @@ def test_gnu_tar_reads_what_is_sent(home, tmp_path):
         out.seek(1 << 19)
         out.write(b"middle")
     out = io.BytesIO()
-    Departure(home, {}).write(out)
+    TreeSender(home, {}).write(out)
     subprocess.run(["tar", "-x", "-C", tmp_path], input=out.getvalue(), check=True)
     assert (tmp_path / "sparse").read_bytes() == (home / "sparse").read_bytes()

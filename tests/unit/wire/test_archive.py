@@ -4,7 +4,7 @@ import stat
 
 import pytest
 
-from sampan.wire.archive import PathStat, go_mode
+from sampan.wire.archive import PathStat, convert_mode
 
 
 @pytest.mark.parametrize(
@@ -19,7 +19,7 @@ from sampan.wire.archive import PathStat, go_mode
     ],
 )
 def test_modes_are_gos(mode: int, expected: int) -> None:
-    assert go_mode(mode) == expected
+    assert convert_mode(mode) == expected
 
 
 def test_path_stat_header_is_base64_json() -> None:

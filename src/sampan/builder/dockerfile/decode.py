@@ -12,8 +12,8 @@ from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.parser import ParsedLine
 from sampan.builder.dockerfile.run_mounts import BadMount, MountFields, read_mount
 from sampan.builder.dockerfile.source import BadInstruction
-from sampan.lib.goduration import parse_duration_ns
-from sampan.lib.urlsecrets import hide_credentials
+from sampan.lib.go.goduration import parse_duration_ns
+from sampan.lib.web.url_secrets import hide_credentials
 
 _STAGE_NAME = re.compile(r"[a-z][a-z0-9-_.]*")
 _RUN_FLAGS = ("mount", "network", "security", "device")
@@ -95,8 +95,8 @@ def _require_one(node: ParsedLine) -> str:
     return node.words[0]
 
 
-def _make_command(node: ParsedLine) -> kinds.Command:
-    return kinds.Command(node.words, shell_form=not node.is_json)
+def _make_command(node: ParsedLine) -> kinds.ProgramLine:
+    return kinds.ProgramLine(node.words, shell_form=not node.is_json)
 
 
 def _list_pairs(node: ParsedLine) -> tuple[tuple[str, str], ...]:
@@ -233,11 +233,11 @@ def _decode_volume(node: ParsedLine) -> kinds.Instruction:
     _require_some(node)
     if not all(path.strip() for path in node.words):
         _fail(node, "VOLUME specified can not be an empty string")
-    return kinds.Volume(text=node.text, where=node.where, paths=node.words)
+    return kinds.VolumeInstruction(text=node.text, where=node.where, paths=node.words)
 
 
 def _decode_user(node: ParsedLine) -> kinds.Instruction:
-    return kinds.User(text=node.text, where=node.where, user=_require_one(node))
+    return kinds.UserInstruction(text=node.text, where=node.where, user=_require_one(node))
 
 
 def _decode_workdir(node: ParsedLine) -> kinds.Instruction:
@@ -284,7 +284,7 @@ def _decode_health(node: ParsedLine) -> kinds.Instruction:
     return kinds.HealthCheck(
         text=node.text,
         where=node.where,
-        command=kinds.Command(node.words[1:], shell_form=not node.is_json),
+        command=kinds.ProgramLine(node.words[1:], shell_form=not node.is_json),
         interval_ns=_parse_duration(node, flags, "interval"),
         timeout_ns=_parse_duration(node, flags, "timeout"),
         start_period_ns=_parse_duration(node, flags, "start-period"),

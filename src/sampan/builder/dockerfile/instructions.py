@@ -1,7 +1,7 @@
 """The typed instructions of a Dockerfile. Values are as written: nothing is expanded yet.
 
 Every instruction carries `text` (as written, continuations joined: what progress shows) and its
-source range. `Command` is what RUN, CMD, ENTRYPOINT and health checks share.
+source range. `ProgramLine` is what RUN, CMD, ENTRYPOINT and health checks share.
 """
 
 from sampan.builder.dockerfile.lexer import Heredoc
@@ -17,7 +17,7 @@ class Instruction:
 
 
 @dataclass(frozen=True, slots=True)
-class Command:
+class ProgramLine:
     """Exec form: `words` are the arguments. Shell form: one word, the text for the shell."""
 
     words: tuple[str, ...]
@@ -61,7 +61,7 @@ class Label(Instruction):
 class RunInstruction(Instruction):
     """`network`, `security` and `devices` may ask for more than a build is allowed."""
 
-    command: Command
+    command: ProgramLine
     heredocs: tuple[Heredoc, ...] = ()
     mounts: tuple[MountFields, ...] = ()
     network: str = ""
@@ -97,12 +97,12 @@ class CopyInstruction(Instruction):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cmd(Instruction):
-    command: Command
+    command: ProgramLine
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Entrypoint(Instruction):
-    command: Command
+    command: ProgramLine
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,12 +116,12 @@ class Expose(Instruction):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Volume(Instruction):
+class VolumeInstruction(Instruction):
     paths: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class User(Instruction):
+class UserInstruction(Instruction):
     user: str
 
 
@@ -144,7 +144,7 @@ class Shell(Instruction):
 class HealthCheck(Instruction):
     """`command` is None for HEALTHCHECK NONE. Durations are nanoseconds, 0 means default."""
 
-    command: Command | None
+    command: ProgramLine | None
     interval_ns: int = 0
     timeout_ns: int = 0
     start_period_ns: int = 0

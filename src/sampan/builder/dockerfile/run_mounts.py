@@ -14,7 +14,7 @@ from enum import StrEnum
 
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, replace
-from sampan.lib.gobool import BOOLEANS
+from sampan.lib.go.gobool import BOOLEANS
 from sampan.lib.units import parse_size_bytes
 
 Expand = Callable[[str], str]

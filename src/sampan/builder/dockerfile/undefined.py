@@ -125,9 +125,9 @@ def _list_words(step: kinds.Instruction) -> Iterator[str]:
             inline = {heredoc.word for heredoc in step.heredocs}
             yield from (source for source in step.sources if source not in inline)
             yield from (step.destination, step.chown, step.chmod, step.checksum)
-        case kinds.Volume():
+        case kinds.VolumeInstruction():
             yield from step.paths
-        case kinds.User():
+        case kinds.UserInstruction():
             yield step.user
         case kinds.Workdir():
             yield step.path

@@ -11,7 +11,7 @@ import shutil
 import stat
 from pathlib import Path
 
-from sampan.store.archive import is_opaque
+from sampan.store.trees.archive import is_opaque
 
 _SECOND_NS = 1_000_000_000
 _GONE = None

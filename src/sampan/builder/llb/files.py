@@ -10,18 +10,18 @@ from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from sampan.builder.cache_keys import CacheKey, make_cache_key
-from sampan.builder.directory import DirectoryTree
+from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.exporters import StepRecord
-from sampan.builder.modes import parse_mode
+from sampan.builder.files.directory import DirectoryTree
+from sampan.builder.files.modes import parse_mode
+from sampan.builder.files.owner import resolve_owner
+from sampan.builder.files.placement import CopyRules, place
+from sampan.builder.files.selection import Selected, hash_selection, match_paths, select
+from sampan.builder.files.trees import FileTree, resolve
 from sampan.builder.ops.tools import StepTools
-from sampan.builder.owner import resolve_owner
-from sampan.builder.placing import CopyRules, place
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
-from sampan.builder.selection import Selected, hash_selection, match_paths, select
-from sampan.builder.trees import FileTree, resolve
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import dataclass, replace
 from sampan.linux.beneath import make_dirs_beneath, resolve_beneath

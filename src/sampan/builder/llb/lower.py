@@ -11,7 +11,7 @@ configuration is no part of LLB: clients give it at the end.
 
 from collections.abc import Callable, Sequence
 
-from sampan.builder.cache_keys import CacheKey
+from sampan.builder.cache.keys import CacheKey
 from sampan.builder.exporters import StepRecord
 from sampan.builder.graph import Operation, StepLabel, Vertex
 from sampan.builder.llb.actions import ActionLowering

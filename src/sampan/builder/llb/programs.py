@@ -14,7 +14,7 @@ import asyncio
 import posixpath
 from collections.abc import Mapping, Sequence
 
-from sampan.builder.cache_keys import CacheKey, make_cache_key
+from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount, Sharing
 from sampan.builder.entitlements import check_step
 from sampan.builder.executor import OwnSettings

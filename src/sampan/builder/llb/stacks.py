@@ -13,7 +13,7 @@ written without a change.
 
 from collections.abc import Sequence
 
-from sampan.builder.cache_keys import CacheKey, make_cache_key
+from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.exporters import OwnedLayer, StepRecord, list_layers
 from sampan.builder.llb.difference import TreeDifference, has_opaque_folder
 from sampan.builder.ops.tools import StepTools

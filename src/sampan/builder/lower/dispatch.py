@@ -21,8 +21,8 @@ _LOWERERS: dict[type[kinds.Instruction], Callable[[Lowering, Any], None]] = {
     kinds.OnBuild: metadata.lower_onbuild,
     kinds.Shell: process.lower_shell,
     kinds.StopSignal: metadata.lower_stop_signal,
-    kinds.User: metadata.lower_user,
-    kinds.Volume: metadata.lower_volume,
+    kinds.UserInstruction: metadata.lower_user,
+    kinds.VolumeInstruction: metadata.lower_volume,
     kinds.Workdir: files.lower_workdir,
 }
 

@@ -3,13 +3,13 @@
 import posixpath
 
 from sampan.builder.dockerfile import instructions as kinds
-from sampan.builder.fetched import CopySources
+from sampan.builder.files.modes import parse_mode
+from sampan.builder.files.remote_sources import CopySources
 from sampan.builder.graph import Vertex
 from sampan.builder.lower.stage import Lowering
-from sampan.builder.modes import parse_mode
 from sampan.builder.ops.file import CopyOp, CopyPlan
 from sampan.builder.ops.workdir import WorkdirOp
-from sampan.lib.urlsecrets import hide_credentials
+from sampan.lib.web.url_secrets import hide_credentials
 
 
 def lower_copy(lowering: Lowering, instruction: kinds.CopyInstruction, source: Vertex) -> None:

@@ -3,7 +3,7 @@
 import re
 
 from sampan.builder.dockerfile import instructions as kinds
-from sampan.builder.lower.stage import Lowering, to_list
+from sampan.builder.lower.stage import Lowering, format_environment
 from sampan.errors import InvalidArgument
 from sampan.lib.portspec import PROTOCOLS, read_range
 from sampan.runtime.signals import parse_signal
@@ -38,7 +38,7 @@ def lower_env(lowering: Lowering, instruction: kinds.Env) -> None:
     variables.update(pairs)
     for name, _ in pairs:
         lowering.scope.take_over(name)
-    lowering.change(Env=to_list(variables))
+    lowering.change(Env=format_environment(variables))
     lowering.nop("ENV " + " ".join(f"{name}={value}" for name, value in pairs))
 
 
@@ -81,7 +81,7 @@ def parse_ports(text: str) -> list[str]:
     return [f"{number}/{proto}" for number in range(low, high + 1)]
 
 
-def lower_volume(lowering: Lowering, instruction: kinds.Volume) -> None:
+def lower_volume(lowering: Lowering, instruction: kinds.VolumeInstruction) -> None:
     paths = [lowering.expand(path).strip() for path in instruction.paths]
     if not all(paths):
         raise InvalidArgument("VOLUME specified can not be an empty string")
@@ -91,7 +91,7 @@ def lower_volume(lowering: Lowering, instruction: kinds.Volume) -> None:
     lowering.nop(f"VOLUME [{' '.join(paths)}]")
 
 
-def lower_user(lowering: Lowering, instruction: kinds.User) -> None:
+def lower_user(lowering: Lowering, instruction: kinds.UserInstruction) -> None:
     user = lowering.expand(instruction.user)
     lowering.change(User=user)
     lowering.nop(f"USER {user}")

@@ -19,7 +19,7 @@ from sampan.builder.ops.exec import Program, RunOp
 from sampan.builder.step_mounts import PlannedMount
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import replace
-from sampan.lib.goduration import format_duration
+from sampan.lib.go.goduration import format_duration
 from sampan.oci.image_config import HealthSpec
 
 _SCRIPTS = "/dev/pipes"  # where BuildKit has them
@@ -147,7 +147,7 @@ def lower_entrypoint(lowering: Lowering, instruction: kinds.Entrypoint) -> None:
     lowering.nop(f"ENTRYPOINT {format_go_list(argv or [])}")
 
 
-def _make_stored_argv(lowering: Lowering, command: kinds.Command) -> list[str] | None:
+def _make_stored_argv(lowering: Lowering, command: kinds.ProgramLine) -> list[str] | None:
     return command.argv(lowering.shell) if command.words else None
 
 

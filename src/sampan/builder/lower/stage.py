@@ -53,7 +53,7 @@ class Lowering:
 
     @property
     def environment(self) -> dict[str, str]:
-        return environment(self.config)
+        return parse_environment(self.config)
 
     @property
     def shell(self) -> tuple[str, ...]:
@@ -105,7 +105,7 @@ class Lowering:
         self.chain.append(vertex)
 
 
-def environment(config: ImageRunConfig) -> dict[str, str]:
+def parse_environment(config: ImageRunConfig) -> dict[str, str]:
     found = {}
     for entry in config.Env or ():
         name, _, value = entry.partition("=")
@@ -113,16 +113,16 @@ def environment(config: ImageRunConfig) -> dict[str, str]:
     return found
 
 
-def to_list(variables: Mapping[str, str]) -> list[str]:
+def format_environment(variables: Mapping[str, str]) -> list[str]:
     return [f"{name}={value}" for name, value in variables.items()]
 
 
 def _prepare_config(config: ImageRunConfig) -> ImageRunConfig:
     """Return a base's configuration with a PATH, and without its triggers, which run now."""
-    variables = environment(config)
+    variables = parse_environment(config)
     if "PATH" not in variables:
         variables["PATH"] = DEFAULT_PATH
-    return msgspec.structs.replace(config, Env=to_list(variables), OnBuild=None)
+    return msgspec.structs.replace(config, Env=format_environment(variables), OnBuild=None)
 
 
 def quote_like_go(text: str) -> str:

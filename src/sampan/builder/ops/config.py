@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import msgspec
 
 from sampan.builder import progress
-from sampan.builder.cache_keys import CacheKey, make_cache_key
+from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.exporters import StepRecord
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit

@@ -12,22 +12,22 @@ from functools import partial
 import msgspec
 
 from sampan.builder import progress
-from sampan.builder.cache_keys import CacheKey, make_cache_key
+from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.run_mounts import MountKind
 from sampan.builder.executor import ExecStep, OwnSettings, StepMount
 from sampan.builder.exporters import StepRecord
+from sampan.builder.files.selection import Selected, hash_selection
+from sampan.builder.files.trees import FileTree
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
-from sampan.builder.selection import Selected, hash_selection
 from sampan.builder.step_mounts import PlannedMount, ReadyMounts, find_source
-from sampan.builder.trees import FileTree
 from sampan.builder.workspace import Workspace, make_snapshot_key
 from sampan.errors import Internal, InvalidArgument
 from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import random_id
 from sampan.linux.beneath import make_dirs_beneath
-from sampan.runtime.foreign import why_not
+from sampan.runtime.emulation import explain_unrunnable
 from sampan.store.snapshots import SnapshotKey
 
 ROOT = -1  # the number of the root among a step's results
@@ -206,7 +206,7 @@ class RunOp:
     async def _explain(self, state: ImageState, emit: Emit) -> None:
         """Say why a program for another platform can't be executed here, if it can't."""
         if state.image is not None:
-            reason = await self.parts.workers.run(why_not, state.image.spec.platform)
+            reason = await self.parts.workers.run(explain_unrunnable, state.image.spec.platform)
             if reason:
                 emit(progress.UserNotice(f"{reason}\n"))
 

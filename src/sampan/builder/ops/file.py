@@ -10,23 +10,23 @@ from collections.abc import Sequence
 
 import msgspec
 
-from sampan.builder.cache_keys import CacheKey, make_cache_key
+from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.exporters import StepRecord
-from sampan.builder.fetched import CopySources, FetchedSources
-from sampan.builder.modes import ModeChange
-from sampan.builder.newfolders import NewFolders
-from sampan.builder.ops.tools import StepTools
-from sampan.builder.placing import CopyRules, place
-from sampan.builder.progress import Emit
-from sampan.builder.results import SourceFiles, VertexResult, require_state
-from sampan.builder.selection import (
+from sampan.builder.files.modes import ModeChange
+from sampan.builder.files.new_folders import NewFolders
+from sampan.builder.files.placement import CopyRules, place
+from sampan.builder.files.remote_sources import CopySources, FetchedSources
+from sampan.builder.files.selection import (
     Selected,
     hash_selection,
     select,
     select_with_parents,
 )
-from sampan.builder.trees import FileTree
+from sampan.builder.files.trees import FileTree
+from sampan.builder.ops.tools import StepTools
+from sampan.builder.progress import Emit
+from sampan.builder.results import SourceFiles, VertexResult, require_state
 from sampan.lib.dataclass import dataclass, replace
 from sampan.store.image_records import LocalLayer
 

@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from typing import Protocol
 
-from sampan.builder.cache_keys import CacheKey
+from sampan.builder.cache.keys import CacheKey
+from sampan.builder.files.trees import FileTree
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, SourceFiles, VertexResult
-from sampan.builder.trees import FileTree
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.dataclass import KW_ONLY, dataclass
 from sampan.oci.platform import Platform

@@ -2,12 +2,12 @@
 
 from sampan.builder.executor import StepSession
 from sampan.builder.exporters import ImageExporter, NewLayer, StepRecord
-from sampan.builder.fetched import Downloader
+from sampan.builder.files.remote_sources import Downloader
 from sampan.builder.results import ImageState
 from sampan.builder.step_mounts import StepMounts
 from sampan.builder.workspace import Workspaces
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
 from sampan.oci.platform import Platform
 
 

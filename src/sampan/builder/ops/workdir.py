@@ -6,10 +6,10 @@ from pathlib import Path
 import msgspec
 
 from sampan.builder import progress
-from sampan.builder.cache_keys import CacheKey, make_cache_key
+from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.exporters import StepRecord
+from sampan.builder.files.owner import resolve_owner
 from sampan.builder.ops.tools import StepTools
-from sampan.builder.owner import resolve_owner
 from sampan.builder.progress import Emit
 from sampan.builder.results import VertexResult, require_state
 from sampan.errors import InvalidArgument

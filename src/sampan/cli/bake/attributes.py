@@ -5,7 +5,7 @@ from __future__ import annotations
 from fnmatch import fnmatchcase
 
 from sampan.cli.bake.values import BadHcl, to_boolean, to_list, to_object, to_text
-from sampan.cli.building.fields import pairs
+from sampan.cli.building.fields import parse_pairs
 from sampan.errors import InvalidArgument, NotFound
 
 TYPE_CHECKING = False
@@ -43,7 +43,7 @@ def _read_items(plain: Callable[[str], dict[str, Any]]) -> Callable[[object], li
             }
         text = to_text(item)
         try:
-            return pairs(text) if "=" in text else plain(text)
+            return parse_pairs(text) if "=" in text else plain(text)
         except ValueError as error:
             raise BadHcl(str(error)) from error
 

@@ -12,7 +12,7 @@ from sampan.cli.bake.expressions import Spread, find_value, make_constant, refus
 from sampan.cli.bake.functions import SPECIAL, call
 from sampan.cli.bake.hcl import HclBlock, HclParser, parse_template
 from sampan.cli.bake.values import BadHcl, to_boolean, to_number, to_text
-from sampan.cli.building.fields import fields
+from sampan.cli.building.fields import split_fields
 from sampan.errors import InvalidArgument
 from sampan.lib.jsontext import NotJson, decode
 
@@ -293,7 +293,7 @@ def _convert_like(given: str, default: object) -> object:
 
 def _convert(given: str, kind: Callable[[object], object]) -> object:
     """Convert a text to `kind`, reading it as a scalar, as `a,b` or as `a:b,c:d`. Raises BadHcl."""
-    items = fields(given)
+    items = split_fields(given)
     try:
         return kind(given)
     except BadHcl:

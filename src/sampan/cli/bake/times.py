@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime, timedelta
 
-from sampan.lib.goduration import parse_duration_ns
+from sampan.lib.go.goduration import parse_duration_ns
 
 # HCL's formatdate: letters, and what strftime has for them
 _LETTERS = (

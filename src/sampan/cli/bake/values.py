@@ -7,7 +7,7 @@ here, maps are objects, and sets are sorted lists without duplicates.
 from __future__ import annotations
 
 from sampan.errors import InvalidArgument
-from sampan.lib.gobool import BOOLEANS
+from sampan.lib.go.gobool import BOOLEANS
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

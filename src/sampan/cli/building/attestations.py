@@ -9,7 +9,7 @@ The last one of a type holds; `disabled=true` and `false` take it back.
 
 from __future__ import annotations
 
-from sampan.cli.building.fields import guard_flag, pairs
+from sampan.cli.building.fields import guard_flag, parse_pairs
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ def list_attestations(flags: Flags) -> dict[str, str]:
 
 def _add(found: dict[str, str], text: str) -> None:
     """Parse one attestation into `found`; a disabled one becomes "". Raises ValueError."""
-    attributes = pairs(text, known=_NAMES)
+    attributes = parse_pairs(text, known=_NAMES)
     kind = attributes.pop("type", "")
     if not kind:
         raise ValueError("attestation type not specified")

@@ -12,7 +12,7 @@ from __future__ import annotations
 import json
 import sys
 
-from sampan.cli.building.fields import fields
+from sampan.cli.building.fields import split_fields
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ class FrontendCall:
 def read_call(text: str) -> FrontendCall | None:
     """Parse --call; return None for an ordinary build. Raises ValueError."""
     name, as_json, ignores_status = "", False, False
-    for field in fields(text):
+    for field in split_fields(text):
         key, equals, value = field.partition("=")
         if not equals and not name:
             name = field

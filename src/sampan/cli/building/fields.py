@@ -9,7 +9,7 @@ import csv
 import os
 
 from sampan.cli.command import Exit
-from sampan.lib.gobool import BOOLEANS
+from sampan.lib.go.gobool import BOOLEANS
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ class OutputFlag:
         return self.kind in {"oci", "docker"} and is_off
 
 
-def fields(text: str) -> list[str]:
+def split_fields(text: str) -> list[str]:
     """Split one line of CSV. Raises ValueError."""
     try:
         return next(csv.reader([text], strict=True), [])
@@ -47,12 +47,12 @@ def fields(text: str) -> list[str]:
         raise ValueError(f"invalid fields {text!r}: {error}") from error
 
 
-def pairs(text: str, *, known: frozenset[str] | None = None) -> dict[str, str]:
+def parse_pairs(text: str, *, known: frozenset[str] | None = None) -> dict[str, str]:
     """Parse `name=value,...`. Names in `known` become lower case; with None all do. Raises
     ValueError.
     """
     found = {}
-    for field in fields(text):
+    for field in split_fields(text):
         name, equals, value = field.partition("=")
         if not equals:
             raise ValueError(f"invalid field '{field}' must be a key=value pair")
@@ -67,7 +67,7 @@ def parse_output(text: str) -> OutputFlag:
         return OutputFlag("tar", {}, "-")
     if "=" not in text:
         return OutputFlag("local", {}, text)
-    attributes = pairs(text)
+    attributes = parse_pairs(text)
     kind = attributes.pop("type", "")
     dest = attributes.pop("dest", "")
     if not kind:
@@ -105,7 +105,7 @@ def parse_cache_entry(text: str) -> tuple[str, dict[str, str]]:
     """Return a cache's type and attributes; a bare name means a registry. Raises ValueError."""
     if "=" not in text:
         return "registry", {"ref": text}
-    attributes = pairs(text)
+    attributes = parse_pairs(text)
     kind = attributes.pop("type", "")
     if not kind:
         raise ValueError(f"type required form> {text!r}")
@@ -116,7 +116,7 @@ def parse_secret(text: str, environment: Mapping[str, str]) -> tuple[str, Callab
     """Parse a value of --secret; return the id and a function that reads the secret. Raises
     ValueError.
     """
-    found = pairs(text)
+    found = parse_pairs(text)
     kind = found.pop("type", "")
     identifier = found.pop("id", "")
     path = found.pop("source", found.pop("src", ""))

@@ -21,7 +21,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import TextIO
 
-    from sampan.cli.building.trace import LogLine, Trace, TracedStep
+    from sampan.cli.building.trace import Trace, TracedLine, TracedStep
     from sampan.wire.buildkit.control import StatusResponse
 
 LOG_LINES = 6
@@ -40,7 +40,7 @@ class LiveDisplay:
         self._drawn = 0
         self._began_s = time.time()
 
-    def update(self, update: StatusResponse, lines: list[tuple[str, LogLine]]) -> None:
+    def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None:
         """Do nothing: the next tick draws the trace."""
 
     def tick(self) -> None:

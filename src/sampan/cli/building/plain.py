@@ -18,7 +18,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import TextIO
 
-    from sampan.cli.building.trace import LogLine, Trace, TracedStep
+    from sampan.cli.building.trace import Trace, TracedLine, TracedStep
     from sampan.wire.buildkit.control import StatusResponse
 
 PATIENCE_S = 5.0
@@ -35,7 +35,7 @@ class PlainDisplay:
         self._current = ""
         self._since_s = 0.0
 
-    def update(self, update: StatusResponse, lines: list[tuple[str, LogLine]]) -> None:
+    def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None:
         for status in update.statuses:
             step = self._trace.steps.get(status.vertex)
             if step is not None and status.completed is not None:

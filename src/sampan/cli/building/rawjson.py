@@ -10,7 +10,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, TextIO
 
-    from sampan.cli.building.trace import LogLine
+    from sampan.cli.building.trace import TracedLine
     from sampan.wire.buildkit.common import Position, Timestamp
     from sampan.wire.buildkit.control import StatusResponse, VertexWarning
 
@@ -21,7 +21,7 @@ class RawJson:
     def __init__(self, out: TextIO) -> None:
         self._out = out
 
-    def update(self, update: StatusResponse, lines: list[tuple[str, LogLine]]) -> None:
+    def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None:
         found = {
             "vertexes": [
                 {

@@ -15,10 +15,10 @@ import sys
 from base64 import b64decode
 from contextlib import ExitStack
 
-from sampan.cli.building import endings, fields
+from sampan.cli.building import fields, summary
 from sampan.cli.building.agents import lend_agents
 from sampan.cli.building.calls import find_call, show_answer
-from sampan.cli.building.places import NODE, remember
+from sampan.cli.building.local_refs import NODE, remember
 from sampan.cli.building.request import list_outputs, list_targets, make_request
 from sampan.cli.building.sources import prepare
 from sampan.cli.building.trace import Trace
@@ -26,7 +26,7 @@ from sampan.cli.command import Exit
 from sampan.cli.credentials import auth_of
 from sampan.cli.references import INDEX_KEY
 from sampan.client.buildkit.layout import write_cache_index, write_index
-from sampan.client.buildkit.session import Offer
+from sampan.client.buildkit.session import SessionOffer
 from sampan.client.buildkit.solve import make_reference, solve
 from sampan.lib.dataclass import replace
 from sampan.rpc.calls import CallFailed
@@ -36,13 +36,13 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from typing import Protocol, TextIO
 
-    from sampan.cli.building.trace import LogLine
+    from sampan.cli.building.trace import TracedLine
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
     from sampan.wire.buildkit.control import SolveRequest, StatusResponse
 
     class Display(Protocol):
-        def update(self, update: StatusResponse, lines: list[tuple[str, LogLine]]) -> None: ...
+        def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None: ...
         def tick(self) -> None: ...
         def finish(self) -> None: ...
 
@@ -52,7 +52,7 @@ HUB_HOSTS = frozenset({"registry-1.docker.io", "docker.io", "index.docker.io"})
 
 
 class SilentDisplay:
-    def update(self, update: StatusResponse, lines: list[tuple[str, LogLine]]) -> None:
+    def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None:
         return
 
     def tick(self) -> None:
@@ -62,7 +62,7 @@ class SilentDisplay:
         return
 
 
-def mode_of(context: Context, flags: Flags) -> str:
+def choose_mode(context: Context, flags: Flags) -> str:
     """Return the kind of display, from the flags, the environment and the terminal. Raises Exit."""
     if flags.on("quiet"):
         return "quiet"
@@ -96,7 +96,7 @@ def make_display(mode: str, trace: Trace, out: TextIO, environment: Mapping[str,
 
 def run(context: Context, flags: Flags, source: str) -> int:
     """Build the context `source`, write the results, and return the exit status."""
-    mode = mode_of(context, flags)
+    mode = choose_mode(context, flags)
     trace, reference = Trace(), make_reference()
     display = make_display(mode, trace, sys.stderr, context.environment)
     _remove(flags.text("iidfile"))
@@ -108,7 +108,7 @@ def run(context: Context, flags: Flags, source: str) -> int:
         secret = fields.guard_flag(
             "secret", lambda text: fields.parse_secret(text, context.environment)
         )
-        offer = Offer(
+        offer = SessionOffer(
             directories=sources.directories,
             caches=sources.caches,
             outputs=list_targets(wanted),
@@ -130,7 +130,7 @@ def run(context: Context, flags: Flags, source: str) -> int:
     return 0
 
 
-def _write_indexes(request: SolveRequest, offer: Offer, answer: Mapping[str, str]) -> None:
+def _write_indexes(request: SolveRequest, offer: SessionOffer, answer: Mapping[str, str]) -> None:
     """Write index.json of the directories that the engine has filled with blobs."""
     for place in offer.outputs.values():
         if place.is_layout:
@@ -151,7 +151,7 @@ def find_credentials(context: Context, host: str) -> tuple[str, str]:
 
 
 def _solve_and_show(
-    context: Context, request: SolveRequest, offer: Offer, trace: Trace, display: Display
+    context: Context, request: SolveRequest, offer: SessionOffer, trace: Trace, display: Display
 ) -> Mapping[str, str]:
     """Run the build with its display, and return the answers. Raises Exit if it fails."""
 
@@ -163,7 +163,7 @@ def _solve_and_show(
     except CallFailed as error:
         display.finish()
         sys.stdout.flush()
-        sys.stderr.write(endings.failure(trace, error.status))
+        sys.stderr.write(summary.render_failure(trace, error.status))
         raise Exit(1, f"ERROR: failed to solve: {error.message}") from error
     except BaseException:
         display.finish()
@@ -175,9 +175,9 @@ def _solve_and_show(
 def _print_endings(flags: Flags, mode: str, trace: Trace) -> None:
     """Print the warnings, and with --explain the reasons for cache misses."""
     if mode in {"plain", "tty"}:
-        sys.stderr.write(endings.render_warnings(trace.warnings))
+        sys.stderr.write(summary.render_warnings(trace.warnings))
     if flags.on("explain") and mode != "rawjson":
-        sys.stderr.write(endings.render_explanations(trace))
+        sys.stderr.write(summary.render_explanations(trace))
 
 
 def _write_results(context: Context, flags: Flags, mode: str, answer: Mapping[str, str]) -> None:

@@ -38,7 +38,7 @@ def to_seconds(time: Timestamp | None) -> float:
     return 0.0 if time is None else time.seconds + time.nanos / 1e9
 
 
-class LogLine:
+class TracedLine:
     """A line of output: seconds since the step began, and the text."""
 
     __slots__ = ("after_s", "text")
@@ -59,7 +59,7 @@ class TracedStep:
         self.cached = False
         self.error = ""
         self.reason = ""
-        self.lines: list[LogLine] = []
+        self.lines: list[TracedLine] = []
         self.statuses: dict[str, VertexStatus] = {}
         self._rest: dict[int, bytes] = {}
 
@@ -80,7 +80,7 @@ class TracedStep:
         self.cached = record.cached or self.cached
         self.error = record.error or self.error
 
-    def log(self, log: VertexLog) -> list[LogLine]:
+    def log(self, log: VertexLog) -> list[TracedLine]:
         """Add output, and return the lines that are now complete."""
         if log.stream == EXPLANATION:
             self.reason = log.msg.decode("utf-8", "replace").strip()
@@ -90,14 +90,14 @@ class TracedStep:
             self._rest[log.stream] = rest
         return self._keep(whole, to_seconds(log.timestamp) - self.started_s)
 
-    def flush(self) -> list[LogLine]:
+    def flush(self) -> list[TracedLine]:
         """Return the last line of each stream that didn't end with a line break."""
         rest, self._rest = list(self._rest.values()), {}
         return self._keep(rest, self.took_s(self.completed_s))
 
-    def _keep(self, texts: list[bytes], after_s: float) -> list[LogLine]:
+    def _keep(self, texts: list[bytes], after_s: float) -> list[TracedLine]:
         lines = [
-            LogLine(max(0.0, after_s), text.rstrip(b"\r").decode("utf-8", "replace"))
+            TracedLine(max(0.0, after_s), text.rstrip(b"\r").decode("utf-8", "replace"))
             for text in texts
         ]
         self.lines += lines
@@ -123,9 +123,9 @@ class Trace:
         self.steps: dict[str, TracedStep] = {}
         self.warnings: list[VertexWarning] = []
 
-    def add(self, update: StatusResponse) -> list[tuple[str, LogLine]]:
+    def add(self, update: StatusResponse) -> list[tuple[str, TracedLine]]:
         """Apply an update; return the new lines of output, each with its step's digest."""
-        new: list[tuple[str, LogLine]] = []
+        new: list[tuple[str, TracedLine]] = []
         for record in update.vertexes:
             step = self.steps.get(record.digest)
             if step is None:

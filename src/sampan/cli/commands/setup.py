@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
     from sampan.lib.needs import Need
-    from sampan.setup.findings import Finding, Status
+    from sampan.setup.findings import Finding, FindingStatus
     from sampan.setup.service import Init
 
 DATA_ROOT = "/var/lib/sampan"  # the daemon's defaults
@@ -43,7 +43,7 @@ FIELDS = ("Status", "Name", "For", "Found", "Why")
 
 
 def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    from sampan.setup.findings import would_run
+    from sampan.setup.findings import can_engine_run
 
     if flags.on("from-docker") or flags.on("back"):
         return _move(context, flags)
@@ -56,7 +56,7 @@ def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
     context.out(Listing("setup.finding", COLUMNS, FIELDS).text(findings, chosen))
     if chosen in {"", "table"}:
         context.out(_format_advice(findings))
-    return 0 if would_run(findings) else 1
+    return 0 if can_engine_run(findings) else 1
 
 
 def _move(context: Context, flags: Flags) -> int:
@@ -71,56 +71,58 @@ def _move(context: Context, flags: Flags) -> int:
 def _look(data_root: str) -> list[Finding]:
     """Inspect this machine for what an engine, a hub and a swarm need."""
     from sampan.client.transport import DEFAULT_HOST
-    from sampan.lib.needs import family
-    from sampan.setup.inspection import Place, inspect
+    from sampan.lib.needs import find_family
+    from sampan.setup.inspection import EnginePlaces, inspect
 
-    return inspect(Place(Path(data_root), DEFAULT_HOST, BRIDGE), family())
+    return inspect(EnginePlaces(Path(data_root), DEFAULT_HOST, BRIDGE), find_family())
 
 
 def _format_advice(findings: Sequence[Finding]) -> str:
     """Return the verdict below the table, with the remedies."""
-    from sampan.setup.findings import Status, would_run
+    from sampan.setup.findings import FindingStatus, can_engine_run
 
     lines = (
-        ["", _format_verdict(findings)] if not would_run(findings) else ["", "An engine runs here."]
+        ["", _format_verdict(findings)]
+        if not can_engine_run(findings)
+        else ["", "An engine runs here."]
     )
-    for status in (Status.MISSING, Status.UNKNOWN, Status.OPTIONAL):
+    for status in (FindingStatus.MISSING, FindingStatus.UNKNOWN, FindingStatus.OPTIONAL):
         lines += [
             f"  {each.name} ({status}): {each.remedy}"
             for each in findings
             if each.status is status and each.remedy and each.need is None
         ]
-    for status in (Status.MISSING, Status.OPTIONAL):
+    for status in (FindingStatus.MISSING, FindingStatus.OPTIONAL):
         if command := _make_install_command(findings, status):
             lines += ["", f"What is {status}:", f"  {' '.join(command)}"]
     return "\n".join(lines) + "\n"
 
 
 def _format_verdict(findings: Sequence[Finding]) -> str:
-    from sampan.setup.findings import Status
+    from sampan.setup.findings import FindingStatus
 
-    missing = [each.name for each in findings if each.status is Status.MISSING]
+    missing = [each.name for each in findings if each.status is FindingStatus.MISSING]
     if missing:
         return f"No engine runs here without: {', '.join(missing)}."
-    unknown = [each.name for each in findings if each.status is Status.UNKNOWN]
+    unknown = [each.name for each in findings if each.status is FindingStatus.UNKNOWN]
     return f"Whether an engine runs here can't be told: {', '.join(unknown)}."
 
 
-def _make_install_command(findings: Sequence[Finding], *statuses: Status) -> list[str]:
-    from sampan.lib.needs import family, install_command
-    from sampan.setup.findings import needs_of
+def _make_install_command(findings: Sequence[Finding], *statuses: FindingStatus) -> list[str]:
+    from sampan.lib.needs import find_family, make_install_command
+    from sampan.setup.findings import list_needs
 
-    return install_command(needs_of(findings, *statuses), family())
+    return make_install_command(list_needs(findings, *statuses), find_family())
 
 
 def _install(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
     """Install the missing packages if the user agrees, and return whether any was installed."""
-    from sampan.setup.findings import Status, needs_of
+    from sampan.setup.findings import FindingStatus, list_needs
 
-    statuses = [Status.MISSING, *([Status.OPTIONAL] if flags.on("all") else [])]
+    statuses = [FindingStatus.MISSING, *([FindingStatus.OPTIONAL] if flags.on("all") else [])]
     command = _make_install_command(findings, *statuses)
     if not command:
-        _explain_nothing(context, needs_of(findings, *statuses))
+        _explain_nothing(context, list_needs(findings, *statuses))
         return False
     _need_root("--install")
     if not flags.on("yes") and not context.confirm(f"This will run: {' '.join(command)}"):
@@ -161,7 +163,7 @@ def _install_service(context: Context, *, yes: bool) -> int:
 
     init, runs = service.detect()
     _need_root("--service")
-    command = service.own_command(sys.argv[0], sys.executable)
+    command = service.find_own_command(sys.argv[0], sys.executable)
     if service.ensure_group():
         context.say(f"made the group {service.GROUP}: its members may use the socket")
     for path in service.write(init, command):

@@ -68,9 +68,9 @@ def _clients(context: Context, flags: Flags) -> tuple[Client, Client]:
     differ.
     """
     from sampan.client.api import Client
-    from sampan.client.transport import Endpoint
+    from sampan.client.transport import EngineAddress
 
-    docker, ours = Client(Endpoint(flags.text("docker-host"))), context.client
+    docker, ours = Client(EngineAddress(flags.text("docker-host"))), context.client
     for each in (docker, ours):
         if not each.endpoint.path:
             raise Exit(1, f"{each.endpoint.address} isn't on this machine")
@@ -86,36 +86,36 @@ def _resolve_socket_folder(client: Client) -> str:
 
 
 def _journal(ours: Client, data_root: str) -> JournalFile:
+    from sampan.takeover.docker_socket import is_answering
     from sampan.takeover.journal import JournalFile
-    from sampan.takeover.succession import answers
 
-    if answers(ours):
+    if is_answering(ours):
         data_root = ours.get("/info")["DockerRootDir"]
     return JournalFile.below(data_root)
 
 
 def move_in(context: Context, flags: Flags) -> int:
-    from sampan.takeover.journal import Stage
+    from sampan.takeover.docker_socket import is_other
+    from sampan.takeover.journal import TakeOverStage
     from sampan.takeover.moving_back import MovingBack
     from sampan.takeover.moving_in import MovingIn
-    from sampan.takeover.succession import is_other
 
     docker, ours = _clients(context, flags)
     if "sampan" not in ours.get("/version")["Version"]:
         raise Exit(1, f"{ours.endpoint.address} is no Sampan engine: say its address with -H")
     journal, bars = _journal(ours, flags.text("data-root")), CopyProgress(context)
     journal.lock()
-    if journal.data.stage is Stage.RETURNING:
+    if journal.data.stage is TakeOverStage.RETURNING:
         raise Exit(1, "the way back to Docker has begun: end it first with `sampan setup --back`")
     moving = MovingIn(docker, ours, journal, bars)
     if is_other(docker, ours):
         if not _prepare(context, flags, moving, bars):
             return 0
         moving.leave_docker()
-    elif journal.data.stage is Stage.MOVED:
+    elif journal.data.stage is TakeOverStage.MOVED:
         bars.say("everything is here already, and dockerd is off")
         return 0
-    elif journal.data.stage is not Stage.SWITCHING:
+    elif journal.data.stage is not TakeOverStage.SWITCHING:
         raise Exit(1, f"dockerd doesn't answer at {docker.endpoint.address}: it must run for this")
     if not moving.take_place() and os.path.exists(OUR_SETTINGS):
         bars.say(f"{OUR_SETTINGS} has an effect when this engine is started again")
@@ -145,24 +145,24 @@ def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: CopyProgres
     import shutil
     from pathlib import Path
 
-    from sampan.setup.service import own_command
-    from sampan.takeover.inventory import find_bip, read_inventory, why_container_stays
-    from sampan.takeover.journal import Stage
+    from sampan.setup.service import find_own_command
+    from sampan.takeover.docker_socket import find_own_service
+    from sampan.takeover.inventory import explain_unmovable_container, find_bip, read_inventory
+    from sampan.takeover.journal import TakeOverStage
     from sampan.takeover.moving_in import find_conflicts, find_new
     from sampan.takeover.processes import DOCKER, refuse_other_service
     from sampan.takeover.settings import plan_settings, read_settings, write_settings
-    from sampan.takeover.succession import find_own_service
     from sampan.takeover.trial import try_settings
 
     refuse_other_service(moving.docker.endpoint.path, DOCKER)
     old = read_inventory(moving.docker)
-    program = own_command(sys.argv[0], sys.executable)
+    program = find_own_command(sys.argv[0], sys.executable)
     # Only with the restart that a service gets: containers run on the bridge as it is until then.
     bip = find_bip(old.networks) if find_own_service(context.client) else ""
     places = Path(DOCKER_SETTINGS), Path(OUR_SETTINGS)
     settings = plan_settings(*places, program, bip, by_systemd=old.by_systemd)
     yes = flags.on("yes")
-    if moving.journal.data.stage is Stage.RETURNED:
+    if moving.journal.data.stage is TakeOverStage.RETURNED:
         again = (
             "This engine's containers are copies of what Docker has now; they are removed first."
         )
@@ -182,7 +182,7 @@ def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: CopyProgres
         return False
     if failed := moving.prepare(new):
         raise Exit(1, f"{failed} of them couldn't be copied: Docker still runs as before")
-    running = [one["Name"][1:] for one in old.running if not why_container_stays(one)]
+    running = [one["Name"][1:] for one in old.running if not explain_unmovable_container(one)]
     bars.end()
     names = ", ".join(running) or "none"
     second = (
@@ -204,17 +204,17 @@ def describe(new: Inventory, settings: Settings, free_bytes: int) -> str:
     from sampan.takeover.images import name_image
     from sampan.takeover.inventory import (
         PREDEFINED,
-        why_container_stays,
-        why_network_stays,
-        why_volume_stays,
+        explain_unmovable_container,
+        explain_unmovable_network,
+        explain_unmovable_volume,
     )
 
     rows = [("image", name_image(one), format_size(one.size), "") for one in new.images]
     total = sum(one.size for one in new.images)
     kinds = (
-        ("volume", new.volumes, why_volume_stays, "Name"),
-        ("network", new.networks, why_network_stays, "Name"),
-        ("container", new.containers, why_container_stays, "Id"),
+        ("volume", new.volumes, explain_unmovable_volume, "Name"),
+        ("network", new.networks, explain_unmovable_network, "Name"),
+        ("container", new.containers, explain_unmovable_container, "Id"),
     )
     for kind, objects, why, key in kinds:
         for each in objects:
@@ -238,7 +238,7 @@ def describe(new: Inventory, settings: Settings, free_bytes: int) -> str:
 
 
 def move_back(context: Context, flags: Flags) -> int:
-    from sampan.takeover.journal import Stage
+    from sampan.takeover.journal import TakeOverStage
     from sampan.takeover.moving_back import MovingBack, NothingMoved
 
     docker, ours = _clients(context, flags)
@@ -246,10 +246,10 @@ def move_back(context: Context, flags: Flags) -> int:
     if journal.folder.is_dir():  # else nothing is written: this may be another engine's place
         journal.lock()
     stage = journal.data.stage
-    if stage is Stage.RETURNED:
+    if stage is TakeOverStage.RETURNED:
         bars.say("everything is with dockerd already")
         return 0
-    if stage is Stage.PREPARING:
+    if stage is TakeOverStage.PREPARING:
         raise NothingMoved
     moving = MovingBack(docker, ours, journal, bars)
     if moving.cancel():
@@ -259,7 +259,11 @@ def move_back(context: Context, flags: Flags) -> int:
         "This engine's containers are stopped and it is switched off; Docker's volumes and\n"
         "containers get what has changed since, and dockerd runs everything again."
     )
-    if stage is not Stage.RETURNING and not flags.on("yes") and not context.confirm(question):
+    if (
+        stage is not TakeOverStage.RETURNING
+        and not flags.on("yes")
+        and not context.confirm(question)
+    ):
         return 0
     if not journal.data.handed:
         moving.leave()

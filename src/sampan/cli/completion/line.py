@@ -86,7 +86,7 @@ def take_global_words(flags: Sequence[Flag], words: Sequence[str]) -> list[str]:
 def list_hub_flags(words: Sequence[str]) -> list[tuple[str, str]]:
     """Return flags and help texts of `hub` or of its command in `words`; [] without a hub."""
     try:
-        module = __import__("sampan.hub.commandline", fromlist=["list_flags"])
+        module = __import__("sampan.hub.commands.completion", fromlist=["list_flags"])
     except ModuleNotFoundError:  # the extra `hub` isn't installed
         return []
     found: list[tuple[str, str]] = module.list_flags(list(words))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sampan.errors import InvalidArgument
-from sampan.lib.workdir import absolute
+from sampan.lib.workdir import make_absolute
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ class _Mount:
             self.read_only = parse_bool(value, key) if equals else True
         elif key in _KEYS:
             relative = _KEYS[key] == "Source" and value.startswith(".")
-            self.plain[_KEYS[key]] = absolute(value) if relative else value
+            self.plain[_KEYS[key]] = make_absolute(value) if relative else value
         elif key in _OPTIONS:
             self._set_option(key, value if equals else "true")
         else:
@@ -167,7 +167,7 @@ def split_volumes(specs: list[str]) -> tuple[list[str], dict[str, object]]:
             anonymous[spec] = {}
             continue
         if source.startswith(".") or source == "~":
-            source = absolute(source)
+            source = make_absolute(source)
         binds.append(f"{source}:{rest}")
     return binds, anonymous
 

@@ -21,8 +21,8 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import parse_digest
 from sampan.oci.manifest import Index, encode, parse_manifest
 from sampan.oci.reference import parse_reference
-from sampan.rpc.streams import Stream
-from sampan.store.oci_layout import (
+from sampan.rpc.streams import GrpcStream
+from sampan.store.layout.documents import (
     INDEX,
     LAYOUT,
     LAYOUT_DOCUMENT,
@@ -49,20 +49,20 @@ class LayoutStores:
     def __init__(self, paths: Mapping[str, str]) -> None:
         self._paths = paths
 
-    def _locate(self, stream: Stream, digest: str) -> Path:
+    def _locate(self, stream: GrpcStream, digest: str) -> Path:
         path = self._paths.get(stream.headers.get(STORE_HEADER, ""))
         if path is None:
             raise InvalidArgument("no such directory")
         return Path(path) / blob_path(parse_digest(digest))
 
-    async def give(self, stream: Stream) -> None:
+    async def give(self, stream: GrpcStream) -> None:
         """Send one blob to the engine: Content/Read."""
         request = protobuf.decode(ReadContentRequest, await stream.receive() or b"")
         with self._locate(stream, request.digest).open("rb") as source:
             while data := source.read(_CHUNK):
                 await stream.send(protobuf.encode(ReadContentResponse(data=data)))
 
-    async def take(self, stream: Stream) -> None:
+    async def take(self, stream: GrpcStream) -> None:
         """Receive one blob from the engine, and check its digest: Content/Write."""
         request = protobuf.decode(WriteContentRequest, await stream.receive() or b"")
         digest = parse_digest(request.expected)
@@ -88,7 +88,7 @@ class LayoutStores:
         await _answer(stream, request, size)
 
 
-async def _answer(stream: Stream, request: WriteContentRequest, offset: int) -> None:
+async def _answer(stream: GrpcStream, request: WriteContentRequest, offset: int) -> None:
     told = WriteContentResponse(
         action=request.action, offset=offset, total=request.total, digest=request.expected
     )

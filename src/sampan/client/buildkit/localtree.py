@@ -12,8 +12,8 @@ from collections.abc import Iterator, Sequence
 
 from sampan.builder.dockerfile.glob import make_matcher
 from sampan.builder.dockerfile.ignore import IgnoreRules
-from sampan.lib.fileentry import entry_of, kind_of
-from sampan.lib.tarstream import Entry, Kind
+from sampan.lib.tar.file_entries import find_kind, make_entry
+from sampan.lib.tar.reader import TarEntry, TarKind
 
 CHUNK = 1 << 20  # engines take messages of 4 MiB at most
 _LINKS = 255
@@ -30,11 +30,11 @@ class LocalTree:
         self._wanted = self._follow(only) if only else None
         self._seen: dict[tuple[int, int], str] = {}
 
-    def entries(self) -> Iterator[Entry]:
+    def entries(self) -> Iterator[TarEntry]:
         """Yield the wanted entries, sorted, each directory before its contents."""
         yield from self._walk_below("", [])
 
-    def content(self, entry: Entry) -> Iterator[bytes]:
+    def content(self, entry: TarEntry) -> Iterator[bytes]:
         path = os.path.join(self._root, entry.name)
         with open(path, "rb", buffering=0) as file:
             while piece := file.read(CHUNK):
@@ -42,7 +42,7 @@ class LocalTree:
 
     # --- walking ----------------------------------------------------------------------------
 
-    def _walk_below(self, folder: str, unsent: list[Entry]) -> Iterator[Entry]:
+    def _walk_below(self, folder: str, unsent: list[TarEntry]) -> Iterator[TarEntry]:
         """Yield the wanted entries of a folder; the directories `unsent` only come with one."""
         try:
             with os.scandir(os.path.join(self._root, folder)) as found:
@@ -62,7 +62,7 @@ class LocalTree:
                 yield from unsent
                 unsent.clear()
                 yield entry
-            if entry.kind is Kind.DIRECTORY and (kept or leads or self._returns):
+            if entry.kind is TarKind.DIRECTORY and (kept or leads or self._returns):
                 waiting = unsent if kept else [*unsent, entry]
                 for below in self._walk_below(path, waiting):
                     unsent.clear()
@@ -76,20 +76,20 @@ class LocalTree:
             return True, False
         return False, any(one.startswith(f"{path}/") for one in self._wanted)
 
-    def _make_entry(self, child: os.DirEntry[str], path: str) -> Entry | None:
+    def _make_entry(self, child: os.DirEntry[str], path: str) -> TarEntry | None:
         try:
             found = child.stat(follow_symlinks=False)
-            kind = kind_of(found)
+            kind = find_kind(found)
             if kind is None:
                 return None
-            link = os.readlink(child.path) if kind is Kind.SYMLINK else ""
+            link = os.readlink(child.path) if kind is TarKind.SYMLINK else ""
         except FileNotFoundError:
             return None
-        if kind is Kind.REGULAR and found.st_nlink > 1:
+        if kind is TarKind.REGULAR and found.st_nlink > 1:
             first = self._seen.setdefault((found.st_dev, found.st_ino), path)
             if first != path:
-                kind, link = Kind.HARD_LINK, first
-        return entry_of(path, found, kind, link=link, owner=(0, 0))
+                kind, link = TarKind.HARD_LINK, first
+        return make_entry(path, found, kind, link=link, owner=(0, 0))
 
     # --- wanted paths -----------------------------------------------------------------------
 

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from sampan.errors import InvalidArgument
-from sampan.lib.tarstream import Entry, Kind
-from sampan.store.members import strict_parts
+from sampan.lib.tar.reader import TarEntry, TarKind
+from sampan.store.trees.members import strict_parts
 
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -25,15 +25,15 @@ class DirectorySink:
         os.makedirs(path, exist_ok=True)
         self._root = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         self._count = 0
-        self._files: dict[int, Entry] = {}  # asked for
+        self._files: dict[int, TarEntry] = {}  # asked for
         self._open: dict[int, int] = {}  # being written; few at a time
-        self._folders: list[Entry] = []
+        self._folders: list[TarEntry] = []
         self._announced: set[str] = set()
 
     def recall(self, _said: bytes) -> bool:
         return False
 
-    def announce(self, entry: Entry, _said: bytes) -> int | None:
+    def announce(self, entry: TarEntry, _said: bytes) -> int | None:
         """Create an entry; for a regular file return the index under which its content comes."""
         index = self._count
         self._count += 1
@@ -119,8 +119,8 @@ class DirectorySink:
             folder = below
         return folder
 
-    def _make(self, folder: int, name: str, entry: Entry, index: int) -> int | None:
-        if entry.kind is Kind.DIRECTORY:
+    def _make(self, folder: int, name: str, entry: TarEntry, index: int) -> int | None:
+        if entry.kind is TarKind.DIRECTORY:
             self._folders.append(entry)
             with suppress(FileExistsError):
                 os.mkdir(name, 0o755, dir_fd=folder)
@@ -132,17 +132,17 @@ class DirectorySink:
             return None
         with suppress(FileNotFoundError):
             os.unlink(name, dir_fd=folder)
-        if entry.kind is Kind.REGULAR:
+        if entry.kind is TarKind.REGULAR:
             self._files[index] = entry
             return index
         self._make_special(folder, name, entry)
         return None
 
-    def _make_special(self, folder: int, name: str, entry: Entry) -> None:
+    def _make_special(self, folder: int, name: str, entry: TarEntry) -> None:
         match entry.kind:
-            case Kind.SYMLINK:
+            case TarKind.SYMLINK:
                 os.symlink(entry.link, name, dir_fd=folder)
-            case Kind.HARD_LINK:
+            case TarKind.HARD_LINK:
                 parts = strict_parts(entry.link)
                 source = self._open_folder(parts[:-1])
                 try:
@@ -155,10 +155,10 @@ class DirectorySink:
                     )
                 finally:
                     os.close(source)
-            case Kind.FIFO:
+            case TarKind.FIFO:
                 os.mkfifo(name, entry.mode, dir_fd=folder)
-            case Kind.CHARACTER | Kind.BLOCK_DEVICE:
-                kind = stat.S_IFCHR if entry.kind is Kind.CHARACTER else stat.S_IFBLK
+            case TarKind.CHARACTER | TarKind.BLOCK_DEVICE:
+                kind = stat.S_IFCHR if entry.kind is TarKind.CHARACTER else stat.S_IFBLK
                 os.mknod(name, kind | entry.mode, os.makedev(*entry.device), dir_fd=folder)
             case _:
                 raise InvalidArgument(f"{entry.name}: a file of an unknown kind")

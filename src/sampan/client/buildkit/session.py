@@ -23,8 +23,8 @@ from sampan.client.buildkit.results import DirectorySink, FileSink
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.dataclass import dataclass, field
 from sampan.rpc.connection import Handler
-from sampan.rpc.filesync import Receiver, Sender
-from sampan.rpc.streams import Stream
+from sampan.rpc.filesync import FileReceiver, FileSender
+from sampan.rpc.streams import GrpcStream
 from sampan.wire.buildkit import content
 from sampan.wire.buildkit import session as wire
 from sampan.wire.buildkit.common import BytesMessage, HealthReply
@@ -58,7 +58,7 @@ class ExportTarget:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Offer:
+class SessionOffer:
     """Everything that a build may ask for. `secrets` read their values when asked; `agents` are
     paths of sockets; `credentials` returns (user, secret) for a registry's host.
     """
@@ -73,7 +73,7 @@ class Offer:
 
 
 class SessionServices:
-    def __init__(self, offer: Offer) -> None:
+    def __init__(self, offer: SessionOffer) -> None:
         self._offer = offer
 
     def methods(self) -> dict[str, Handler]:
@@ -101,23 +101,23 @@ class SessionServices:
             found[wire.UPLOAD] = self._upload
         return found
 
-    async def _check_health(self, stream: Stream) -> None:
+    async def _check_health(self, stream: GrpcStream) -> None:
         await stream.receive()
         await _answer(stream, HealthReply(SERVING))
 
-    async def _give_credentials(self, stream: Stream) -> None:
+    async def _give_credentials(self, stream: GrpcStream) -> None:
         request = decode(wire.CredentialsRequest, await stream.receive() or b"")
         user, secret = await asyncio.to_thread(self._offer.credentials, request.Host)
         await _answer(stream, wire.CredentialsReply(user, secret))
 
-    async def _give_secret(self, stream: Stream) -> None:
+    async def _give_secret(self, stream: GrpcStream) -> None:
         request = decode(wire.SecretRequest, await stream.receive() or b"")
         read = self._offer.secrets.get(request.ID)
         if read is None:
             raise NoSuchSecret(request.ID)
         await _answer(stream, wire.SecretReply(read()))
 
-    async def _send_directory(self, stream: Stream) -> None:
+    async def _send_directory(self, stream: GrpcStream) -> None:
         name = stream.headers.get(wire.DIRECTORY_HEADER, "")
         path = self._offer.directories.get(name)
         if path is None:
@@ -127,9 +127,9 @@ class SessionServices:
             without=_list_values(stream, wire.EXCLUDE_HEADER),
             only=_list_values(stream, wire.FOLLOW_HEADER),
         )
-        await Sender(stream, tree.entries(), tree.content, _read_piece).run()
+        await FileSender(stream, tree.entries(), tree.content, _read_piece).run()
 
-    async def _take_result(self, stream: Stream) -> None:
+    async def _take_result(self, stream: GrpcStream) -> None:
         output = self._offer.outputs.get(int(stream.headers.get(wire.EXPORTER_HEADER, "0")))
         if output is None:
             raise NotFound("no such exporter")
@@ -138,13 +138,13 @@ class SessionServices:
             return
         sink = DirectorySink(output.path)
         try:
-            await Receiver(stream, sink, lambda _: None).run()
+            await FileReceiver(stream, sink, lambda _: None).run()
             if output.clears and stream.headers.get(wire.WHOLE_HEADER):
                 sink.clear()
         finally:
             sink.close()
 
-    async def _upload(self, stream: Stream) -> None:
+    async def _upload(self, stream: GrpcStream) -> None:
         name = stream.headers.get(wire.UPLOAD_PATH_HEADER, "").rpartition("/")[2]
         source = self._offer.uploads.get(name)
         if source is None:
@@ -153,12 +153,12 @@ class SessionServices:
             for start in range(0, len(piece), _CHUNK):
                 await stream.send(encode(BytesMessage(piece[start : start + _CHUNK])))
 
-    async def _check_agent(self, stream: Stream) -> None:
+    async def _check_agent(self, stream: GrpcStream) -> None:
         request = decode(wire.CheckAgentRequest, await stream.receive() or b"")
         self._get_agent(request.ID)
         await stream.send(b"")
 
-    async def _forward_agent(self, stream: Stream) -> None:
+    async def _forward_agent(self, stream: GrpcStream) -> None:
         path = self._get_agent(stream.headers.get(wire.SSH_ID_HEADER, ""))
         async with _connect(path) as (reader, writer):
             asking = asyncio.ensure_future(_pass_to_agent(stream, writer))
@@ -176,7 +176,7 @@ class SessionServices:
         return path
 
 
-async def _answer(stream: Stream, message: Message) -> None:
+async def _answer(stream: GrpcStream, message: Message) -> None:
     await stream.send(encode(message))
 
 
@@ -184,7 +184,7 @@ async def _read_piece(pieces: Iterator[bytes]) -> bytes:
     return next(pieces, b"")
 
 
-async def _receive_file(stream: Stream, path: str) -> None:
+async def _receive_file(stream: GrpcStream, path: str) -> None:
     sink = FileSink(path)
     try:
         while (message := await stream.receive()) is not None:
@@ -207,7 +207,7 @@ async def _connect(
             await writer.wait_closed()
 
 
-async def _pass_to_agent(stream: Stream, writer: asyncio.StreamWriter) -> None:
+async def _pass_to_agent(stream: GrpcStream, writer: asyncio.StreamWriter) -> None:
     with suppress(OSError):
         while (message := await stream.receive()) is not None:
             writer.write(decode(BytesMessage, message).data)
@@ -215,7 +215,7 @@ async def _pass_to_agent(stream: Stream, writer: asyncio.StreamWriter) -> None:
         writer.write_eof()
 
 
-def _list_values(stream: Stream, name: str) -> list[str]:
+def _list_values(stream: GrpcStream, name: str) -> list[str]:
     values = stream.values(name)
     if stream.headers.get(f"{name}-encoded"):
         return [unquote_plus(value) for value in values]

@@ -14,9 +14,9 @@ from contextlib import closing, suppress
 from hashlib import sha256
 
 from sampan.client.api import Client, Hijacked
-from sampan.client.buildkit.asking import CONTROL, open_upgraded
-from sampan.client.buildkit.bridged import Switched
-from sampan.client.buildkit.session import Offer, SessionServices
+from sampan.client.buildkit.calls import CONTROL, open_upgraded
+from sampan.client.buildkit.session import SessionOffer, SessionServices
+from sampan.client.buildkit.transport import Switched
 from sampan.errors import Internal, SampanError
 from sampan.lib.dataclass import replace
 from sampan.lib.ids import random_id
@@ -41,7 +41,7 @@ def make_reference() -> str:
 
 
 def solve(
-    client: Client, request: SolveRequest, offer: Offer, *, on_status: OnStatus, tick: Tick
+    client: Client, request: SolveRequest, offer: SessionOffer, *, on_status: OnStatus, tick: Tick
 ) -> Mapping[str, str]:
     """Run a build, and return the exporters' answers. `tick` is called ten times a second.
 
@@ -63,7 +63,7 @@ def solve(
 
 
 def _make_headers(
-    session: str, services: Mapping[str, Handler], offer: Offer
+    session: str, services: Mapping[str, Handler], offer: SessionOffer
 ) -> dict[str, str | list[str]]:
     return {
         "X-Docker-Expose-Session-Uuid": session,
@@ -73,7 +73,7 @@ def _make_headers(
     }
 
 
-def _make_shared_key(offer: Offer) -> str:
+def _make_shared_key(offer: SessionOffer) -> str:
     """Return the key by which the engine finds its last copy of these directories."""
     paths = sorted(os.path.abspath(path) for path in offer.directories.values())
     return sha256("\0".join([os.uname().nodename, *paths]).encode()).hexdigest()

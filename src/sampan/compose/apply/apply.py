@@ -27,10 +27,10 @@ from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
 from sampan.errors import SampanError
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 
-class ApplyOptions(Record, frozen=True, kw_only=True):
+class ApplyOptions(LightRecord, frozen=True, kw_only=True):
     """Options of a plan's execution.
 
     Without `stop_timeout_s` each container's own counts. `renew_volumes` starts anonymous volumes

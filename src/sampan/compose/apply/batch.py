@@ -16,10 +16,10 @@ from sampan.compose.apply.progress import Progress, StepReporter, name_container
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject
 from sampan.compose.plan.ordering import list_references
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 
-class Pair(Record, frozen=True):
+class Pair(LightRecord, frozen=True):
     """A container's creation and start; `after` are names of others that start before."""
 
     create: PlanAction

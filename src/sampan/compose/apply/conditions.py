@@ -18,7 +18,7 @@ from sampan.compose.api import EngineApi, Json
 from sampan.compose.apply.progress import Progress, StepReporter, name_container
 from sampan.compose.model.attributes import DependsOn
 from sampan.errors import Conflict, SampanError, Unavailable
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 STARTED = "service_started"
 HEALTHY = "service_healthy"
@@ -85,7 +85,7 @@ class DependencyMissing(Conflict):
         super().__init__(f"{service} is missing dependency {dependency}")
 
 
-class ServiceContainer(Record, frozen=True):
+class AwaitedContainer(LightRecord, frozen=True):
     """One container that is waited for."""
 
     id: str
@@ -93,7 +93,7 @@ class ServiceContainer(Record, frozen=True):
     service: str
 
 
-def is_condition_met(member: ServiceContainer, inspected: Json, condition: str) -> bool:
+def is_condition_met(member: AwaitedContainer, inspected: Json, condition: str) -> bool:
     """Return whether the condition holds. Raises DependencyFailed if it never can. Pure."""
     state = inspected["State"]
     status = str(state.get("Status", ""))
@@ -133,7 +133,7 @@ class RestartWatch:
         self._last: dict[str, int] = {}
 
     def judge(
-        self, member: ServiceContainer, inspected: Json, condition: str, reporter: StepReporter
+        self, member: AwaitedContainer, inspected: Json, condition: str, reporter: StepReporter
     ) -> bool:
         """Return whether the condition holds. Raises DependencyFailed, with log lines after
         exits.
@@ -157,7 +157,7 @@ class RestartWatch:
         return held
 
     def _count_restarts(
-        self, member: ServiceContainer, inspected: Json, reporter: StepReporter
+        self, member: AwaitedContainer, inspected: Json, reporter: StepReporter
     ) -> None:
         """Report repeated exits. Raises KeepsExiting if they go on for too long."""
         count = int(inspected.get("RestartCount") or 0)
@@ -171,7 +171,7 @@ class RestartWatch:
         if times == TOLD_EXITS:
             reporter.working(f"Waiting, has exited {times} times")
 
-    def _read_last_lines(self, member: ServiceContainer) -> list[str]:
+    def _read_last_lines(self, member: AwaitedContainer) -> list[str]:
         from sampan.compose.apply.logs import copy_logs, make_logs_query
 
         lines: list[str] = []
@@ -189,7 +189,7 @@ class ConditionWaiter:
         self._timeout_s = timeout_s
         self._deadline = time.monotonic() + timeout_s if timeout_s else float("inf")
 
-    def until(self, members: Sequence[ServiceContainer], condition: str) -> None:
+    def until(self, members: Sequence[AwaitedContainer], condition: str) -> None:
         """Poll until all containers meet the condition. Raises DependencyFailed or
         WaitedTooLong.
         """
@@ -219,7 +219,7 @@ class ConditionWaiter:
 
     def _check_once(
         self,
-        member: ServiceContainer,
+        member: AwaitedContainer,
         condition: str,
         reporters: Mapping[str, StepReporter],
         exits: "RestartWatch",
@@ -239,7 +239,7 @@ class ConditionWaiter:
         self,
         service: str,
         wanted: Mapping[str, DependsOn],
-        members: Mapping[str, Sequence[ServiceContainer]],
+        members: Mapping[str, Sequence[AwaitedContainer]],
     ) -> None:
         """Wait for the dependencies of a service; `members` are the containers by service."""
         for other, how in wanted.items():
@@ -256,7 +256,7 @@ class ConditionWaiter:
                 self._raise_or_warn(other, how, found, error)
 
     def _raise_or_warn(
-        self, other: str, how: DependsOn, found: Sequence[ServiceContainer], error: DependencyFailed
+        self, other: str, how: DependsOn, found: Sequence[AwaitedContainer], error: DependencyFailed
     ) -> None:
         """Raise the failure of a required dependency; only warn of an optional one."""
         if how.required:

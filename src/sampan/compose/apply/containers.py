@@ -5,7 +5,7 @@ They begin as observed; steps on several threads add new ones and take removed o
 
 from threading import Lock
 
-from sampan.compose.apply.conditions import ServiceContainer
+from sampan.compose.apply.conditions import AwaitedContainer
 from sampan.compose.plan.observe import ObservedProject
 
 
@@ -35,11 +35,11 @@ class ProjectContainers:
         with self._lock:
             return {service: list(found.values()) for service, found in self._known.items()}
 
-    def members(self) -> dict[str, list[ServiceContainer]]:
+    def members(self) -> dict[str, list[AwaitedContainer]]:
         with self._lock:
             return {
                 service: [
-                    ServiceContainer(identity, name, service) for identity, name in found.items()
+                    AwaitedContainer(identity, name, service) for identity, name in found.items()
                 ]
                 for service, found in self._known.items()
             }

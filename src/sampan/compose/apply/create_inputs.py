@@ -2,10 +2,10 @@
 
 from collections.abc import Mapping, Sequence
 
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 
-class Inherited(Record, frozen=True, kw_only=True):
+class Inherited(LightRecord, frozen=True, kw_only=True):
     """A volume of the container that is replaced: `source` is its name, or a host path."""
 
     target: str
@@ -14,7 +14,7 @@ class Inherited(Record, frozen=True, kw_only=True):
     read_only: bool = False
 
 
-class CreateInputs(Record, frozen=True, kw_only=True):
+class CreateInputs(LightRecord, frozen=True, kw_only=True):
     """The inputs of a create request besides the project.
 
     `links` are names of containers by service. `image` is the image's id, `image_volumes` the paths

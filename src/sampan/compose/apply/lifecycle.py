@@ -80,7 +80,7 @@ def _close_transitively(direct: Mapping[str, set[str]]) -> dict[str, set[str]]:
     return found
 
 
-class ContainerVerbs:
+class ProjectContainerVerbs:
     """Operations on a project's containers, with hooks and reports of progress."""
 
     def __init__(

@@ -12,12 +12,12 @@ from sampan.client.exchange import Response
 from sampan.compose.api import EngineApi, Json
 from sampan.compose.model.labels import ONEOFF, PROJECT, SERVICE
 from sampan.errors import SampanError
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 STARTED, ENDED, FAILED = "started", "ended", "failed"
 
 
-class ContainerChange(Record, frozen=True, kw_only=True):
+class ContainerChange(LightRecord, frozen=True, kw_only=True):
     """A container's start or exit. `moment` is the engine's time in seconds, as text."""
 
     kind: str

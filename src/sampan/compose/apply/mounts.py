@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from sampan.errors import Unsupported
-from sampan.lib.records import Record, replace
+from sampan.lib.records import LightRecord, replace
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -25,7 +25,7 @@ BIND, VOLUME, TMPFS, IMAGE = "bind", "volume", "tmpfs", "image"
 SECRETS_DIRECTORY = "/run/secrets/"
 
 
-class Mounts(Record, frozen=True):
+class Mounts(LightRecord, frozen=True):
     binds: tuple[str, ...]
     mounts: tuple[Json, ...]
 

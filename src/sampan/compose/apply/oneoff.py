@@ -17,13 +17,13 @@ from sampan.compose.load.shellwords import split
 from sampan.compose.model.attributes import ServicePort, VolumeMount
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.volume_spec import parse_volume
-from sampan.lib.records import Record, replace
+from sampan.lib.records import LightRecord, replace
 
 SLUG_BYTES = 32
 SHORT = 12
 
 
-class OneOff(Record, frozen=True, kw_only=True):
+class OneOff(LightRecord, frozen=True, kw_only=True):
     """Choices of `run`; None and empty leave the service's own."""
 
     command: Sequence[str] = ()

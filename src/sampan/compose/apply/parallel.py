@@ -11,13 +11,13 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import TypeVar
 
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 T = TypeVar("T")
 UNLIMITED = 0
 
 
-class ParallelStep(Record, frozen=True):
+class ParallelStep(LightRecord, frozen=True):
     """A named call that begins when the steps in `after` have ended; unknown names are ignored."""
 
     name: str

@@ -10,7 +10,7 @@ from enum import StrEnum
 from typing import Protocol
 
 from sampan.errors import SampanError
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 
 class StepPhase(StrEnum):
@@ -20,7 +20,7 @@ class StepPhase(StrEnum):
     ERROR = "error"
 
 
-class StepEvent(Record, frozen=True):
+class StepEvent(LightRecord, frozen=True):
     """An event: `subject` is "Container x-web-1", `text` the word behind it, then `detail`.
 
     `near` puts one blank before the word and one behind it, as Docker Compose does for images.

@@ -17,7 +17,7 @@ from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.compose.model.attributes import LifecycleHook, WatchRule
 from sampan.compose.model.model import Project
 from sampan.errors import InvalidArgument
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 SYNC, REBUILD, RESTART = "sync", "rebuild", "restart"
 SYNC_RESTART, SYNC_EXEC = "sync+restart", "sync+exec"
@@ -56,7 +56,7 @@ class NothingToBuild(InvalidArgument):
         )
 
 
-class ServiceWatchRule(Record, frozen=True):
+class ServiceWatchRule(LightRecord, frozen=True):
     """One watch rule of a service, with its build context's ignore rules."""
 
     service: str

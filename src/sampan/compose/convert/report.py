@@ -13,7 +13,7 @@ from typing import Any
 
 from sampan.compose.model.encode import to_json, to_yaml
 from sampan.compose.model.model import ComposeService, Project
-from sampan.lib.records import Record, defaults
+from sampan.lib.records import LightRecord, defaults
 
 DROPPED, CHANGED = "dropped", "changed"
 Read = Callable[[str], bytes | None]  # a file's content; None when it can't be had
@@ -24,14 +24,14 @@ UNSEEN = frozenset(
 )
 
 
-class ReportEntry(Record, frozen=True):
+class ReportEntry(LightRecord, frozen=True):
     service: str
     key: str
     kind: str
     reason: str
 
 
-class ConversionSource(Record, frozen=True, kw_only=True):
+class ConversionSource(LightRecord, frozen=True, kw_only=True):
     """A project to convert; `from_env_files` has, by service, variables set only in env files."""
 
     project: Project
@@ -93,7 +93,7 @@ class ConversionReport:
                 self.dropped(service.name, key, reasons.get(key, other))
 
     def fields(
-        self, service: str, key: str, record: Record | None, reasons: Mapping[str, str]
+        self, service: str, key: str, record: LightRecord | None, reasons: Mapping[str, str]
     ) -> None:
         """Report as dropped the fields of `record` that are set and named in `reasons`."""
         for name, reason in reasons.items():

@@ -6,14 +6,14 @@ loader has checked that they agree, and `deploy` counts first here.
 
 from sampan.compose.convert.report import ConversionReport
 from sampan.compose.model.attributes import (
+    ComposeResourceAmounts,
     DeployResources,
     Healthcheck,
     RequestedDevices,
-    ResourceAmounts,
     VolumeMount,
 )
 from sampan.compose.model.model import ComposeService, Project
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 LIMIT_KEYS = frozenset(("cpus", "cpu_period", "cpu_quota", "mem_limit", "mem_reservation", "gpus"))
 TEST_WORDS = {"CMD", "CMD-SHELL"}
@@ -24,7 +24,7 @@ START_INTERVAL_NS = 5 * SECOND_NS
 RETRIES = 3
 
 
-class ServiceLimits(Record, frozen=True, kw_only=True):
+class ServiceLimits(LightRecord, frozen=True, kw_only=True):
     """A service's limits and reservations; 0 means none."""
 
     cpus: float = 0.0
@@ -34,7 +34,7 @@ class ServiceLimits(Record, frozen=True, kw_only=True):
     gpus: int = 0
 
 
-class Restart(Record, frozen=True, kw_only=True):
+class Restart(LightRecord, frozen=True, kw_only=True):
     """A restart policy: `condition` is no, any or on-failure; `stated` is false by default."""
 
     condition: str = "any"
@@ -44,7 +44,10 @@ class Restart(Record, frozen=True, kw_only=True):
 
 def read_limits(service: ComposeService, report: ConversionReport) -> ServiceLimits:
     given = service.deploy.resources if service.deploy else DeployResources()
-    ceiling, floor = given.limits or ResourceAmounts(), given.reservations or ResourceAmounts()
+    ceiling, floor = (
+        given.limits or ComposeResourceAmounts(),
+        given.reservations or ComposeResourceAmounts(),
+    )
     quota = service.cpu_quota / (service.cpu_period or 100_000) if service.cpu_quota > 0 else 0.0
     for name, each in (("limits", ceiling), ("reservations", floor)):
         key = f"deploy.resources.{name}"

@@ -10,12 +10,12 @@ from typing import Any
 
 from sampan.compose.load.failures import BadKey, FileMissing, Path
 from sampan.compose.load.merge import merge_service
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 Services = dict[str, Any]
 
 
-class Base(Record, frozen=True):
+class Base(LightRecord, frozen=True):
     """The services of a file, and the paths that its `!reset` and `!override` tags remove."""
 
     file: str

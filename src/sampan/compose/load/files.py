@@ -8,8 +8,8 @@ from pathlib import Path
 from sampan.compose.load.environment import read_env_files
 from sampan.compose.load.failures import FileMissing
 from sampan.errors import InvalidArgument, NotFound, Unsupported
-from sampan.lib.gobool import BOOLEANS
-from sampan.lib.records import Record
+from sampan.lib.go.gobool import BOOLEANS
+from sampan.lib.records import LightRecord
 
 DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 OVERRIDE_FILES = (
@@ -39,7 +39,7 @@ def refuse_remote(path: str) -> None:
         raise Unsupported(f"{path}: Compose files are read from local files only")
 
 
-class ProjectFiles(Record, frozen=True):
+class ProjectFiles(LightRecord, frozen=True):
     """A project's absolute files (or `-`), its directory and all its variables."""
 
     files: tuple[str, ...]

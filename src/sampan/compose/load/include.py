@@ -11,12 +11,12 @@ from typing import Any
 from sampan.compose.load.environment import read_env_files
 from sampan.compose.load.failures import BadKey, FileMissing
 from sampan.compose.load.files import refuse_remote
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 _KINDS = ("services", "volumes", "networks", "secrets", "configs", "models")
 
 
-class Included(Record, frozen=True):
+class Included(LightRecord, frozen=True):
     """One entry of `include`: its files, their directory and their variables."""
 
     files: tuple[str, ...]

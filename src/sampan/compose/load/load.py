@@ -35,8 +35,8 @@ from sampan.compose.model.model import (
     Project,
 )
 from sampan.errors import InvalidArgument
-from sampan.lib.records import Record, replace
-from sampan.lib.workdir import current_directory
+from sampan.lib.records import LightRecord, replace
+from sampan.lib.workdir import find_current_directory
 
 _KINDS: tuple[tuple[str, type], ...] = (
     ("networks", ComposeNetwork),
@@ -47,7 +47,7 @@ _KINDS: tuple[tuple[str, type], ...] = (
 )
 
 
-class LoadOptions(Record, frozen=True, kw_only=True):
+class LoadOptions(LightRecord, frozen=True, kw_only=True):
     """The options for loading a project; empty ones are found out as Compose does.
 
     `environment` is the process's own and is read for COMPOSE_FILE, COMPOSE_PROJECT_NAME,
@@ -75,7 +75,7 @@ class LoadOptions(Record, frozen=True, kw_only=True):
     check_consistency: bool = True
 
 
-class LoadedTree(Record, frozen=True):
+class LoadedTree(LightRecord, frozen=True):
     """A canonical tree with its project's name, files, variables and warnings."""
 
     tree: dict[str, Any]
@@ -117,7 +117,7 @@ def load_tree(options: LoadOptions) -> LoadedTree:
         project_directory=options.project_directory,
         env_files=options.env_files,
         environment=options.environment,
-        working_directory=options.working_directory or Path(current_directory()),
+        working_directory=options.working_directory or Path(find_current_directory()),
     )
     notes = Notes()
     for warning in places.warnings:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Generic, TypeVar
 
 from sampan.compose.load.failures import Path
-from sampan.lib.gofloat import format_float
+from sampan.lib.go.gofloat import format_float
 
 T = TypeVar("T")
 

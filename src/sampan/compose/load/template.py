@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterator
 
 from sampan.errors import InvalidArgument
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 Lookup = Callable[[str], str | None]
 Report = Callable[[str], None]
@@ -36,7 +36,7 @@ class RequiredVariableMissing(InvalidArgument):
         self.name = name
 
 
-class VariableReference(Record, frozen=True):
+class VariableReference(LightRecord, frozen=True):
     """One use of a variable; `operator` is empty for a bare one."""
 
     name: str

@@ -25,12 +25,12 @@ from sampan.compose.load.paths import PathResolver
 from sampan.compose.load.text import read_yaml_text
 from sampan.compose.load.yamltree import YamlDocument, read_documents
 from sampan.errors import InvalidArgument
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 MAX_FILE_BYTES = 16 * 2**20
 
 
-class TreeOptions(Record, frozen=True, kw_only=True):
+class TreeOptions(LightRecord, frozen=True, kw_only=True):
     interpolate: bool = True
     resolve_paths: bool = True
     stdin: str = ""

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from sampan.compose.model.scalars import Bytes, Duration, FileMode, Float32
-from sampan.lib.records import Record as BaseRecord
+from sampan.lib.records import LightRecord as BaseRecord
 
 
 class ModelRecord(BaseRecord, frozen=True, kw_only=True):
@@ -153,7 +153,7 @@ class GenericAmount(ModelRecord, frozen=True, kw_only=True):
     discrete_resource_spec: DiscreteAmount | None = None
 
 
-class ResourceAmounts(ModelRecord, frozen=True, kw_only=True):
+class ComposeResourceAmounts(ModelRecord, frozen=True, kw_only=True):
     cpus: Float32 = Float32(0)
     memory: Bytes = Bytes(0)
     pids: int = 0
@@ -162,8 +162,8 @@ class ResourceAmounts(ModelRecord, frozen=True, kw_only=True):
 
 
 class DeployResources(ModelRecord, frozen=True, kw_only=True):
-    limits: ResourceAmounts | None = None
-    reservations: ResourceAmounts | None = None
+    limits: ComposeResourceAmounts | None = None
+    reservations: ComposeResourceAmounts | None = None
 
 
 class UpdateConfig(ModelRecord, frozen=True, kw_only=True):

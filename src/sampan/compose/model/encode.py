@@ -13,22 +13,22 @@ from functools import cmp_to_key
 from typing import Any
 
 from sampan.compose.load.yamltree import parse_plain_scalar
-from sampan.lib.gofloat import format_float
+from sampan.lib.go.gofloat import format_float
 from sampan.lib.jsontext import encode
-from sampan.lib.latepattern import late
+from sampan.lib.latepattern import compile_late
 from sampan.lib.yamlpackage import yaml
 
 _ESCAPES = {sign: f"\\u{ord(sign):04x}" for sign in "<>&\u2028\u2029"}
-_ESCAPED = late("[<>&\u2028\u2029\udc80-\udcff]")
-_STRAY = late("[\udc80-\udcff]")  # a byte that isn't UTF-8, as Python keeps it in text
+_ESCAPED = compile_late("[<>&\u2028\u2029\udc80-\udcff]")
+_STRAY = compile_late("[\udc80-\udcff]")  # a byte that isn't UTF-8, as Python keeps it in text
 _UNKNOWN = "\\ufffd"
 _OLD_BOOLS = {
     spelling
     for word in ("y", "yes", "on", "n", "no", "off")
     for spelling in (word, word.title(), word.upper())
 }
-_BASE60 = late(r"^[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?$")
-_DATE = late(
+_BASE60 = compile_late(r"^[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?$")
+_DATE = compile_late(
     r"^\d{4}-\d{1,2}-\d{1,2}"
     r"(?:(?:[Tt]|[ ])\d{1,2}:\d{1,2}:\d{1,2}(?:\.\d+)?(?:Z|[-+]\d{2}:\d{2})?)?$"
 )

@@ -38,7 +38,7 @@ from sampan.compose.model.attributes import (
     VolumeMount,
 )
 from sampan.compose.model.scalars import Bytes, Duration, Float32
-from sampan.lib.records import Record as BaseRecord
+from sampan.lib.records import LightRecord as BaseRecord
 
 
 class ComposeService(ModelRecord, frozen=True, kw_only=True):

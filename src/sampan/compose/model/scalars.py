@@ -10,13 +10,13 @@ import re
 import struct
 
 from sampan.errors import InvalidArgument
-from sampan.lib.goduration import UNITS_NS, format_duration, parse_duration_ns
-from sampan.lib.latepattern import late
+from sampan.lib.go.goduration import UNITS_NS, format_duration, parse_duration_ns
+from sampan.lib.latepattern import compile_late
 
-_SIZE = late(r"^(\d+(?:\.\d+)?)\s*([bkmgtp]?)(?:i?b)?$", re.IGNORECASE)
+_SIZE = compile_late(r"^(\d+(?:\.\d+)?)\s*([bkmgtp]?)(?:i?b)?$", re.IGNORECASE)
 _UNITS = {"": 1, "b": 1, "k": 2**10, "m": 2**20, "g": 2**30, "t": 2**40, "p": 2**50}
 _STEPS_NS = {**UNITS_NS, "d": 24 * UNITS_NS["h"], "w": 7 * 24 * UNITS_NS["h"]}
-_DURATION = late(r"^[-+]?(?:\d+(?:\.\d*)?(?:ns|us|µs|μs|ms|s|m|h|d|w))+$")
+_DURATION = compile_late(r"^[-+]?(?:\d+(?:\.\d*)?(?:ns|us|µs|μs|ms|s|m|h|d|w))+$")
 
 
 class BadSize(InvalidArgument):

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from enum import StrEnum
 
 from sampan.compose.plan.observe import ObservedContainer
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 
 class ActionKind(StrEnum):
@@ -34,7 +34,7 @@ class Subject(StrEnum):
     CONTAINER = "container"
 
 
-class PlanAction(Record, frozen=True, kw_only=True):
+class PlanAction(LightRecord, frozen=True, kw_only=True):
     """One change. `name` is the object's name on the engine, `key` its key in the files.
 
     `container` is the existing one that is changed or replaced. An `optional` action may fail, such
@@ -56,7 +56,7 @@ class PlanAction(Record, frozen=True, kw_only=True):
         return f"{self.kind} {self.subject} {self.name}"
 
 
-class ProjectPlan(Record, frozen=True, kw_only=True):
+class ProjectPlan(LightRecord, frozen=True, kw_only=True):
     """Actions in an order in which they could be done one by one, and the orphans that stay."""
 
     actions: tuple[PlanAction, ...] = ()

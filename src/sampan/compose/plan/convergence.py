@@ -14,8 +14,8 @@ from sampan.compose.apply.apply import Apply, ApplyOptions
 from sampan.compose.apply.conditions import (
     COMPLETED,
     RUNNING_OR_HEALTHY,
+    AwaitedContainer,
     ConditionWaiter,
-    ServiceContainer,
 )
 from sampan.compose.apply.parallel import gather
 from sampan.compose.apply.progress import Progress
@@ -26,7 +26,7 @@ from sampan.compose.plan.images import ImageChoice, list_mounted_images, plan_im
 from sampan.compose.plan.observe import ObservedProject, observe, observe_images
 from sampan.compose.plan.plan import PlanOptions, plan_up
 from sampan.errors import SampanError
-from sampan.lib.records import Record, replace
+from sampan.lib.records import LightRecord, replace
 
 
 class ImageProvider(Protocol):
@@ -41,7 +41,7 @@ class ImageProvider(Protocol):
         ...
 
 
-class UpOptions(Record, frozen=True, kw_only=True):
+class UpOptions(LightRecord, frozen=True, kw_only=True):
     """All options of one `up`."""
 
     images: ImageChoice = ImageChoice()
@@ -49,7 +49,7 @@ class UpOptions(Record, frozen=True, kw_only=True):
     apply: ApplyOptions = ApplyOptions()
 
 
-class DryRun(Record, frozen=True):
+class DryRun(LightRecord, frozen=True):
     """The result of a dry run: the actions on images, and the plan."""
 
     images: tuple[PlanAction, ...]
@@ -129,7 +129,7 @@ def wait_running(
     api: EngineApi,
     project: Project,
     progress: Progress,
-    members: dict[str, list[ServiceContainer]],
+    members: dict[str, list[AwaitedContainer]],
     timeout_s: float,
 ) -> None:
     """Wait until every service is running or healthy, or completed if another depends on that."""

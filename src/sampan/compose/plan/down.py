@@ -10,7 +10,7 @@ from functools import partial
 
 from sampan.client.errors import EngineError
 from sampan.compose.api import EngineApi, Json
-from sampan.compose.apply.lifecycle import ContainerVerbs, act_in_order, map_dependencies
+from sampan.compose.apply.lifecycle import ProjectContainerVerbs, act_in_order, map_dependencies
 from sampan.compose.apply.parallel import UNLIMITED, gather
 from sampan.compose.apply.progress import Progress, StepReporter
 from sampan.compose.apply.translate import name_image
@@ -24,14 +24,14 @@ from sampan.compose.plan.observe import (
     read_network,
     read_volume,
 )
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 CONFLICT = 409
 FORBIDDEN = 403
 ALL, LOCAL = "all", "local"
 
 
-class DownOptions(Record, frozen=True, kw_only=True):
+class DownOptions(LightRecord, frozen=True, kw_only=True):
     """Options of `down`; `images` is "", "local" (those without a name of their own) or "all"."""
 
     services: frozenset[str] = frozenset()
@@ -42,7 +42,7 @@ class DownOptions(Record, frozen=True, kw_only=True):
     parallel: int = UNLIMITED
 
 
-class Present(Record, frozen=True, kw_only=True):
+class Present(LightRecord, frozen=True, kw_only=True):
     """The existing objects that `down` may remove: networks, volumes and images by name."""
 
     containers: tuple[ObservedContainer, ...] = ()
@@ -162,7 +162,7 @@ class Down:
         self._progress = progress
         self._project = project
         self._options = options
-        self._verbs = ContainerVerbs(api, progress, project, timeout_s=options.timeout_s)
+        self._verbs = ProjectContainerVerbs(api, progress, project, timeout_s=options.timeout_s)
 
     def run(self, plan: ProjectPlan) -> None:
         """Remove the containers, then the other objects. Raises the first failure."""

@@ -13,8 +13,8 @@ from sampan.compose.model.scalars import Duration
 from sampan.compose.plan.actions import ActionKind, PlanAction, Subject
 from sampan.compose.plan.observe import ObservedImage
 from sampan.errors import InvalidArgument
-from sampan.lib.gotime import NANOS, parse_ns
-from sampan.lib.records import Record, replace
+from sampan.lib.go.gotime import NANOS, parse_ns
+from sampan.lib.records import LightRecord, replace
 
 ALWAYS, MISSING, NEVER, BUILD, REFRESH = "always", "missing", "never", "build", "refresh"
 _PERIODS_S = {"daily": 86_400, "weekly": 7 * 86_400}
@@ -26,7 +26,7 @@ class BadPullPolicy(InvalidArgument):
         super().__init__(f'service "{service}": unknown pull_policy "{policy}"')
 
 
-class ImageChoice(Record, frozen=True, kw_only=True):
+class ImageChoice(LightRecord, frozen=True, kw_only=True):
     """The flags on images; `pull` overrides the services' policies unless it is empty."""
 
     pull: str = ""

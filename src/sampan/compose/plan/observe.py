@@ -12,12 +12,12 @@ from sampan.compose.api import EngineApi, Json
 from sampan.compose.apply.parallel import gather
 from sampan.compose.model import labels as names
 from sampan.compose.model.model import Project
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 RUNNING = "running"
 
 
-class ObservedContainer(Record, frozen=True, kw_only=True):
+class ObservedContainer(LightRecord, frozen=True, kw_only=True):
     """One container of the project; `networks` are ids, `volumes` names of mounted volumes."""
 
     id: str
@@ -55,19 +55,19 @@ def strip_project(name: str, project: str) -> str:
     return name.removeprefix(f"{project}-").removeprefix(f"{project}_")
 
 
-class ObservedNetwork(Record, frozen=True, kw_only=True):
+class ObservedNetwork(LightRecord, frozen=True, kw_only=True):
     name: str
     id: str
     labels: Mapping[str, str]
     containers: frozenset[str] = frozenset()
 
 
-class ObservedVolume(Record, frozen=True, kw_only=True):
+class ObservedVolume(LightRecord, frozen=True, kw_only=True):
     name: str
     labels: Mapping[str, str]
 
 
-class ObservedImage(Record, frozen=True, kw_only=True):
+class ObservedImage(LightRecord, frozen=True, kw_only=True):
     """An image; `volumes` are the paths that it declares as volumes."""
 
     id: str
@@ -77,7 +77,7 @@ class ObservedImage(Record, frozen=True, kw_only=True):
     pulled: str = ""
 
 
-class ObservedProject(Record, frozen=True, kw_only=True):
+class ObservedProject(LightRecord, frozen=True, kw_only=True):
     """A project's objects: networks and volumes by real name, images by requested reference."""
 
     containers: tuple[ObservedContainer, ...] = ()

@@ -27,7 +27,7 @@ from sampan.compose.plan.ordering import (
 )
 from sampan.compose.plan.resources import plan_resources
 from sampan.errors import InvalidArgument
-from sampan.lib.records import Record, replace
+from sampan.lib.records import LightRecord, replace
 
 
 class Recreate(StrEnum):
@@ -45,7 +45,7 @@ class FixedNameScaled(InvalidArgument):
         )
 
 
-class PlanOptions(Record, frozen=True, kw_only=True):
+class PlanOptions(LightRecord, frozen=True, kw_only=True):
     """Options of a plan. `selected` are the named services (empty: all), the rest dependencies.
 
     Containers of `untouched` services stay as they are, but networks and volumes are made for them.

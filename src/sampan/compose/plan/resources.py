@@ -11,7 +11,7 @@ from sampan.compose.model.model import ComposeNetwork, ComposeVolume, Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, Subject
 from sampan.compose.plan.observe import ObservedNetwork, ObservedProject, ObservedVolume
 from sampan.errors import Conflict, NotFound
-from sampan.lib.records import Record
+from sampan.lib.records import LightRecord
 
 BUILT_IN = frozenset({"none", "host", "bridge", "default"})
 
@@ -33,7 +33,7 @@ class WrongNetworkLabel(Conflict):
         )
 
 
-class ResourcePlan(Record, frozen=True):
+class ResourcePlan(LightRecord, frozen=True):
     actions: tuple[PlanAction, ...]
     warnings: tuple[str, ...]
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from sampan.compose.load.failures import BadKey
-from sampan.compose.model.attributes import ResourceAmounts, UpdateConfig
+from sampan.compose.model.attributes import ComposeResourceAmounts, UpdateConfig
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.stack.container import (
     add_stack_label,
@@ -129,7 +129,7 @@ def _translate_resources(service: ComposeService) -> Json:
     return {key: value for key, value in parts.items() if value}
 
 
-def _translate_amounts(amounts: ResourceAmounts | None) -> Json:
+def _translate_amounts(amounts: ComposeResourceAmounts | None) -> Json:
     if amounts is None:
         return {}
     found: Json = {

@@ -7,10 +7,10 @@ from typing import Protocol
 from sampan.builder import progress
 from sampan.builder.progress import Emit
 from sampan.engine.builds.source_policy import ImageFacts, SourcePolicy
-from sampan.engine.images.pull import Puller
+from sampan.engine.images.remote.pull import Puller
 from sampan.errors import NotFound, Unavailable
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
-from sampan.lib.workers import Workers
 from sampan.oci import image_config
 from sampan.oci.platform import Platform, PlatformMismatch, serves
 from sampan.oci.reference import Reference, parse_reference

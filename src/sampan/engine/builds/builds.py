@@ -17,11 +17,14 @@ from pathlib import Path
 
 from sampan.builder.build import Builder
 from sampan.builder.build_spec import BuildSpec
-from sampan.builder.cache import BuildCache, CacheFrom, StepCache
-from sampan.builder.cache_import import CacheWithImports, ImportedCache
-from sampan.builder.cache_mounts import CacheMounts
-from sampan.builder.cache_space import CacheSpace, get_cache_space
-from sampan.builder.context import (
+from sampan.builder.cache.imports import CacheWithImports, ImportedCache
+from sampan.builder.cache.mounts import CacheMounts
+from sampan.builder.cache.records import BuildCache, CacheFrom, StepCache
+from sampan.builder.cache.space import CacheSpace, get_cache_space
+from sampan.builder.dockerfile.ignore import IgnoreRules
+from sampan.builder.dockerfile.stages import Dockerfile, parse_dockerfile
+from sampan.builder.executor import StepExecutor
+from sampan.builder.files.context import (
     ContextFileMissing,
     ContextTree,
     make_single_file,
@@ -29,20 +32,17 @@ from sampan.builder.context import (
     read_directory,
     read_ignore_rules,
 )
-from sampan.builder.context_copies import ContextCopies
-from sampan.builder.directory import DirectoryTree
-from sampan.builder.dockerfile.ignore import IgnoreRules
-from sampan.builder.dockerfile.stages import Dockerfile, parse_dockerfile
-from sampan.builder.executor import StepExecutor
+from sampan.builder.files.context_copies import ContextCopies
+from sampan.builder.files.directory import DirectoryTree
 from sampan.builder.lower.scope import list_unused_arguments
 from sampan.builder.ops.source import GivenContext
 from sampan.builder.results import ImageState
 from sampan.builder.workspace import Workspaces
 from sampan.engine.builds.bases import CredentialSource, GivenCredentials, StoredBases
 from sampan.engine.builds.caches import INLINE, BuildCaches, CacheOption
+from sampan.engine.builds.classic_stream import Message, make_stream_message
 from sampan.engine.builds.messages import ClassicProgress, read_build
 from sampan.engine.builds.remote import UrlDownloader
-from sampan.engine.builds.rendering import Message, make_stream_message
 from sampan.engine.builds.request import (
     DEFAULT_DOCKERFILE,
     KEEP_GIT_ARGUMENT,
@@ -51,15 +51,15 @@ from sampan.engine.builds.request import (
 )
 from sampan.engine.builds.source_policy import SourcePolicy
 from sampan.engine.images.events import ImageEvents
-from sampan.engine.images.pull import Puller
+from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.tag import Tagger
 from sampan.errors import InvalidArgument
-from sampan.lib.bridge import consumed
-from sampan.lib.cleanup import shielded
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.concurrency.thread_streams import stream_to_thread
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
-from sampan.lib.tarstream import CorruptTar
-from sampan.lib.workers import Workers
+from sampan.lib.tar.reader import CorruptTar
 from sampan.linux import mounts
 from sampan.oci.digest import Digest
 from sampan.store.content import ContentStore
@@ -280,7 +280,7 @@ class Builds:
         try:
             yield path
         finally:
-            await shielded(lambda: self.workers.run(shutil.rmtree, path), what="build scratch")
+            await run_shielded(lambda: self.workers.run(shutil.rmtree, path), what="build scratch")
 
     async def _read_context(
         self,
@@ -293,7 +293,7 @@ class Builds:
         name = request.dockerfile
         if not request.remote:
             read = partial(read_context, scratch=scratch)
-            return await consumed(body, read), name
+            return await stream_to_thread(body, read), name
         async for _ in body:
             pass
         keep = is_true(request.build_args.get(KEEP_GIT_ARGUMENT))

@@ -10,22 +10,22 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 
-from sampan.builder.cache_document import (
+from sampan.builder.cache.document import (
     CONFIG_TYPE,
     MAX_BYTES,
     decode,
     extract_inline_cache,
 )
-from sampan.builder.cache_history import ImageHistory
-from sampan.builder.cache_import import DocumentCache, ImportedCache
-from sampan.engine.images.fetch_layers import LayerFetcher
+from sampan.builder.cache.history import ImageHistory
+from sampan.builder.cache.imports import DocumentCache, ImportedCache
 from sampan.engine.images.layers import LayersHere
-from sampan.engine.images.push_layers import LayerPusher
-from sampan.engine.images.pushed_blobs import PushedBlobs
+from sampan.engine.images.remote.fetch_layers import LayerFetcher
+from sampan.engine.images.remote.push_layers import LayerPusher
+from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.errors import Unsupported
+from sampan.lib.concurrency.tasks import TaskGroup
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.tasks import TaskGroup
-from sampan.lib.workers import Workers
 from sampan.oci import image_config, mediatypes
 from sampan.oci import manifest as manifests
 from sampan.oci.descriptor import Descriptor
@@ -37,7 +37,7 @@ from sampan.oci.reference import Reference
 from sampan.registry.client import PUSH, Registries, Repository
 from sampan.registry.keychain import Credentials
 from sampan.registry.pusher import BlobPusher
-from sampan.registry.resolver import Resolver, fetch_manifest, fetch_small
+from sampan.registry.resolver import ManifestResolver, fetch_manifest, fetch_small
 from sampan.store.content import ContentStore
 from sampan.store.image_records import Image, LocalLayer
 from sampan.store.leases import Lease
@@ -115,7 +115,9 @@ class RegistryCaches:
 
         `get` finds images that are here. Raises the registry's failure, BadCacheDocument.
         """
-        repository, blob = await Resolver(self.registries).top(reference, credentials=credentials)
+        repository, blob = await ManifestResolver(self.registries).top(
+            reference, credentials=credentials
+        )
         found = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
         if isinstance(found, Index):
             if any(one.mediaType == _BUILDKITS for one in found.manifests):

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from sampan.engine.builds.prune_wish import PruneWish
 from sampan.engine.images.listing import parse_until
 from sampan.errors import InvalidArgument
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.wire import filters as wire_filters
 from sampan.wire.filters import Filters
 

@@ -7,7 +7,7 @@ when the cache is wanted again. Nothing is trusted: every blob is hashed when it
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Protocol
 
-from sampan.builder.cache_document import (
+from sampan.builder.cache.document import (
     CONFIG_TYPE,
     MAX_BYTES,
     BadCacheDocument,
@@ -15,9 +15,14 @@ from sampan.builder.cache_document import (
     decode,
 )
 from sampan.engine.images.layers import LayersHere
-from sampan.lib.bridge import Readable, Writable, consumed, produced
+from sampan.lib.concurrency.thread_streams import (
+    BlockingSink,
+    BlockingSource,
+    stream_from_thread,
+    stream_to_thread,
+)
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
 from sampan.oci import manifest as manifests
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
@@ -63,12 +68,12 @@ async def copy_blob(
 ) -> None:
     """Copy a blob from the engine's content store into `store`."""
 
-    def write(out: Writable) -> None:
+    def write(out: BlockingSink) -> None:
         with content.open(blob.digest) as source:
             while data := source.read(_CHUNK):
                 out.write(data)
 
-    await store.write(blob.digest, blob.size, produced(write))
+    await store.write(blob.digest, blob.size, stream_from_thread(write))
 
 
 async def read_store(store: BlobStore, manifest: Digest) -> CacheDocument:
@@ -120,10 +125,10 @@ class StoreLayers:
         return tuple(one or layer for one, layer in zip(present, layers, strict=True))
 
     async def _fetch(self, layer: Descriptor) -> None:
-        def take(source: Readable) -> None:
+        def take(source: BlockingSource) -> None:
             with self.content.writer() as writer:
                 while data := source.read(_CHUNK):
                     writer.write(data)
                 writer.commit(layer.digest, layer.size)
 
-        await consumed(self.store.pieces(layer.digest), take)
+        await stream_to_thread(self.store.pieces(layer.digest), take)

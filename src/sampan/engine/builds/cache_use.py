@@ -18,21 +18,21 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.builder.cache import BuildCache, CachedStep
-from sampan.builder.cache_mounts import CacheMountInfo, CacheMounts
-from sampan.builder.context_copies import ContextCopies, ContextCopyInfo
+from sampan.builder.cache.mounts import CacheMountInfo, CacheMounts
+from sampan.builder.cache.records import BuildCache, CachedStep
+from sampan.builder.files.context_copies import ContextCopies, ContextCopyInfo
 from sampan.engine.builds.prune_wish import PruneWish
 from sampan.engine.events import EventLog
-from sampan.engine.images.layers import chains_of
+from sampan.engine.images.layers import list_chain_ids
 from sampan.engine.images.remove import Garbage
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import NotFound
-from sampan.lib import gotime
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
-from sampan.lib.workers import Workers
+from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
 from sampan.store.content import ContentStore
-from sampan.store.disk import allocated_bytes
+from sampan.store.disk import measure_allocated
 from sampan.store.images import Image, ImageStore
 from sampan.store.snapshots import Snapshotter
 from sampan.wire.filters import Filters
@@ -135,7 +135,7 @@ class BuildCacheUse:
         entries = self.cache.entries()
         images = {image.id: image for image in self.images.list()}
         kept = self._find_kept(images, contained)
-        shared = {chain for one in kept for chain in chains_of(images[one].spec)}
+        shared = {chain for one in kept for chain in list_chain_ids(images[one].spec)}
         makers = {entry.image: key for key, entry in entries.items()}
         chains = {image.chain_id for image in images.values()}
         self._layers = {chain: size for chain, size in self._layers.items() if chain in chains}
@@ -195,9 +195,9 @@ class BuildCacheUse:
         if image.chain_id is None or not history or history[-1].empty_layer:
             return 0
         if image.chain_id not in self._layers:
-            size_bytes = allocated_bytes(self.content.path(image.layers[-1].digest))
+            size_bytes = measure_allocated(self.content.path(image.layers[-1].digest))
             with suppress(NotFound):
-                size_bytes += allocated_bytes(self.snapshots.upper(image.chain_id).parent)
+                size_bytes += measure_allocated(self.snapshots.upper(image.chain_id).parent)
             self._layers[image.chain_id] = size_bytes
         return self._layers[image.chain_id]
 
@@ -237,7 +237,7 @@ def choose(
             continue
         if wish.unused_for_ns and record.used_ns > now_ns - wish.unused_for_ns:
             continue
-        if not matches(record, wish.filters):
+        if not is_match(record, wish.filters):
             continue
         chosen.append(record)
         total -= record.freed_bytes
@@ -254,7 +254,7 @@ def _check(filters: Filters) -> None:
     filters.check_keys(_FILTERS)
 
 
-def matches(record: CacheRecord, filters: Filters) -> bool:
+def is_match(record: CacheRecord, filters: Filters) -> bool:
     """Return whether a record passes the filters, apart from those by age."""
     switches = {"inuse": record.in_use, "shared": record.shared, "private": not record.shared}
     for name, value in switches.items():

@@ -17,8 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
-from sampan.builder.cache import SolvedStep
-from sampan.builder.cache_document import (
+from sampan.builder.cache.document import (
     BadCacheDocument,
     CacheDocument,
     encode,
@@ -27,8 +26,9 @@ from sampan.builder.cache_document import (
     make_cache_document,
     select_final_steps,
 )
-from sampan.builder.cache_history import ImageHistory
-from sampan.builder.cache_import import DocumentCache, ImportedCache
+from sampan.builder.cache.history import ImageHistory
+from sampan.builder.cache.imports import DocumentCache, ImportedCache
+from sampan.builder.cache.records import SolvedStep
 from sampan.builder.results import ImageState
 from sampan.engine.builds.bases import CredentialSource
 from sampan.engine.builds.cache_registry import RegistryCaches
@@ -36,19 +36,19 @@ from sampan.engine.builds.cache_store import StoreLayers, StoreOf, read_store, w
 from sampan.engine.builds.layer_form import parse_form
 from sampan.engine.images.layers import LayersHere
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unsupported
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
-from sampan.lib.gobool import BOOLEANS
-from sampan.lib.workers import Workers
+from sampan.lib.go.gobool import BOOLEANS
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.image_config import ImageSpec
 from sampan.oci.reference import parse_reference
-from sampan.store.compress import Form, pack
 from sampan.store.content import ContentStore
-from sampan.store.decompress import Compression
 from sampan.store.image_records import LocalLayer
 from sampan.store.images import ImageStore
 from sampan.store.leases import Lease, Leases
+from sampan.store.trees.compress import Form, pack
+from sampan.store.trees.decompress import Compression
 
 INLINE, REGISTRY, LOCAL = "inline", "registry", "local"
 _MODES = frozenset({"min", "max"})

@@ -11,7 +11,7 @@ scheme alone ("basic") beside a token, BuildKit's code as the whole value: both 
 import base64
 from urllib.parse import urlsplit
 
-from sampan.builder.given_secrets import BuildSecrets
+from sampan.builder.secrets import BuildSecrets
 from sampan.errors import InvalidArgument
 
 _ANYBODY = "x-access-token"  # what GitHub, GitLab and others take beside a token

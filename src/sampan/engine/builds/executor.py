@@ -29,35 +29,35 @@ from sampan.builder.executor import (
     StepSession,
 )
 from sampan.builder.parallelism import StepSlots
-from sampan.engine.builds.held import HeldTasks, MonitoredContainer
-from sampan.engine.builds.insecure import list_insecure_devices
+from sampan.engine.builds.insecure_devices import list_insecure_devices
+from sampan.engine.builds.monitored_containers import HeldTasks, MonitoredContainer
 from sampan.engine.builds.network import BuildNetwork, FindProcess, StepNetwork
-from sampan.engine.builds.shown_files import ShownFiles, hide_below
 from sampan.engine.builds.step_output import OutputPump
+from sampan.engine.builds.userns_mounts import ShownFiles, hide_below
 from sampan.engine.containers.create.validate import check_extra_host
-from sampan.engine.containers.run.spec_mounts import with_locked_options
-from sampan.lib.cleanup import shielded
+from sampan.engine.containers.spec.mounts import with_locked_options
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
-from sampan.lib.workers import Workers
 from sampan.linux.cgroup_mounts import HierarchyMounts
 from sampan.linux.nulldevice import open_null
 from sampan.linux.userns import UserNamespace
-from sampan.network.service import NetworkService
-from sampan.runtime import apparmor, limits, seccomp
-from sampan.runtime.facts import HostFacts
-from sampan.runtime.launch_errors import launch_failed
+from sampan.network.service import NodeNetworking
+from sampan.runtime.launch_errors import make_launch_error
 from sampan.runtime.runtimes import RuntimeProgram, Runtimes
-from sampan.runtime.spec_builder import (
+from sampan.runtime.spec import apparmor, limits, seccomp
+from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.spec_builder import (
     SpecInput,
     SpecMount,
     SpecNamespaces,
     build_process,
     build_spec,
-    given_capabilities,
+    list_capabilities,
 )
+from sampan.runtime.spec.users import resolve_user
 from sampan.runtime.tasks import TaskService
-from sampan.runtime.users import resolve_user
 from sampan.wire.containers import HostSettings
 
 _BIND = ("rbind", "rprivate")
@@ -72,10 +72,10 @@ class BuildExecutor:
     def __init__(
         self,
         *,
-        networks: NetworkService,
+        networks: NodeNetworking,
         find_process: FindProcess,
         runtimes: Runtimes,
-        facts: HostFacts,
+        facts: HostLimits,
         programs: seccomp.SeccompPrograms,
         workers: Workers,
         root: Path,
@@ -108,7 +108,7 @@ class BuildExecutor:
         limits.check(host, self._facts)
         for entry in host.ExtraHosts or ():
             check_extra_host(entry)
-        return self._open_session(limits.with_defaults(host))
+        return self._open_session(limits.fill_defaults(host))
 
     async def clean(self) -> None:
         """Kill the steps of a dead daemon and remove their files. Call it at start."""
@@ -152,7 +152,7 @@ class BuildExecutor:
             try:
                 yield container
             finally:
-                await shielded(container.close, what="a client's container")
+                await run_shielded(container.close, what="a client's container")
 
     @asynccontextmanager
     async def _reserve_bundle(self, step: ExecStep) -> AsyncIterator[tuple[Path, ExecStep]]:
@@ -163,7 +163,9 @@ class BuildExecutor:
                 step = await self._workers.run(self._shown.show, step)
             yield bundle, step
         finally:
-            await shielded(lambda: self._workers.run(self._put_away, bundle), what="step bundle")
+            await run_shielded(
+                lambda: self._workers.run(self._put_away, bundle), what="step bundle"
+            )
 
     def _put_away(self, bundle: Path) -> None:
         shutil.rmtree(bundle, ignore_errors=True)
@@ -242,9 +244,9 @@ class BuildExecutor:
 
     def _resolve_seccomp(self, host: HostSettings) -> dict[str, Any]:
         return seccomp.resolve(
-            seccomp.default_profile(),
+            seccomp.load_default_profile(),
             machine=self._facts.machine,
-            capabilities=given_capabilities(host, self._facts),
+            capabilities=list_capabilities(host, self._facts),
             kernel=self._facts.kernel,
         )
 
@@ -275,11 +277,11 @@ class BuildExecutor:
         try:
             code = await following.end()
         except BaseException:
-            await shielded(lambda: self._kill(process, step.id), what="cancelled build step")
+            await run_shielded(lambda: self._kill(process, step.id), what="cancelled build step")
             raise
         said = log.read_text(errors="replace") if code and log.exists() else ""
         if said.strip():
-            raise launch_failed(said, runtime=self._runtime.name, command=step.argv[0])
+            raise make_launch_error(said, runtime=self._runtime.name, command=step.argv[0])
         await following.release()
         return code if code >= 0 else 128 - code
 

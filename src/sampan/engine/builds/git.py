@@ -18,14 +18,14 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from sampan.builder.git_url import GitUrl, is_commit
-from sampan.builder.given_secrets import Lent
+from sampan.builder.secrets import ClientSecrets
 from sampan.engine.builds.credentials import find_git_authorization
 from sampan.errors import InvalidArgument, NotFound, Unavailable, Unsupported
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.git import Git, GitFailed
-from sampan.lib.git import GitMissing as ProgramMissing
+from sampan.lib.git import GitNotInstalled as ProgramMissing
 from sampan.lib.ids import random_id
-from sampan.lib.urlsecrets import hide_credentials
-from sampan.lib.workers import Workers
+from sampan.lib.web.url_secrets import hide_credentials
 from sampan.linux.beneath import resolve_beneath
 
 _SHALLOW = ("--depth", "1")
@@ -73,7 +73,7 @@ class SubdirMissing(InvalidArgument):
 class GitClones:
     """Clones below the scratch directory of one build, with which they go away."""
 
-    def __init__(self, scratch: Path, workers: Workers, lent: Lent) -> None:
+    def __init__(self, scratch: Path, workers: Workers, lent: ClientSecrets) -> None:
         self._scratch = scratch
         self._workers = workers
         self._lent = lent

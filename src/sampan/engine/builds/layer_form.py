@@ -10,9 +10,9 @@ estargz and nydus are refused by name. Pure.
 from collections.abc import Mapping
 
 from sampan.errors import InvalidArgument
-from sampan.lib.gobool import BOOLEANS
-from sampan.store.compress import Form
-from sampan.store.decompress import Compression
+from sampan.lib.go.gobool import BOOLEANS
+from sampan.store.trees.compress import Form
+from sampan.store.trees.decompress import Compression
 
 COMPRESSIONS = {
     "gzip": Compression.GZIP,

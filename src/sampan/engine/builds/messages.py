@@ -16,10 +16,10 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 
 from sampan.builder import progress
 from sampan.engine.builds.backpressure import ReaderPace
-from sampan.engine.builds.rendering import EventRenderer, Message, make_error_message
-from sampan.engine.images.reporting import StorageFailed
+from sampan.engine.builds.classic_stream import EventRenderer, Message, make_error_message
+from sampan.engine.images.progress import StorageFailed
 from sampan.errors import Internal, SampanError
-from sampan.lib.tasks import read_while
+from sampan.lib.concurrency.tasks import read_while
 
 log = logging.getLogger(__name__)
 

@@ -13,8 +13,8 @@ from pathlib import Path
 
 from sampan.engine.containers.create.validate import resolve_extra_hosts
 from sampan.engine.containers.registry import ContainerRegistry
-from sampan.engine.containers.run.networking import running_target
-from sampan.lib.cleanup import shielded
+from sampan.engine.containers.run.networking import get_running_target
+from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import random_id, short
 from sampan.linux.beneath import open_beneath
@@ -28,7 +28,7 @@ from sampan.network.model import (
 )
 from sampan.network.names import files
 from sampan.network.names.host_resolver import read_host_resolv_conf
-from sampan.network.service import NetworkService
+from sampan.network.service import NodeNetworking
 from sampan.wire.containers import HostSettings
 
 _HOST_HOSTS = Path("/etc/hosts")
@@ -43,7 +43,7 @@ def make_finder(registry: ContainerRegistry) -> FindProcess:
     """Return a function that finds a running container's pid, or raises NotFound or Conflict."""
 
     def find(name: str) -> int:
-        return running_target(registry, name, "network").state.pid
+        return get_running_target(registry, name, "network").state.pid
 
     return find
 
@@ -63,7 +63,7 @@ class BuildNetwork:
 
     def __init__(
         self,
-        networks: NetworkService,
+        networks: NodeNetworking,
         host: HostSettings,
         find_process: FindProcess,
         make: MakeNetns | None = None,
@@ -94,7 +94,7 @@ class BuildNetwork:
 
     async def close(self) -> None:
         if self._begun:
-            await shielded(
+            await run_shielded(
                 lambda: self._networks.destroy_sandbox(self._sandbox_id), what="build sandbox"
             )
 
@@ -105,13 +105,15 @@ class BuildNetwork:
             hosts = _HOST_HOSTS.read_text(errors="replace") if _HOST_HOSTS.exists() else ""
             hosts += "".join(f"{address}\t{name}\n" for name, address in extra)
         else:
-            hosts = files.hosts_file(
+            hosts = files.render_hosts(
                 hostname=hostname, addresses=joined.addresses, extra_hosts=extra
             )
         return {
-            "hostname": files.hostname_file(hostname),
+            "hostname": files.render_hostname(hostname),
             "hosts": hosts,
-            "resolv.conf": files.resolv_conf(read_host_resolv_conf(), embedded=joined.embedded),
+            "resolv.conf": files.render_resolv_conf(
+                read_host_resolv_conf(), embedded=joined.embedded
+            ),
             **joined.files,
         }
 

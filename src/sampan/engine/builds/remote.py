@@ -1,6 +1,6 @@
 """Downloads of builds: ADD of a URL or a repository, and remote contexts.
 
-Repositories are git.py's. A URL is a plain GET (lib/webget.py), with no credentials but those
+Repositories are git.py's. A URL is a plain GET (lib/web/download.py), with no credentials but those
 in it and those that the build's client lends. A file goes to the build's scratch directory and away
 with it.
 """
@@ -12,18 +12,18 @@ from urllib.parse import unquote, urlsplit
 
 import aiohttp
 
-from sampan.builder.fetched import Downloaded, digest_file
+from sampan.builder.files.remote_sources import Downloaded, digest_file
 from sampan.builder.git_url import GitUrl, parse_git_url
-from sampan.builder.given_secrets import Lent
+from sampan.builder.secrets import ClientSecrets
 from sampan.engine.builds.credentials import find_web_authorization
 from sampan.engine.builds.git import GitClones
 from sampan.engine.builds.source_policy import SourcePolicy
 from sampan.errors import InvalidArgument, Unavailable
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import random_id
-from sampan.lib.urlsecrets import hide_credentials
-from sampan.lib.webfailures import reason_of
-from sampan.lib.webget import open_url
-from sampan.lib.workers import Workers
+from sampan.lib.web.download import open_url
+from sampan.lib.web.failures import describe_failure
+from sampan.lib.web.url_secrets import hide_credentials
 
 CONNECT_S = 30.0
 READ_S = 300.0
@@ -53,13 +53,13 @@ class UrlDownloader:
         self,
         scratch: Path,
         workers: Workers,
-        lent: Lent | None = None,
+        lent: ClientSecrets | None = None,
         policy: SourcePolicy | None = None,
     ) -> None:
         self._policy = policy
         self._workers = workers
         self._scratch = scratch
-        self._lent = lent or Lent()
+        self._lent = lent or ClientSecrets()
         self._clones = GitClones(scratch, workers, self._lent)
 
     async def download(self, url: str) -> Downloaded:
@@ -122,7 +122,7 @@ class UrlDownloader:
                         out.write(chunk)
                 return response.headers.get("Last-Modified", "")
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            raise RemoteFailed(url, reason_of(error)) from error
+            raise RemoteFailed(url, describe_failure(error)) from error
 
 
 def _parse_time_ns(modified: str) -> int:

@@ -12,7 +12,7 @@ import msgspec
 
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
-from sampan.lib.gobool import BOOLEANS
+from sampan.lib.go.gobool import BOOLEANS
 from sampan.oci.platform import Platform, parse_platform
 from sampan.oci.reference import Reference, parse_reference
 from sampan.registry.keychain import Credentials

@@ -11,7 +11,7 @@ from typing import Protocol
 from sampan.builder.git_url import GitUrl
 from sampan.errors import Denied
 from sampan.lib.dataclass import dataclass
-from sampan.lib.urlsecrets import hide_credentials
+from sampan.lib.web.url_secrets import hide_credentials
 from sampan.oci.platform import Platform
 from sampan.oci.reference import Reference
 

@@ -4,7 +4,7 @@ import asyncio
 from asyncio.subprocess import Process
 
 from sampan.builder.executor import OnOutput, Talk
-from sampan.lib.tasks import TaskGroup
+from sampan.lib.concurrency.tasks import TaskGroup
 
 _CHUNK = 64 << 10
 _KEPT_S = 0.05

@@ -13,7 +13,7 @@ from sampan.engine.containers.run.starts import Starts
 from sampan.errors import Conflict
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import ContainerId
-from sampan.runtime.tasks import Task
+from sampan.runtime.tasks import ContainerTask
 
 log = logging.getLogger(__name__)
 
@@ -26,7 +26,7 @@ class NotRunning(Conflict):
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class WaitOutcome:
     """The result of a wait: the exit code, and an error text if the removal failed."""
 
     exit_code: int
@@ -35,9 +35,9 @@ class Outcome:
 
 @dataclass(slots=True)
 class _Entry:
-    task: Task | None = None
-    exit_waiters: set[asyncio.Future[Outcome]] = field(default_factory=set)
-    removal_waiters: set[asyncio.Future[Outcome]] = field(default_factory=set)
+    task: ContainerTask | None = None
+    exit_waiters: set[asyncio.Future[WaitOutcome]] = field(default_factory=set)
+    removal_waiters: set[asyncio.Future[WaitOutcome]] = field(default_factory=set)
 
     @property
     def empty(self) -> bool:
@@ -51,18 +51,18 @@ class LiveContainers:
         self.starts = Starts()
         self._entries: dict[ContainerId, _Entry] = {}
 
-    def find_task(self, identifier: ContainerId) -> Task | None:
+    def find_task(self, identifier: ContainerId) -> ContainerTask | None:
         entry = self._entries.get(identifier)
         return entry.task if entry else None
 
-    def task(self, identifier: ContainerId) -> Task:
+    def task(self, identifier: ContainerId) -> ContainerTask:
         """Return the container's running task. Raises NotRunning."""
         found = self.find_task(identifier)
         if found is None:
             raise NotRunning(identifier)
         return found
 
-    def put_task(self, identifier: ContainerId, task: Task) -> None:
+    def put_task(self, identifier: ContainerId, task: ContainerTask) -> None:
         self._entries.setdefault(identifier, _Entry()).task = task
 
     def drop_task(self, identifier: ContainerId) -> None:
@@ -72,21 +72,21 @@ class LiveContainers:
 
     # --- waiters ----------------------------------------------------------------------------------
 
-    def wait_for_exit(self, identifier: ContainerId) -> asyncio.Future[Outcome]:
+    def wait_for_exit(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
         """Return a future that is done at the end of the present or next run."""
         entry = self._entries.setdefault(identifier, _Entry())
         return self._add_waiter(identifier, entry.exit_waiters)
 
-    def wait_for_removal(self, identifier: ContainerId) -> asyncio.Future[Outcome]:
+    def wait_for_removal(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
         entry = self._entries.setdefault(identifier, _Entry())
         return self._add_waiter(identifier, entry.removal_waiters)
 
-    def tell_exit(self, identifier: ContainerId, outcome: Outcome) -> None:
+    def tell_exit(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
         if (entry := self._entries.get(identifier)) is not None:
             _resolve_waiters(entry.exit_waiters, outcome)
             self._tidy(identifier)
 
-    def tell_removal(self, identifier: ContainerId, outcome: Outcome) -> None:
+    def tell_removal(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
         """End all waits for the container's removal, and for an exit that won't come."""
         if (entry := self._entries.get(identifier)) is not None:
             _resolve_waiters(entry.exit_waiters, outcome)
@@ -94,12 +94,12 @@ class LiveContainers:
             self._tidy(identifier)
 
     def _add_waiter(
-        self, identifier: ContainerId, waiters: set[asyncio.Future[Outcome]]
-    ) -> asyncio.Future[Outcome]:
-        future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self, identifier: ContainerId, waiters: set[asyncio.Future[WaitOutcome]]
+    ) -> asyncio.Future[WaitOutcome]:
+        future: asyncio.Future[WaitOutcome] = asyncio.get_running_loop().create_future()
         waiters.add(future)
 
-        def done(_: asyncio.Future[Outcome]) -> None:
+        def done(_: asyncio.Future[WaitOutcome]) -> None:
             waiters.discard(future)
             self._tidy(identifier)
 
@@ -112,7 +112,7 @@ class LiveContainers:
             del self._entries[identifier]
 
 
-def _resolve_waiters(waiters: set[asyncio.Future[Outcome]], outcome: Outcome) -> None:
+def _resolve_waiters(waiters: set[asyncio.Future[WaitOutcome]], outcome: WaitOutcome) -> None:
     for future in list(waiters):
         if not future.done():
             future.set_result(outcome)

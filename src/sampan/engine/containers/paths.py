@@ -89,7 +89,7 @@ class ContainerPaths:
     def step_cgroup(self, name: str, parent: str) -> str:
         """Return the control group of a build step: a scope only if `parent` is a slice."""
         if self.by_systemd and scopes.is_slice(parent):
-            return scopes.scope_path(parent, name)
+            return scopes.make_scope_path(parent, name)
         return join_group(parent or self.cgroup_parent, name)
 
     def shm(self, identifier: ContainerId) -> Path:

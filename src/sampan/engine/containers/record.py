@@ -19,11 +19,11 @@ from typing import Any
 
 import msgspec
 
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass, field, replace
+from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.network.endpoints import rename
-from sampan.network.model import Endpoint, PublishedPort
+from sampan.network.model import PublishedPort, SandboxEndpoint
 from sampan.oci.digest import ChainId, Digest
 from sampan.runtime.state import derive
 from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettings
@@ -56,7 +56,7 @@ class Health:
 
 
 @dataclass(frozen=True, slots=True)
-class State:
+class RunState:
     """Facts of the present run, or of the last one. 0 in a time means never."""
 
     pid: int = 0
@@ -122,16 +122,16 @@ class MountPoint:
 
 
 @dataclass(frozen=True, slots=True)
-class Attachment:
+class NetworkMembership:
     """A container's place in a network: the requested settings and, while it runs, its endpoint."""
 
     network_id: str
     asked: EndpointSettings
-    endpoint: Endpoint | None = None
+    endpoint: SandboxEndpoint | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Link:
+class ContainerLink:
     """`--link`: the container linked to, and the name under which it's known here."""
 
     container_id: ContainerId
@@ -148,11 +148,11 @@ class Container:
     config: ContainerConfig
     host: HostSettings
     argv: tuple[str, ...]
-    state: State = State()
+    state: RunState = RunState()
     mounts: tuple[MountPoint, ...] = ()
-    networks: Mapping[str, Attachment] = field(default_factory=dict)
+    networks: Mapping[str, NetworkMembership] = field(default_factory=dict)
     ports: tuple[PublishedPort, ...] = ()
-    links: tuple[Link, ...] = ()
+    links: tuple[ContainerLink, ...] = ()
     sandbox: str = ""
     log_path: str = ""
     driver: str = "overlay2"
@@ -181,7 +181,7 @@ class Container:
         return self.host.AutoRemove
 
 
-def event_attributes(container: Container, **extra: str) -> dict[str, str]:
+def make_event_attributes(container: Container, **extra: str) -> dict[str, str]:
     """Return the attributes of a container's event: labels, image, name and `extra`."""
     return {**container.labels, "image": container.image_name, "name": container.name, **extra}
 
@@ -223,13 +223,13 @@ def _from_text(kind: type, value: Any) -> Any:
 # --- changes of the state: each is one edge of the diagram above ----------------------------------
 
 
-def started(
+def mark_started(
     container: Container,
     *,
     pid: int,
     now_ns: int,
     config: ContainerConfig,
-    networks: Mapping[str, Attachment],
+    networks: Mapping[str, NetworkMembership],
     ports: tuple[PublishedPort, ...],
     sandbox: str,
     health: Health | None,
@@ -241,7 +241,7 @@ def started(
     A stop that was requested while a policy restarted the container stays requested.
     """
     before = container.state
-    state = State(
+    state = RunState(
         pid=pid,
         started_ns=now_ns,
         finished_ns=before.finished_ns,
@@ -259,7 +259,7 @@ def started(
     )
 
 
-def start_failed(container: Container, *, error: str, exit_code: int) -> Container:
+def mark_start_failed(container: Container, *, error: str, exit_code: int) -> Container:
     """Record a failed start: the status stays created or exited, and restarting ends."""
     state = replace(
         container.state,
@@ -273,7 +273,7 @@ def start_failed(container: Container, *, error: str, exit_code: int) -> Contain
     return _clear_endpoints(replace(container, state=state))
 
 
-def exited(
+def mark_exited(
     container: Container, *, exit_code: int, now_ns: int, oom_killed: bool, restarting: bool
 ) -> Container:
     """Record the end of a run; `restarting` is ignored if a user has requested a stop."""
@@ -294,7 +294,7 @@ def exited(
     return _clear_endpoints(replace(container, state=state, restart_count=count))
 
 
-def restart_awaited(container: Container, *, at_boot: bool = False, attempts: int = 0) -> Container:
+def mark_restarting(container: Container, *, at_boot: bool = False, attempts: int = 0) -> Container:
     """Mark the container as restarting, unless a user stopped it and this is no boot.
 
     Failed `attempts` count as restarts.
@@ -305,34 +305,34 @@ def restart_awaited(container: Container, *, at_boot: bool = False, attempts: in
     return replace(container, state=state, restart_count=count)
 
 
-def restart_given_up(container: Container) -> Container:
+def cancel_restart(container: Container) -> Container:
     return replace(container, state=replace(container.state, restarting=False))
 
 
-def stop_asked(container: Container) -> Container:
+def mark_stop_requested(container: Container) -> Container:
     """Mark the container as stopped by a user, so that no policy restarts it."""
     return replace(container, state=replace(container.state, manually_stopped=True))
 
 
-def start_asked(container: Container) -> Container:
+def mark_start_requested(container: Container) -> Container:
     """Mark the container as started by a user, and reset its count of restarts."""
     state = replace(container.state, manually_stopped=False, restarting=False)
     return replace(container, state=state, restart_count=0)
 
 
-def paused(container: Container, *, value: bool) -> Container:
+def set_paused(container: Container, *, value: bool) -> Container:
     return replace(container, state=replace(container.state, paused=value))
 
 
-def removing(container: Container) -> Container:
+def mark_removing(container: Container) -> Container:
     return replace(container, state=replace(container.state, removing=True))
 
 
-def removal_failed(container: Container) -> Container:
+def mark_dead(container: Container) -> Container:
     return replace(container, state=replace(container.state, removing=False, dead=True))
 
 
-def renamed(container: Container, name: str) -> Container:
+def set_name(container: Container, name: str) -> Container:
     """Give the container a new name, also in its endpoints."""
     networks = {
         network: replace(one, endpoint=one.endpoint and rename(one.endpoint, name))
@@ -345,11 +345,11 @@ def with_host(container: Container, host: HostSettings) -> Container:
     return replace(container, host=host)
 
 
-def with_links(container: Container, links: tuple[Link, ...]) -> Container:
+def with_links(container: Container, links: tuple[ContainerLink, ...]) -> Container:
     return replace(container, links=links)
 
 
-def with_network(container: Container, name: str, attachment: Attachment) -> Container:
+def with_network(container: Container, name: str, attachment: NetworkMembership) -> Container:
     return replace(container, networks={**container.networks, name: attachment})
 
 
@@ -369,6 +369,6 @@ def _clear_endpoints(container: Container) -> Container:
     return replace(container, networks=networks, ports=(), sandbox="")
 
 
-def execution_seconds(container: Container, *, now_ns: int) -> int:
+def count_run_seconds(container: Container, *, now_ns: int) -> int:
     """Return the whole seconds of the last run, for the `execDuration` of `die`."""
     return max(0, now_ns - container.state.started_ns) // gotime.NANOS

@@ -21,9 +21,9 @@ from operator import attrgetter
 from sampan.engine.containers import record
 from sampan.engine.containers.record import Container
 from sampan.errors import Conflict, InvalidArgument, NotFound, Unavailable
+from sampan.lib.concurrency.locks import KeyedLocks
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import ContainerId
-from sampan.lib.locks import KeyedLocks
-from sampan.lib.workers import Workers
 from sampan.store.metadata import Documents
 
 KIND = "container"  # of the documents
@@ -43,7 +43,7 @@ class AmbiguousId(InvalidArgument):
         super().__init__(f"Multiple IDs found with provided prefix: {prefix}")
 
 
-class NameTaken(Conflict):
+class ContainerNameTaken(Conflict):
     def __init__(self, name: str, holder: str) -> None:
         super().__init__(
             f'Conflict. The container name "/{name}" is already in use by container "{holder}". '
@@ -211,7 +211,7 @@ class ContainerRegistry:
         """Reserve a name for a container. Raises NameTaken."""
         holder = self._names.get(name)
         if holder is not None and holder != identifier:
-            raise NameTaken(name, holder)
+            raise ContainerNameTaken(name, holder)
         self._names[name] = identifier
 
     def release(self, name: str) -> None:

@@ -4,11 +4,11 @@ from typing import TypedDict
 
 from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
-from sampan.engine.containers.record import Container, event_attributes
+from sampan.engine.containers.record import Container, make_event_attributes
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
 
 
 class Shared(TypedDict):
@@ -34,5 +34,5 @@ class ContainerVerb:
     def publish(self, container: Container | None, action: str, **extra: str) -> None:
         """Publish an event of the container; nothing for None, a container that was removed."""
         if container is not None:
-            attributes = event_attributes(container, **extra)
+            attributes = make_event_attributes(container, **extra)
             self.events.publish("container", action, container.id, attributes)

@@ -10,7 +10,7 @@ from sampan.builder.dockerfile.expand import expand, expand_words
 from sampan.builder.dockerfile.source import BadInstruction
 from sampan.builder.dockerfile.stages import parse_changes
 from sampan.builder.lower.metadata import parse_ports
-from sampan.builder.lower.stage import DEFAULT_SHELL, environment, to_list
+from sampan.builder.lower.stage import DEFAULT_SHELL, format_environment, parse_environment
 from sampan.errors import InvalidArgument
 from sampan.oci.image_config import HealthSpec, ImageRunConfig
 from sampan.runtime.signals import parse_signal
@@ -56,7 +56,7 @@ class _Changing:
                 signal = self._expand(instruction.signal)
                 parse_signal(signal)
                 self._set(StopSignal=signal)
-            case kinds.User():
+            case kinds.UserInstruction():
                 self._set(User=self._expand(instruction.user))
             case kinds.Workdir():
                 path = posixpath.join("/", self.config.WorkingDir, self._expand(instruction.path))
@@ -68,19 +68,19 @@ class _Changing:
         """Apply ENV, LABEL, EXPOSE or VOLUME, which add to the present values."""
         match instruction:
             case kinds.Env():
-                variables = environment(self.config)
+                variables = parse_environment(self.config)
                 variables.update(self._expand_pairs(instruction.pairs))
-                self._set(Env=to_list(variables))
+                self._set(Env=format_environment(variables))
             case kinds.Label():
                 labels = {**(self.config.Labels or {}), **self._expand_pairs(instruction.pairs)}
                 self._set(Labels=labels)
             case kinds.Expose():
                 ports = dict(self.config.ExposedPorts or {})
                 for word in instruction.ports:
-                    for text in expand_words(word, environment(self.config), _ESCAPE):
+                    for text in expand_words(word, parse_environment(self.config), _ESCAPE):
                         ports.update({port: {} for port in parse_ports(text)})
                 self._set(ExposedPorts=ports)
-            case kinds.Volume():
+            case kinds.VolumeInstruction():
                 volumes = dict(self.config.Volumes or {})
                 volumes.update({self._expand(path): {} for path in instruction.paths})
                 self._set(Volumes=volumes)
@@ -91,12 +91,12 @@ class _Changing:
         self.config = msgspec.structs.replace(self.config, **fields)
 
     def _expand(self, word: str) -> str:
-        return expand(word, environment(self.config), _ESCAPE)
+        return expand(word, parse_environment(self.config), _ESCAPE)
 
     def _expand_pairs(self, pairs: Sequence[tuple[str, str]]) -> dict[str, str]:
         return {self._expand(name): self._expand(value) for name, value in pairs}
 
-    def _to_argv(self, command: kinds.Command) -> list[str]:
+    def _to_argv(self, command: kinds.ProgramLine) -> list[str]:
         return command.argv(tuple(self.config.Shell or DEFAULT_SHELL)) if command.words else []
 
 

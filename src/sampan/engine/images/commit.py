@@ -12,18 +12,18 @@ from sampan.engine.containers.record import Container
 from sampan.engine.images.changes import apply_changes
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.new_layer import LayerAdder
-from sampan.engine.images.reporting import StorageFailed
-from sampan.engine.images.tag import Tagger, new_name
-from sampan.lib import gotime
+from sampan.engine.images.progress import StorageFailed
+from sampan.engine.images.tag import Tagger, parse_new_name
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.tarwriter import Writable
-from sampan.lib.workers import Workers
+from sampan.lib.go import gotime
+from sampan.lib.tar.writer import Writable
 from sampan.oci.digest import Digest
 from sampan.oci.image_config import HealthSpec, History, ImageRunConfig, ImageSpec
-from sampan.runtime.placeholders import placeholders
-from sampan.store.diff import write_layer
+from sampan.runtime.placeholders import find_placeholders
 from sampan.store.images import Image, ImageStore
 from sampan.store.snapshots import Snapshotter
+from sampan.store.trees.diff import write_layer
 from sampan.wire.codec import to_plain
 from sampan.wire.containers import ContainerConfig
 
@@ -41,7 +41,7 @@ class ContainerCommit:
 
     async def commit(self, container: Container, request: CommitRequest) -> Digest:
         """Make the image, tag it if requested, and return its id. Raises InvalidArgument."""
-        reference = new_name(request.repo, request.tag) if request.repo else None
+        reference = parse_new_name(request.repo, request.tag) if request.repo else None
         own = _to_image_config(container.config)
         asked = _to_image_config(request.config) if request.config else own
         config = merge(apply_changes(asked, request.changes), own)
@@ -58,7 +58,7 @@ class ContainerCommit:
         self, container: Container, request: CommitRequest, config: ImageRunConfig
     ) -> Image:
         upper = self.snapshots.upper(container.id)
-        hidden = placeholders(upper, self.snapshots.lowers(container.id))
+        hidden = find_placeholders(upper, self.snapshots.lowers(container.id))
         parent = self.images.get(container.image_id)
         created = gotime.format_ns(gotime.now_ns())
         platform = parent.spec.platform

@@ -4,16 +4,16 @@ from collections.abc import Sequence
 
 import msgspec
 
-from sampan.engine.images.layers import chains_of, layer_size
+from sampan.engine.images.layers import list_chain_ids, measure_layer
 from sampan.engine.images.platforms import PlatformViews, describe
-from sampan.lib import gotime
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
+from sampan.lib.go import gotime
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import ChainId
 from sampan.oci.image_config import ImageRunConfig
 from sampan.store.attestations import find_statements
-from sampan.store.images import Image, ImageStore, Named
+from sampan.store.images import Image, ImageStore, NamedImage
 from sampan.store.snapshots import Snapshotter
 from sampan.wire.containers import ContainerConfig, HealthConfig
 from sampan.wire.images import (
@@ -102,7 +102,7 @@ class ImageInspector:
             Identity=self.platforms.identity(found),
         )
 
-    def _list_index_digests(self, found: Named) -> list[str]:
+    def _list_index_digests(self, found: NamedImage) -> list[str]:
         """Return the repository digests of the index that the image is one platform of."""
         top = found.top
         known = [] if top is None else self.images.tops.repositories(top)
@@ -123,7 +123,7 @@ class ImageInspector:
 
     def _history(self, name: str, platform: Platform | None) -> list[HistoryItem]:
         image = self.images.resolve(name, platform)
-        chains = iter(chains_of(image.spec))
+        chains = iter(list_chain_ids(image.spec))
         steps: list[HistoryItem] = []
         for entry in image.spec.history:
             chain = None if entry.empty_layer else next(chains, None)
@@ -133,7 +133,7 @@ class ImageInspector:
                     Created=_parse_seconds(entry.created),
                     CreatedBy=entry.created_by,
                     Id=MISSING,
-                    Size=layer_size(self.snapshots, chain) if chain else 0,
+                    Size=measure_layer(self.snapshots, chain) if chain else 0,
                 )
             )
         return self._add_ids(image, steps[::-1])

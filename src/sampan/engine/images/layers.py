@@ -11,12 +11,12 @@ from sampan.store.leases import Lease
 from sampan.store.snapshots import SnapshotNotFound, Snapshotter
 
 
-def chains_of(spec: ImageSpec) -> list[ChainId]:
+def list_chain_ids(spec: ImageSpec) -> list[ChainId]:
     """Return the chain ids of an image's layers, base first."""
     return chain_ids(spec.rootfs.diff_ids)
 
 
-def layer_size(snapshots: Snapshotter, chain: ChainId) -> int:
+def measure_layer(snapshots: Snapshotter, chain: ChainId) -> int:
     """Return the bytes of one layer without those below; 0 if it isn't unpacked here."""
     try:
         return snapshots.usage(chain).size_bytes
@@ -43,7 +43,7 @@ class LayersHere:
         `lease` keeps both kinds.
         """
         found: list[Descriptor | None] = []
-        for chain, layer in zip(chains_of(spec), layers, strict=True):
+        for chain, layer in zip(list_chain_ids(spec), layers, strict=True):
             lease.add_snapshot(chain)
             lease.add_content(layer.digest)
             is_here = all(found) and self._snapshots.exists(chain)
@@ -63,7 +63,7 @@ class LayersHere:
 
     def _find_in_other_images(self, chain: ChainId, depth: int) -> Descriptor | None:
         for image in self._images.list():
-            chains = chains_of(image.spec)
+            chains = list_chain_ids(image.spec)
             if depth < len(chains) and chains[depth] == chain:
                 return image.layers[depth]
         return None

@@ -12,18 +12,18 @@ from functools import lru_cache
 
 import msgspec
 
-from sampan.engine.images.layers import chains_of, layer_size
+from sampan.engine.images.layers import list_chain_ids, measure_layer
 from sampan.engine.images.platforms import PlatformViews
 from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import InvalidArgument
-from sampan.lib import gotime
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.globbing import STAR, Matcher, match_parts
-from sampan.lib.workers import Workers
+from sampan.lib.go import gotime
 from sampan.oci.digest import ChainId, Digest
 from sampan.oci.reference import DEFAULT_DOMAIN, Reference
-from sampan.store.images import Image, ImageStore, Named
+from sampan.store.images import Image, ImageStore, NamedImage
 from sampan.store.snapshots import Snapshotter
 from sampan.wire.filters import Filters
 from sampan.wire.images import ImageSummary, ManifestSummary, OciDescriptor
@@ -89,7 +89,7 @@ class ImageListing:
 
     def _add_manifests(self, summaries: Summaries, named: Shown, identity: bool) -> Summaries:
         views, tops = self.platforms, self.images.tops
-        found = [Named(item.image, tops.of_image(item.image.id)) for item in named]
+        found = [NamedImage(item.image, tops.of_image(item.image.id)) for item in named]
         return [
             _show_manifests(summary, views.top(one), views.manifests(one, identity=identity))
             for summary, one in zip(summaries, found, strict=True)
@@ -125,10 +125,10 @@ class ImageListing:
         """Return for each image the bytes of its layers that other images have too."""
         users: Counter[ChainId] = Counter()
         for image in self.images.list():
-            users.update(set(chains_of(image.spec)))
-        sizes = {chain: layer_size(self.snapshots, chain) for chain, n in users.items() if n > 1}
+            users.update(set(list_chain_ids(image.spec)))
+        sizes = {chain: measure_layer(self.snapshots, chain) for chain, n in users.items() if n > 1}
         return {
-            image.id: sum(sizes.get(chain, 0) for chain in set(chains_of(image.spec)))
+            image.id: sum(sizes.get(chain, 0) for chain in set(list_chain_ids(image.spec)))
             for image in images
         }
 
@@ -193,7 +193,7 @@ def _show_manifests(
     return msgspec.structs.replace(summary, Descriptor=top, Manifests=manifests, Size=size_bytes)
 
 
-class BadPattern(InvalidArgument):
+class BadReferencePattern(InvalidArgument):
     def __init__(self) -> None:
         super().__init__("syntax error in pattern")
 
@@ -225,7 +225,7 @@ def _compile(pattern: str) -> Matcher:
             parts.append(text)
         elif character == "\\":
             if position == len(pattern):
-                raise BadPattern
+                raise BadReferencePattern
             parts.append(re.escape(pattern[position]))
             position += 1
         else:
@@ -244,16 +244,16 @@ def _parse_class(pattern: str, position: int) -> tuple[str, int]:
         if pattern[position : position + 1] == "-":
             high, position = _parse_class_member(pattern, position + 1)
         if high < low:
-            raise BadPattern
+            raise BadReferencePattern
         ranges.append(f"{re.escape(low)}-{re.escape(high)}")
     return f"[{'^' if negated else ''}{''.join(ranges)}]", position + 1
 
 
 def _parse_class_member(pattern: str, position: int) -> tuple[str, int]:
     if pattern[position : position + 1] in {"", "-", "]"}:
-        raise BadPattern
+        raise BadReferencePattern
     if pattern[position] == "\\":
         position += 1
         if position == len(pattern):
-            raise BadPattern
+            raise BadReferencePattern
     return pattern[position], position + 1

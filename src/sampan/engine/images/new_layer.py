@@ -7,19 +7,19 @@ from functools import partial
 
 import msgspec
 
-from sampan.lib.bridge import Readable, consumed
+from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.tarstream import CHUNK, Bytes
-from sampan.lib.workers import Workers
+from sampan.lib.tar.reader import CHUNK, Bytes
 from sampan.oci.digest import ChainId, Digest, chain_ids
 from sampan.oci.image_config import History, ImageSpec, RootFS, encode
 from sampan.registry.failures import ErrorAnswer, Unreachable
-from sampan.store.compress import describe_layer
 from sampan.store.content import ContentStore
 from sampan.store.images import Image, ImageStore
 from sampan.store.ingest import IngestedLayer, LayerIngest
 from sampan.store.leases import Lease, Leases
 from sampan.store.snapshots import Snapshotter
+from sampan.store.trees.compress import describe_layer
 
 
 @asynccontextmanager
@@ -63,7 +63,7 @@ class _Out:
         self._ingest.write(data if isinstance(data, bytes) else bytes(data))
 
 
-def _copy(ingest: LayerIngest, source: Readable) -> None:
+def _copy(ingest: LayerIngest, source: BlockingSource) -> None:
     while chunk := source.read(CHUNK):
         ingest.write(chunk)
 
@@ -85,7 +85,7 @@ class LayerAdder:
         with self.leases.hold() as lease:
             begun = layer_ingest(self.workers, self.content, self.snapshots, lease)
             async with begun as ingest:
-                await consumed(chunks, partial(_copy, ingest))
+                await stream_to_thread(chunks, partial(_copy, ingest))
                 layer = await self.workers.run(ingest.finish)
             return await self.workers.run(self._add, None, layer, spec, entry, lease)
 

@@ -11,16 +11,16 @@ import msgspec
 
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import DataLoss, NotFound
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.descriptor import Platform as ImagePlatform
 from sampan.oci.digest import Digest
 from sampan.oci.manifest import Index
 from sampan.oci.mediatypes import DOCKER_CONFIG
-from sampan.store.attestations import Stated, is_about
+from sampan.store.attestations import Stated, find_subject
 from sampan.store.content import ContentStore
-from sampan.store.images import Image, ImageStore, Named
+from sampan.store.images import Image, ImageStore, NamedImage
 from sampan.wire.images import (
     AttestationOf,
     BuildIdentity,
@@ -41,7 +41,7 @@ class PlatformViews:
     content: ContentStore
     users: ImageUsers
 
-    def manifests(self, found: Named, *, identity: bool = False) -> list[ManifestSummary]:
+    def manifests(self, found: NamedImage, *, identity: bool = False) -> list[ManifestSummary]:
         """Describe each manifest of an image; with `identity` also the image's origin."""
         summaries = self._manifests(found)
         if not identity:
@@ -54,7 +54,7 @@ class PlatformViews:
             for one in summaries
         ]
 
-    def _manifests(self, found: Named) -> list[ManifestSummary]:
+    def _manifests(self, found: NamedImage) -> list[ManifestSummary]:
         tops = self.images.tops
         document = None if found.top is None else tops.document(found.top)
         if not isinstance(document, Index):
@@ -66,12 +66,12 @@ class PlatformViews:
             self._describe_entry(entry, members.get(entry.digest)) for entry in document.manifests
         ]
 
-    def top(self, found: Named) -> OciDescriptor | None:
+    def top(self, found: NamedImage) -> OciDescriptor | None:
         """Describe the manifest or index that the image was published as, if it is here."""
         descriptor = None if found.top is None else self.images.tops.descriptor(found.top)
         return None if descriptor is None else describe(descriptor)
 
-    def identity(self, found: Named) -> ImageIdentity | None:
+    def identity(self, found: NamedImage) -> ImageIdentity | None:
         """Return where the image was pulled from and whether it was built here, if known."""
         known = [] if found.top is None else self.images.tops.repositories(found.top)
         created = gotime.format_ns(found.image.created_ns)
@@ -92,7 +92,7 @@ class PlatformViews:
     def _describe_entry(self, entry: Descriptor, member: Digest | None) -> ManifestSummary:
         if member is not None:
             return self._describe_image(entry, self.images.get(member))
-        about = is_about(entry)
+        about = find_subject(entry)
         here = list(self.images.tops.walk([entry.digest]))
         sizes = [self.content.size(digest) for digest in here if self.content.has(digest)]
         size_bytes = sum(sizes)
@@ -127,7 +127,7 @@ def find_manifest(images: ImageStore, identifier: Digest) -> OciDescriptor | Non
         image = images.get(identifier)
     except NotFound:
         return None
-    digest = images.tops.manifest_of(Named(image, images.tops.of_image(identifier)))
+    digest = images.tops.manifest_of(NamedImage(image, images.tops.of_image(identifier)))
     manifest = (images.tops.descriptor(digest) if digest else None) or image.manifest
     return describe(
         msgspec.structs.replace(manifest or _describe_config(image), platform=image.spec.platform)

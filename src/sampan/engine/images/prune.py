@@ -7,12 +7,12 @@ from collections.abc import Sequence
 
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.listing import compile_filters
-from sampan.engine.images.remove import ImageRemover, Removal
+from sampan.engine.images.remove import ImageRemover, RemovalReport
 from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import Conflict, NotFound
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
 from sampan.store.images import Image, ImageStore
 from sampan.wire.filters import Filters
 from sampan.wire.images import ImagesPruned
@@ -36,7 +36,7 @@ class ImagePruner:
         filters.check_keys(FILTERS)
         dangling = filters.boolean("dangling", default=True)
         keep = compile_filters(self.images, filters)
-        total = Removal()
+        total = RemovalReport()
         cached = await self.workers.run(lambda: self.steps.cached(self.images.list()))
         before = -1
         while before < len(total.records):  # images that others stood on come after these
@@ -51,7 +51,9 @@ class ImagePruner:
         self.events.pruned(total.freed_bytes)
         return ImagesPruned(ImagesDeleted=total.records or None, SpaceReclaimed=total.freed_bytes)
 
-    async def _clear(self, images: Sequence[Image], total: Removal, *, dangling: bool) -> None:
+    async def _clear(
+        self, images: Sequence[Image], total: RemovalReport, *, dangling: bool
+    ) -> None:
         while images := await self.remover.clear(images, total, untagged=dangling):
             for name in await self.workers.run(self._names_to_remove, images[0], dangling):
                 await self._remove(name, total)
@@ -65,7 +67,7 @@ class ImagePruner:
             return [] if self.images.children(image.id) else [image.id]
         return [str(reference) for reference in references]
 
-    async def _remove(self, name: str, total: Removal) -> None:
+    async def _remove(self, name: str, total: RemovalReport) -> None:
         try:
             removal = await self.remover.remove_quietly(name, force=False, no_prune=True)
         except (Conflict, NotFound):  # used meanwhile, or gone with an earlier one

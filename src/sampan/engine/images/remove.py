@@ -15,12 +15,12 @@ from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from sampan.engine.images.events import ImageEvents
-from sampan.engine.images.layers import chains_of, layer_size
+from sampan.engine.images.layers import list_chain_ids, measure_layer
 from sampan.engine.images.users import ImageUser, ImageUsers
 from sampan.errors import Conflict, InvalidArgument
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import short
-from sampan.lib.workers import Workers
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import ChainId, Digest
 from sampan.oci.reference import (
@@ -58,7 +58,7 @@ class ImageInUse(Conflict):
 
 
 @dataclass(slots=True)
-class Removal:
+class RemovalReport:
     """The names, images and bytes that one request removed, in order."""
 
     records: list[DeleteItem] = field(default_factory=list)
@@ -99,7 +99,7 @@ class ImageRemover:
             removal = await self.remove_quietly(name, force=force, no_prune=no_prune)
             await self.collect()
             return removal.records
-        removal = Removal()
+        removal = RemovalReport()
         async with self._lock:
             for platform in platforms:  # all or none, as far as their names go
                 await self.workers.run(self.images.resolve, name, platform)
@@ -109,7 +109,7 @@ class ImageRemover:
         return removal.records
 
     async def _remove_platform(
-        self, name: str, platform: Platform, removal: Removal, *, force: bool
+        self, name: str, platform: Platform, removal: RemovalReport, *, force: bool
     ) -> None:
         """Remove one platform of an image; with the last one remove the names too."""
         found = await self.workers.run(self.images.resolve_named, name, platform)
@@ -122,7 +122,7 @@ class ImageRemover:
         await self.workers.run(self.images.withdraw, found.top, found.image.id)
         await self._delete_nameless([found.image], removal, force=force)
 
-    async def remove_quietly(self, name: str, *, force: bool, no_prune: bool) -> Removal:
+    async def remove_quietly(self, name: str, *, force: bool, no_prune: bool) -> RemovalReport:
         """Remove a name or image, leaving the freeing of space to a later `collect`."""
         if not name:
             raise InvalidArgument("image name cannot be blank")
@@ -130,7 +130,7 @@ class ImageRemover:
             return await self._remove(name, force=force, no_prune=no_prune)
 
     async def clear(
-        self, images: Sequence[Image], removal: Removal, *, untagged: bool
+        self, images: Sequence[Image], removal: RemovalReport, *, untagged: bool
     ) -> Sequence[Image]:
         """Remove the unused images with one commit; with `untagged`, only those without a tag.
 
@@ -166,7 +166,7 @@ class ImageRemover:
     async def collect(self) -> None:
         await self.workers.run(self.garbage.collect)
 
-    async def _remove(self, name: str, *, force: bool, no_prune: bool) -> Removal:
+    async def _remove(self, name: str, *, force: bool, no_prune: bool) -> RemovalReport:
         found = await self.workers.run(self.images.resolve_named, name)
         others = await self.workers.run(self.images.companions, found)
         removal = await self._remove_found(name, found.image, others, force, no_prune)
@@ -174,7 +174,7 @@ class ImageRemover:
         return removal
 
     async def _delete_nameless(
-        self, images: Sequence[Image], removal: Removal, *, force: bool
+        self, images: Sequence[Image], removal: RemovalReport, *, force: bool
     ) -> None:
         """Delete the other platforms of a removed image, unless they still have a name."""
         for image in images:
@@ -183,8 +183,8 @@ class ImageRemover:
 
     async def _remove_found(
         self, name: str, image: Image, others: Sequence[Image], force: bool, no_prune: bool
-    ) -> Removal:
-        removal = Removal()
+    ) -> RemovalReport:
+        removal = RemovalReport()
         by_name = await self.workers.run(self._is_name, name)
         names = await self._list_names(image)
         if by_name:
@@ -203,7 +203,7 @@ class ImageRemover:
         return removal
 
     async def _delete(
-        self, image: Image, removal: Removal, *, force: bool, no_prune: bool, quiet: bool
+        self, image: Image, removal: RemovalReport, *, force: bool, no_prune: bool, quiet: bool
     ) -> None:
         """Delete the image, then its nameless parents. With `quiet` a conflict is no error."""
         names = await self._list_names(image)
@@ -230,11 +230,11 @@ class ImageRemover:
             )
         self._check_containers(image.id, hard_only=force)
 
-    async def _forget(self, image: Image, removal: Removal) -> None:
+    async def _forget(self, image: Image, removal: RemovalReport) -> None:
         """Delete the image's row and report it: the commit point."""
         self._report_deleted(image, await self.workers.run(self._forget_image, image), removal)
 
-    def _report_deleted(self, image: Image, layers: ReleasedLayers, removal: Removal) -> None:
+    def _report_deleted(self, image: Image, layers: ReleasedLayers, removal: RemovalReport) -> None:
         self.events.deleted(image.id)
         removal.records.append(DeleteItem(Deleted=image.id))
         removal.records += [DeleteItem(Deleted=chain) for chain in layers.chains]
@@ -246,8 +246,8 @@ class ImageRemover:
 
     def _measure_released(self, image: Image, shared: int) -> ReleasedLayers:
         """Return an image's layers above the `shared` lowest ones, with their size."""
-        chains = chains_of(image.spec)[shared:][::-1]
-        return ReleasedLayers(chains, sum(layer_size(self.snapshots, one) for one in chains))
+        chains = list_chain_ids(image.spec)[shared:][::-1]
+        return ReleasedLayers(chains, sum(measure_layer(self.snapshots, one) for one in chains))
 
     def _is_name(self, text: str) -> bool:
         """Return whether the text is an image's name; names win over id prefixes."""
@@ -257,7 +257,7 @@ class ImageRemover:
             return False
 
     async def _untag_with_digests(
-        self, image: Image, reference: Reference, removal: Removal
+        self, image: Image, reference: Reference, removal: RemovalReport
     ) -> None:
         """Remove a name; the digests of a repository go with its last tag."""
         await self._untag(image, reference, removal)
@@ -266,11 +266,11 @@ class ImageRemover:
             for other in left:
                 await self._untag(image, other, removal)
 
-    async def _untag(self, image: Image, reference: Reference, removal: Removal) -> None:
+    async def _untag(self, image: Image, reference: Reference, removal: RemovalReport) -> None:
         await self.workers.run(self.images.untag, reference)
         self._report_untagged(image, reference, removal)
 
-    def _report_untagged(self, image: Image, reference: Reference, removal: Removal) -> None:
+    def _report_untagged(self, image: Image, reference: Reference, removal: RemovalReport) -> None:
         self.events.named("untag", image, image.id)
         removal.records.append(DeleteItem(Untagged=reference.familiar))
 

@@ -1,7 +1,7 @@
 """Images that are only steps of builds: the build cache's, not the user's.
 
 A build's result is known by its name, by one that it had, or by the note that the cache keeps of it
-(builder/cache.py). What `commit` made says from which container.
+(builder/cache/records.py). What `commit` made says from which container.
 """
 
 from collections.abc import Iterable, Iterator

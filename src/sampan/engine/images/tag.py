@@ -4,7 +4,7 @@ from functools import partial
 
 from sampan.engine.images.events import ImageEvents
 from sampan.errors import InvalidArgument
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference, parse_reference
 from sampan.store.images import Image, ImageStore
@@ -29,7 +29,7 @@ class Tagger:
     async def tag(self, source: str, repo: str, tag: str = "") -> None:
         """Give an image one more name, taking it from another image if need be."""
         found = await self._workers.run(self._images.resolve_named, source)
-        await self.give_name(found.image, new_name(repo, tag), top=found.top)
+        await self.give_name(found.image, parse_new_name(repo, tag), top=found.top)
 
     async def give_name(
         self, image: Image, reference: Reference, *, top: Digest | None = None
@@ -41,7 +41,7 @@ class Tagger:
         return None if previous is None else await self._workers.run(self._images.get, previous)
 
 
-def new_name(repo: str, tag: str = "") -> Reference:
+def parse_new_name(repo: str, tag: str = "") -> Reference:
     """Parse a name to give, with `latest` as default tag. Raises InvalidArgument."""
     reference = parse_reference(repo)
     if reference.digest is not None:

@@ -7,37 +7,37 @@ from contextlib import aclosing
 from sampan.engine.images.changes import apply_changes
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.new_layer import LayerAdder
-from sampan.engine.images.remote_archive import (
-    RemoteArchive,
-    RemoteArchives,
-    complete_url,
-)
-from sampan.engine.images.reporting import (
-    Bars,
+from sampan.engine.images.progress import (
+    ProgressThrottle,
     Report,
     StorageFailed,
     read_progress,
     status,
     stream,
 )
-from sampan.engine.images.tag import Tagger, new_name
+from sampan.engine.images.remote.url_archive import (
+    RemoteArchive,
+    RemoteArchives,
+    complete_url,
+)
+from sampan.engine.images.tag import Tagger, parse_new_name
 from sampan.errors import InvalidArgument, SampanError
-from sampan.lib import gotime
-from sampan.lib.bridge import Outlet, consumed, produced
+from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread, stream_to_thread
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
 from sampan.lib.ids import short
-from sampan.lib.urlsecrets import hide_in_address
-from sampan.lib.workers import Workers
+from sampan.lib.web.url_secrets import hide_in_address
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import Digest
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec
 from sampan.oci.platform import host_platform
 from sampan.oci.reference import IdentifierAsName, InvalidReference, Reference, parse_reference
 from sampan.store.content import ContentStore
-from sampan.store.images import Image, ImageStore, Named, NoSuchImage
-from sampan.store.oci_load import ImageLoader, Loaded
-from sampan.store.oci_save import ImageSaver
-from sampan.store.save_published import PublishedCopy, find_copy
+from sampan.store.images import Image, ImageStore, NamedImage, NoSuchImage
+from sampan.store.layout.load import ImageLoader, LoadedImage
+from sampan.store.layout.save import ImageSaver
+from sampan.store.layout.save_published import PublishedCopy, find_copy
 from sampan.wire.progress import Progress, failure
 
 
@@ -142,7 +142,7 @@ class Loader:
 
         async def work(report: Report) -> None:
             on_layer = None if quiet else layer_bars(report)
-            loaded = await consumed(
+            loaded = await stream_to_thread(
                 chunks, lambda source: self.loader.load(source, on_layer, platforms)
             )
             for one in loaded:
@@ -172,7 +172,7 @@ class Saver:
         self,
         names: Sequence[str],
         platforms: Sequence[Platform] = (),
-        outlet: Outlet | None = None,
+        outlet: ThreadOutlet | None = None,
     ) -> AsyncGenerator[bytes, None]:
         """Yield one archive of the named images, or only of their `platforms`.
 
@@ -181,7 +181,7 @@ class Saver:
         wanted = await self.workers.run(self._resolve, names, platforms)
         plain, published = await self.workers.run(self._sort, wanted)
         async with aclosing(
-            produced(lambda out: self.saver.save(plain, out, published), outlet)
+            stream_from_thread(lambda out: self.saver.save(plain, out, published), outlet)
         ) as chunks:
             async for chunk in chunks:
                 yield chunk
@@ -189,7 +189,7 @@ class Saver:
             self.events.named("save", found.image, found.image.id)
 
     def _sort(
-        self, wanted: Sequence[tuple[Named, list[Reference]]]
+        self, wanted: Sequence[tuple[NamedImage, list[Reference]]]
     ) -> tuple[list[tuple[Image, list[Reference]]], list[PublishedCopy]]:
         """Split images into those written with plain layers and those copied as published."""
         plain, published = [], []
@@ -203,9 +203,9 @@ class Saver:
 
     def _resolve(
         self, names: Sequence[str], platforms: Sequence[Platform]
-    ) -> list[tuple[Named, list[Reference]]]:
+    ) -> list[tuple[NamedImage, list[Reference]]]:
         """Return each requested image once, with the names under which it was requested."""
-        found: dict[tuple[Digest, Digest | None], tuple[Named, list[Reference]]] = {}
+        found: dict[tuple[Digest, Digest | None], tuple[NamedImage, list[Reference]]] = {}
         for name in names:
             for one, reference in self._resolve_one(name):
                 for chosen in self._select_platforms(name, one, platforms):
@@ -216,12 +216,14 @@ class Saver:
         return list(found.values())
 
     def _select_platforms(
-        self, name: str, found: Named, platforms: Sequence[Platform]
-    ) -> list[Named]:
+        self, name: str, found: NamedImage, platforms: Sequence[Platform]
+    ) -> list[NamedImage]:
         chosen = [self.images.for_platform(name, found, platform) for platform in platforms]
-        return [Named(one.image, self.images.tops.manifest_of(one)) for one in chosen] or [found]
+        return [NamedImage(one.image, self.images.tops.manifest_of(one)) for one in chosen] or [
+            found
+        ]
 
-    def _resolve_one(self, name: str) -> list[tuple[Named, Reference | None]]:
+    def _resolve_one(self, name: str) -> list[tuple[NamedImage, Reference | None]]:
         """Return the images that a name means: without a tag, all tags of its repository."""
         try:
             reference = parse_reference(name)
@@ -251,7 +253,7 @@ def layer_bars(report: Report) -> Callable[[str, int, int], None]:
     def report_from_thread(item: Progress) -> None:
         loop.call_soon_threadsafe(report, item)
 
-    bars = Bars(report_from_thread)
+    bars = ProgressThrottle(report_from_thread)
 
     def show(name: str, done: int, total: int) -> None:
         parts = name.split("/")
@@ -263,7 +265,7 @@ def layer_bars(report: Report) -> Callable[[str, int, int], None]:
 
 async def _count_progress(archive: RemoteArchive, report: Report) -> AsyncIterator[bytes]:
     """Yield an archive's chunks, and report their progress."""
-    bars, done = Bars(report), 0
+    bars, done = ProgressThrottle(report), 0
     async for chunk in archive.chunks:
         done += len(chunk)
         bars.show("Importing", "", done, archive.size_bytes)
@@ -300,10 +302,10 @@ def _import_name(repo: str, tag: str) -> Reference:
     reference = parse_reference(repo)
     if reference.digest is not None:
         raise DigestImport
-    return new_name(repo, tag)
+    return parse_new_name(repo, tag)
 
 
-def _describe_loaded(loaded: Loaded) -> list[str]:
+def _describe_loaded(loaded: LoadedImage) -> list[str]:
     lines = [
         f"The image {reference.familiar} already exists, renaming the old one with ID {before} "
         "to empty string\n"

@@ -45,8 +45,8 @@ from sampan.hub.auth.grants import Creation, ensure_repository, list_allowed_act
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.v2.access import Action, Challenged, RegistryCaller
 from sampan.hub.v2.names import canonicalize, split
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
 
 SERVICE = "sampan-hub"
 RIGHT: dict[Action, Right] = {

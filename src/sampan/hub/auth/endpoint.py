@@ -26,8 +26,8 @@ from sampan.hub.auth.access import SERVICE
 from sampan.hub.auth.credentials import decode_basic, parse_authorization
 from sampan.hub.auth.grants import limit_grants
 from sampan.hub.db.engine import HubDatabase
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)

@@ -31,10 +31,10 @@ from sampan.hub.automation.rights import LostRight, get_actor
 from sampan.hub.automation.sealing import SecretSealer, load_sealer
 from sampan.hub.automation.webhooks.dispatch import WebhookDispatcher
 from sampan.hub.db.engine import HubDatabase
+from sampan.lib.concurrency.tasks import TaskGroup
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
-from sampan.lib.tasks import TaskGroup
-from sampan.lib.workers import Workers
 
 log = logging.getLogger(__name__)
 

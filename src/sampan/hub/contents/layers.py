@@ -3,8 +3,8 @@
 Layers are read from the last to the first, so files that a later layer replaces or hides
 (whiteouts, links) are skipped. Only files that can describe packages are opened.
 
-`python -m` of this module is the reader's process (lib/readerprocess.py). Its standard input has
-the layers, each as a size of eight bytes and that many bytes.
+`python -m` of this module is the reader's process (lib/concurrency/reader_process.py). Its standard
+input has the layers, each as a size of eight bytes and that many bytes.
 """
 
 import sys
@@ -15,13 +15,13 @@ from pathlib import PurePosixPath
 from typing import BinaryIO
 
 from sampan.errors import DataLoss
+from sampan.lib.concurrency.reader_process import serve_reader
 from sampan.lib.dataclass import dataclass, field
-from sampan.lib.readerprocess import serve_reader
-from sampan.lib.tarstream import CHUNK, Bytes, Entry, Kind, Readable, TarReader
+from sampan.lib.tar.reader import CHUNK, Bytes, Readable, TarEntry, TarKind, TarReader
 from sampan.oci.packages.files import LIMIT_BYTES, find_reader, read_release
 from sampan.oci.packages.gobinary import ELF, read_go
 from sampan.oci.packages.package import Package
-from sampan.store.decompress import decompressed
+from sampan.store.trees.decompress import open_decompressed
 
 MOST_PACKAGES = 20_000
 MOST_BYTES = 100 << 30  # unpacked, of all layers
@@ -67,7 +67,7 @@ def read_layers(layers: Iterable[AbstractContextManager[Readable]]) -> Contents:
     found, shadow, unpacked = Contents(), _Shadow(), _Unpacked()
     for layer in layers:
         with layer as source:
-            unpacked.source = decompressed(source)[1]
+            unpacked.source = open_decompressed(source)[1]
             _read_layer(TarReader(unpacked), found, shadow)
     return found
 
@@ -97,10 +97,12 @@ def _read_layer(reader: TarReader, found: Contents, shadow: _Shadow) -> None:
             own.below.add(folder or ".")
         elif last.startswith(_WHITEOUT):
             own.names.add(f"{folder}/{last[len(_WHITEOUT) :]}".lstrip("/"))
-        elif entry.kind is Kind.SYMLINK:
+        elif entry.kind is TarKind.SYMLINK:
             own.names.add(name)
         elif (
-            entry.kind is Kind.REGULAR and _is_of_interest(name, entry) and not shadow.covers(name)
+            entry.kind is TarKind.REGULAR
+            and _is_of_interest(name, entry)
+            and not shadow.covers(name)
         ):
             own.names.add(name)
             _read_file(reader, entry, name, found)
@@ -108,11 +110,11 @@ def _read_layer(reader: TarReader, found: Contents, shadow: _Shadow) -> None:
     shadow.below |= own.below
 
 
-def _is_of_interest(name: str, entry: Entry) -> bool:
+def _is_of_interest(name: str, entry: TarEntry) -> bool:
     return name in _RELEASES or bool(entry.mode & _EXECUTABLE) or find_reader(name) is not None
 
 
-def _read_file(reader: TarReader, entry: Entry, name: str, found: Contents) -> None:
+def _read_file(reader: TarReader, entry: TarEntry, name: str, found: Contents) -> None:
     if name in _RELEASES:
         found.release = found.release or read_release(reader.read_all(LIMIT_BYTES))
     elif (read := find_reader(name)) is not None:

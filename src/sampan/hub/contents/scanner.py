@@ -2,8 +2,8 @@
 
 An image is scanned once, whatever it is called: rows hang on its manifest's digest. Several hubs on
 one database may read the same image; the second's rows are dropped. Layers are read in a process
-with limits (lib/readerprocess.py): what can't be read has its reason written down and isn't tried
-again.
+with limits (lib/concurrency/reader_process.py): what can't be read has its reason written down and
+isn't tried again.
 """
 
 import logging
@@ -23,11 +23,11 @@ from sampan.hub.contents.search import FaultFinder
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import manifests
 from sampan.hub.storage.driver import StorageDriver
+from sampan.lib.concurrency.reader_process import run_reader
+from sampan.lib.concurrency.tasks import repeat
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.readerprocess import run_reader
-from sampan.lib.tarstream import CHUNK
-from sampan.lib.tasks import repeat
-from sampan.lib.workers import Workers
+from sampan.lib.tar.reader import CHUNK
 from sampan.oci.packages.package import Package
 
 log = logging.getLogger(__name__)

@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator
 import msgspec
 
 from sampan.hub.tidying.retention import find_subject_digest
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.registry.client import Repository, is_missing
@@ -17,7 +17,7 @@ from sampan.registry.failures import ErrorAnswer
 from sampan.registry.fetcher import stream_blob
 from sampan.registry.pusher import BlobPusher
 from sampan.registry.referrers import Referrers, add_referrers, list_referrers, name_listing
-from sampan.registry.resolver import Blob, fetch_manifest
+from sampan.registry.resolver import ManifestBlob, fetch_manifest
 
 _MOST_DEPTH = 4  # an index in an index
 _SUFFIXES = (".sig", ".att", ".sbom")
@@ -88,7 +88,7 @@ class Copier:
         await self._pusher.put_manifest(wanted.digest, found.data, found.descriptor.mediaType)
         return True
 
-    async def _copy_content(self, manifest: Blob, depth: int) -> None:
+    async def _copy_content(self, manifest: ManifestBlob, depth: int) -> None:
         document = msgspec.json.decode(manifest.data, type=_Document)
         if depth:
             for each in document.manifests:

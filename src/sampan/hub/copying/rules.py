@@ -31,7 +31,7 @@ LEAST_EVERY_S = 60
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wanted:
+class NewCopyRule:
     """A rule to create; `secret` is the sealed password for the other registry."""
 
     name: str
@@ -79,7 +79,7 @@ class CopyNotFound(NotFound):
         super().__init__(f"no such copy: {name}")
 
 
-def add(connection: Connection, wanted: Wanted, creator: str) -> None:
+def add(connection: Connection, wanted: NewCopyRule, creator: str) -> None:
     """Create a rule, which is due at once. Raises InvalidArgument, AlreadyExists."""
     name = wanted.name.strip()
     if not 1 <= len(name) <= 100 or not name.isprintable():

@@ -21,14 +21,14 @@ from sampan.hub.copying.names import CopySide, is_tag_wanted
 from sampan.hub.copying.rules import CopyRule
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces, repositories, tags
+from sampan.lib.concurrency.tasks import TaskGroup, repeat
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.proxies import Proxies
-from sampan.lib.tasks import TaskGroup, repeat
-from sampan.lib.workers import Workers
+from sampan.lib.web.proxies import Proxies
 from sampan.oci.reference import Reference
 from sampan.registry.client import PULL, PUSH, Registries, Repository
 from sampan.registry.keychain import ANONYMOUS, Credentials
-from sampan.registry.resolver import Resolver
+from sampan.registry.resolver import ManifestResolver
 from sampan.registry.settings import RegistrySettings
 from sampan.registry.transport import read_capped
 
@@ -137,7 +137,7 @@ class Runner:
     ) -> None:
         """Copy the wanted tags of one repository; a failing tag doesn't stop the others."""
         reference = self._make_reference(rule.source, source)
-        found = await Resolver(registries).tags(
+        found = await ManifestResolver(registries).tags(
             reference, credentials=self._make_credentials(rule, rule.source, source, PULL)
         )
         wanted = [tag for tag in found if is_tag_wanted(rule.tags, tag)]

@@ -27,9 +27,9 @@ from sqlalchemy import Connection, Engine, event
 from sqlalchemy.exc import DataError, DBAPIError, InterfaceError, OperationalError
 
 from sampan.errors import InvalidArgument, Unavailable, Unsupported
+from sampan.lib.concurrency.workers import WORKERS, Workers
 from sampan.lib.log import fields
 from sampan.lib.sqlitespare import CHECKPOINT_PAGES, keep_spare_pages, reserve_log
-from sampan.lib.workers import WORKERS, Workers
 
 log = logging.getLogger(__name__)
 

@@ -15,9 +15,9 @@ from sqlalchemy import Connection
 from sqlalchemy.exc import DBAPIError
 
 from sampan.hub.db.engine import HubDatabase
+from sampan.lib.concurrency.tasks import TaskGroup, tasks_beside
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.tasks import TaskGroup, tasks_beside
-from sampan.lib.workers import Workers
 
 log = logging.getLogger(__name__)
 

@@ -17,10 +17,10 @@ from email.utils import formatdate, make_msgid, parseaddr
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.hub.company.settings import Mail, split_server_url
 from sampan.hub.mail.letters import Letter
+from sampan.lib.concurrency.tasks import TaskGroup
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.tasks import TaskGroup
 from sampan.lib.tls import client_context
-from sampan.lib.workers import Workers
 
 log = logging.getLogger(__name__)
 

@@ -22,8 +22,8 @@ from sampan.hub.mirror.settings import Upstream
 from sampan.hub.mirror.upstreams import UpstreamClient
 from sampan.hub.v2.errors import convert_error
 from sampan.hub.v2.names import get_algorithm, make_hasher
-from sampan.lib.tasks import TaskGroup
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.tasks import TaskGroup
+from sampan.lib.concurrency.workers import Workers
 from sampan.registry.failures import BlobCorrupt
 from sampan.registry.fetcher import stream_blob
 

@@ -17,9 +17,9 @@ from sampan.hub.mirror.settings import Upstream
 from sampan.hub.mirror.upstreams import UpstreamClient
 from sampan.hub.v2.errors import ManifestUnknown, RegistryFailure
 from sampan.hub.v2.names import compute_digest, get_algorithm, is_digest
-from sampan.lib.locks import KeyedLocks
+from sampan.lib.concurrency.locks import KeyedLocks
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.workers import Workers
 from sampan.registry.client import is_missing
 from sampan.registry.failures import BlobCorrupt, ErrorAnswer, NoBasicCredentials, Unreachable
 

@@ -48,11 +48,11 @@ from sampan.hub.v2.names import (
     parse_path,
 )
 from sampan.hub.v2.serving import BlobSender, answer_not_modified, is_known, send_pieces
+from sampan.lib.concurrency.tasks import TaskGroup, repeat, tasks_beside
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
-from sampan.lib.proxies import read_proxies
-from sampan.lib.tasks import TaskGroup, repeat, tasks_beside
-from sampan.lib.workers import Workers
+from sampan.lib.web.proxies import read_proxies
 from sampan.oci import mediatypes
 from sampan.registry.settings import HUB_DOMAIN
 

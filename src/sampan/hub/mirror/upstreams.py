@@ -10,13 +10,13 @@ from yarl import URL
 
 from sampan.errors import InvalidArgument
 from sampan.hub.mirror.settings import Upstream
-from sampan.lib.proxies import Proxies
+from sampan.lib.web.proxies import Proxies
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import parse_digest
 from sampan.registry.client import PULL, Registries, Repository
 from sampan.registry.resolver import MAX_MANIFEST_BYTES
-from sampan.registry.settings import Endpoint, RegistrySettings
+from sampan.registry.settings import RegistryEndpoint, RegistrySettings
 from sampan.registry.transport import read_capped
 
 ATTEMPTS = 2  # the clients try again themselves
@@ -46,7 +46,7 @@ class UpstreamClient:
 
     async def open(self, upstream: Upstream, name: str) -> Repository:
         insecure = upstream.url.startswith("http://")
-        endpoint = Endpoint(upstream.url, upstream.host, insecure, mirror=True)
+        endpoint = RegistryEndpoint(upstream.url, upstream.host, insecure, mirror=True)
         pool = self._pools[upstream.name]
         return Repository(
             pool,

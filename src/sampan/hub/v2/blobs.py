@@ -37,8 +37,8 @@ from sampan.hub.db.schema import repositories as repository_rows
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import repositories
 from sampan.hub.v2.errors import BlobUnknown, NameUnknown, NotOffered
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
 
 RENEW_SHARE = 4  # a lease is renewed when a quarter of it has gone
 

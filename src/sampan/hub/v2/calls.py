@@ -12,8 +12,8 @@ from sampan.hub.v2.pulls import PullCounts
 from sampan.hub.v2.quotas import Quotas
 from sampan.hub.v2.serving import BlobSender
 from sampan.hub.v2.uploads import BlobUploads
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
 
 
 @dataclass(frozen=True, slots=True)

@@ -92,7 +92,7 @@ class Ages:
     upload_s: int
 
 
-class GarbageCollector:
+class HubGarbageCollector:
     """Collects garbage. Collections may overlap: each step's SQL states what it may take."""
 
     def __init__(

@@ -16,7 +16,7 @@ from aiohttp import web
 from sampan.hub.stalls import count_unsent
 from sampan.hub.storage.driver import BlobMissing, StorageDriver
 from sampan.hub.v2.errors import API_VERSION, RangeInvalid
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 PIECE_BYTES = 1 << 20
 LEAST_PIECE_BYTES = 32 << 10

@@ -22,8 +22,8 @@ from sampan.hub.v2 import repositories
 from sampan.hub.v2.errors import UploadUnknown
 from sampan.hub.v2.relay import Pieces, catch_up, share
 from sampan.hub.v2.session import BlobUpload
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.workers import Workers
 
 log = logging.getLogger(__name__)
 

@@ -8,18 +8,18 @@ from __future__ import annotations
 
 from sampan.lib.gotemplate.functions import FUNCTIONS, FunctionError
 from sampan.lib.gotemplate.nodes import (
-    Action,
+    ActionNode,
     BlockNode,
-    Command,
+    CommandNode,
     Constant,
     Dot,
     Field,
     Function,
     Group,
     Jump,
-    Node,
     PipelineNode,
     TemplateError,
+    TemplateNode,
     Text,
     Variable,
 )
@@ -27,10 +27,10 @@ from sampan.lib.gotemplate.values import (
     NO_VALUE,
     GoStruct,
     NoValue,
-    Record,
+    TemplateRow,
     is_true,
+    name_type,
     show,
-    type_name,
 )
 
 TYPE_CHECKING = False
@@ -73,7 +73,7 @@ class Execution:
     def output(self) -> str:
         return "".join(self._out)
 
-    def fail(self, node: Node, reason: str) -> TemplateError:
+    def fail(self, node: TemplateNode, reason: str) -> TemplateError:
         """Return the error for a node, with its place in the template."""
         before = self._text[: node.position]
         line = before.count("\n") + 1
@@ -83,11 +83,11 @@ class Execution:
         where = f"{self._name}:{line}:{column}"
         return TemplateError(f'template: {where}: executing "{self._name}" at <{node}>: {reason}')
 
-    def run(self, nodes: Iterable[Node], dot: object) -> None:
+    def run(self, nodes: Iterable[TemplateNode], dot: object) -> None:
         for node in nodes:
             if isinstance(node, Text):
                 self._out.append(node.source)
-            elif isinstance(node, Action):
+            elif isinstance(node, ActionNode):
                 value = self._evaluate_pipeline(node.pipeline, dot)
                 if not node.pipeline.names:
                     self._out.append(show(value))
@@ -161,7 +161,7 @@ class Execution:
                 return
         raise self.fail(node, f"undefined variable: {node.names[0]}")
 
-    def _evaluate_command(self, node: Command, dot: object, final: object) -> object:
+    def _evaluate_command(self, node: CommandNode, dot: object, final: object) -> object:
         first, *rest = node.arguments
         if isinstance(first, Function):
             return self._call(node, first, rest, dot, final)
@@ -175,7 +175,12 @@ class Execution:
         return self._evaluate(first, dot)
 
     def _call(
-        self, node: Command, function: Function, rest: Sequence[Node], dot: object, final: object
+        self,
+        node: CommandNode,
+        function: Function,
+        rest: Sequence[TemplateNode],
+        dot: object,
+        final: object,
     ) -> object:
         if function.name in {"and", "or"}:
             return self._short_circuit(function.name, rest, dot, final)
@@ -194,7 +199,9 @@ class Execution:
         except FunctionError as error:
             raise self.fail(node, f"error calling {function.name}: {error}") from error
 
-    def _short_circuit(self, name: str, rest: Sequence[Node], dot: object, final: object) -> object:
+    def _short_circuit(
+        self, name: str, rest: Sequence[TemplateNode], dot: object, final: object
+    ) -> object:
         value: object = NO_VALUE
         for argument in rest:
             value = self._evaluate(argument, dot)
@@ -202,7 +209,7 @@ class Execution:
                 return value
         return value if final is _ABSENT else final
 
-    def _evaluate(self, node: Node, dot: object) -> object:
+    def _evaluate(self, node: TemplateNode, dot: object) -> object:
         if isinstance(node, Constant):
             return node.value
         if isinstance(node, Dot):
@@ -214,7 +221,7 @@ class Execution:
         if isinstance(node, Group):
             return self._evaluate_pipeline(node.pipeline, dot)
         if isinstance(node, Function):
-            return self._call(Command([node]), node, (), dot, _ABSENT)
+            return self._call(CommandNode([node]), node, (), dot, _ABSENT)
         raise self.fail(node, "not an operand")
 
     def _read_variable(self, node: Variable) -> object:
@@ -238,7 +245,7 @@ class Execution:
         return value
 
     def _read_member(self, node: Field, value: object, name: str) -> object:
-        if isinstance(value, Record | GoStruct):
+        if isinstance(value, TemplateRow | GoStruct):
             try:
                 return value.find(name)
             except KeyError as error:
@@ -251,4 +258,4 @@ class Execution:
             return value.get(name, NO_VALUE)
         if value is None or isinstance(value, NoValue):
             raise self.fail(node, f"nil pointer evaluating interface {{}}.{name}")
-        raise self.fail(node, f"can't evaluate field {name} in type {type_name(value)}")
+        raise self.fail(node, f"can't evaluate field {name} in type {name_type(value)}")

@@ -1,7 +1,7 @@
 """Go's printf verbs for the values of templates."""
 
-from sampan.lib.gofloat import format_float
-from sampan.lib.gotemplate.values import show, type_name
+from sampan.lib.go.gofloat import format_float
+from sampan.lib.gotemplate.values import name_type, show
 from sampan.lib.jsontext import encode
 
 _FLAGS = "+-# 0"
@@ -33,7 +33,7 @@ def sprintf(template: object, *values: object) -> str:
             parts.append(_format_value(options, verb, remaining.pop(0)))
     parts.append(text[position:])
     if remaining:
-        extra = ", ".join(f"{type_name(value)}={show(value)}" for value in remaining)
+        extra = ", ".join(f"{name_type(value)}={show(value)}" for value in remaining)
         parts.append(f"%!(EXTRA {extra})")
     return "".join(parts)
 
@@ -44,7 +44,7 @@ def _format_value(options: str, verb: str, value: object) -> str:
     width, _, precision = options[len(flags) :].partition(".")
     body = _format_unpadded(flags, verb, value, precision if "." in options else None)
     if body is None:
-        return f"%!{verb}({type_name(value)}={show(value)})"
+        return f"%!{verb}({name_type(value)}={show(value)})"
     room = int(width or 0)
     if "-" in flags:
         return body.ljust(room)
@@ -56,7 +56,7 @@ def _format_value(options: str, verb: str, value: object) -> str:
 def _format_unpadded(flags: str, verb: str, value: object, precision: str | None) -> str | None:
     """Format a value without padding; return None if the verb doesn't fit its type."""
     if verb == "T":
-        return type_name(value)
+        return name_type(value)
     if isinstance(value, str):
         return _format_text(verb, value if precision is None else value[: int(precision or 0)])
     if verb == "v":

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sampan.lib.gotemplate.formatting import sprintf
-from sampan.lib.gotemplate.values import GoStruct, NoValue, is_true, show, to_json, type_name
+from sampan.lib.gotemplate.values import GoStruct, NoValue, is_true, name_type, show, to_json
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ def _measure(value: object) -> int:
         return len(value)
     if value is None or isinstance(value, NoValue):
         raise FunctionError("len of nil pointer")
-    raise FunctionError(f"len of type {type_name(value)}")
+    raise FunctionError(f"len of type {name_type(value)}")
 
 
 def _index(value: object, *keys: object) -> object:
@@ -51,20 +51,20 @@ def _index(value: object, *keys: object) -> object:
             value = value.get(show(key), "")
         elif isinstance(value, list | tuple | str):
             if not isinstance(key, int) or isinstance(key, bool):
-                raise FunctionError(f"cannot index slice/array with type {type_name(key)}")
+                raise FunctionError(f"cannot index slice/array with type {name_type(key)}")
             if not 0 <= key < len(value):
                 raise FunctionError(f"index out of range: {key}")
             value = value[key] if not isinstance(value, str) else ord(value[key])
         elif value is None or isinstance(value, NoValue):
             raise FunctionError("index of untyped nil")
         else:
-            raise FunctionError(f"can't index item of type {type_name(value)}")
+            raise FunctionError(f"can't index item of type {name_type(value)}")
     return value
 
 
 def _slice(value: object, *bounds: object) -> object:
     if not isinstance(value, str | list):
-        raise FunctionError(f"can't slice item of type {type_name(value)}")
+        raise FunctionError(f"can't slice item of type {name_type(value)}")
     numbers = [bound for bound in bounds if isinstance(bound, int)]
     for bound in numbers:
         if not 0 <= bound <= len(value):

@@ -15,7 +15,7 @@ class TemplateError(ValueError):
     """The template can't be parsed, or fails on the data; the message is Go's."""
 
 
-class Node:
+class TemplateNode:
     __slots__ = ("position", "source")
 
     def __init__(self, position: int, source: str) -> None:
@@ -26,7 +26,7 @@ class Node:
         return self.source
 
 
-class Constant(Node):
+class Constant(TemplateNode):
     """A literal: text, number, true, false or nil."""
 
     __slots__ = ("value",)
@@ -36,24 +36,24 @@ class Constant(Node):
         self.value = value
 
 
-class Dot(Node):
+class Dot(TemplateNode):
     __slots__ = ()
 
 
-class Field(Node):
+class Field(TemplateNode):
     """`.A.B` of the dot, or of `operand` when that is a parenthesised pipeline or variable."""
 
     __slots__ = ("names", "operand")
 
     def __init__(
-        self, position: int, source: str, names: Sequence[str], operand: Node | None = None
+        self, position: int, source: str, names: Sequence[str], operand: TemplateNode | None = None
     ) -> None:
         super().__init__(position, source)
         self.names = names
         self.operand = operand
 
 
-class Variable(Node):
+class Variable(TemplateNode):
     __slots__ = ("name",)
 
     def __init__(self, position: int, name: str) -> None:
@@ -61,7 +61,7 @@ class Variable(Node):
         self.name = name
 
 
-class Function(Node):
+class Function(TemplateNode):
     __slots__ = ("name",)
 
     def __init__(self, position: int, name: str) -> None:
@@ -69,23 +69,23 @@ class Function(Node):
         self.name = name
 
 
-class Command(Node):
+class CommandNode(TemplateNode):
     """An operand and its arguments."""
 
     __slots__ = ("arguments",)
 
-    def __init__(self, arguments: list[Node]) -> None:
+    def __init__(self, arguments: list[TemplateNode]) -> None:
         super().__init__(arguments[0].position, " ".join(map(str, arguments)))
         self.arguments = arguments
 
 
-class PipelineNode(Node):
+class PipelineNode(TemplateNode):
     """Commands joined by `|`; the value goes to `names` by declaration or assignment."""
 
     __slots__ = ("commands", "declares", "names")
 
     def __init__(
-        self, position: int, commands: list[Command], names: list[str], *, declares: bool
+        self, position: int, commands: list[CommandNode], names: list[str], *, declares: bool
     ) -> None:
         source = " | ".join(map(str, commands))
         if names:
@@ -96,7 +96,7 @@ class PipelineNode(Node):
         self.declares = declares
 
 
-class Group(Node):
+class Group(TemplateNode):
     """A parenthesised pipeline."""
 
     __slots__ = ("pipeline",)
@@ -106,11 +106,11 @@ class Group(Node):
         self.pipeline = pipeline
 
 
-class Text(Node):
+class Text(TemplateNode):
     __slots__ = ()
 
 
-class Action(Node):
+class ActionNode(TemplateNode):
     __slots__ = ("pipeline",)
 
     def __init__(self, pipeline: PipelineNode) -> None:
@@ -118,13 +118,13 @@ class Action(Node):
         self.pipeline = pipeline
 
 
-class Jump(Node):
+class Jump(TemplateNode):
     """`break` or `continue`."""
 
     __slots__ = ()
 
 
-class BlockNode(Node):
+class BlockNode(TemplateNode):
     """`if`, `with` or `range`: `source` is the keyword."""
 
     __slots__ = ("body", "otherwise", "pipeline")
@@ -134,8 +134,8 @@ class BlockNode(Node):
         position: int,
         keyword: str,
         pipeline: PipelineNode,
-        body: list[Node],
-        otherwise: list[Node],
+        body: list[TemplateNode],
+        otherwise: list[TemplateNode],
     ) -> None:
         super().__init__(position, keyword)
         self.pipeline = pipeline

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from sampan.lib.gotemplate.lexer import fail, scan_tokens, unquote
 from sampan.lib.gotemplate.nodes import (
-    Action,
+    ActionNode,
     BlockNode,
-    Command,
+    CommandNode,
     Constant,
     Dot,
     Field,
     Function,
     Group,
     Jump,
-    Node,
     PipelineNode,
     TemplateError,
+    TemplateNode,
     Text,
     Variable,
 )
@@ -32,7 +32,7 @@ _KEYWORDS = frozenset(
 _WORDS: dict[str, object] = {"true": True, "false": False, "nil": None}
 
 
-def parse(text: str, functions: Container[str]) -> list[Node]:
+def parse(text: str, functions: Container[str]) -> list[TemplateNode]:
     """Parse a template into nodes; `functions` are the names it may call. Raises TemplateError."""
     parser = _Parser(text, functions)
     nodes, stop = parser.parse_nodes()
@@ -67,11 +67,11 @@ class _Parser:
         while self.peek()[0] == "space":
             self._next += 1
 
-    def parse_nodes(self, *, inside: str = "") -> tuple[list[Node], str]:
+    def parse_nodes(self, *, inside: str = "") -> tuple[list[TemplateNode], str]:
         """Parse nodes up to `end` or `else`; return them with that word, or "" at the text's
         end.
         """
-        nodes: list[Node] = []
+        nodes: list[TemplateNode] = []
         while self._next < len(self._tokens):
             kind, offset, value = self.take()
             if kind == "text":
@@ -87,7 +87,7 @@ class _Parser:
                     return nodes, value
                 nodes.append(self._parse_keyword(offset, value))
                 continue
-            nodes.append(Action(self._parse_pipeline("command")))
+            nodes.append(ActionNode(self._parse_pipeline("command")))
             self._close("command")
         if inside:
             raise fail(self.text, len(self.text), "unexpected EOF")
@@ -99,7 +99,7 @@ class _Parser:
         if kind != "close":
             raise self.fail(f'unexpected "{value}" in {where}')
 
-    def _parse_keyword(self, offset: int, keyword: str) -> Node:
+    def _parse_keyword(self, offset: int, keyword: str) -> TemplateNode:
         if keyword in {"break", "continue"}:
             self._close(keyword)
             if not self._ranges:
@@ -115,7 +115,7 @@ class _Parser:
         self._ranges += keyword == "range"
         body, stop = self.parse_nodes(inside=keyword)
         self._ranges -= keyword == "range"
-        otherwise: list[Node] = []
+        otherwise: list[TemplateNode] = []
         if stop == "else":
             self.skip_space()
             kind, position, value = self.peek()
@@ -152,11 +152,11 @@ class _Parser:
         self.skip_space()
         offset = self.peek()[1]
         names, declares = self._take_declared()
-        commands: list[Command] = []
+        commands: list[CommandNode] = []
         while True:
             arguments = self._parse_operands()
             if arguments:
-                commands.append(Command(arguments))
+                commands.append(CommandNode(arguments))
             elif self.peek()[0] == "|" or commands:
                 raise self.fail(f"missing value for {where}")
             self.skip_space()
@@ -167,8 +167,8 @@ class _Parser:
             raise self.fail(f"missing value for {where}")
         return PipelineNode(offset, commands, names, declares=declares)
 
-    def _parse_operands(self) -> list[Node]:
-        arguments: list[Node] = []
+    def _parse_operands(self) -> list[TemplateNode]:
+        arguments: list[TemplateNode] = []
         while True:
             self.skip_space()
             kind, _, value = self.peek()
@@ -179,7 +179,7 @@ class _Parser:
                 raise self.fail(f'unexpected "{value}" in operand' if value else "unexpected EOF")
             arguments.append(operand)
 
-    def _parse_operand(self) -> Node | None:
+    def _parse_operand(self) -> TemplateNode | None:
         operand = self._parse_term()
         if operand is None or self.peek()[0] != "field":
             return operand
@@ -194,7 +194,7 @@ class _Parser:
             return Field(position, source, [*operand.names, *names])
         return Field(position, source, names, operand)
 
-    def _parse_term(self) -> Node | None:
+    def _parse_term(self) -> TemplateNode | None:
         kind, offset, value = self.take()
         if kind == "field":
             return Field(offset, value, [value[1:]])
@@ -218,7 +218,7 @@ class _Parser:
             return Group(offset, pipeline)
         return None
 
-    def _parse_word(self, offset: int, value: str) -> Node:
+    def _parse_word(self, offset: int, value: str) -> TemplateNode:
         if value in _WORDS:
             return Constant(offset, value, _WORDS[value])
         if value not in self.functions:

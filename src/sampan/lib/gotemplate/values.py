@@ -1,13 +1,13 @@
 """The values that templates work on, and how Go prints and judges them.
 
 JSON objects stand for Go's maps (plain dicts: a missing key has no value) or structs
-(`GoStruct`: a missing key is an error, printed as `{a b}`). `Record` is a row of a listing, whose
-fields are computed when asked for.
+(`GoStruct`: a missing key is an error, printed as `{a b}`). `TemplateRow` is a row of a listing,
+whose fields are computed when asked for.
 """
 
 from __future__ import annotations
 
-from sampan.lib.gofloat import format_float
+from sampan.lib.go.gofloat import format_float
 from sampan.lib.jsontext import encode
 
 TYPE_CHECKING = False
@@ -53,7 +53,7 @@ class NilMap(dict[str, object]):
     __slots__ = ()
 
 
-class Record:
+class TemplateRow:
     """One row: `columns` maps a field's name to its heading and a function of the item."""
 
     __slots__ = ("columns", "item", "type_name")
@@ -80,7 +80,7 @@ class Record:
 
 def is_true(value: object) -> bool:
     """Return whether Go's templates count the value as true."""
-    if isinstance(value, GoStruct | Record):
+    if isinstance(value, GoStruct | TemplateRow):
         return True
     return bool(value)
 
@@ -99,7 +99,7 @@ def show(value: object) -> str:
         return _show_many(value)
     if isinstance(value, NoValue):
         return "<no value>"
-    return value.to_json() if isinstance(value, Record) else str(value)
+    return value.to_json() if isinstance(value, TemplateRow) else str(value)
 
 
 def _show_many(value: dict[str, object] | list[object] | tuple[object, ...]) -> str:
@@ -111,7 +111,7 @@ def _show_many(value: dict[str, object] | list[object] | tuple[object, ...]) -> 
 
 
 def to_json(value: object) -> str:
-    return value.to_json() if isinstance(value, Record) else encode(_make_plain(value))
+    return value.to_json() if isinstance(value, TemplateRow) else encode(_make_plain(value))
 
 
 def _make_plain(value: object) -> object:
@@ -124,14 +124,14 @@ def _make_plain(value: object) -> object:
         return {key: _make_plain(value[key]) for key in sorted(value)}
     if isinstance(value, list | tuple):
         return [_make_plain(member) for member in value]
-    if isinstance(value, Record):
+    if isinstance(value, TemplateRow):
         return {name: _make_plain(value.find(name)) for name in sorted(value.columns)}
     return value
 
 
-def type_name(value: object) -> str:
+def name_type(value: object) -> str:
     """Return Go's name for the value's type, for messages."""
-    if isinstance(value, Record):
+    if isinstance(value, TemplateRow):
         return value.type_name
     if isinstance(value, bool):
         return "bool"

@@ -12,11 +12,11 @@ from contextlib import ExitStack
 from ipaddress import ip_interface, ip_network
 from pathlib import Path
 
-from sampan.lib.cleanup import attempt
+from sampan.lib.concurrency.cleanup import attempt
 from sampan.lib.dataclass import replace
 from sampan.lib.log import fields
-from sampan.linux import rtmessages
-from sampan.linux.netlink import Netlink
+from sampan.linux.net import rtmessages
+from sampan.linux.net.netlink import Netlink
 from sampan.network import endpoints
 from sampan.network.bridge import device as bridge
 from sampan.network.bridge import sandbox
@@ -32,10 +32,10 @@ from sampan.network.model import (
     OPTION_IPVLAN_FLAG,
     OPTION_IPVLAN_MODE,
     OPTION_MACVLAN_MODE,
-    Endpoint,
     EndpointRequest,
-    Network,
+    LocalNetwork,
     NetworkSettings,
+    SandboxEndpoint,
 )
 
 log = logging.getLogger(__name__)
@@ -61,13 +61,13 @@ class EndpointDevices:
     def attach(
         self,
         path: Path,
-        present: Sequence[Endpoint],
-        network: Network,
-        endpoint: Endpoint,
+        present: Sequence[SandboxEndpoint],
+        network: LocalNetwork,
+        endpoint: SandboxEndpoint,
         request: EndpointRequest,
         *,
-        announce: Callable[[Endpoint], None] = lambda _: None,
-    ) -> Endpoint:
+        announce: Callable[[SandboxEndpoint], None] = lambda _: None,
+    ) -> SandboxEndpoint:
         """Give the endpoint addresses and an interface in the sandbox at `path`, and return it
         completed.
 
@@ -80,7 +80,9 @@ class EndpointDevices:
                 endpoint,
                 interface=endpoints.choose_interface_name(present, network, request),
                 # all faces of an ipvlan parent have the parent's
-                mac="" if network.driver == IPVLAN else request.mac or bridge.mac_of(endpoint.ipv4),
+                mac=""
+                if network.driver == IPVLAN
+                else request.mac or bridge.derive_mac(endpoint.ipv4),
                 direct=network.routed and network.leads_outside,
             )
             knows_way = endpoint.direct or endpoint.gateway or endpoint.gateway6
@@ -104,18 +106,22 @@ class EndpointDevices:
         log.debug(fields("endpoint.joined", network=network.name, address=endpoint.ipv4))
         return endpoint
 
-    def withdraw(self, path: Path, present: Sequence[Endpoint], endpoint: Endpoint) -> None:
+    def withdraw(
+        self, path: Path, present: Sequence[SandboxEndpoint], endpoint: SandboxEndpoint
+    ) -> None:
         """Undo an `attach`; `present` are the endpoints that stay. Failures are logged."""
         self.unplug(path, present, endpoint)
         self._release(endpoint)
 
-    def unplug(self, path: Path, present: Sequence[Endpoint], endpoint: Endpoint) -> None:
+    def unplug(
+        self, path: Path, present: Sequence[SandboxEndpoint], endpoint: SandboxEndpoint
+    ) -> None:
         """Remove an endpoint's interface and repair the routes, but keep its addresses."""
         attempt(self._take_out, path, endpoint, what="undo an interface")
         self.repair_routes(path, endpoints.list_default_routes([*present, endpoint]), present)
 
     def repair_routes(
-        self, path: Path, before: Mapping[int, endpoints.Route], present: Iterable[Endpoint]
+        self, path: Path, before: Mapping[int, endpoints.Route], present: Iterable[SandboxEndpoint]
     ) -> None:
         """Replace the default routes of `before` that left with an endpoint by those of the
         `present` ones. Failures are logged.
@@ -127,8 +133,8 @@ class EndpointDevices:
 
     def _plan_attachment(
         self,
-        network: Network,
-        endpoint: Endpoint,
+        network: LocalNetwork,
+        endpoint: SandboxEndpoint,
         request: EndpointRequest,
         gateways: Sequence[str],
     ) -> sandbox.InterfacePlan:
@@ -157,8 +163,12 @@ class EndpointDevices:
         )
 
     def _assign_addresses(
-        self, undo: ExitStack, network: Network, endpoint: Endpoint, request: EndpointRequest
-    ) -> Endpoint:
+        self,
+        undo: ExitStack,
+        network: LocalNetwork,
+        endpoint: SandboxEndpoint,
+        request: EndpointRequest,
+    ) -> SandboxEndpoint:
         """Fill in addresses and gateways; `undo` gives the addresses back."""
         taken: dict[int, tuple[str, int, str]] = {4: ("", 0, ""), 6: ("", 0, "")}
         with_ipv6 = request.with_ipv6 and not is_ipv6_off(request.driver_opts)
@@ -184,7 +194,7 @@ class EndpointDevices:
             gateway6=gateway6,
         )
 
-    def _release(self, endpoint: Endpoint) -> None:
+    def _release(self, endpoint: SandboxEndpoint) -> None:
         self._addresses.release(
             endpoint.network_id, endpoint.ipv4, endpoint.ipv6, owner=endpoint.container_name
         )
@@ -195,18 +205,18 @@ class EndpointDevices:
         if interface:
             sandbox.detach(self._netlink, interface)
 
-    def detach(self, path: Path, endpoint: Endpoint) -> None:
+    def detach(self, path: Path, endpoint: SandboxEndpoint) -> None:
         """Take the interface out of a sandbox that goes on."""
         self._take_out(path, endpoint)
         self._release(endpoint)
 
-    def _take_out(self, path: Path, endpoint: Endpoint) -> None:
+    def _take_out(self, path: Path, endpoint: SandboxEndpoint) -> None:
         if endpoint.host_interface:
             sandbox.detach(self._netlink, endpoint.host_interface)
         elif endpoint.interface:
             sandbox.detach_inside(path, endpoint.interface)
 
-    def abandon(self, path: Path, endpoint: Endpoint) -> None:
+    def abandon(self, path: Path, endpoint: SandboxEndpoint) -> None:
         """Release the endpoint's addresses, before its sandbox is dropped."""
         if endpoint.interface and not endpoint.host_interface:
             # two faces of one parent can't have the same address, not even for a moment
@@ -221,7 +231,7 @@ class EndpointDevices:
         link = self._netlink.find_link_at(index)
         return link.name if link else ""
 
-    def adopt_existing(self, network: Network, endpoint: Endpoint) -> None:
+    def adopt_existing(self, network: LocalNetwork, endpoint: SandboxEndpoint) -> None:
         """Claim the addresses of an endpoint that an earlier daemon attached. Raises Unavailable if
         its network is down.
         """
@@ -236,7 +246,7 @@ class EndpointDevices:
                 log.warning(fields("endpoint.address_in_use", address=text))
         self._reattach(network, endpoint)
 
-    def _reattach(self, network: Network, endpoint: Endpoint) -> None:
+    def _reattach(self, network: LocalNetwork, endpoint: SandboxEndpoint) -> None:
         """Put the endpoint's interface back into its bridge, if the bridge was made anew."""
         if not endpoint.host_interface:
             return
@@ -245,11 +255,11 @@ class EndpointDevices:
         if link is None or link.master == index:
             return
         isolated = not network.get_flag(OPTION_ICC, default=True)
-        port = rtmessages.bridge_port(endpoint.host_interface, hairpin=True, isolated=isolated)
+        port = rtmessages.set_bridge_port(endpoint.host_interface, hairpin=True, isolated=isolated)
         self._netlink.execute(rtmessages.set_master(link.index, index), port)
 
 
-def _choose_gateway(network: Network, version: int) -> str:
+def _choose_gateway(network: LocalNetwork, version: int) -> str:
     for pool in network.live_pools:
         if ip_network(pool.subnet).version == version:
             chosen = pool.aux.get(DEFAULT_GATEWAY_AUX[version == 6])

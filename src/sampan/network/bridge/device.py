@@ -12,12 +12,12 @@ from contextlib import ExitStack, suppress
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface, ip_network
 
 from sampan.errors import Denied
-from sampan.lib.cleanup import attempt
+from sampan.lib.concurrency.cleanup import attempt
 from sampan.lib.log import fields
-from sampan.linux import rtmessages as rt
-from sampan.linux import rtroutes
-from sampan.linux.netlink import Netlink
-from sampan.linux.rtmessages import NetlinkError
+from sampan.linux.net import rtmessages as rt
+from sampan.linux.net import rtroutes
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import NetlinkError
 from sampan.linux.sysctl import ensure_sysctl
 from sampan.network.model import (
     OPTION_ICC,
@@ -25,7 +25,7 @@ from sampan.network.model import (
     OPTION_MTU,
     OPTION_SOURCES,
     OVERLAY,
-    Network,
+    LocalNetwork,
 )
 from sampan.network.options import list_trusted_interfaces
 from sampan.network.ports.ruleset import BridgeRules
@@ -36,19 +36,19 @@ DEVICE_SETTINGS = "net/ipv4/conf"
 _IFNAMSIZ = 15  # without the NUL
 
 
-def mac_of(ipv4: str) -> str:
+def derive_mac(ipv4: str) -> str:
     """Return Docker's MAC for an IPv4 address: 02:42 and the address, or random bytes for ""."""
     if not ipv4:
         return "02:42:" + secrets.token_bytes(4).hex(":")
     return "02:42:" + ip_address(ipv4).packed.hex(":")
 
 
-def get_mtu(network: Network) -> int:
+def get_mtu(network: LocalNetwork) -> int:
     text = network.options.get(OPTION_MTU, "")
     return int(text) if text.isdecimal() else 0
 
 
-def list_gateway_addresses(network: Network) -> list[IPv4Interface | IPv6Interface]:
+def list_gateway_addresses(network: LocalNetwork) -> list[IPv4Interface | IPv6Interface]:
     """Return the addresses, with prefix length, that the network's bridge has on the host."""
     return [
         ip_interface(f"{pool.gateway}/{ip_network(pool.subnet).prefixlen}")
@@ -59,7 +59,7 @@ def list_gateway_addresses(network: Network) -> list[IPv4Interface | IPv6Interfa
 
 def ensure_bridge(
     netlink: Netlink,
-    network: Network,
+    network: LocalNetwork,
     undo: ExitStack,
     *,
     guarded: bool = True,
@@ -73,7 +73,7 @@ def ensure_bridge(
     link = netlink.find_link(network.bridge_name)
     if link is None:
         own = next((str(entry.ip) for entry in wanted if entry.version == 4), None)
-        mac = mac_of(own) if own else ""
+        mac = derive_mac(own) if own else ""
         # neighbour discovery is multicast: while a new bridge learns, the first packets wait 1 s
         made = rt.create_bridge(
             network.bridge_name, mac=mac, mtu=get_mtu(network), snooping=not network.enable_ipv6
@@ -126,14 +126,14 @@ def _disable_dad(name: str) -> None:
     ensure_sysctl(f"net/ipv6/conf/{name}/dad_transmits", "0")
 
 
-def remove_bridge(netlink: Netlink, network: Network) -> None:
+def remove_bridge(netlink: Netlink, network: LocalNetwork) -> None:
     """Delete the network's bridge, if it exists and is ours. Takes tens of milliseconds."""
     link = netlink.find_link(network.bridge_name)
     if link is not None and not network.adopted:
         netlink.execute(rt.delete_link(link.index))
 
 
-def remove_bridges(netlink: Netlink, networks: Iterable[Network]) -> None:
+def remove_bridges(netlink: Netlink, networks: Iterable[LocalNetwork]) -> None:
     """Delete many networks' bridges in one go. Raises NetlinkError if one stays."""
     names = [network.bridge_name for network in networks if not network.adopted]
     indexes = [link.index for link in map(netlink.find_link, names) if link]
@@ -147,7 +147,7 @@ def make_port_name(prefix: str, endpoint_id: str) -> str:
     return f"{prefix}{endpoint_id}"[:_IFNAMSIZ]
 
 
-def remove_ports(netlink: Netlink, network: Network, prefix: str) -> None:
+def remove_ports(netlink: Netlink, network: LocalNetwork, prefix: str) -> None:
     """Delete what dropped sandboxes left on the bridge. Ports that others put there stay.
 
     A namespace lives until the kernel has given up resending the last words of its connections,
@@ -161,7 +161,7 @@ def remove_ports(netlink: Netlink, network: Network, prefix: str) -> None:
                 netlink.execute(rt.delete_link(link.index))
 
 
-def describe_bridge_rules(network: Network) -> BridgeRules:
+def describe_bridge_rules(network: LocalNetwork) -> BridgeRules:
     if network.driver == OVERLAY:  # frames go through as they are: no address of ours is in it
         return BridgeRules(name=network.bridge_name)
     subnets = {ip_network(pool.subnet).version: pool.subnet for pool in network.live_pools}

@@ -49,7 +49,7 @@ def is_ipv6_off(options: Mapping[str, str]) -> bool:
     return chosen.get(_NO_IPV6, "0").strip() != "0"
 
 
-def lacks_ipv6(sysctls: Mapping[str, str]) -> bool:
+def is_ipv6_disabled(sysctls: Mapping[str, str]) -> bool:
     """Return whether a container's own sysctls disable IPv6."""
     return any(
         sysctls.get(f"net.ipv6.conf.{whole}.disable_ipv6", "0").strip() != "0"

@@ -23,10 +23,10 @@ from sampan.network.model import (
     OPTION_ICC,
     OPTION_MASQUERADE,
     OVERLAY,
-    Endpoint,
     EndpointRequest,
-    Network,
+    LocalNetwork,
     NetworkSpec,
+    SandboxEndpoint,
 )
 from sampan.network.networks import NetworkTable
 
@@ -41,7 +41,7 @@ class GatewayBridge:
     provisioner: Provisioner
     attachments: EndpointDevices
 
-    def ensure(self) -> Network:
+    def ensure(self) -> LocalNetwork:
         """Return the network docker_gwbridge, creating it if needed."""
         found = self.table.find_name(GATEWAY_NETWORK)
         if found is not None:
@@ -49,23 +49,25 @@ class GatewayBridge:
         options = {OPTION_ICC: "false", OPTION_MASQUERADE: "true"}
         return self.provisioner.create(NetworkSpec(GATEWAY_NETWORK, options=options))
 
-    def is_needed(self, present: Iterable[Endpoint]) -> bool:
+    def is_needed(self, present: Iterable[SandboxEndpoint]) -> bool:
         """Return whether one of the endpoints is in an overlay that isn't internal."""
         overlays = (end.network_id for end in present if end.driver == OVERLAY)
         return any(not self.table.get(network_id).internal for network_id in overlays)
 
-    def find(self, present: Iterable[Endpoint]) -> Endpoint | None:
+    def find(self, present: Iterable[SandboxEndpoint]) -> SandboxEndpoint | None:
         """Return the endpoint in docker_gwbridge among these, if there is one."""
         return next((end for end in present if end.gw_priority == _LAST), None)
 
-    def attach(self, container_id: str, path: Path, present: list[Endpoint]) -> Endpoint:
+    def attach(
+        self, container_id: str, path: Path, present: list[SandboxEndpoint]
+    ) -> SandboxEndpoint:
         network = self.ensure()
         bare = self._make_endpoint(container_id, network)
         request = EndpointRequest(network.id, gw_priority=_LAST)
         return self.attachments.attach(path, present, network, bare, request)
 
-    def _make_endpoint(self, container_id: str, network: Network) -> Endpoint:
-        return Endpoint(
+    def _make_endpoint(self, container_id: str, network: LocalNetwork) -> SandboxEndpoint:
+        return SandboxEndpoint(
             id=random_id(),
             network_id=network.id,
             network_name=network.name,
@@ -73,7 +75,7 @@ class GatewayBridge:
             container_name=f"gateway_{container_id[:12]}",
         )
 
-    def adopt_existing(self, container_id: str, path: Path) -> Endpoint | None:
+    def adopt_existing(self, container_id: str, path: Path) -> SandboxEndpoint | None:
         """Find an earlier daemon's endpoint in docker_gwbridge, and claim its address."""
         network = self.table.find_name(GATEWAY_NETWORK)
         if network is None:

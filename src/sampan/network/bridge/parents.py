@@ -14,10 +14,10 @@ import logging
 
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.log import fields
-from sampan.linux import rtmessages as rt
-from sampan.linux.netlink import Netlink
-from sampan.linux.rtmessages import NetlinkError
-from sampan.network.model import IPVLAN, MACVLAN, Network
+from sampan.linux.net import rtmessages as rt
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import NetlinkError
+from sampan.network.model import IPVLAN, MACVLAN, LocalNetwork
 
 log = logging.getLogger(__name__)
 
@@ -47,7 +47,7 @@ def split_vlan(parent: str) -> tuple[str, int]:
     return master, int(text)
 
 
-def ensure_parent(netlink: Netlink, network: Network) -> int:
+def ensure_parent(netlink: Netlink, network: LocalNetwork) -> int:
     """Return the index of the network's parent interface, creating it if its name says how. Raises
     InvalidArgument.
     """
@@ -79,7 +79,7 @@ def _create_vlan(netlink: Netlink, name: str) -> None:
         raise
 
 
-def remove_parent(netlink: Netlink, network: Network) -> None:
+def remove_parent(netlink: Netlink, network: LocalNetwork) -> None:
     """Delete the network's parent interface, if it exists and we created it."""
     link = netlink.find_link(network.bridge_name)
     if link is not None and not network.adopted:

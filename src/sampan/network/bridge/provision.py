@@ -11,12 +11,12 @@ from contextlib import ExitStack, suppress
 from ipaddress import ip_interface, ip_network
 
 from sampan.errors import AlreadyExists, Denied, Internal, SampanError, Unavailable
-from sampan.lib.cleanup import attempt
+from sampan.lib.concurrency.cleanup import attempt
 from sampan.lib.dataclass import replace
 from sampan.lib.ids import random_id
 from sampan.lib.log import fields
-from sampan.linux.netlink import Netlink
-from sampan.linux.rtmessages import NetlinkError
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import NetlinkError
 from sampan.linux.sysctl import open_sysctl_folder
 from sampan.network.bridge import device as bridge
 from sampan.network.bridge import parents
@@ -34,12 +34,12 @@ from sampan.network.model import (
     OPTION_MASQUERADE,
     OPTION_MTU,
     OVERLAY,
-    Network,
+    LocalNetwork,
     NetworkSettings,
     NetworkSpec,
     Pool,
 )
-from sampan.network.names.files import nameservers
+from sampan.network.names.files import list_nameservers
 from sampan.network.names.host_resolver import read_host_resolv_conf
 from sampan.network.networks import NetworkTable
 from sampan.network.overlay import device as overlay_device
@@ -85,7 +85,7 @@ class Provisioner:
         self._firewall.start()
         for name, driver in ((HOST, HOST), (NONE, NULL_DRIVER)):
             if self._table.find_name(name) is None:
-                self._table.put(Network(random_id(), name, driver, self._now_ns()))
+                self._table.put(LocalNetwork(random_id(), name, driver, self._now_ns()))
         self._ensure_default_bridge()
         networks = self._table.list_with_devices()
         bridges = [network for network in networks if not network.on_parent]
@@ -94,7 +94,7 @@ class Provisioner:
             for network in networks:
                 self._try_to_set_up(network, settings)
 
-    def _try_to_set_up(self, network: Network, settings: str) -> None:
+    def _try_to_set_up(self, network: LocalNetwork, settings: str) -> None:
         try:
             self._set_up(network, settings)
         except Unavailable as reason:
@@ -111,7 +111,7 @@ class Provisioner:
         if not self._settings.ip_forward_no_drop:
             self._firewall.close_forwarding(version)
 
-    def _set_up(self, network: Network, settings: str = bridge.DEVICE_SETTINGS) -> None:
+    def _set_up(self, network: LocalNetwork, settings: str = bridge.DEVICE_SETTINGS) -> None:
         """Set up the network's addresses, device and rules; undo all if one step fails."""
         with ExitStack() as undo:
             undo.callback(self._addresses.close, network.id)
@@ -125,13 +125,13 @@ class Provisioner:
                 self._set_up_bridge(network, undo, settings)
             undo.pop_all()
 
-    def _set_up_parent(self, network: Network, undo: ExitStack) -> None:
+    def _set_up_parent(self, network: LocalNetwork, undo: ExitStack) -> None:
         if self._netlink.find_link(network.bridge_name) is None:
             parent = (parents.remove_parent, self._netlink, network)
             undo.callback(attempt, *parent, what="undo a parent")
         self._indexes[network.id] = parents.ensure_parent(self._netlink, network)
 
-    def _set_up_bridge(self, network: Network, undo: ExitStack, settings: str) -> None:
+    def _set_up_bridge(self, network: LocalNetwork, undo: ExitStack, settings: str) -> None:
         if network.enable_ipv6 and self._settings.ip_forward and not network.internal:
             ensure_ipv6_forwarding(self._close_forwarding, self._list_uplinks())
         made = bridge.ensure_bridge(
@@ -144,14 +144,14 @@ class Provisioner:
         undo.callback(attempt, *rules, what="undo a bridge's rules")
         self._firewall.add_bridge(bridge.describe_bridge_rules(network))
 
-    def _set_up_overlay(self, network: Network, undo: ExitStack) -> None:
+    def _set_up_overlay(self, network: LocalNetwork, undo: ExitStack) -> None:
         index = overlay_device.ensure_overlay(self._netlink, network, self.underlay, undo)
         self._indexes[network.id] = index
         rules = (self._firewall.remove_bridge, network.bridge_name)
         undo.callback(attempt, *rules, what="undo a bridge's rules")
         self._firewall.add_bridge(bridge.describe_bridge_rules(network))
 
-    def adopt(self, network: Network) -> None:
+    def adopt(self, network: LocalNetwork) -> None:
         """Store a network of the swarm, and create or update its devices."""
         known = self._table.find(network.id)
         if known != network:
@@ -169,7 +169,7 @@ class Provisioner:
                 attempt(self._table.remove, network, what="undo a network")
             raise
 
-    def retire(self, network: Network) -> None:
+    def retire(self, network: LocalNetwork) -> None:
         """Remove a network of the swarm to which nobody here is connected any more."""
         self._take_down(network)
 
@@ -178,13 +178,13 @@ class Provisioner:
         ways = {way.index for way in self._netlink.routes(6) if way.destination.prefixlen == 0}
         return [link.name for link in map(self._netlink.find_link_at, ways) if link]
 
-    def get_uplink_index(self, network: Network) -> int:
+    def get_uplink_index(self, network: LocalNetwork) -> int:
         """Return the index of the network's bridge or parent. Raises Unavailable without one."""
         if network.id not in self._indexes:
             raise Unavailable(f"the bridge of network {network.name} couldn't be set up")
         return self._indexes[network.id]
 
-    def create(self, spec: NetworkSpec) -> Network:
+    def create(self, spec: NetworkSpec) -> LocalNetwork:
         if self._table.find_name(spec.name) and spec.name not in {BRIDGE, HOST, NONE}:
             raise AlreadyExists(f"network with name {spec.name} already exists")
         network = plan_network(
@@ -211,7 +211,7 @@ class Provisioner:
         log.info(fields("network.created", network=network.name, id=network.id))
         return network
 
-    def list_warnings(self, network: Network) -> list[str]:
+    def list_warnings(self, network: LocalNetwork) -> list[str]:
         """Return a warning for each subnet of a bridge that another interface of the host has."""
         if network.driver != BRIDGE:
             return []
@@ -225,7 +225,7 @@ class Provisioner:
             and (link := self._netlink.find_link_at(index))
         ]
 
-    def _list_siblings(self, network: Network) -> list[Network]:
+    def _list_siblings(self, network: LocalNetwork) -> list[LocalNetwork]:
         """Return the other networks that have the same parent interface."""
         return [
             other
@@ -236,7 +236,7 @@ class Provisioner:
             and other.bridge_name == network.bridge_name
         ]
 
-    def _check_parent(self, network: Network) -> None:
+    def _check_parent(self, network: LocalNetwork) -> None:
         """Raise Internal if another network uses the parent interface in an incompatible way."""
         for other in self._list_siblings(network):
             if not can_share_parent(network, other):
@@ -245,14 +245,14 @@ class Provisioner:
                     f"network {user} is already using parent interface {network.bridge_name}"
                 )
 
-    def remove(self, network: Network) -> None:
+    def remove(self, network: LocalNetwork) -> None:
         """Remove a network without endpoints. Raises Denied for a predefined network."""
         if network.predefined:
             raise Denied(f"{network.name} is a pre-defined network and cannot be removed")
         self._take_down(network)
         log.info(fields("network.removed", network=network.name, id=network.id))
 
-    def remove_many(self, networks: Sequence[Network]) -> list[Network]:
+    def remove_many(self, networks: Sequence[LocalNetwork]) -> list[LocalNetwork]:
         """Remove networks with one update of the rules and one commit, and return the removed ones.
         A network that can't be removed is logged and keeps working.
         """
@@ -270,10 +270,10 @@ class Provisioner:
             log.info(fields("network.removed", network=one.name, id=one.id))
         return gone
 
-    def _is_down(self, network: Network) -> bool:
+    def _is_down(self, network: LocalNetwork) -> bool:
         return network.adopted or self._netlink.find_link(network.bridge_name) is None
 
-    def _forget(self, networks: Sequence[Network]) -> None:
+    def _forget(self, networks: Sequence[LocalNetwork]) -> None:
         """Commit the removal by deleting the documents; on failure set the networks up again."""
         try:
             self._table.remove_many(networks)
@@ -285,7 +285,7 @@ class Provisioner:
             self._addresses.close(network.id)
             self._indexes.pop(network.id, None)
 
-    def _try_to_remove(self, network: Network) -> bool:
+    def _try_to_remove(self, network: LocalNetwork) -> bool:
         try:
             self._take_down(network)
         except (OSError, SampanError) as failure:
@@ -294,7 +294,7 @@ class Provisioner:
             return False
         return True
 
-    def _take_down(self, network: Network) -> None:
+    def _take_down(self, network: LocalNetwork) -> None:
         if network.on_parent:
             self._leave_parent(network)
         else:
@@ -305,7 +305,7 @@ class Provisioner:
             bridge.remove_bridge(self._netlink, network)
         self._forget([network])
 
-    def _leave_parent(self, network: Network) -> None:
+    def _leave_parent(self, network: LocalNetwork) -> None:
         heirs = self._list_siblings(network)
         if not heirs:
             parents.remove_parent(self._netlink, network)
@@ -333,7 +333,7 @@ class Provisioner:
                 self._take_down(present)
             return
         pool, adopted = self._choose_default_pool(present)
-        wanted = Network(
+        wanted = LocalNetwork(
             id=present.id if present else random_id(),
             name=BRIDGE,
             driver=BRIDGE,
@@ -347,7 +347,7 @@ class Provisioner:
         if wanted != present:
             self._table.put(wanted)
 
-    def _choose_default_pools6(self, present: Network | None) -> list[Pool]:
+    def _choose_default_pools6(self, present: LocalNetwork | None) -> list[Pool]:
         if not self._settings.ipv6:
             return []
         if self._settings.fixed_cidr_v6:
@@ -366,11 +366,11 @@ class Provisioner:
             OPTION_MTU: str(settings.mtu or 1500),
         }
 
-    def _choose_default_pool(self, present: Network | None) -> tuple[Pool, bool]:
+    def _choose_default_pool(self, present: LocalNetwork | None) -> tuple[Pool, bool]:
         pool, adopted = self._choose_default_subnet(present)
         return apply_bridge_settings(pool, self._settings, adopted=adopted), adopted
 
-    def _choose_default_subnet(self, present: Network | None) -> tuple[Pool, bool]:
+    def _choose_default_subnet(self, present: LocalNetwork | None) -> tuple[Pool, bool]:
         """Return the default bridge's pool, and whether the bridge is somebody else's.
 
         First what the settings say, then what the bridge has, then what we had, then a free one.
@@ -403,7 +403,7 @@ class Provisioner:
         """Return the IPv4 subnets that the machine uses: its routes, addresses and name servers."""
         found: list[Net] = self._netlink.claimed()
         found += [entry.network for _, entry in self._netlink.addresses(version=4)]
-        for server in nameservers(read_host_resolv_conf()):
+        for server in list_nameservers(read_host_resolv_conf()):
             try:
                 found.append(ip_network(server))
             except ValueError:

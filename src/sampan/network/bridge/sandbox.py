@@ -17,9 +17,10 @@ from pathlib import Path
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
-from sampan.linux import namespaces, rtmessages, rtroutes
-from sampan.linux.netlink import Netlink
-from sampan.linux.rtmessages import NetlinkError, Request
+from sampan.linux import namespaces
+from sampan.linux.net import rtmessages, rtroutes
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import NetlinkError, Request
 from sampan.linux.sysctl import ensure_sysctl
 
 log = logging.getLogger(__name__)
@@ -148,7 +149,7 @@ def _make_requests(attachment: InterfacePlan, netns: int) -> list[Request]:
         peer_mac=attachment.mac,
         mtu=attachment.mtu,
     )
-    port = rtmessages.bridge_port(uplink.name, hairpin=True, isolated=uplink.isolated)
+    port = rtmessages.set_bridge_port(uplink.name, hairpin=True, isolated=uplink.isolated)
     return [rtmessages.create_veth(veth), port]
 
 
@@ -201,7 +202,7 @@ def detach_inside(path: Path, name: str) -> None:
     """Delete an interface that has no end on the host; gone already (or the sandbox) is fine."""
     with (
         suppress(FileNotFoundError, NetlinkError),
-        namespaces.entered_path(path),
+        namespaces.enter_netns_at(path),
         Netlink() as inside,
     ):
         link = inside.find_link(name)
@@ -211,7 +212,7 @@ def detach_inside(path: Path, name: str) -> None:
 
 def find_interface(path: Path, subnet: IPv4Network | IPv6Network) -> SandboxInterface | None:
     """Return the sandbox's interface that has an address in `subnet`, if any."""
-    with namespaces.entered_path(path), Netlink() as inside:
+    with namespaces.enter_netns_at(path), Netlink() as inside:
         for index, entry in inside.addresses():
             if entry.ip in subnet:
                 link = next(one for one in inside.links() if one.index == index)
@@ -224,7 +225,7 @@ def set_default_routes(path: Path, routes: Iterable[tuple[str, str]]) -> None:
 
     A way that can't be taken is left out: the container may have put that interface down.
     """
-    with namespaces.entered_path(path), Netlink() as inside:
+    with namespaces.enter_netns_at(path), Netlink() as inside:
         for name, gateway in routes:
             try:
                 inside.execute(rtroutes.delete_default_route(ip_address(gateway).version))
@@ -240,5 +241,5 @@ def set_default_routes(path: Path, routes: Iterable[tuple[str, str]]) -> None:
 
 def open_socket(path: Path, family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
     """Return a non-blocking socket in the sandbox's network namespace."""
-    with namespaces.entered_path(path):
+    with namespaces.enter_netns_at(path):
         return socket.socket(family, kind | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)

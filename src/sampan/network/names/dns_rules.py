@@ -19,10 +19,11 @@ import struct
 from pathlib import Path
 
 from sampan.lib.log import fields
-from sampan.linux import namespaces, nfchains
-from sampan.linux import nfmessages as nf
-from sampan.linux.nfchains import Chain
-from sampan.linux.xtnat import NatRule, add_translations
+from sampan.linux import namespaces
+from sampan.linux.net import nfchains
+from sampan.linux.net import nfmessages as nf
+from sampan.linux.net.nfchains import Chain
+from sampan.linux.net.xtnat import NatRule, add_translations
 from sampan.network.names.files import EMBEDDED_DNS
 
 log = logging.getLogger(__name__)
@@ -136,7 +137,7 @@ def open_name_server(
     """
     opened: list[socket.socket] = []
     try:
-        with namespaces.entered_path(path):
+        with namespaces.enter_netns_at(path):
             before = find_ports() if restored else None
             opened += _bind(before)
             udp, tcp = (channel.getsockname()[1] for channel in opened)

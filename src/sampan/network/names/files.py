@@ -21,11 +21,11 @@ _LOCAL_HOSTS = (
 )
 
 
-def hostname_file(hostname: str) -> str:
+def render_hostname(hostname: str) -> str:
     return f"{hostname}\n"
 
 
-def hosts_file(
+def render_hosts(
     *,
     hostname: str,
     domainname: str = "",
@@ -42,10 +42,10 @@ def hosts_file(
     lines = [entry for entry in _LOCAL_HOSTS if ipv6 or ":" not in entry[0]]
     lines += [(address, names) for names, address in extra_hosts]
     text = "".join(f"{address}\t{names}\n" for address, names in lines)
-    return text + "".join(own_lines(hostname, domainname, addresses))
+    return text + "".join(render_own_hosts(hostname, domainname, addresses))
 
 
-def own_lines(hostname: str, domainname: str, addresses: Sequence[str]) -> list[str]:
+def render_own_hosts(hostname: str, domainname: str, addresses: Sequence[str]) -> list[str]:
     """Return the container's own lines of /etc/hosts, each with its full and its short name."""
     full = f"{hostname}.{domainname}" if domainname else hostname
     short, dot, _ = full.partition(".")
@@ -53,7 +53,7 @@ def own_lines(hostname: str, domainname: str, addresses: Sequence[str]) -> list[
     return [f"{address}\t{own}\n" for address in addresses]
 
 
-def changed_lines(text: str, *, add: Sequence[str] = (), remove: Sequence[str] = ()) -> str:
+def change_lines(text: str, *, add: Sequence[str] = (), remove: Sequence[str] = ()) -> str:
     """Return `text` without the lines `remove` and with the lines `add` at its end."""
     lines = [line for line in text.splitlines(keepends=True) if line not in remove]
     if lines and not lines[-1].endswith("\n"):
@@ -88,18 +88,18 @@ def _is_loopback(server: str) -> bool:
         return True  # not an address: of no use to a container
 
 
-def nameservers(text: str) -> list[str]:
+def list_nameservers(text: str) -> list[str]:
     """Return the servers that a resolv.conf names, in order."""
     return _read_values(text, "nameserver")
 
 
 def list_reachable_nameservers(text: str) -> list[str]:
     """Return a resolv.conf's servers that aren't loopback, or else Docker's public ones."""
-    kept = [server for server in nameservers(text) if not _is_loopback(server)]
+    kept = [server for server in list_nameservers(text) if not _is_loopback(server)]
     return kept or list(FALLBACK_SERVERS)
 
 
-def resolv_conf(
+def render_resolv_conf(
     host_text: str,
     *,
     servers: Sequence[str] = (),

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from sampan.network.names.files import FALLBACK_SERVERS, nameservers
+from sampan.network.names.files import FALLBACK_SERVERS, list_nameservers
 
 HOST_RESOLV_CONF = Path("/etc/resolv.conf")
 _STUB = ["127.0.0.53"]  # systemd-resolved: its real servers stand in another file
@@ -17,7 +17,7 @@ def read_host_resolv_conf(path: Path = HOST_RESOLV_CONF) -> str:
     """Return the host's resolv.conf (systemd-resolved's real one); "" if there is none."""
     try:
         text = path.read_text(errors="replace")
-        if nameservers(text) == _STUB and _STUB_UPSTREAM.exists():
+        if list_nameservers(text) == _STUB and _STUB_UPSTREAM.exists():
             text = _STUB_UPSTREAM.read_text(errors="replace")
     except OSError:
         return ""
@@ -39,6 +39,6 @@ class UpstreamServers:
         now = self._clock()
         if self._read_at is None or now - self._read_at > _FRESH_S:
             text = read_host_resolv_conf()
-            self._servers = tuple(nameservers(text)) or FALLBACK_SERVERS
+            self._servers = tuple(list_nameservers(text)) or FALLBACK_SERVERS
             self._read_at = now
         return self._servers

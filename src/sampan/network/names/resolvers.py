@@ -13,7 +13,7 @@ from typing import Any
 from sampan.lib.dataclass import dataclass, replace
 from sampan.network.bridge.sandbox import open_socket
 from sampan.network.controller import SandboxController
-from sampan.network.model import Endpoint
+from sampan.network.model import SandboxEndpoint
 from sampan.network.names.dns_server import SandboxResolver, open_here
 from sampan.network.names.host_resolver import UpstreamServers
 from sampan.network.names.table import NameTable, View
@@ -52,7 +52,7 @@ class Resolvers:
         return self._expected.get(container_id, ResolverSettings())
 
     async def ensure(
-        self, controller: SandboxController, container_id: str, endpoints: Sequence[Endpoint]
+        self, controller: SandboxController, container_id: str, endpoints: Sequence[SandboxEndpoint]
     ) -> None:
         expected = self.find_pending_settings(container_id)
         if expected is not None and any(end.dns_names for end in endpoints):

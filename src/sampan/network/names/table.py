@@ -9,9 +9,9 @@ from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 
 from sampan.lib.dataclass import dataclass, field
-from sampan.network.model import Endpoint
+from sampan.network.model import SandboxEndpoint
 
-_Table = Mapping[str, tuple[Endpoint, ...]]
+_Table = Mapping[str, tuple[SandboxEndpoint, ...]]
 _EMPTY: _Table = MappingProxyType({})
 
 # what Docker Desktop calls the host; on Linux only an --add-host made it known so far
@@ -33,11 +33,11 @@ class NameTable:
 
     def __init__(self) -> None:
         self._names: dict[str, _Table] = {}
-        self._addresses: dict[str, Mapping[str, Endpoint]] = {}
-        self._known: dict[str, Endpoint] = {}  # by id, as they were added
-        self._far: dict[str, tuple[_Table, Mapping[str, Endpoint]]] = {}
+        self._addresses: dict[str, Mapping[str, SandboxEndpoint]] = {}
+        self._known: dict[str, SandboxEndpoint] = {}  # by id, as they were added
+        self._far: dict[str, tuple[_Table, Mapping[str, SandboxEndpoint]]] = {}
 
-    def add(self, endpoint: Endpoint) -> None:
+    def add(self, endpoint: SandboxEndpoint) -> None:
         """Register all names of `endpoint`; what an endpoint of that id had before is replaced."""
         names, addresses = self._copy_without(endpoint)
         for name in _list_names(endpoint):
@@ -46,14 +46,14 @@ class NameTable:
         self._known[endpoint.id] = endpoint
         self._publish(endpoint.network_id, names, addresses)
 
-    def remove(self, endpoint: Endpoint) -> None:
+    def remove(self, endpoint: SandboxEndpoint) -> None:
         names, addresses = self._copy_without(endpoint)
         self._known.pop(endpoint.id, None)
         self._publish(endpoint.network_id, names, addresses)
 
     def _copy_without(
-        self, endpoint: Endpoint
-    ) -> tuple[dict[str, tuple[Endpoint, ...]], dict[str, Endpoint]]:
+        self, endpoint: SandboxEndpoint
+    ) -> tuple[dict[str, tuple[SandboxEndpoint, ...]], dict[str, SandboxEndpoint]]:
         """Return copies of the network's names and addresses, without those of this endpoint."""
         names = dict(self._names.get(endpoint.network_id, _EMPTY))
         addresses = dict(self._addresses.get(endpoint.network_id, {}))
@@ -68,7 +68,9 @@ class NameTable:
                     del addresses[text]
         return names, addresses
 
-    def _publish(self, network: str, names: _Table, addresses: Mapping[str, Endpoint]) -> None:
+    def _publish(
+        self, network: str, names: _Table, addresses: Mapping[str, SandboxEndpoint]
+    ) -> None:
         if names or addresses:
             self._names[network], self._addresses[network] = names, addresses
         else:
@@ -76,7 +78,7 @@ class NameTable:
             self._addresses.pop(network, None)
 
     def set_swarm_names(
-        self, network: str, names: _Table, addresses: Mapping[str, Endpoint]
+        self, network: str, names: _Table, addresses: Mapping[str, SandboxEndpoint]
     ) -> None:
         """Set the swarm's names and addresses of a network, which go before local ones."""
         self._far[network] = names, addresses
@@ -84,11 +86,11 @@ class NameTable:
     def drop_swarm_names(self, network: str) -> None:
         self._far.pop(network, None)
 
-    def _find(self, network: str, name: str) -> tuple[Endpoint, ...] | None:
+    def _find(self, network: str, name: str) -> tuple[SandboxEndpoint, ...] | None:
         far, _ = self._far.get(network, (_EMPTY, {}))
         return far.get(name) or self._names.get(network, _EMPTY).get(name)
 
-    def resolve(self, view: View, name: str) -> tuple[Endpoint, ...]:
+    def resolve(self, view: View, name: str) -> tuple[SandboxEndpoint, ...]:
         """Return the endpoints that a sandbox knows as `name` or `name.network`."""
         asked = name.rstrip(".").lower()
         for network, network_name in view.networks.items():
@@ -110,6 +112,6 @@ class NameTable:
         return ""
 
 
-def _list_names(endpoint: Endpoint) -> Iterable[str]:
+def _list_names(endpoint: SandboxEndpoint) -> Iterable[str]:
     """Return the endpoint's DNS names in lower case, each once."""
     return dict.fromkeys(name.lower() for name in endpoint.dns_names)

@@ -12,7 +12,7 @@ from sampan.lib.dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class OverlayAddress:
     """A container's addresses in a network of the swarm, which exists on this node by then."""
 
     network_id: str
@@ -27,8 +27,10 @@ class NoPlace(Unavailable):
         super().__init__("awaits an address of the swarm: no manager has given one yet")
 
 
-class Attacher(Protocol):
-    async def attach(self, network: str, container_id: str, names: tuple[str, ...]) -> Place:
+class OverlayAttacher(Protocol):
+    async def attach(
+        self, network: str, container_id: str, names: tuple[str, ...]
+    ) -> OverlayAddress:
         """Ask the swarm for addresses in the network with this id or name. Idempotent. Raises
         NoSuchNetwork, Denied, NoPlace.
         """

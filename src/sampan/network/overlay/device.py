@@ -19,16 +19,17 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from sampan.errors import Unavailable
-from sampan.lib.cleanup import attempt
+from sampan.lib.concurrency.cleanup import attempt
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
-from sampan.linux import namespaces, rtneigh
-from sampan.linux import rtmessages as rt
-from sampan.linux.netlink import Netlink
-from sampan.linux.rtmessages import NetlinkError, Request
+from sampan.linux import namespaces
+from sampan.linux.net import rtmessages as rt
+from sampan.linux.net import rtneigh
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import NetlinkError, Request
 from sampan.linux.sysctl import ensure_sysctl
-from sampan.network.bridge.device import get_mtu, mac_of, remove_bridge
-from sampan.network.model import Network
+from sampan.network.bridge.device import derive_mac, get_mtu, remove_bridge
+from sampan.network.model import LocalNetwork
 from sampan.network.overlay.model import OPTION_ENCRYPTED, OPTION_VNI, OverlayPeer
 
 log = logging.getLogger(__name__)
@@ -53,13 +54,13 @@ def make_bridge_name(prefix: str, vni: int) -> str:
     return f"{prefix}b{vni:x}"
 
 
-def make_vxlan_name(network: Network) -> str:
+def make_vxlan_name(network: LocalNetwork) -> str:
     """Return the name of the network's VXLAN device: `ovx1001` for the bridge `ovb1001`."""
     vni = f"{get_vni(network):x}"
     return f"{network.bridge_name.removesuffix(f'b{vni}')}x{vni}"
 
 
-def get_vni(network: Network) -> int:
+def get_vni(network: LocalNetwork) -> int:
     return int(network.options[OPTION_VNI])
 
 
@@ -72,7 +73,9 @@ def read_underlay_mtu(netlink: Netlink, vtep: str) -> int:
     return _DEFAULT_UNDERLAY_MTU
 
 
-def ensure_overlay(netlink: Netlink, network: Network, underlay: Underlay, undo: ExitStack) -> int:
+def ensure_overlay(
+    netlink: Netlink, network: LocalNetwork, underlay: Underlay, undo: ExitStack
+) -> int:
     """Create the network's bridge and VXLAN device where missing, push their removal on `undo`, and
     return the bridge's index.
     """
@@ -82,7 +85,7 @@ def ensure_overlay(netlink: Netlink, network: Network, underlay: Underlay, undo:
         raise Unavailable(f"network {network.name} waits for its swarm")
     if link is None:
         undo.callback(attempt, remove_bridge, netlink, network, what="undo a bridge")
-        mac = mac_of("")
+        mac = derive_mac("")
         made = rt.create_bridge(network.bridge_name, mac=mac, mtu=get_mtu(network), snooping=False)
         netlink.execute(made)
         ensure_sysctl(f"net/ipv6/conf/{network.bridge_name}/disable_ipv6", "1")
@@ -94,7 +97,7 @@ def ensure_overlay(netlink: Netlink, network: Network, underlay: Underlay, undo:
 
 
 def _ensure_vxlan(
-    netlink: Netlink, network: Network, underlay: Underlay, bridge: int, undo: ExitStack
+    netlink: Netlink, network: LocalNetwork, underlay: Underlay, bridge: int, undo: ExitStack
 ) -> None:
     name = make_vxlan_name(network)
     wanted = rtneigh.Vxlan(
@@ -138,20 +141,20 @@ def _create_encrypted(wanted: rtneigh.Vxlan, path: Path) -> None:
         raise Unavailable("there is no encrypted way to other nodes")
     home = namespaces.open_netns(namespaces.OWN)
     try:
-        with namespaces.entered_path(path), Netlink() as inside:
+        with namespaces.enter_netns_at(path), Netlink() as inside:
             inside.execute(rtneigh.create_vxlan(wanted, home))
     finally:
         os.close(home)
 
 
-def remove_vxlan(netlink: Netlink, network: Network) -> None:
+def remove_vxlan(netlink: Netlink, network: LocalNetwork) -> None:
     """Delete the network's VXLAN device, if it exists."""
     link = netlink.find_link(make_vxlan_name(network))
     if link is not None:
         netlink.execute(rt.delete_link(link.index))
 
 
-def remove_overlay(netlink: Netlink, network: Network) -> None:
+def remove_overlay(netlink: Netlink, network: LocalNetwork) -> None:
     remove_vxlan(netlink, network)
     remove_bridge(netlink, network)
 
@@ -167,7 +170,7 @@ class Entries:
 
 def sync_peers(
     netlink: Netlink,
-    network: Network,
+    network: LocalNetwork,
     vtep: str,
     peers: Iterable[OverlayPeer],
     known: Entries | None = None,
@@ -183,7 +186,7 @@ def sync_peers(
     index, _ = found
     far = [peer for peer in peers if peer.vtep != vtep]
     macs = {
-        address: mac_of(peer.address)
+        address: derive_mac(peer.address)
         for peer in far
         for address in filter(None, (peer.address, peer.address6))
     }

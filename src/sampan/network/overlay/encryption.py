@@ -24,9 +24,10 @@ from typing import TYPE_CHECKING
 from sampan.errors import Unsupported
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.log import fields
-from sampan.linux import namespaces, rtmessages, rtroutes, wireguard
-from sampan.linux.netlink import Netlink
-from sampan.linux.rtmessages import NetlinkError
+from sampan.linux import namespaces
+from sampan.linux.net import rtmessages, rtroutes, wireguard
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import NetlinkError
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
@@ -85,7 +86,7 @@ class EncryptedPath:
                 raise
         finally:
             os.close(inside)
-        with namespaces.entered_path(self.path), Netlink() as netlink:
+        with namespaces.enter_netns_at(self.path), Netlink() as netlink:
             index = netlink.get_link(DEVICE).index
             netlink.execute(
                 rtroutes.add_address(index, IPv4Interface(f"{vtep}/32")), rtmessages.set_up(index)
@@ -106,7 +107,7 @@ class EncryptedPath:
             if known is None or known.get(end) != key
         ]
         gone = {known[end] for end in known if wanted.get(end) != known[end]} if known else set()
-        with namespaces.entered_path(self.path):
+        with namespaces.enter_netns_at(self.path):
             wireguard.configure(
                 DEVICE,
                 key=private,

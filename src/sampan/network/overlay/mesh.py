@@ -24,22 +24,22 @@ from sampan.errors import NotFound, SampanError
 from sampan.lib.ids import random_id
 from sampan.lib.log import fields
 from sampan.linux import namespaces
-from sampan.linux.conntrack import forget_udp_ports
-from sampan.linux.netlink import Netlink
-from sampan.linux.nft import Nft
+from sampan.linux.net.conntrack import forget_udp_ports
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.nft import Nft
 from sampan.linux.sysctl import ensure_sysctl
 from sampan.network.bridge import sandbox
 from sampan.network.controller import SandboxController
 from sampan.network.model import (
     OVERLAY,
-    Endpoint,
     EndpointRequest,
     NetworkSettings,
     PortRequest,
     PublishedPort,
+    SandboxEndpoint,
 )
 from sampan.network.overlay.model import INGRESS_SANDBOX, MeshPort, OverlayState
-from sampan.network.overlay.rules import IngressFacts, mesh_text
+from sampan.network.overlay.rules import IngressFacts, render_mesh_table
 from sampan.network.overlay.vips import choose_first_backend
 from sampan.network.ports.publisher import PortPublisher
 
@@ -57,7 +57,7 @@ class Mesh:
         self._path: Path = settings.netns_root / INGRESS_SANDBOX
         self._controller = controller
         self._rules = settings.rules
-        self._endpoint: Endpoint | None = None
+        self._endpoint: SandboxEndpoint | None = None
         self._ports: tuple[MeshPort, ...] | None = None  # that the rules say
         self._published: dict[tuple[str, int], bool] = {}  # (protocol, number): whether relayed
         self._tried6: set[tuple[str, int]] = set()
@@ -106,12 +106,12 @@ class Mesh:
     def enter(self, act: Callable[[], None]) -> None:
         """Call `act` in the ingress sandbox's network namespace, if there is a sandbox."""
         if self._endpoint is not None:
-            with namespaces.entered_path(self._path):
+            with namespaces.enter_netns_at(self._path):
                 act()
 
     # --- the sandbox ---------------------------------------------------------------------
 
-    def _ensure_sandbox(self, state: OverlayState, ports: Iterable[MeshPort]) -> Endpoint:
+    def _ensure_sandbox(self, state: OverlayState, ports: Iterable[MeshPort]) -> SandboxEndpoint:
         address = str(ip_interface(state.node_address).ip)
         if self._endpoint is None:
             self._endpoint = self._take_up(state, ports)
@@ -121,7 +121,7 @@ class Mesh:
         self.remove()
         self._controller.create_sandbox(INGRESS_SANDBOX)
         try:
-            with namespaces.entered_path(self._path):
+            with namespaces.enter_netns_at(self._path):
                 ensure_sysctl("net/ipv4/ip_forward", "1")
             request = EndpointRequest(state.id, ipv4=address)
             made = self._controller.join(INGRESS_SANDBOX, INGRESS_ENDPOINT, request)
@@ -132,7 +132,7 @@ class Mesh:
         log.info(fields("mesh.joined", network=state.name, address=address))
         return made
 
-    def _take_up(self, state: OverlayState, ports: Iterable[MeshPort]) -> Endpoint | None:
+    def _take_up(self, state: OverlayState, ports: Iterable[MeshPort]) -> SandboxEndpoint | None:
         """Return the endpoint of an earlier daemon's ingress sandbox, if that is complete."""
         if not namespaces.is_netns(self._path):
             return None
@@ -140,7 +140,7 @@ class Mesh:
         if face is None:
             return None
         address = ip_interface(face.address)
-        endpoint = Endpoint(
+        endpoint = SandboxEndpoint(
             id=random_id(),
             network_id=state.id,
             network_name=state.name,
@@ -167,13 +167,13 @@ class Mesh:
 
     # --- rules ---------------------------------------------------------------------------
 
-    def _write(self, endpoint: Endpoint, ports: tuple[MeshPort, ...]) -> None:
+    def _write(self, endpoint: SandboxEndpoint, ports: tuple[MeshPort, ...]) -> None:
         before = {(port.proto, port.published): set(port.backends) for port in self._ports or ()}
         now = {(port.proto, port.published): set(port.backends) for port in ports}
         self._round += 1
         turn = choose_first_backend(endpoint.ipv4, self._round)
-        with namespaces.entered_path(self._path), Nft() as nft:
-            text = mesh_text(
+        with namespaces.enter_netns_at(self._path), Nft() as nft:
+            text = render_mesh_table(
                 endpoint.interface, ports, turn, _read_surroundings(endpoint.interface)
             )
             nft.run(text)
@@ -186,7 +186,7 @@ class Mesh:
             )
         self._ports = ports
 
-    def _publish(self, endpoint: Endpoint, ports: tuple[MeshPort, ...]) -> list[str]:
+    def _publish(self, endpoint: SandboxEndpoint, ports: tuple[MeshPort, ...]) -> list[str]:
         if ports and not self._rules:
             return ["ports of services need rules of the kernel, and iptables is off"]
         wanted = {(port.proto, port.published): port.proxy_protocol > 0 for port in ports}
@@ -215,7 +215,7 @@ class Mesh:
         return problems
 
     def _publish_one(
-        self, endpoint: Endpoint, key: tuple[str, int], host_ip: str, *, relayed: bool
+        self, endpoint: SandboxEndpoint, key: tuple[str, int], host_ip: str, *, relayed: bool
     ) -> None:
         proto, number = key
         request = PortRequest(proto, number, host_ip=host_ip, host_port=number, relayed=relayed)

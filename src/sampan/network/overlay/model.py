@@ -9,7 +9,7 @@ states. Addresses are texts without prefix length unless said otherwise: IPv4, a
 
 import msgspec
 
-from sampan.network.model import OPTION_MTU, OVERLAY, Network, Pool
+from sampan.network.model import OPTION_MTU, OVERLAY, LocalNetwork, Pool
 
 OPTION_VNI = "com.docker.network.driver.overlay.vxlanid_list"  # as Docker's inspect shows it
 INGRESS_SANDBOX = "ingress-sbox"
@@ -70,11 +70,11 @@ class OverlayState(msgspec.Struct, frozen=True, omit_defaults=True):
     keys: dict[str, str] = {}
     ipv6: bool = False
 
-    def network(self, bridge_name: str, mtu: int) -> Network:
+    def network(self, bridge_name: str, mtu: int) -> LocalNetwork:
         """Return this network as a record for the local table of networks."""
         gateways = (*self.gateways, *[""] * len(self.subnets))
         pairs = zip(self.subnets, gateways, strict=False)
-        return Network(
+        return LocalNetwork(
             id=self.id,
             name=self.name,
             driver=OVERLAY,

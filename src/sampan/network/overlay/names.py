@@ -12,18 +12,18 @@ table of names has anyway, and asks it after these.
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 
-from sampan.network.model import OVERLAY, Endpoint
+from sampan.network.model import OVERLAY, SandboxEndpoint
 from sampan.network.overlay.model import OverlayService, OverlayState
 
-Meanings = tuple[Mapping[str, tuple[Endpoint, ...]], Mapping[str, Endpoint]]
+Meanings = tuple[Mapping[str, tuple[SandboxEndpoint, ...]], Mapping[str, SandboxEndpoint]]
 
 
 def build_names(state: OverlayState) -> Meanings:
     """Return the network's names and addresses as placeholder endpoints: by lower-case name, and by
     address.
     """
-    names: dict[str, tuple[Endpoint, ...]] = {}
-    addresses: dict[str, Endpoint] = {}
+    names: dict[str, tuple[SandboxEndpoint, ...]] = {}
+    addresses: dict[str, SandboxEndpoint] = {}
     for name, found in _list_names(state):
         entries = tuple(
             _make_placeholder(state.id, state.name, name, each) for each in found if each
@@ -58,9 +58,11 @@ def _list_vips(service: OverlayService) -> tuple[str, ...]:
 
 
 @lru_cache(maxsize=1 << 14)  # of a large network's names few change at a time
-def _make_placeholder(network_id: str, network_name: str, name: str, address: str) -> Endpoint:
+def _make_placeholder(
+    network_id: str, network_name: str, name: str, address: str
+) -> SandboxEndpoint:
     six = ":" in address
-    return Endpoint(
+    return SandboxEndpoint(
         id=address,
         network_id=network_id,
         network_name=network_name,

@@ -21,12 +21,18 @@ import msgspec
 from sampan.errors import SampanError
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.log import fields
-from sampan.linux.netlink import Netlink
-from sampan.linux.wireguard import OVERHEAD_BYTES
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.wireguard import OVERHEAD_BYTES
 from sampan.network.bridge.outlets import GatewayBridge
 from sampan.network.bridge.provision import Provisioner
 from sampan.network.controller import SandboxController
-from sampan.network.model import OVERLAY, Endpoint, EndpointRequest, NetworkSettings, NoSuchNetwork
+from sampan.network.model import (
+    OVERLAY,
+    EndpointRequest,
+    NetworkSettings,
+    NoSuchNetwork,
+    SandboxEndpoint,
+)
 from sampan.network.names.table import NameTable
 from sampan.network.networks import NetworkTable
 from sampan.network.overlay import device as overlay_device
@@ -247,7 +253,7 @@ class Overlays:
         self._controller.destroy(container_id)
         self._retire_unused()
 
-    def leave(self, container_id: str, network_id: str) -> Endpoint:
+    def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
         endpoint = self._controller.leave(container_id, network_id)
         self._retire_unused()
         return endpoint

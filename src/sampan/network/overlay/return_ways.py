@@ -22,13 +22,13 @@ from pathlib import Path
 from sampan.errors import SampanError
 from sampan.lib.log import fields
 from sampan.linux import namespaces
-from sampan.linux.netlink import Netlink
-from sampan.linux.nft import Nft
-from sampan.linux.rtmessages import NetlinkError
-from sampan.linux.rtroutes import add_mark_rule, replace_default_route
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.nft import Nft
+from sampan.linux.net.rtmessages import NetlinkError
+from sampan.linux.net.rtroutes import add_mark_rule, replace_default_route
 from sampan.linux.sysctl import ensure_sysctl
-from sampan.network.bridge.device import mac_of
-from sampan.network.model import Endpoint
+from sampan.network.bridge.device import derive_mac
+from sampan.network.model import SandboxEndpoint
 from sampan.network.overlay.model import INGRESS_SANDBOX, MeshPort, OverlayState
 
 log = logging.getLogger(__name__)
@@ -43,7 +43,7 @@ def derive_mark(node: str) -> int:
 
 def render_return_rules(interface: str, nodes: Iterable[str]) -> str:
     """Make the table say exactly this; `interface` leads into ingress."""
-    marks = ", ".join(f"{mac_of(node)} : {derive_mark(node):#x}" for node in nodes)
+    marks = ", ".join(f"{derive_mac(node)} : {derive_mark(node):#x}" for node in nodes)
     lines = [
         f"add table ip {TABLE}",
         f"delete table ip {TABLE}",
@@ -73,7 +73,7 @@ class ReturnWays:
         self,
         state: OverlayState | None,
         ports: Iterable[MeshPort],
-        endpoints: Mapping[str, Endpoint],
+        endpoints: Mapping[str, SandboxEndpoint],
     ) -> None:
         """Write the return routes for the ingress network's `endpoints`, by container."""
         wanted = state is not None and any(port.keeps_source for port in ports)
@@ -87,13 +87,13 @@ class ReturnWays:
             except (OSError, SampanError) as error:  # the others, and the mesh, go on
                 log.warning(fields("ways.not_written", container=container_id, reason=error))
 
-    def enter(self, container_id: str, endpoint: Endpoint) -> None:
+    def enter(self, container_id: str, endpoint: SandboxEndpoint) -> None:
         """Write the return routes into a sandbox, if the endpoint is in the ingress network."""
         known = self._written.get(container_id) == self._nodes
         if endpoint.network_id != self._network or known or container_id == INGRESS_SANDBOX:
             return
         path = self._root / container_id
-        with namespaces.entered_path(path), Nft() as nft, Netlink() as netlink:
+        with namespaces.enter_netns_at(path), Nft() as nft, Netlink() as netlink:
             ensure_sysctl("net/ipv4/conf/all/src_valid_mark", "1")
             index = netlink.get_link(endpoint.interface).index
             for node in self._nodes:

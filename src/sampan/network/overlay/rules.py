@@ -47,7 +47,7 @@ class IngressFacts:
     mtu: int = 1450
 
 
-def mesh_text(
+def render_mesh_table(
     interface: str, ports: Sequence[MeshPort], start: int = 0, around: IngressFacts | None = None
 ) -> str:
     """Return the commands for the mesh's table; `interface` is in the ingress network."""

@@ -17,11 +17,11 @@ import socket
 from collections.abc import Iterable, Sequence
 
 from sampan.lib.dataclass import dataclass
-from sampan.linux import nfchains, nfsets
-from sampan.linux import nfmessages as nf
-from sampan.linux.nfchains import Chain
-from sampan.linux.nfmessages import NftMessage
-from sampan.linux.rtmessages import attr
+from sampan.linux.net import nfchains, nfsets
+from sampan.linux.net import nfmessages as nf
+from sampan.linux.net.nfchains import Chain
+from sampan.linux.net.nfmessages import NftMessage
+from sampan.linux.net.rtmessages import attr
 from sampan.network.overlay.model import OverlayService
 
 _SERVED, _REFUSED = "served", "refused"
@@ -61,7 +61,7 @@ _FOUR = _Family("ip", socket.AF_INET, nfsets.IPV4, (16, 4), b"\x01", 1)
 _SIX = _Family("ip6", socket.AF_INET6, nfsets.IPV6, (24, 16), b"\x03", 1 << 20)
 
 
-def whole_table(
+def make_whole_table(
     vni: int, services: Sequence[OverlayService], start: int = 0, *, six: bool = False
 ) -> list[NftMessage]:
     """Return the messages that replace one network's tables. With `six`, the network has IPv6."""

@@ -26,10 +26,10 @@ from sampan.errors import SampanError
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux import namespaces
-from sampan.linux.conntrack import forget_udp_address
-from sampan.linux.nfmessages import NftMessage, commit, open_channel
+from sampan.linux.net.conntrack import forget_udp_address
+from sampan.linux.net.nfmessages import NftMessage, commit, open_channel
 from sampan.network.overlay.model import OverlayService
-from sampan.network.overlay.vip_rules import make_changes, make_removal, whole_table
+from sampan.network.overlay.vip_rules import make_changes, make_removal, make_whole_table
 
 log = logging.getLogger(__name__)
 
@@ -50,7 +50,7 @@ class Channels:
             return
         channel = self._open.pop(container_id, None)
         if channel is None:
-            with namespaces.entered_path(path):
+            with namespaces.enter_netns_at(path):
                 channel = open_channel(_BUFFER_BYTES)
         try:
             commit(changes, channel)
@@ -186,14 +186,14 @@ class VirtualAddresses:
         there = self._written.pop((container_id, network_id), None)
         start = choose_first_backend(container_id, self._round)
         if there is None or (there.vni, there.six) != (served.vni, served.six):
-            lacking = whole_table(served.vni, served.services, start, six=served.six)
+            lacking = make_whole_table(served.vni, served.services, start, six=served.six)
         else:
             lacking = make_changes(
                 served.vni, there.services, served.services, start, six=served.six
             )
         self._channels.commit(container_id, path, lacking)
         if shrunk:
-            with namespaces.entered_path(path):
+            with namespaces.enter_netns_at(path):
                 for address in shrunk:
                     forget_udp_address(address)
         self._written[container_id, network_id] = served

@@ -21,9 +21,9 @@ from collections.abc import Iterable
 from ipaddress import ip_address, ip_network
 
 from sampan.lib.log import fields
-from sampan.linux.nfchains import list_tables
-from sampan.linux.nft import RulesetRefused
-from sampan.linux.nftwin import NftTwin
+from sampan.linux.net.nfchains import list_tables
+from sampan.linux.net.nft import RulesetRefused
+from sampan.linux.net.nftwin import NftTwin
 from sampan.network.ports.firewalld import Firewalld
 from sampan.network.ports.foreign_chains import ForeignChains
 from sampan.network.ports.legacy_chains import LegacyChains
@@ -39,7 +39,7 @@ from sampan.network.ports.ruleset import (
     render_link_element,
     render_port_element,
     render_removal,
-    table_text,
+    render_table,
 )
 
 log = logging.getLogger(__name__)
@@ -69,7 +69,7 @@ class Firewall:
             self._write_all()
             return
         for family in (IPV4, IPV6) if self._has_ipv6_table else (IPV4,):
-            self._nft.translate(table_text(family, self._table))  # what is there is only added to
+            self._nft.translate(render_table(family, self._table))  # what is there is only added to
 
     def has_rules_for(self, host_ip: str) -> bool:
         """Return whether rules translate the ports that are published on this host address."""
@@ -287,7 +287,7 @@ class Firewall:
         self._open_others()
 
     def _render_table(self, family: Family) -> list[str]:
-        parts = [table_text(family, self._table)]
+        parts = [render_table(family, self._table)]
         for bridge in self._bridges.values():
             parts += render_bridge_elements(family, self._table, "add", bridge)
         six = family is IPV6

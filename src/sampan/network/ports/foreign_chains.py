@@ -17,9 +17,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from sampan.lib.log import fields
-from sampan.linux import nfchains
-from sampan.linux.nfchains import Chain, ChainHook, NftRule
-from sampan.linux.nfmessages import NftMessage, commit
+from sampan.linux.net import nfchains
+from sampan.linux.net.nfchains import Chain, ChainHook, NftRule
+from sampan.linux.net.nfmessages import NftMessage, commit
 from sampan.network.ports.forward_order import (
     OUR_PREFIX,
     USER_CHAIN,

@@ -6,7 +6,7 @@ administrator's own rules.
 
 from collections.abc import Iterable
 
-from sampan.linux.nfchains import list_tables
+from sampan.linux.net.nfchains import list_tables
 from sampan.network.ports.firewall import Firewall
 from sampan.network.ports.foreign_chains import ForeignChains
 from sampan.network.ports.legacy_chains import LegacyChains

@@ -22,10 +22,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from sampan.errors import Unsupported
-from sampan.lib.cleanup import attempt
+from sampan.lib.concurrency.cleanup import attempt
 from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.log import fields
-from sampan.linux.conntrack import forget_udp_ports
+from sampan.linux.net.conntrack import forget_udp_ports
 from sampan.network.model import PortRequest, PublishedPort
 from sampan.network.ports.firewall import Firewall
 from sampan.network.ports.portmap import PortReservations, PortTaken, Reservation, format_host_ip

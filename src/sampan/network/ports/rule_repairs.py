@@ -12,7 +12,7 @@ from typing import Any
 
 from sampan.errors import SampanError
 from sampan.lib.log import fields
-from sampan.linux.nfwatch import RulesetWatch
+from sampan.linux.net.nfwatch import RulesetWatch
 from sampan.network.ports.firewall import Firewall
 
 log = logging.getLogger(__name__)

@@ -140,7 +140,7 @@ class LinkRule:
     target_port: int
 
 
-def table_text(family: Family, table: str) -> str:
+def render_table(family: Family, table: str) -> str:
     """Return the commands that replace the table by one with all chains and empty sets."""
     return _TABLE.format(
         table=table,

@@ -79,7 +79,7 @@ def _put_first(pid: int) -> None:
 
 class Runtime:
     """A caller of the OCI runtime. `argv` begins every call; `program` is the descriptor of a
-    sealed copy to execute (runtime/sealed.py), or -1 for the file at argv's path.
+    sealed copy to execute (runtime/sealed_programs.py), or -1 for the file at argv's path.
     """
 
     def __init__(self, argv: list[str], children: Children, program: int = -1) -> None:

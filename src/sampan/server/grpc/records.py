@@ -9,12 +9,12 @@ from pathlib import Path
 
 from sampan.engine.builds.buildkit.history import BuildHistory
 from sampan.errors import NotFound
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
 from sampan.oci.digest import Digest, parse_digest
 from sampan.rpc.connection import Handler
 from sampan.rpc.methods import read, unary
-from sampan.rpc.streams import Stream
+from sampan.rpc.streams import GrpcStream
 from sampan.store.content import ContentStore
 from sampan.wire.buildkit.common import Empty
 from sampan.wire.buildkit.content import (
@@ -47,7 +47,7 @@ class RecordServices:
             READ: self._read,
         }
 
-    async def _listen(self, stream: Stream) -> None:
+    async def _listen(self, stream: GrpcStream) -> None:
         request = await read(stream, HistoryRequest)
         events = self.history.listen(
             reference=request.Ref,
@@ -69,7 +69,7 @@ class RecordServices:
         path = await self.workers.run(self._find_blob, request.digest)
         return ContentInfoResponse(BlobInfo(request.digest, path.stat().st_size))
 
-    async def _read(self, stream: Stream) -> None:
+    async def _read(self, stream: GrpcStream) -> None:
         request = await read(stream, ReadContentRequest)
         path = await self.workers.run(self._find_blob, request.digest)
         pieces = _read_pieces(path, request.offset, request.size)

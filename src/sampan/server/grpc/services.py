@@ -7,16 +7,16 @@ that isn't in the table is answered UNIMPLEMENTED, which is how clients find out
 from collections.abc import Mapping
 
 from sampan.engine.builds.buildkit.bridge import Bridge
-from sampan.engine.builds.buildkit.bridge_methods import make_methods
+from sampan.engine.builds.buildkit.gateway.methods import make_methods
 from sampan.engine.builds.buildkit.solves import Solves
 from sampan.engine.builds.buildkit.worker import WorkerFacts, make_version
 from sampan.engine.builds.cache_request import parse_terms
-from sampan.engine.builds.cache_use import BuildCacheUse, CacheRecord, matches
+from sampan.engine.builds.cache_use import BuildCacheUse, CacheRecord, is_match
 from sampan.engine.builds.prune_wish import PruneWish
 from sampan.lib.dataclass import dataclass
 from sampan.rpc.connection import Handler
 from sampan.rpc.methods import read, unary
-from sampan.rpc.streams import Stream
+from sampan.rpc.streams import GrpcStream
 from sampan.wire.buildkit.common import (
     Empty,
     timestamp,
@@ -58,7 +58,7 @@ class BuildServices:
     async def _solve(self, request: SolveRequest) -> Message:
         return SolveResponse(dict(await self.solves.solve(request)))
 
-    async def _send_status(self, stream: Stream) -> None:
+    async def _send_status(self, stream: GrpcStream) -> None:
         request = await read(stream, StatusRequest)
         async for update in self.solves.watch(request.Ref):
             await stream.send(encode(update))
@@ -73,10 +73,10 @@ class BuildServices:
         filters = parse_terms(request.filter)
         records = await self.cache.records()
         return DiskUsageResponse(
-            [_make_usage_record(one) for one in records if matches(one, filters)]
+            [_make_usage_record(one) for one in records if is_match(one, filters)]
         )
 
-    async def _prune(self, stream: Stream) -> None:
+    async def _prune(self, stream: GrpcStream) -> None:
         request = await read(stream, PruneRequest)
         wish = PruneWish(
             everything=request.all,

@@ -10,7 +10,7 @@ from sampan.engine.builds.request import parse_build_query
 from sampan.lib.dataclass import dataclass
 from sampan.server import streams
 from sampan.server.call import EngineCall
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire.versions import ApiVersion
 
 
@@ -20,11 +20,11 @@ class BuildRouter:
     buildkit: LegacyBuilds
     cache: BuildCacheUse
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("POST", "/build", self.build),
-            Route("POST", "/build/prune", self.prune, ApiVersion(1, 31)),
-            Route("POST", "/build/cancel", self.cancel, ApiVersion(1, 39)),
+            EngineRoute("POST", "/build", self.build),
+            EngineRoute("POST", "/build/prune", self.prune, ApiVersion(1, 31)),
+            EngineRoute("POST", "/build/cancel", self.cancel, ApiVersion(1, 39)),
         ]
 
     async def build(self, call: EngineCall) -> web.StreamResponse:

@@ -16,17 +16,17 @@ from contextlib import AbstractAsyncContextManager
 
 from aiohttp import web
 
-from sampan.engine.builds.buildkit.sessions import Sessions
+from sampan.engine.builds.buildkit.session.sessions import ClientSessions
 from sampan.errors import InvalidArgument, SampanError
-from sampan.lib import gotime
-from sampan.rpc.calls import Exchange, Metadata, ask
+from sampan.lib.go import gotime
+from sampan.rpc.calls import GrpcExchange, Metadata, ask
 from sampan.rpc.connection import SWITCH, GrpcConnection, Handler
 from sampan.rpc.nested import Nested
-from sampan.rpc.streams import Stream
+from sampan.rpc.streams import GrpcStream
 from sampan.server.call import EngineCall
 from sampan.server.connection import NoResponse
 from sampan.server.errors import convert_error
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire.buildkit.session import HEALTH
 
 log = logging.getLogger(__name__)
@@ -58,19 +58,21 @@ class ClientServices:
     def supports(self, method: str) -> bool:
         return method.lower() in self._methods
 
-    def call(self, method: str, metadata: Metadata = ()) -> AbstractAsyncContextManager[Exchange]:
+    def call(
+        self, method: str, metadata: Metadata = ()
+    ) -> AbstractAsyncContextManager[GrpcExchange]:
         return self._connection.call(method, metadata)
 
 
 class BuildKitRouter:
-    def __init__(self, *, methods: Mapping[str, Handler], sessions: Sessions) -> None:
+    def __init__(self, *, methods: Mapping[str, Handler], sessions: ClientSessions) -> None:
         self._methods = methods
         self._sessions = sessions
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("POST", "/session", self.serve_session),
-            Route("POST", "/grpc", self.serve_grpc),
+            EngineRoute("POST", "/session", self.serve_session),
+            EngineRoute("POST", "/grpc", self.serve_grpc),
         ]
 
     async def serve_grpc(self, call: EngineCall) -> web.StreamResponse:
@@ -96,7 +98,7 @@ class BuildKitRouter:
         await self._serve(identifier, methods, connection, shared_key)
         return NoResponse()
 
-    async def _serve_nested_session(self, stream: Stream) -> None:
+    async def _serve_nested_session(self, stream: GrpcStream) -> None:
         identifier = stream.headers.get(_SESSION_ID.lower(), "")
         self._sessions.check_free(identifier)
         methods = stream.values(_SESSION_METHOD.lower())

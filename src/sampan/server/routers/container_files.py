@@ -8,7 +8,7 @@ from sampan.errors import InvalidArgument
 from sampan.server import streams
 from sampan.server.call import EngineCall
 from sampan.server.outlet import SocketOutlet
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire.containers import ContainerConfig
 
 TAR = "application/x-tar"
@@ -20,14 +20,14 @@ class ContainerFilesRouter:
         self._archives = archives
         self._changes = changes
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("HEAD", "/containers/{id}/archive", self.stat),
-            Route("GET", "/containers/{id}/archive", self.read),
-            Route("PUT", "/containers/{id}/archive", self.write),
-            Route("GET", "/containers/{id}/changes", self.list_changes),
-            Route("GET", "/containers/{id}/export", self.export),
-            Route("POST", "/commit", self.commit),
+            EngineRoute("HEAD", "/containers/{id}/archive", self.stat),
+            EngineRoute("GET", "/containers/{id}/archive", self.read),
+            EngineRoute("PUT", "/containers/{id}/archive", self.write),
+            EngineRoute("GET", "/containers/{id}/changes", self.list_changes),
+            EngineRoute("GET", "/containers/{id}/export", self.export),
+            EngineRoute("POST", "/commit", self.commit),
         ]
 
     async def stat(self, call: EngineCall) -> web.Response:

@@ -2,18 +2,18 @@
 
 from aiohttp import web
 
-from sampan.engine.containers.io.attach import Attacher, AttachOptions
-from sampan.engine.containers.io.logs import LogOptions, LogReading
+from sampan.engine.containers.io.attach import AttachOptions, ContainerAttacher
+from sampan.engine.containers.io.logs import LogReading, LogSelection
 from sampan.errors import InvalidArgument, SampanError
-from sampan.lib import gotime
 from sampan.lib.dataclass import replace
+from sampan.lib.go import gotime
 from sampan.server import streams
 from sampan.server.call import EngineCall
 from sampan.server.connection import NoResponse
 from sampan.server.errors import describe_error, find_status
 from sampan.server.hijack import RAW, bridge, choose_content_type, upgrade
 from sampan.server.routers.exec import read_terminal_size
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.server.websocket import accept
 from sampan.wire.versions import ApiVersion
 
@@ -22,16 +22,16 @@ WEBSOCKET_STREAMS_SINCE = ApiVersion(1, 42)
 
 
 class ContainerIoRouter:
-    def __init__(self, *, attacher: Attacher, logs: LogReading) -> None:
+    def __init__(self, *, attacher: ContainerAttacher, logs: LogReading) -> None:
         self._attacher = attacher
         self._logs = logs
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("POST", "/containers/{id}/attach", self.attach),
-            Route("GET", "/containers/{id}/attach/ws", self.attach_websocket),
-            Route("POST", "/containers/{id}/resize", self.resize),
-            Route("GET", "/containers/{id}/logs", self.send_logs),
+            EngineRoute("POST", "/containers/{id}/attach", self.attach),
+            EngineRoute("GET", "/containers/{id}/attach/ws", self.attach_websocket),
+            EngineRoute("POST", "/containers/{id}/resize", self.resize),
+            EngineRoute("GET", "/containers/{id}/logs", self.send_logs),
         ]
 
     async def attach(self, call: EngineCall) -> web.StreamResponse:
@@ -64,7 +64,7 @@ class ContainerIoRouter:
         return call.empty(200)
 
     async def send_logs(self, call: EngineCall) -> web.StreamResponse:
-        options = LogOptions(
+        options = LogSelection(
             stdout=call.flag("stdout"),
             stderr=call.flag("stderr"),
             follow=call.flag("follow"),

@@ -5,11 +5,11 @@ from aiohttp import web
 from sampan.engine.disk_usage import DiskUsages
 from sampan.errors import InvalidArgument
 from sampan.server.call import EngineCall
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire import recent
 from sampan.wire.codec import to_plain
 from sampan.wire.disk_totals import compute_totals
-from sampan.wire.images import summary_for
+from sampan.wire.images import adapt_summary
 from sampan.wire.versions import ApiVersion
 
 USAGE_KINDS = frozenset({"container", "image", "volume", "build-cache"})
@@ -19,8 +19,8 @@ class DiskUsageRouter:
     def __init__(self, *, usage: DiskUsages) -> None:
         self._usage = usage
 
-    def routes(self) -> list[Route]:
-        return [Route("GET", "/system/df", self.measure, ApiVersion(1, 25))]
+    def routes(self) -> list[EngineRoute]:
+        return [EngineRoute("GET", "/system/df", self.measure, ApiVersion(1, 25))]
 
     async def measure(self, call: EngineCall) -> web.Response:
         kinds = frozenset(call.texts("type")) or USAGE_KINDS
@@ -29,7 +29,7 @@ class DiskUsageRouter:
         usage = await self._usage.usage(kinds)
         found = to_plain(usage)
         if usage.Images is not None:  # clients before Docker 25 reckon with VirtualSize
-            found["Images"] = [summary_for(call.version, image) for image in usage.Images]
+            found["Images"] = [adapt_summary(call.version, image) for image in usage.Images]
         if call.answers < recent.SINCE:
             return call.reply_plain(found)
         since = compute_totals(found, verbose=call.flag("verbose"))

@@ -6,13 +6,13 @@ from collections.abc import AsyncIterator, Callable
 import msgspec
 from aiohttp import web
 
-from sampan.engine.events import Event, EventLog
+from sampan.engine.events import EngineEvent, EventLog
 from sampan.errors import InvalidArgument
-from sampan.lib import gotime
-from sampan.lib.broadcast import Subscription
+from sampan.lib.concurrency.broadcast import Subscription
+from sampan.lib.go import gotime
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire import recent
 from sampan.wire.events import make_event_message
 from sampan.wire.filters import Filters
@@ -35,8 +35,8 @@ class EventsRouter:
     def __init__(self, *, events: EventLog) -> None:
         self._events = events
 
-    def routes(self) -> list[Route]:
-        return [Route("GET", "/events", self.send_events)]
+    def routes(self) -> list[EngineRoute]:
+        return [EngineRoute("GET", "/events", self.send_events)]
 
     async def send_events(self, call: EngineCall) -> web.StreamResponse:
         since_ns, until_ns = (
@@ -55,7 +55,7 @@ class EventsRouter:
         since_ns: int | None,
         until_ns: int | None,
         wanted: Filters,
-        encode: Callable[[Event], bytes],
+        encode: Callable[[EngineEvent], bytes],
     ) -> AsyncIterator[bytes]:
         """Yield the encoded events that pass the filters: first from the history, then live
         ones.
@@ -76,7 +76,9 @@ class EventsRouter:
                     yield encode(event)
 
 
-async def _follow_for(live: Subscription[Event], left_s: float | None) -> AsyncIterator[Event]:
+async def _follow_for(
+    live: Subscription[EngineEvent], left_s: float | None
+) -> AsyncIterator[EngineEvent]:
     """Yield live events for `left_s` seconds; None means for ever."""
     try:
         async with asyncio.timeout(left_s):
@@ -102,13 +104,13 @@ def _choose_content_type(call: EngineCall) -> str:
     return next((kind for kind in offered if kind in accepted), JSON)
 
 
-def _make_encoder(call: EngineCall, kind: str) -> Callable[[Event], bytes]:
+def _make_encoder(call: EngineCall, kind: str) -> Callable[[EngineEvent], bytes]:
     begin = _RECORD if kind == _SEQUENCE else b""
     repeats = call.answers < recent.SINCE
     return lambda event: begin + encode(event, repeats=repeats)
 
 
-def encode(event: Event, *, repeats: bool = True) -> bytes:
+def encode(event: EngineEvent, *, repeats: bool = True) -> bytes:
     """Return an event as a line of JSON; with `repeats` it has the members dropped in API 1.52."""
     message = make_event_message(
         kind=event.type,
@@ -122,7 +124,7 @@ def encode(event: Event, *, repeats: bool = True) -> bytes:
     return msgspec.json.encode(message) + b"\n"
 
 
-def matches_filters(event: Event, wanted: Filters) -> bool:
+def matches_filters(event: EngineEvent, wanted: Filters) -> bool:
     """Return whether an event passes the filters of GET /events."""
     return (
         _matches_action(event.action, wanted)
@@ -143,7 +145,7 @@ def _matches_action(action: str, wanted: Filters) -> bool:
     )
 
 
-def _matches_actor(event: Event, wanted: Filters, key: str) -> bool:
+def _matches_actor(event: EngineEvent, wanted: Filters, key: str) -> bool:
     if key not in wanted:
         return True
     name = event.attributes.get("name", "")
@@ -152,7 +154,7 @@ def _matches_actor(event: Event, wanted: Filters, key: str) -> bool:
     )
 
 
-def _matches_image(event: Event, wanted: Filters) -> bool:
+def _matches_image(event: EngineEvent, wanted: Filters) -> bool:
     if "image" not in wanted:
         return True
     name = event.attributes.get("image" if event.type == "container" else "name", "")

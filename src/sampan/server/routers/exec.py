@@ -8,7 +8,7 @@ from sampan.server.call import EngineCall
 from sampan.server.connection import NoResponse
 from sampan.server.errors import describe_error
 from sampan.server.hijack import bridge, upgrade
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire.execs import ExecCreate, ExecStart
 from sampan.wire.stdcopy import Stream, frame
 
@@ -17,12 +17,12 @@ class ExecRouter:
     def __init__(self, *, execs: Execs) -> None:
         self._execs = execs
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("POST", "/containers/{id}/exec", self.create),
-            Route("POST", "/exec/{id}/start", self.start),
-            Route("POST", "/exec/{id}/resize", self.resize),
-            Route("GET", "/exec/{id}/json", self.inspect),
+            EngineRoute("POST", "/containers/{id}/exec", self.create),
+            EngineRoute("POST", "/exec/{id}/start", self.start),
+            EngineRoute("POST", "/exec/{id}/resize", self.resize),
+            EngineRoute("GET", "/exec/{id}/json", self.inspect),
         ]
 
     async def create(self, call: EngineCall) -> web.Response:

@@ -2,22 +2,22 @@
 
 from aiohttp import web
 
-from sampan.engine.images.distribution import DistributionInspector
 from sampan.engine.images.inspect import ImageInspector
 from sampan.engine.images.listing import ImageListing
 from sampan.engine.images.prune import ImagePruner
+from sampan.engine.images.remote.distribution import DistributionInspector
+from sampan.engine.images.remote.search import ImageSearch
 from sampan.engine.images.remove import ImageRemover
-from sampan.engine.images.search import ImageSearch
 from sampan.engine.images.tag import Tagger
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.server.call import EngineCall
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire import recent
 from sampan.wire.filters import Filters
 from sampan.wire.images import (
-    inspect_for,
-    summary_for,
+    adapt_inspect,
+    adapt_summary,
 )
 from sampan.wire.versions import ApiVersion
 
@@ -37,20 +37,20 @@ class ImagesRouter:
     searcher: ImageSearch
     distribution: DistributionInspector
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("GET", "/images/json", self.list),
-            Route("GET", "/images/search", self.search),
-            Route("POST", "/images/prune", self.prune, ApiVersion(1, 25)),
-            Route("GET", "/images/{name:.*}/json", self.inspect),
-            Route("GET", "/images/{name:.*}/history", self.show_history),
-            Route(
+            EngineRoute("GET", "/images/json", self.list),
+            EngineRoute("GET", "/images/search", self.search),
+            EngineRoute("POST", "/images/prune", self.prune, ApiVersion(1, 25)),
+            EngineRoute("GET", "/images/{name:.*}/json", self.inspect),
+            EngineRoute("GET", "/images/{name:.*}/history", self.show_history),
+            EngineRoute(
                 "GET", "/images/{name:.*}/attestations", self.list_attestations, ApiVersion(1, 55)
             ),
-            Route("POST", "/images/{name:.*}/tag", self.tag),
-            Route("DELETE", "/images/{name:.*}", self.remove),
-            Route("DELETE", "/images/", self.remove),  # `docker rmi ''`
-            Route(
+            EngineRoute("POST", "/images/{name:.*}/tag", self.tag),
+            EngineRoute("DELETE", "/images/{name:.*}", self.remove),
+            EngineRoute("DELETE", "/images/", self.remove),  # `docker rmi ''`
+            EngineRoute(
                 "GET", "/distribution/{name:.*}/json", self.inspect_distribution, ApiVersion(1, 30)
             ),
         ]
@@ -67,7 +67,7 @@ class ImagesRouter:
             manifests=call.version >= MANIFESTS_SINCE and call.flag("manifests"),
             identity=identity,
         )
-        return call.reply_plain([summary_for(call.version, summary) for summary in found])
+        return call.reply_plain([adapt_summary(call.version, summary) for summary in found])
 
     async def inspect(self, call: EngineCall) -> web.Response:
         found = await self.inspector.inspect(
@@ -75,7 +75,7 @@ class ImagesRouter:
             platform=call.platform(),
             manifests=call.version >= INSPECTED_SINCE and call.flag("manifests"),
         )
-        shown = inspect_for(call.version, found)
+        shown = adapt_inspect(call.version, found)
         return call.reply_plain(recent.adapt_image(shown, call.answers))
 
     async def list_attestations(self, call: EngineCall) -> web.Response:

@@ -7,13 +7,13 @@ from aiohttp import web
 
 from sampan.engine.containers.views.inspect import Inspector
 from sampan.engine.containers.views.listing import Lister
-from sampan.engine.containers.views.rows import Row, summary
+from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
 from sampan.lib.dataclass import dataclass, field
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire import codec, recent
 from sampan.wire.container_views import ContainerSummary, adapt_inspect, adapt_summary
 from sampan.wire.filters import Filters
@@ -31,18 +31,18 @@ class RowCache:
         self, shape: Callable[[ContainerSummary], ContainerSummary] = lambda row: row
     ) -> None:
         self._shape = shape
-        self._last: dict[str, tuple[Row, msgspec.Raw]] = {}
+        self._last: dict[str, tuple[ContainerRow, msgspec.Raw]] = {}
 
-    def encode(self, rows: Iterable[Row]) -> list[msgspec.Raw]:
+    def encode(self, rows: Iterable[ContainerRow]) -> list[msgspec.Raw]:
         """Return the JSON of each row, reusing unchanged ones; the cache then holds only these."""
         self._last = {row.container.id: self._encode(row) for row in rows}
         return [encoded for _, encoded in self._last.values()]
 
-    def _encode(self, row: Row) -> tuple[Row, msgspec.Raw]:
+    def _encode(self, row: ContainerRow) -> tuple[ContainerRow, msgspec.Raw]:
         known = self._last.get(row.container.id)
         if known is not None and known[0] == row:
             return known
-        return row, codec.encode_part(self._shape(summary(row)))
+        return row, codec.encode_part(self._shape(summarise_row(row)))
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -54,12 +54,12 @@ class InspectionRouter:
     _rows: RowCache = field(default_factory=RowCache, init=False)
     _old_rows: RowCache = field(default_factory=lambda: RowCache(adapt_summary), init=False)
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("GET", "/containers/json", self.list),
-            Route("GET", "/containers/{id:.*}/json", self.inspect),
-            Route("GET", "/containers/{id}/top", self.list_processes),
-            Route("GET", "/containers/{id}/stats", self.send_stats),
+            EngineRoute("GET", "/containers/json", self.list),
+            EngineRoute("GET", "/containers/{id:.*}/json", self.inspect),
+            EngineRoute("GET", "/containers/{id}/top", self.list_processes),
+            EngineRoute("GET", "/containers/{id}/stats", self.send_stats),
         ]
 
     async def list(self, call: EngineCall) -> web.Response:

@@ -10,17 +10,17 @@ from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.rename import Renamer
-from sampan.engine.containers.run.start import Starter
+from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.run.update import Updater
 from sampan.engine.containers.run.wait import Ticket, Waiter
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import dataclass
-from sampan.runtime.devices import BLOCK_IO_FIELDS
+from sampan.runtime.spec.devices import BLOCK_IO_FIELDS
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.old_creation import READ_ONLY_BELOW_SINCE, adapt_request, list_port_warnings
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire import codec
 from sampan.wire.container_views import (
     ContainersPruned,
@@ -40,7 +40,7 @@ _NO_SETTINGS_BYTES = 7  # of a start's body: `null`, `{}` and a line's end say n
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class LifecycleRouter:
     creator: Creator
-    starter: Starter
+    starter: ContainerStarter
     stopper: Stopper
     pauser: Pauser
     remover: Remover
@@ -48,20 +48,20 @@ class LifecycleRouter:
     renamer: Renamer
     updater: Updater
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("POST", "/containers/create", self.create),
-            Route("POST", "/containers/prune", self.prune, ApiVersion(1, 25)),
-            Route("POST", "/containers/{id}/start", self.start),
-            Route("POST", "/containers/{id}/stop", self.stop),
-            Route("POST", "/containers/{id}/restart", self.restart),
-            Route("POST", "/containers/{id}/kill", self.kill),
-            Route("POST", "/containers/{id}/pause", self.pause),
-            Route("POST", "/containers/{id}/unpause", self.unpause),
-            Route("POST", "/containers/{id}/wait", self.wait),
-            Route("POST", "/containers/{id}/rename", self.rename),
-            Route("POST", "/containers/{id}/update", self.update),
-            Route("DELETE", "/containers/{id:.*}", self.remove),  # a link's name has a slash
+            EngineRoute("POST", "/containers/create", self.create),
+            EngineRoute("POST", "/containers/prune", self.prune, ApiVersion(1, 25)),
+            EngineRoute("POST", "/containers/{id}/start", self.start),
+            EngineRoute("POST", "/containers/{id}/stop", self.stop),
+            EngineRoute("POST", "/containers/{id}/restart", self.restart),
+            EngineRoute("POST", "/containers/{id}/kill", self.kill),
+            EngineRoute("POST", "/containers/{id}/pause", self.pause),
+            EngineRoute("POST", "/containers/{id}/unpause", self.unpause),
+            EngineRoute("POST", "/containers/{id}/wait", self.wait),
+            EngineRoute("POST", "/containers/{id}/rename", self.rename),
+            EngineRoute("POST", "/containers/{id}/update", self.update),
+            EngineRoute("DELETE", "/containers/{id:.*}", self.remove),  # a link's name has a slash
         ]
 
     async def create(self, call: EngineCall) -> web.Response:

@@ -3,18 +3,18 @@
 from aiohttp import web
 
 from sampan.registry import keychain
-from sampan.registry.login import Logins
+from sampan.registry.login import RegistryLogins
 from sampan.server.call import EngineCall
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire.system import AuthConfig, AuthResult
 
 
 class LoginRouter:
-    def __init__(self, *, logins: Logins) -> None:
+    def __init__(self, *, logins: RegistryLogins) -> None:
         self._logins = logins
 
-    def routes(self) -> list[Route]:
-        return [Route("POST", "/auth", self.log_in)]
+    def routes(self) -> list[EngineRoute]:
+        return [EngineRoute("POST", "/auth", self.log_in)]
 
     async def log_in(self, call: EngineCall) -> web.Response:
         auth = await call.body(AuthConfig)

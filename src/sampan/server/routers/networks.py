@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.run.connect import Connections
 from sampan.server.call import EngineCall
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire.filters import Filters
 from sampan.wire.networks import (
     NetworkConnect,
@@ -38,16 +38,16 @@ class NetworksRouter:
         self._networks = networks
         self._connector = connector
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("GET", "/networks", self.list),
-            Route("GET", "/networks/", self.list),  # old clients ask with the slash
-            Route("POST", "/networks/create", self.create),
-            Route("POST", "/networks/prune", self.prune, ApiVersion(1, 25)),
-            Route("GET", "/networks/{id}", self.inspect),
-            Route("DELETE", "/networks/{id}", self.remove),
-            Route("POST", "/networks/{id}/connect", self.connect),
-            Route("POST", "/networks/{id}/disconnect", self.disconnect),
+            EngineRoute("GET", "/networks", self.list),
+            EngineRoute("GET", "/networks/", self.list),  # old clients ask with the slash
+            EngineRoute("POST", "/networks/create", self.create),
+            EngineRoute("POST", "/networks/prune", self.prune, ApiVersion(1, 25)),
+            EngineRoute("GET", "/networks/{id}", self.inspect),
+            EngineRoute("DELETE", "/networks/{id}", self.remove),
+            EngineRoute("POST", "/networks/{id}/connect", self.connect),
+            EngineRoute("POST", "/networks/{id}/disconnect", self.disconnect),
         ]
 
     async def list(self, call: EngineCall) -> web.Response:

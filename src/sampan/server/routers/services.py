@@ -10,7 +10,7 @@ from sampan.server.call import EngineCall
 from sampan.server.hijack import choose_content_type
 from sampan.server.routers.container_io import parse_tail, read_moment_ns
 from sampan.server.routers.swarm import Swarm, read_version
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire.services import ServiceSpec
 
 if TYPE_CHECKING:
@@ -21,18 +21,18 @@ class ServicesRouter:
     def __init__(self, *, swarm: Swarm) -> None:
         self._swarm = swarm
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("GET", "/services", self.list),
-            Route("POST", "/services/create", self.create),
-            Route("GET", "/services/{id}", self.inspect),
-            Route("DELETE", "/services/{id}", self.remove),
-            Route("POST", "/services/{id}/update", self.update),
-            Route("POST", "/services/{id}/rebalance", self.rebalance),
-            Route("GET", "/services/{id}/logs", self.send_logs),
-            Route("GET", "/tasks", self.list_tasks),
-            Route("GET", "/tasks/{id}", self.inspect_task),
-            Route("GET", "/tasks/{id}/logs", self.send_task_logs),
+            EngineRoute("GET", "/services", self.list),
+            EngineRoute("POST", "/services/create", self.create),
+            EngineRoute("GET", "/services/{id}", self.inspect),
+            EngineRoute("DELETE", "/services/{id}", self.remove),
+            EngineRoute("POST", "/services/{id}/update", self.update),
+            EngineRoute("POST", "/services/{id}/rebalance", self.rebalance),
+            EngineRoute("GET", "/services/{id}/logs", self.send_logs),
+            EngineRoute("GET", "/tasks", self.list_tasks),
+            EngineRoute("GET", "/tasks/{id}", self.inspect_task),
+            EngineRoute("GET", "/tasks/{id}/logs", self.send_task_logs),
         ]
 
     async def list(self, call: EngineCall) -> web.Response:
@@ -96,9 +96,9 @@ async def _stream_logs(
 
 def _read_log_request(call: EngineCall) -> "LogRequest":
     from sampan.swarm.control.logs import LogRequest
-    from sampan.swarm.messages import LogOptions
+    from sampan.swarm.messages import TaskLogOptions
 
-    options = LogOptions(
+    options = TaskLogOptions(
         stdout=call.flag("stdout"),
         stderr=call.flag("stderr"),
         follow=call.flag("follow"),

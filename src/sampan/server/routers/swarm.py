@@ -9,17 +9,17 @@ from aiohttp import web
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import replace
 from sampan.server.call import EngineCall
-from sampan.server.routes import Handler, Route
+from sampan.server.routes import EngineRoute, Handler
 from sampan.wire.swarm import NodeSpec, SwarmSpec
 from sampan.wire.swarm_views import InitRequest, JoinRequest, UnlockKey
 
 if TYPE_CHECKING:
-    from sampan.swarm.control.control import Control  # who has no swarm doesn't load it
+    from sampan.swarm.control.control import ManagerApi  # who has no swarm doesn't load it
 
 
 class Swarm(Protocol):
     @property
-    def control(self) -> "Control":
+    def control(self) -> "ManagerApi":
         """The manager's API. Raises an error for clients if this node is no manager."""
         ...
 
@@ -33,19 +33,19 @@ class SwarmRouter:
     def __init__(self, *, swarm: Swarm) -> None:
         self._swarm = swarm
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("GET", "/swarm", self.inspect),
-            Route("POST", "/swarm/init", self.init),
-            Route("POST", "/swarm/join", self.join),
-            Route("POST", "/swarm/leave", self.leave),
-            Route("POST", "/swarm/update", self.update),
-            Route("GET", "/swarm/unlockkey", self.show_unlock_key),
-            Route("POST", "/swarm/unlock", self.unlock),
-            Route("GET", "/nodes", self.list_nodes),
-            Route("GET", "/nodes/{id}", self.inspect_node),
-            Route("POST", "/nodes/{id}/update", self.update_node),
-            Route("DELETE", "/nodes/{id}", self.remove_node),
+            EngineRoute("GET", "/swarm", self.inspect),
+            EngineRoute("POST", "/swarm/init", self.init),
+            EngineRoute("POST", "/swarm/join", self.join),
+            EngineRoute("POST", "/swarm/leave", self.leave),
+            EngineRoute("POST", "/swarm/update", self.update),
+            EngineRoute("GET", "/swarm/unlockkey", self.show_unlock_key),
+            EngineRoute("POST", "/swarm/unlock", self.unlock),
+            EngineRoute("GET", "/nodes", self.list_nodes),
+            EngineRoute("GET", "/nodes/{id}", self.inspect_node),
+            EngineRoute("POST", "/nodes/{id}/update", self.update_node),
+            EngineRoute("DELETE", "/nodes/{id}", self.remove_node),
         ]
 
     async def inspect(self, call: EngineCall) -> web.Response:
@@ -110,7 +110,9 @@ def read_version(call: EngineCall, kind: str) -> int:
     return int(text)
 
 
-def refresh_before(refresh: Callable[[], Awaitable[None]], routes: Iterable[Route]) -> list[Route]:
+def refresh_before(
+    refresh: Callable[[], Awaitable[None]], routes: Iterable[EngineRoute]
+) -> list[EngineRoute]:
     """Return routes that call `refresh` first, to see changes just made through other managers."""
 
     async def handle(handler: Handler, call: EngineCall) -> web.StreamResponse:

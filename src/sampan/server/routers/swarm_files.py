@@ -7,29 +7,29 @@ from aiohttp import web
 from sampan.errors import InvalidArgument
 from sampan.server.call import EngineCall
 from sampan.server.routers.swarm import Swarm
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire.swarm import ConfigSpec, SecretSpec
 
 if TYPE_CHECKING:
-    from sampan.swarm.control.editions import Asked
+    from sampan.swarm.control.editions import ContentUpdate
 
 
 class SwarmFilesRouter:
     def __init__(self, *, swarm: Swarm) -> None:
         self._swarm = swarm
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("GET", "/secrets", self.list_secrets),
-            Route("POST", "/secrets/create", self.create_secret),
-            Route("GET", "/secrets/{id}", self.inspect_secret),
-            Route("DELETE", "/secrets/{id}", self.remove_secret),
-            Route("POST", "/secrets/{id}/update", self.update_secret),
-            Route("GET", "/configs", self.list_configs),
-            Route("POST", "/configs/create", self.create_config),
-            Route("GET", "/configs/{id}", self.inspect_config),
-            Route("DELETE", "/configs/{id}", self.remove_config),
-            Route("POST", "/configs/{id}/update", self.update_config),
+            EngineRoute("GET", "/secrets", self.list_secrets),
+            EngineRoute("POST", "/secrets/create", self.create_secret),
+            EngineRoute("GET", "/secrets/{id}", self.inspect_secret),
+            EngineRoute("DELETE", "/secrets/{id}", self.remove_secret),
+            EngineRoute("POST", "/secrets/{id}/update", self.update_secret),
+            EngineRoute("GET", "/configs", self.list_configs),
+            EngineRoute("POST", "/configs/create", self.create_config),
+            EngineRoute("GET", "/configs/{id}", self.inspect_config),
+            EngineRoute("DELETE", "/configs/{id}", self.remove_config),
+            EngineRoute("POST", "/configs/{id}/update", self.update_config),
         ]
 
     async def list_secrets(self, call: EngineCall) -> web.Response:
@@ -77,11 +77,11 @@ class SwarmFilesRouter:
         return call.empty(200)
 
 
-def _read_edition_request(call: EngineCall) -> "Asked":
+def _read_edition_request(call: EngineCall) -> "ContentUpdate":
     """Read our own parameters: `content` (new, previous), `then` (a signal, restart, nothing)."""
-    from sampan.swarm.control.editions import Asked
+    from sampan.swarm.control.editions import ContentUpdate
 
-    return Asked(content=call.text("content"), reaction=call.text("then"))
+    return ContentUpdate(content=call.text("content"), reaction=call.text("then"))
 
 
 def _read_version(call: EngineCall, kind: str) -> int:

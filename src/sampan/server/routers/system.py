@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from sampan.engine.info import SystemInfo
 from sampan.server.call import EngineCall
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire.codec import to_plain
 
 PING_HEADERS: Mapping[str, str] = {
@@ -32,12 +32,12 @@ class SystemRouter:
         self._builder = {"Builder-Version": "2" if buildkit else "1"}
         self._system = system
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("GET", "/_ping", self.ping),
-            Route("HEAD", "/_ping", self.ping),
-            Route("GET", "/version", self.show_version),
-            Route("GET", "/info", self.show_info),
+            EngineRoute("GET", "/_ping", self.ping),
+            EngineRoute("HEAD", "/_ping", self.ping),
+            EngineRoute("GET", "/version", self.show_version),
+            EngineRoute("GET", "/info", self.show_info),
         ]
 
     async def ping(self, call: EngineCall) -> web.Response:

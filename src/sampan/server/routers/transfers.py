@@ -5,8 +5,8 @@ from typing import TypedDict
 
 from aiohttp import web
 
-from sampan.engine.images.pull import Puller
-from sampan.engine.images.push import Pusher
+from sampan.engine.images.remote.pull import Puller
+from sampan.engine.images.remote.push import Pusher
 from sampan.engine.images.tar import Importer, Loader, Saver
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
@@ -14,7 +14,7 @@ from sampan.oci.platform import Platform
 from sampan.server import streams
 from sampan.server.call import EngineCall
 from sampan.server.outlet import SocketOutlet
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 
 TAR = "application/x-tar"
 
@@ -35,13 +35,13 @@ class TransfersRouter:
     loader: Loader
     saver: Saver
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("POST", "/images/create", self.create),
-            Route("POST", "/images/load", self.load),
-            Route("GET", "/images/get", self.save),
-            Route("GET", "/images/{name:.*}/get", self.save_one),
-            Route("POST", "/images/{name:.*}/push", self.push),
+            EngineRoute("POST", "/images/create", self.create),
+            EngineRoute("POST", "/images/load", self.load),
+            EngineRoute("GET", "/images/get", self.save),
+            EngineRoute("GET", "/images/{name:.*}/get", self.save_one),
+            EngineRoute("POST", "/images/{name:.*}/push", self.push),
         ]
 
     async def create(self, call: EngineCall) -> web.StreamResponse:

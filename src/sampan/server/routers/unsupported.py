@@ -8,7 +8,7 @@ from aiohttp import web
 
 from sampan.errors import NotFound, Unsupported
 from sampan.server.call import EngineCall
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 
 ENDPOINTS = (
     ("GET", "/plugins/privileges", "managed plugins"),
@@ -20,13 +20,16 @@ ENDPOINTS = (
 )
 
 
-def make_refusals() -> list[Route]:
+def make_refusals() -> list[EngineRoute]:
     actions = ("enable", "disable", "set", "push", "upgrade")
     return [
-        Route("GET", "/plugins", _list_plugins),
-        Route("GET", "/plugins/{name:.*}/json", _miss_plugin),
-        Route("DELETE", "/plugins/{name:.*}", _miss_plugin),
-        *(Route("POST", f"/plugins/{{name:.*}}/{action}", _miss_plugin) for action in actions),
+        EngineRoute("GET", "/plugins", _list_plugins),
+        EngineRoute("GET", "/plugins/{name:.*}/json", _miss_plugin),
+        EngineRoute("DELETE", "/plugins/{name:.*}", _miss_plugin),
+        *(
+            EngineRoute("POST", f"/plugins/{{name:.*}}/{action}", _miss_plugin)
+            for action in actions
+        ),
         *(_make_refusal(*endpoint) for endpoint in ENDPOINTS),
     ]
 
@@ -39,9 +42,9 @@ async def _miss_plugin(call: EngineCall) -> web.Response:
     raise NotFound(f'plugin "{call.params["name"]}" not found')
 
 
-def _make_refusal(method: str, template: str, feature: str) -> Route:
+def _make_refusal(method: str, template: str, feature: str) -> EngineRoute:
     async def refuse(call: EngineCall) -> web.StreamResponse:
         message = f"{method} {template} is not supported by this engine"
         raise Unsupported(message, hint=f"it has no {feature}")
 
-    return Route(method, template, refuse)
+    return EngineRoute(method, template, refuse)

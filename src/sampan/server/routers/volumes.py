@@ -7,7 +7,7 @@ from aiohttp import web
 from sampan.engine.volumes import Volumes
 from sampan.errors import Unavailable, Unsupported
 from sampan.server.call import EngineCall
-from sampan.server.routes import Route
+from sampan.server.routes import EngineRoute
 from sampan.wire.filters import Filters
 from sampan.wire.versions import ApiVersion
 from sampan.wire.volumes import VolumeCreate, VolumeSent
@@ -38,15 +38,15 @@ class VolumesRouter:
         self._volumes = volumes
         self._sending = sending
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[EngineRoute]:
         return [
-            Route("GET", "/volumes", self.list),
-            Route("POST", "/volumes/create", self.create),
-            Route("POST", "/volumes/prune", self.prune, ApiVersion(1, 25)),
-            Route("POST", "/volumes/{name}/send", self.send),
-            Route("GET", "/volumes/{name:.*}", self.inspect),
-            Route("PUT", "/volumes/{name:.*}", self.update, ApiVersion(1, 42)),
-            Route("DELETE", "/volumes/{name:.*}", self.remove),
+            EngineRoute("GET", "/volumes", self.list),
+            EngineRoute("POST", "/volumes/create", self.create),
+            EngineRoute("POST", "/volumes/prune", self.prune, ApiVersion(1, 25)),
+            EngineRoute("POST", "/volumes/{name}/send", self.send),
+            EngineRoute("GET", "/volumes/{name:.*}", self.inspect),
+            EngineRoute("PUT", "/volumes/{name:.*}", self.update, ApiVersion(1, 42)),
+            EngineRoute("DELETE", "/volumes/{name:.*}", self.remove),
         ]
 
     async def list(self, call: EngineCall) -> web.Response:

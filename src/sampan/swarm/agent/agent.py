@@ -18,7 +18,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
-from sampan.lib.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.lib.log import fields
 from sampan.swarm.agent.executor import Executor
 from sampan.swarm.agent.link import ManagerLink, ManagerPicker

@@ -13,7 +13,7 @@ import msgspec
 
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import dataclass
-from sampan.network.bridge.device import mac_of
+from sampan.network.bridge.device import derive_mac
 from sampan.swarm.agent.templates import Expander
 from sampan.swarm.model import Node, Task, TaskAttachment
 from sampan.swarm.volume_moves import strip_move
@@ -291,7 +291,7 @@ def _make_endpoint(place: TaskAttachment) -> EndpointSettings:
         IPAMConfig=EndpointAddressing(IPv4Address=four, IPv6Address=six) if bare else None,
         Aliases=list(place.aliases) or None,
         DriverOpts=place.driver_opts or None,
-        MacAddress=mac_of(four) if four else "",
+        MacAddress=derive_mac(four) if four else "",
     )
 
 

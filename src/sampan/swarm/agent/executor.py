@@ -14,7 +14,7 @@ from typing import Protocol
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.agent.dependencies import Dependencies
-from sampan.swarm.messages import LogLine, LogOptions
+from sampan.swarm.messages import TaskLogLine, TaskLogOptions
 from sampan.swarm.model import ContainerStatus, Node, NodeDescription, Task
 from sampan.swarm.networkstate import NodeNetworks
 from sampan.wire.services import PortConfig
@@ -99,5 +99,7 @@ class Executor(Protocol):
     async def sweep(self, keep: frozenset[str]) -> None:
         """Remove the containers and files of all tasks except `keep`."""
 
-    def logs(self, task: Task, options: LogOptions) -> AsyncGenerator[Sequence[LogLine], None]:
+    def logs(
+        self, task: Task, options: TaskLogOptions
+    ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Stream the task's log in batches. Raises SampanError if it can't be read."""

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from sampan.errors import SampanError
-from sampan.lib.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.lib.log import fields
 from sampan.swarm.agent.executor import TaskUsage
 from sampan.swarm.agent.reports import Reports

@@ -18,7 +18,7 @@ from sampan.swarm.agent.link import ManagerLink
 from sampan.swarm.agent.worker import Worker
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.log_order import merge_by_time
-from sampan.swarm.messages import LogLine, LogLines, LogsWanted
+from sampan.swarm.messages import LogLines, LogsWanted, TaskLogLine
 from sampan.swarm.model import Task
 
 log = logging.getLogger(__name__)
@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 TOGETHER, TOGETHER_BYTES = 2000, 64 << 10  # short batches share a message until it has as much
 QUEUED = 4  # batches
 
-Batches = asyncio.Queue[Sequence[LogLine] | str | None]
+Batches = asyncio.Queue[Sequence[TaskLogLine] | str | None]
 
 
 class LogPublisher:
@@ -74,7 +74,7 @@ class LogPublisher:
 
     async def _read_task(
         self, task: Task, wanted: LogsWanted, lines: Batches
-    ) -> AsyncGenerator[Sequence[LogLine], None]:
+    ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         try:
             async with aclosing(self._executor.logs(task, wanted.options)) as records:
                 async for batch in records:
@@ -93,7 +93,7 @@ class LogPublisher:
         if not readers:  # none of the tasks is here
             await self._link.logs(self._session, LogLines(subscription=subscription, ended=True))
         while readers:
-            found: list[LogLine] = []
+            found: list[TaskLogLine] = []
             errors: list[str] = []
             size_bytes = 0
             batch = await lines.get()

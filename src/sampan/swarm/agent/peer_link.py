@@ -8,7 +8,7 @@ from contextlib import aclosing, asynccontextmanager
 
 import msgspec
 
-from sampan.lib.clock import NANOS
+from sampan.lib.concurrency.clock import NANOS
 from sampan.swarm.agent.link import ManagerLink
 from sampan.swarm.dispatcher import routes
 from sampan.swarm.dispatcher.dispatcher import PERIOD_NS, NodeDispatcher

@@ -8,7 +8,7 @@ import asyncio
 from contextlib import suppress
 
 from sampan.errors import SampanError
-from sampan.lib.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.swarm.agent.link import ManagerLink
 from sampan.swarm.model import Task
 

@@ -9,7 +9,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from sampan.errors import Internal, SampanError
-from sampan.lib.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.lib.log import fields
 from sampan.swarm.agent import steps
 from sampan.swarm.agent.executor import ObservedTask, TaskController, TaskUsage

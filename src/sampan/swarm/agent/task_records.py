@@ -14,7 +14,7 @@ from typing import Protocol
 import msgspec
 
 from sampan.lib.atomicfile import write_atomic
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.model import Task, TaskStatus
 
 

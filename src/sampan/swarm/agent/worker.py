@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from sampan.errors import SampanError, SystemFailed
-from sampan.lib.clock import Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.lib.log import fields
 from sampan.swarm.agent.dependencies import Dependencies, list_file_ids
 from sampan.swarm.agent.executor import Executor

@@ -18,7 +18,7 @@ import msgspec
 
 from sampan.errors import SampanError
 from sampan.lib import log
-from sampan.lib.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.swarm.allocator import subnets
 from sampan.swarm.allocator.addresses import AddressesExhausted, AddressPools, list_addresses
 from sampan.swarm.allocator.endpoints import (

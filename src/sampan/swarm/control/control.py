@@ -17,7 +17,7 @@ from sampan.wire.swarm_views import ConfigView, SecretView
 
 
 @dataclass(frozen=True, slots=True)
-class Control:
+class ManagerApi:
     """All operations of a manager's API. Exists while this node is a manager."""
 
     cluster: Clusters
@@ -37,9 +37,9 @@ def make_control(
     logs: LogSource,
     *,
     random_name: Callable[[], str],
-) -> Control:
+) -> ManagerApi:
     """Build the API over a store. `random_name` names services that come without a name."""
-    return Control(
+    return ManagerApi(
         cluster=Clusters(store, settings),
         nodes=Nodes(store, managers),
         services=SwarmServices(store, random_name=random_name),

@@ -1,9 +1,9 @@
 """New content for secrets and configs, and the way back.
 
 A secret keeps its id and name, so whatever refers to it stays as it is; nodes put the new content
-in the place of the old one in containers that run (daemon/task_renewal.py). Afterwards tasks get a
-signal, or their services are rolled over, if that is asked for: by the request, or by the label
-ON_UPDATE. Who asks neither for new content nor has the label is refused as by Docker.
+in the place of the old one in containers that run (daemon/tasks/file_renewal.py). Afterwards tasks
+get a signal, or their services are rolled over, if that is asked for: by the request, or by the
+label ON_UPDATE. Who asks neither for new content nor has the label is refused as by Docker.
 """
 
 import asyncio
@@ -15,8 +15,8 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
 from sampan.runtime.signals import parse_signal
 from sampan.swarm.control.lookup import format_moment, write
 from sampan.swarm.control.refusals import FailedPrecondition, OutOfSequence, Refused
@@ -36,7 +36,7 @@ Item = TypeVar("Item", Secret, Config)
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class ContentUpdate:
     """The options of an update. `content` is new, previous, or "" from Docker's clients; `reaction`
     is a signal, `restart`, `nothing`, or "" to leave it to the label.
     """
@@ -69,7 +69,9 @@ def parse_reaction(text: str) -> ContentReaction:
     return ContentReaction(signal=text)
 
 
-def check_update(item: Secret | Config, spec: SecretSpec | ConfigSpec, asked: Asked) -> None:
+def check_update(
+    item: Secret | Config, spec: SecretSpec | ConfigSpec, asked: ContentUpdate
+) -> None:
     """Raise Refused or InvalidArgument unless the update changes only what it may."""
     if asked.content not in {"", NEW, PREVIOUS}:
         raise InvalidArgument(f"content is {NEW} or {PREVIOUS}, not {asked.content!r}")
@@ -84,7 +86,7 @@ def check_update(item: Secret | Config, spec: SecretSpec | ConfigSpec, asked: As
 
 
 async def update(
-    store: Store, item: Item, spec: SecretSpec | ConfigSpec, asked: Asked, limit: int
+    store: Store, item: Item, spec: SecretSpec | ConfigSpec, asked: ContentUpdate, limit: int
 ) -> None:
     """Store new labels, new content or the previous content, after `check_update`. `limit` is the
     first size in bytes that is too large. Raises Refused and others.
@@ -103,7 +105,7 @@ async def update(
     await _commit(store, replace_content(item, data, gotime.now_ns(), reaction), reaction)
 
 
-def _choose_reaction(item: Secret | Config, asked: Asked) -> ContentReaction:
+def _choose_reaction(item: Secret | Config, asked: ContentUpdate) -> ContentReaction:
     return parse_reaction(asked.reaction or (item.spec.Labels or {}).get(ON_UPDATE, ""))
 
 

@@ -7,7 +7,7 @@ from typing import Generic, TypeVar
 from msgspec.structs import replace
 
 from sampan.swarm.control import editions
-from sampan.swarm.control.editions import Asked, Item
+from sampan.swarm.control.editions import ContentUpdate, Item
 from sampan.swarm.control.lookup import (
     check_version,
     describe_object,
@@ -76,10 +76,12 @@ class SwarmFiles(Generic[Item, Spec, View]):
         await write(self._store, Create(item))
         return Created(ID=item.id)
 
-    async def update(self, text: str, version: int, spec: Spec, asked: Asked | None = None) -> None:
+    async def update(
+        self, text: str, version: int, spec: Spec, asked: ContentUpdate | None = None
+    ) -> None:
         """Replace the labels, and the content if that is asked for."""
         item = self._find(text)
-        asked = asked or Asked()
+        asked = asked or ContentUpdate()
         editions.check_update(item, spec, asked)  # whoever asks with no version learns that much
         check_version(item, version)
         await editions.update(self._store, item, spec, asked, self._limit_bytes)

@@ -11,10 +11,10 @@ from typing import Protocol
 from urllib.parse import quote_plus
 
 from sampan.errors import Internal, SampanError
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
 from sampan.swarm.control.lookup import find
-from sampan.swarm.messages import LogLine, LogOptions
+from sampan.swarm.messages import TaskLogLine, TaskLogOptions
 from sampan.swarm.model import Service, Task
 from sampan.swarm.store.interface import Store
 from sampan.swarm.store.tables import Tables
@@ -34,10 +34,10 @@ class LogSource(Protocol):
     def read(
         self,
         tasks: Sequence[Task],
-        options: LogOptions,
+        options: TaskLogOptions,
         *,
         later: Callable[[Task], bool] | None = None,
-    ) -> AsyncGenerator[Sequence[LogLine], None]:
+    ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Stream the records of tasks on any nodes; `later` selects new tasks to follow as well.
         Raises SampanError at the end if some couldn't be read.
         """
@@ -48,7 +48,7 @@ class LogSource(Protocol):
 class LogRequest:
     """A client's request: `options` select records, the other two say how to write them."""
 
-    options: LogOptions
+    options: TaskLogOptions
     timestamps: bool = False
     details: bool = False
 
@@ -103,7 +103,7 @@ class _Writer:
         self._is_raw = is_raw
         self._told: dict[str, tuple[dict[str, str], bytes]] = {}  # by task: details as written last
 
-    def format_line(self, line: LogLine) -> bytes:
+    def format_line(self, line: TaskLogLine) -> bytes:
         """Return the record's bytes; nothing if details are wanted and the task is unknown."""
         text = line.data
         if self._request.details:
@@ -117,7 +117,7 @@ class _Writer:
             return text
         return frame(Stream.STDERR if line.stream == "stderr" else Stream.STDOUT, text)
 
-    def _format_details(self, line: LogLine) -> bytes:
+    def _format_details(self, line: TaskLogLine) -> bytes:
         told = self._told.get(line.task_id)
         if told is not None and told[0] == line.details:
             return told[1]

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import TypedDict, TypeVar
 
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.swarm.control.refusals import Ambiguous, NoSuch, OutOfSequence, Taken
 from sampan.swarm.model import Node, Object
 from sampan.swarm.store.interface import (

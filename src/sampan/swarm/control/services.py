@@ -13,8 +13,8 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from sampan.errors import Internal
-from sampan.lib import gotime
 from sampan.lib.dataclass import KW_ONLY, dataclass
+from sampan.lib.go import gotime
 from sampan.swarm.control import views
 from sampan.swarm.control.lookup import find, has_prefix, remove, write
 from sampan.swarm.control.references import check_references, resolve_networks

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from sampan.errors import SampanError
-from sampan.lib.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.swarm.dispatcher.sessions import NodeSession
 
 PATIENCE_NS = 3 * NANOS

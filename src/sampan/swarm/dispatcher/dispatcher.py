@@ -17,9 +17,9 @@ from contextlib import suppress
 import msgspec
 
 from sampan.errors import SampanError, Unavailable
-from sampan.lib.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.lib.log import fields
-from sampan.lib.tasks import tasks_beside
 from sampan.swarm.dispatcher.assignments import Assignments
 from sampan.swarm.dispatcher.barriers import Barriers, OtherNodes
 from sampan.swarm.dispatcher.registration import Registrar

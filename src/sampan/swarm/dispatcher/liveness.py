@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from sampan.errors import SampanError
-from sampan.lib.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.lib.log import fields
 from sampan.swarm.dispatcher.dispatcher import get_period_ns
 from sampan.swarm.dispatcher.registration import Registrar

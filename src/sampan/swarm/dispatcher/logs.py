@@ -22,7 +22,7 @@ from sampan.lib.log import fields
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.dispatcher.sessions import NodeSession
 from sampan.swarm.log_order import merge_by_time
-from sampan.swarm.messages import LogLine, LogLines, LogOptions, LogsUnwanted, LogsWanted
+from sampan.swarm.messages import LogLines, LogsUnwanted, LogsWanted, TaskLogLine, TaskLogOptions
 from sampan.swarm.model import Task
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store, StoreCommit
@@ -52,7 +52,7 @@ class NodeLogs(Protocol):
     """A manager that may have a node in session."""
 
     def read(
-        self, node_id: str, tasks: Sequence[str], options: LogOptions
+        self, node_id: str, tasks: Sequence[str], options: TaskLogOptions
     ) -> AsyncGenerator[LogLines, None]:
         """Stream the logs of a node's tasks. Raises NodeNotHere if it has no session there."""
         ...
@@ -66,7 +66,7 @@ class LogBroker:
         self._queues: dict[str, asyncio.Queue[LogLines]] = {}
 
     async def read(
-        self, node_id: str, tasks: Sequence[str], options: LogOptions
+        self, node_id: str, tasks: Sequence[str], options: TaskLogOptions
     ) -> AsyncGenerator[LogLines, None]:
         session = self._sessions(node_id)
         if session is None:
@@ -119,10 +119,10 @@ class TaskLogs:
     async def read(
         self,
         tasks: Sequence[Task],
-        options: LogOptions,
+        options: TaskLogOptions,
         *,
         later: Callable[[Task], bool] = lambda _: False,
-    ) -> AsyncGenerator[Sequence[LogLine], None]:
+    ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Stream the tasks' lines in the order of their times. Raises IncompleteLogs at the end.
 
         With `follow` they come as they are sent, only those of one task are in order, it never ends
@@ -152,7 +152,7 @@ class _Queue(asyncio.Queue[LogLines | None]):
 class _LogReader:
     """One call of `TaskLogs.read`."""
 
-    def __init__(self, brokers: Callable[[], Sequence[NodeLogs]], options: LogOptions) -> None:
+    def __init__(self, brokers: Callable[[], Sequence[NodeLogs]], options: TaskLogOptions) -> None:
         self._brokers = brokers
         self._options = options
         self._queue = _Queue(QUEUED)  # of all that are followed
@@ -178,12 +178,12 @@ class _LogReader:
     ) -> None:
         self._spawn(self._watch(commits, select), self._queue)
 
-    def lines(self) -> AsyncGenerator[Sequence[LogLine], None]:
+    def lines(self) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         if self._options.follow:
             return self._drain(self._queue)
         return merge_by_time([self._drain(queue) for queue in self._apart])
 
-    async def _drain(self, queue: _Queue) -> AsyncGenerator[Sequence[LogLine], None]:
+    async def _drain(self, queue: _Queue) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         while queue.writers:
             batch = await queue.get()
             if batch is None:

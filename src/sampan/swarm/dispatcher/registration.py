@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import msgspec
 
-from sampan.lib.clock import Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.swarm.messages import Hello
 from sampan.swarm.model import Node, NodeStatus
 from sampan.swarm.states import NodeState

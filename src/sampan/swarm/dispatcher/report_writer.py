@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from sampan.errors import SampanError, Unavailable
-from sampan.lib.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.lib.dataclass import dataclass, field
 from sampan.swarm.messages import TaskReport
 from sampan.swarm.model import Task

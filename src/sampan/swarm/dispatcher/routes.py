@@ -11,11 +11,11 @@ from types import NoneType
 import msgspec
 from aiohttp import web
 
-from sampan.lib.clock import NANOS
+from sampan.lib.concurrency.clock import NANOS
 from sampan.swarm.dispatcher.barriers import PATIENCE_NS
 from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
 from sampan.swarm.dispatcher.logs import LogBroker, NodeNotHere
-from sampan.swarm.messages import Hello, LogLines, LogOptions, TaskReport
+from sampan.swarm.messages import Hello, LogLines, TaskLogOptions, TaskReport
 from sampan.swarm.peer.client import PeerClient
 from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.peer.server import MANAGERS, MEMBERS, PeerCall, PeerRoute
@@ -51,7 +51,7 @@ class Logged(msgspec.Struct, frozen=True):
 class LogsAsked(msgspec.Struct, frozen=True):
     node: str
     tasks: tuple[str, ...]
-    options: LogOptions
+    options: TaskLogOptions
 
 
 BEAT = PeerMethod("/dispatcher/beat", Beat, int)  # the period in nanoseconds
@@ -108,7 +108,7 @@ class OtherManager:
         await self._client.call(self._address, SETTLE, revision)
 
     async def read(
-        self, node_id: str, tasks: Sequence[str], options: LogOptions
+        self, node_id: str, tasks: Sequence[str], options: TaskLogOptions
     ) -> AsyncGenerator[LogLines, None]:
         asked = LogsAsked(node_id, tuple(tasks), options)
         async with self._client.stream(self._address, READ_LOGS, asked) as lines:

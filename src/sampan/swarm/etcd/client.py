@@ -21,7 +21,7 @@ import msgspec
 
 from sampan.errors import Internal, Unavailable
 from sampan.lib.dataclass import dataclass
-from sampan.lib.webfailures import reason_of
+from sampan.lib.web.failures import describe_failure
 
 # gRPC codes by which etcd itself says no: invalid argument, not found, already exists, permission
 # denied, resource exhausted, failed precondition, out of range, unimplemented, unauthenticated.
@@ -132,7 +132,7 @@ class EtcdClient:
                 status = response.status
         except (TimeoutError, aiohttp.ClientError, OSError, msgspec.DecodeError) as error:
             self._move_on(at)
-            raise EtcdSilent(reason_of(error)) from error
+            raise EtcdSilent(describe_failure(error)) from error
         if status != 200:
             self._refuse(answer, at)
         return answer
@@ -171,7 +171,7 @@ class EtcdClient:
                     self._streams.discard(response)
         except (aiohttp.ClientError, OSError, msgspec.DecodeError) as error:
             self._move_on(at)
-            raise EtcdSilent(reason_of(error)) from error
+            raise EtcdSilent(describe_failure(error)) from error
 
     async def _read_results(
         self, response: aiohttp.ClientResponse, at: int

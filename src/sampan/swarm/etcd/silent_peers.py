@@ -17,10 +17,10 @@ from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 from sampan.errors import SampanError
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.workers import Workers
-from sampan.linux import tcpdiag
-from sampan.linux.tcpdiag import Connection
+from sampan.linux.net import tcpdiag
+from sampan.linux.net.tcpdiag import TcpConnection
 from sampan.swarm.etcd.members import EtcdMember
 
 log = logging.getLogger(__name__)
@@ -59,11 +59,11 @@ class SilentPeers:
                 for connection in ended:
                     log.info(fields("store.silent_peer", peer=connection.remote))
 
-    def _end(self) -> list[Connection]:
+    def _end(self) -> list[TcpConnection]:
         ports = {port for _, port in self._peers}
-        there = tcpdiag.established(local_port=self._own_port)
+        there = tcpdiag.list_established(local_port=self._own_port)
         for port in ports:
-            there += tcpdiag.established(remote_port=port)
+            there += tcpdiag.list_established(remote_port=port)
         ended = list_silent(there, self._own_port, self._peers)
         for connection in ended:
             tcpdiag.abort(connection)
@@ -83,8 +83,8 @@ def list_peer_addresses(members: Iterable[EtcdMember]) -> frozenset[tuple[str, i
 
 
 def list_silent(
-    connections: Iterable[Connection], own_port: int, peers: frozenset[tuple[str, int]]
-) -> list[Connection]:
+    connections: Iterable[TcpConnection], own_port: int, peers: frozenset[tuple[str, int]]
+) -> list[TcpConnection]:
     """Return the connections with members whose data has gone unacknowledged for too long."""
     hosts = {host for host, _ in peers}
     return [

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
-from sampan.lib.gotime import NANOS
+from sampan.lib.go.gotime import NANOS
 from sampan.swarm import ca, tokens
 from sampan.swarm.control.cluster_spec import merge_specs
 from sampan.swarm.control.refusals import Refused

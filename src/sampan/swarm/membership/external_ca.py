@@ -20,7 +20,7 @@ from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.tls import client_context
-from sampan.lib.webfailures import reason_of
+from sampan.lib.web.failures import describe_failure
 from sampan.swarm import ca
 from sampan.swarm.ca import NodeSubject
 from sampan.swarm.control.refusals import Refused
@@ -150,7 +150,7 @@ class ExternalSigner:
                 async with self._open_session(root) as session, session.get(url) as response:
                     await response.read()
             except (TimeoutError, aiohttp.ClientError, OSError, ValueError) as error:
-                log.warning(fields("external CA", url=url, reason=reason_of(error)))
+                log.warning(fields("external CA", url=url, reason=describe_failure(error)))
             else:
                 return
         raise NoExternalCA(which)
@@ -171,7 +171,7 @@ class ExternalSigner:
                 body = await response.content.read(MOST_BYTES)
                 status = response.status
         except (TimeoutError, aiohttp.ClientError, OSError, ValueError) as error:
-            raise SigningFailed(url, reason_of(error)) from error
+            raise SigningFailed(url, describe_failure(error)) from error
         try:
             answer = msgspec.json.decode(body, type=_Answer)
         except msgspec.DecodeError as error:

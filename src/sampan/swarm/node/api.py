@@ -10,7 +10,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from sampan.errors import SampanError
-from sampan.swarm.control.control import Control, make_control
+from sampan.swarm.control.control import ManagerApi, make_control
 from sampan.swarm.control.logs import LogSource
 from sampan.swarm.model import Network, Node
 from sampan.swarm.node.node import SwarmNode, wait_until
@@ -34,10 +34,10 @@ class SwarmApi:
         self._node = node
         self._logs = logs
         self._random_name = random_name
-        self._made: tuple[Store, Control] | None = None
+        self._made: tuple[Store, ManagerApi] | None = None
 
     @property
-    def control(self) -> Control:
+    def control(self) -> ManagerApi:
         """Return the manager's API. Raises NotManager, WorkerOnly, Locked and others."""
         store = self._node.store()
         if self._made is None or self._made[0] is not store:

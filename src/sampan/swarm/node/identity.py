@@ -6,7 +6,7 @@ encrypted as the cluster says; `make_member_settings` are those of the manager's
 
 from msgspec.structs import replace
 
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.etcd.process import MemberSettings, find_free_port
 from sampan.swarm.membership.addresses import join_address, split_address
 from sampan.swarm.membership.authority import get_cluster

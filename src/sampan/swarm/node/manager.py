@@ -23,8 +23,8 @@ from msgspec.structs import replace
 
 from sampan.errors import DataLoss, InvalidArgument, SampanError
 from sampan.lib import dataclass as dataclasses
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.workers import Workers
 from sampan.swarm.allocator.subnets import make_ingress_network
 from sampan.swarm.control.nodes import ManagerState
 from sampan.swarm.etcd.backups import Backups, restore

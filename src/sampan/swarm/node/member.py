@@ -20,8 +20,8 @@ from socket import socket
 from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unauthenticated, Unavailable
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.workers import Workers
 from sampan.swarm import ca
 from sampan.swarm.leader import Crew, Routine
 from sampan.swarm.membership.addresses import join_address, split_address

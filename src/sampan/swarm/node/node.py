@@ -19,8 +19,8 @@ from socket import socket
 from msgspec.structs import replace
 
 from sampan.errors import Internal, SampanError, Unavailable
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.workers import Workers
 from sampan.swarm import ca
 from sampan.swarm.control.cluster import Rotations
 from sampan.swarm.control.nodes import ManagerState

@@ -10,7 +10,7 @@ start: the scheduler only confirms that they fit.
 
 from collections.abc import Iterable, Iterator
 
-from sampan.lib.clock import Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import Mode, get_mode
 from sampan.swarm.orchestrator.restart import list_occupants

@@ -7,7 +7,7 @@ first, watched for 5 s, paused at the first failure.
 
 from enum import StrEnum
 
-from sampan.lib.clock import NANOS
+from sampan.lib.concurrency.clock import NANOS
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Service
 from sampan.wire.services import (

@@ -9,7 +9,7 @@ event of a task costs nothing here.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from sampan.lib.clock import Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.swarm.model import Service, Task
 from sampan.swarm.orchestrator.policies import Mode, get_mode, get_replicas
 from sampan.swarm.orchestrator.restart import list_occupants

@@ -14,7 +14,7 @@ restarts (the reaper keeps as many as that needs), so that a new leader knows wh
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from sampan.lib.clock import Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import Condition, Mode, get_mode, get_restart_policy, is_job

@@ -12,8 +12,8 @@ import msgspec
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib import log
-from sampan.lib.clock import NANOS, Clock
-from sampan.lib.tasks import TaskGroup
+from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.swarm.model import Node, Service, Task, UpdateStatus
 from sampan.swarm.orchestrator.policies import FailureAction, Order, Rollout, get_rollout
 from sampan.swarm.orchestrator.starter import TaskStarter

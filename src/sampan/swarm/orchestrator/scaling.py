@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from sampan.lib.clock import NANOS
+from sampan.lib.concurrency.clock import NANOS
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import ScalingStatus
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from sampan.lib.clock import NANOS
+from sampan.lib.concurrency.clock import NANOS
 from sampan.swarm.model import JobStatus, Node, Service, Task
 from sampan.swarm.orchestrator.policies import Mode, get_job_counts, get_mode
 from sampan.swarm.orchestrator.tasks import has_task_ended, is_unusable, is_wanted

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from sampan.lib.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import get_restart_policy, is_job
 from sampan.swarm.orchestrator.tasks import (

@@ -22,8 +22,8 @@ from collections.abc import Iterable, Sequence
 
 from sampan.errors import SampanError
 from sampan.lib import log
-from sampan.lib.clock import Clock
-from sampan.lib.tasks import TaskGroup, tasks_beside
+from sampan.lib.concurrency.clock import Clock
+from sampan.lib.concurrency.tasks import TaskGroup, tasks_beside
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.rollout import GOING_ON, RollingUpdate, mark_begun, mark_finished
 from sampan.swarm.orchestrator.starter import TaskStarter

@@ -22,7 +22,7 @@ import msgspec
 
 from sampan.errors import Unavailable
 from sampan.lib.dataclass import dataclass
-from sampan.lib.webfailures import reason_of
+from sampan.lib.web.failures import describe_failure
 from sampan.swarm.peer import faults
 from sampan.swarm.peer.credentials import MANAGER_NAME
 from sampan.swarm.peer.methods import PeerMethod, Question, Reply
@@ -93,7 +93,7 @@ class PeerClient:
             ):
                 answer = await response.read()
         except TimeoutError as error:
-            raise NodeUnreachable(address, reason_of(error)) from error
+            raise NodeUnreachable(address, describe_failure(error)) from error
         if response.status != 200:
             raise faults.decode(answer)
         if method.reply is bytes:
@@ -114,7 +114,7 @@ class PeerClient:
                     opening = self.download(address, path, body, silence_s=silence_s)
                     chunks = await stack.enter_async_context(opening)
             except TimeoutError as error:
-                raise NodeUnreachable(address, reason_of(error)) from error
+                raise NodeUnreachable(address, describe_failure(error)) from error
             yield _split_lines(chunks)
 
     @asynccontextmanager
@@ -168,7 +168,7 @@ class PeerClient:
             ) as response:
                 yield response
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise NodeUnreachable(address, reason_of(error)) from error
+            raise NodeUnreachable(address, describe_failure(error)) from error
 
     async def aclose(self) -> None:
         """Close the connections and refuse further calls."""

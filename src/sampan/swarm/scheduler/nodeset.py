@@ -11,7 +11,7 @@ from its assignment until it has ended; as active only while it shall run.
 from collections.abc import Iterable
 from typing import TypeVar
 
-from sampan.lib.clock import NANOS
+from sampan.lib.concurrency.clock import NANOS
 from sampan.swarm.model import Node, Task
 from sampan.swarm.orchestrator.policies import HOST, get_protocol
 from sampan.swarm.orchestrator.tasks import is_wanted

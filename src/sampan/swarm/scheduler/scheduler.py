@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 
-from sampan.lib.clock import Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Node, Task, Volume
 from sampan.swarm.orchestrator.policies import get_placement

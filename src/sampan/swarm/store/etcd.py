@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractContextManager, asynccontextmanager, suppress
 
 from sampan.errors import Internal
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.etcd.client import (
     NO_ROOM,

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 
 import msgspec
 
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.swarm.model import Object
 from sampan.swarm.store.checks import check_changes
 from sampan.swarm.store.interface import (

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from integration.network.conftest import TAG, FakeDocuments
 from sampan.linux import libc, namespaces
-from sampan.linux.netlink import Netlink
+from sampan.linux.net.netlink import Netlink
 from sampan.network.bridge import sandbox
 from sampan.network.model import EndpointRequest, NetworkSettings
 from sampan.network.names.dns import A
@@ -24,7 +24,7 @@ from sampan.network.overlay.model import (
     OverlayState,
     Topology,
 )
-from sampan.network.service import NetworkService
+from sampan.network.service import NodeNetworking
 
 TIMEOUT_S = 2.0
 WEB, WEB_ADDRESS, VIP = "a" * 64, "10.77.1.11", "10.77.1.2"
@@ -32,7 +32,7 @@ FAR, FAR_ADDRESS = "b" * 64, "10.77.1.12"
 SHELL, SHELL_ADDRESS = "c" * 64, "10.77.1.13"
 
 
-class HostedService(NetworkService):
+class HostedService(NodeNetworking):
     """Its networking thread, and with it all that it makes, is in another namespace."""
 
     def __init__(self, netns, **parts):

@@ -194,7 +194,7 @@ async def test_clients_by_ipv6_are_carried_and_programs_told_who_asks(swarm, ver
                     heard += await asyncio.wait_for(loop.sock_recv(arrived, 100), 5)
                 return heard.removesuffix(b"question"), own
 
-    with namespaces.entered_path(idle.wires.paths[2]):  # as the relay, in the loop's thread
+    with namespaces.enter_netns_at(idle.wires.paths[2]):  # as the relay, in the loop's thread
         told, own = await seen(socket.AF_INET6, "::1")
         if version == 0:
             assert told == b""

@@ -22,12 +22,13 @@ from integration.network.overlay.hosts import (
     served,
 )
 from sampan.errors import NotFound
-from sampan.linux import namespaces, rtmessages, rtneigh, wireguard
-from sampan.linux.netlink import Netlink
+from sampan.linux import namespaces
+from sampan.linux.net import rtmessages, rtneigh, wireguard
+from sampan.linux.net.netlink import Netlink
 from sampan.network.bridge import sandbox
 from sampan.network.model import EndpointRequest, NoSuchNetwork, PortRequest
 from sampan.network.names.dns import AAAA
-from sampan.network.overlay.attacher import Place
+from sampan.network.overlay.attacher import OverlayAddress
 from sampan.network.overlay.model import (
     OverlayName,
     OverlayPeer,
@@ -52,7 +53,7 @@ async def test_containers_on_two_hosts_reach_each_other_both_ways(front):
     got = 0
     while got < 300_000:
         got += len(there.recv(1 << 16))
-    with namespaces.entered_path(near.path(WEB)), Netlink() as inside:
+    with namespaces.enter_netns_at(near.path(WEB)), Netlink() as inside:
         assert inside.get_link("eth0").mtu == 1450
 
 
@@ -173,7 +174,7 @@ async def test_only_peers_are_reached_and_a_removed_one_no_longer(front):
 async def test_sandboxes_have_a_way_out_and_host_ports(front):
     near, _, other = front.hosts
     shell = near.path(SHELL)
-    with namespaces.entered_path(shell), Netlink() as inside:
+    with namespaces.enter_netns_at(shell), Netlink() as inside:
         ways = [route for route in inside.routes() if route.destination.prefixlen == 0]
     gateway = await near.service.get("docker_gwbridge")
     assert [str(way.gateway) for way in ways] == [gateway.pools[0].gateway]
@@ -340,7 +341,7 @@ class SwarmAttacher:
             tasks=(*state.tasks, OverlayName(names, peer.address)),
         )
         await self.swarm.tell(known)
-        return Place(state.id, peer.address)
+        return OverlayAddress(state.id, peer.address)
 
     def left(self, container_id):
         self.gone.append(container_id)

@@ -7,17 +7,18 @@ import pytest
 from msgspec.structs import replace
 
 from integration.network.test_newer_tables import add_unreadable_set
-from sampan.linux import namespaces, rtroutes
-from sampan.linux.conntrack import forget_udp_address
-from sampan.linux.netlink import Netlink
-from sampan.linux.nfchains import list_tables
-from sampan.linux.nfmessages import commit
-from sampan.linux.nft import Nft
-from sampan.linux.rtmessages import NetlinkError
+from sampan.linux import namespaces
+from sampan.linux.net import rtroutes
+from sampan.linux.net.conntrack import forget_udp_address
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.nfchains import list_tables
+from sampan.linux.net.nfmessages import commit
+from sampan.linux.net.nft import Nft
+from sampan.linux.net.rtmessages import NetlinkError
 from sampan.network.bridge.sandbox import LOOPBACK_INDEX, create_sandbox
 from sampan.network.overlay import vips
 from sampan.network.overlay.model import OverlayService
-from sampan.network.overlay.vip_rules import make_changes, make_removal, whole_table
+from sampan.network.overlay.vip_rules import make_changes, make_removal, make_whole_table
 from sampan.network.overlay.vips import Served, VirtualAddresses
 
 pytestmark = pytest.mark.integration
@@ -35,7 +36,7 @@ def sandbox(tmp_path):
     """The test runs in it; 10.0.1.0/24 is its own."""
     path = tmp_path / "sandbox"
     create_sandbox(path)
-    with namespaces.entered_path(path):
+    with namespaces.enter_netns_at(path):
         with Netlink() as netlink:
             netlink.execute(rtroutes.add_address(LOOPBACK_INDEX, IPv4Interface("10.0.1.1/24")))
         yield path
@@ -68,7 +69,7 @@ def listed():
 
 
 def test_connections_take_turns(reached):
-    commit(whole_table(VNI, [WEB, OverlayService("idle", (), "10.0.1.9")], start=1))
+    commit(make_whole_table(VNI, [WEB, OverlayService("idle", (), "10.0.1.9")], start=1))
     assert [reached("10.0.1.2") for _ in range(3)] == ["10.0.1.4", "10.0.1.3", "10.0.1.4"]
     with pytest.raises(ConnectionRefusedError):
         reached("10.0.1.9")
@@ -93,7 +94,7 @@ def test_ipv6_addresses_take_turns_beside_ipv4(sandbox):
             entry = IPv6Interface(f"fd00::{number}/64")
             netlink.execute(rtroutes.add_address(LOOPBACK_INDEX, entry))
     with socket.create_server(("::", 80), family=socket.AF_INET6) as server:
-        commit(whole_table(VNI, [six, idle], six=True))
+        commit(make_whole_table(VNI, [six, idle], six=True))
         found = [reached("fd00::2") for _ in range(3)]
         assert found == [("fd00::2", f"fd00::{last}") for last in (3, 4, 3)]
         with pytest.raises(ConnectionRefusedError):
@@ -109,18 +110,18 @@ def test_ipv6_addresses_take_turns_beside_ipv4(sandbox):
 @pytest.mark.parametrize("new", [[], [WEB], [LONE], [NONE], [ROUND_ROBIN]])
 @pytest.mark.parametrize("old", [[], [WEB], [LONE], [NONE], [ROUND_ROBIN]])
 def test_a_change_leads_to_the_same_table_and_costs_what_has_changed(sandbox, old, new):
-    commit(whole_table(VNI, [*OTHERS, *old]))
+    commit(make_whole_table(VNI, [*OTHERS, *old]))
     change = make_changes(VNI, [*OTHERS, *old], [*new, *OTHERS])
     assert len(change) == len(make_changes(VNI, old, new))
     commit(change)
     changed = listed()
-    commit(whole_table(VNI, [*OTHERS, *new]))
+    commit(make_whole_table(VNI, [*OTHERS, *new]))
     assert changed == listed()
 
 
 def test_more_backends_than_a_message_holds(reached):
     many = tuple(f"10.0.{high}.{low}" for high in range(1, 12) for low in range(2, 252))
-    commit(whole_table(VNI, [OverlayService("web", (), "10.0.1.1", many)]))
+    commit(make_whole_table(VNI, [OverlayService("web", (), "10.0.1.1", many)]))
     assert [reached("10.0.1.1") for _ in range(2)] == ["10.0.1.2", "10.0.1.3"]
 
 

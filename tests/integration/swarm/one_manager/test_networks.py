@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 from integration.harness import BUSYBOX
-from sampan.linux.netlink import Netlink
+from sampan.linux.net.netlink import Netlink
 
 pytestmark = pytest.mark.integration
 

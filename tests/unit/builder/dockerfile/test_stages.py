@@ -39,7 +39,7 @@ def test_continuations_join_without_a_blank_and_comments_vanish():
     ],
 )
 def test_exec_and_shell_form(text, words, shell_form):
-    assert only(text).command == kinds.Command(words, shell_form)
+    assert only(text).command == kinds.ProgramLine(words, shell_form)
 
 
 def test_env_forms():
@@ -55,7 +55,7 @@ def test_healthcheck_flags():
     found = only("HEALTHCHECK --interval=1m30s --retries=2 CMD curl x")
     assert found.interval_ns == 90_000_000_000
     assert found.retries == 2
-    assert found.command == kinds.Command(("curl x",), shell_form=True)
+    assert found.command == kinds.ProgramLine(("curl x",), shell_form=True)
 
 
 def test_copy_flags_and_json():

@@ -7,7 +7,7 @@ import stat
 import pytest
 
 from sampan.builder.llb.difference import TreeDifference, has_opaque_folder
-from sampan.store.extractor import OPAQUE_XATTR
+from sampan.store.trees.extractor import OPAQUE_XATTR
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from sampan.cli.building import endings
+from sampan.cli.building import summary
 from sampan.cli.building.live import LiveDisplay, fit_width
 from sampan.cli.building.plain import PlainDisplay
 from sampan.cli.building.trace import Trace, format_size
@@ -118,12 +118,12 @@ def test_failures_quote_the_dockerfile():
         b'"ranges":[{"start":{"line":2},"end":{"line":2}}]}'
     )
     status = Status(2, "exit 1", [AnyValue("github.com/moby/buildkit/errdefs.Source+json", detail)])
-    assert endings.failure(trace, status) == (
+    assert summary.render_failure(trace, status) == (
         "------\n > [2/2] RUN x:\n0.500 why\n------\n"
         "D:2\n--------------------\n   1 |     FROM a\n   2 | >>> RUN x\n--------------------\n"
     )
     broken = Status(2, "x", [AnyValue("x/errdefs.Source+json", b"{}")])
-    assert endings.failure(Trace(), broken) == ""
+    assert summary.render_failure(Trace(), broken) == ""
 
 
 def test_reasons_and_warnings_at_the_end():
@@ -131,7 +131,7 @@ def test_reasons_and_warnings_at_the_end():
     trace.add(vertex("[2/2] COPY a /"))
     trace.add(log("[2/2] COPY a /", b"not cached: file a changed\n", stream=3))
     assert (
-        endings.render_explanations(trace) == "\nNot cached:\n  #1 [2/2] COPY a /: file a changed\n"
+        summary.render_explanations(trace) == "\nNot cached:\n  #1 [2/2] COPY a /: file a changed\n"
     )
     found = [VertexWarning(short=b"R: text", ranges=[Range(Position(3), Position(3))])]
-    assert endings.render_warnings(found) == "\n 1 warning found:\n - R: text (line 3)\n"
+    assert summary.render_warnings(found) == "\n 1 warning found:\n - R: text (line 3)\n"

@@ -1,4 +1,4 @@
-"""`run` with an engine that does it all at one request (server/routers/attended.py)."""
+"""`run` with an engine that does it all at one request (server/routers/run.py)."""
 
 import json
 import struct

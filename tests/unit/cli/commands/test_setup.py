@@ -4,20 +4,28 @@ import pytest
 
 from sampan.cli.commands import setup as command
 from sampan.cli.main import main
-from sampan.daemon.config import DEFAULT_DATA_ROOT, Config
+from sampan.daemon.configuration.config import DEFAULT_DATA_ROOT, DaemonConfig
 from sampan.daemon.instance import derive
 from sampan.lib import needs
 from sampan.setup import service
-from sampan.setup.findings import Finding, Status
+from sampan.setup.findings import Finding, FindingStatus
 
 RUNTIME = Finding(
-    name="crun", status=Status.MISSING, found="not installed", why="containers", need=needs.RUNTIME
+    name="crun",
+    status=FindingStatus.MISSING,
+    found="not installed",
+    why="containers",
+    need=needs.RUNTIME,
 )
-GIT = Finding(name="git", status=Status.OPTIONAL, found="-", why="builds", need=needs.GIT)
+GIT = Finding(name="git", status=FindingStatus.OPTIONAL, found="-", why="builds", need=needs.GIT)
 VETH = Finding(
-    name="veth", status=Status.MISSING, found="-", why="interfaces", remedy="a kernel with it"
+    name="veth",
+    status=FindingStatus.MISSING,
+    found="-",
+    why="interfaces",
+    remedy="a kernel with it",
 )
-FINE = Finding(name="kernel", status=Status.OK, found="6.1", why="all")
+FINE = Finding(name="kernel", status=FindingStatus.OK, found="6.1", why="all")
 
 
 @pytest.fixture
@@ -25,7 +33,7 @@ def machine(monkeypatch):
     """What is found there, one look after the other."""
     looks = []
     monkeypatch.setattr(command, "_look", lambda data_root: looks.pop(0))
-    monkeypatch.setattr(needs, "family", lambda *_: "apt")
+    monkeypatch.setattr(needs, "find_family", lambda *_: "apt")
     return looks
 
 
@@ -39,7 +47,7 @@ def ran(monkeypatch):
 
 def test_its_defaults_are_the_daemons():
     assert str(DEFAULT_DATA_ROOT) == command.DATA_ROOT
-    assert derive(Config()).bridge == command.BRIDGE
+    assert derive(DaemonConfig()).bridge == command.BRIDGE
 
 
 def test_a_machine_that_has_everything(machine, capsys):

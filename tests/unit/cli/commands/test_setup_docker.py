@@ -7,8 +7,8 @@ import pytest
 from sampan.cli.command import Exit
 from sampan.cli.commands import setup_docker
 from sampan.client.api import Client
-from sampan.client.transport import Endpoint
-from sampan.takeover.journal import JournalFile, Stage
+from sampan.client.transport import EngineAddress
+from sampan.takeover.journal import JournalFile, TakeOverStage
 
 
 def test_dockers_socket_is_known_by_its_other_name(tmp_path):
@@ -20,16 +20,16 @@ def test_dockers_socket_is_known_by_its_other_name(tmp_path):
     def flags(name):
         return SimpleNamespace(text=lambda _: f"unix://{tmp_path}/{name}")
 
-    context = SimpleNamespace(client=Client(Endpoint(f"unix://{tmp_path}/var/docker.sock")))
+    context = SimpleNamespace(client=Client(EngineAddress(f"unix://{tmp_path}/var/docker.sock")))
     with pytest.raises(Exit, match="is Docker's"):
         setup_docker._clients(context, flags("run/docker.sock"))
-    context.client = Client(Endpoint(f"unix://{tmp_path}/run/sampan.sock"))
+    context.client = Client(EngineAddress(f"unix://{tmp_path}/run/sampan.sock"))
     assert setup_docker._clients(context, flags("run/docker.sock"))
 
 
 def test_a_way_back_that_has_begun_is_ended_first(monkeypatch, tmp_path):
     journal = JournalFile(tmp_path)
-    journal.data.stage = Stage.RETURNING
+    journal.data.stage = TakeOverStage.RETURNING
     journal.save()
     ours = SimpleNamespace(get=lambda path: {"Version": "28 (sampan)"})
     monkeypatch.setattr(setup_docker, "_clients", lambda context, flags: (None, ours))

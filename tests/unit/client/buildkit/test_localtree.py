@@ -5,7 +5,7 @@ import os
 import pytest
 
 from sampan.client.buildkit.localtree import LocalTree
-from sampan.lib.tarstream import Kind
+from sampan.lib.tar.reader import TarKind
 
 
 @pytest.fixture
@@ -54,8 +54,8 @@ def test_links_are_followed_but_not_out_of_the_directory(root):
 def test_hard_links_name_the_first(root):
     (root / "again").hardlink_to(root / "top")
     entries = {entry.name: entry for entry in LocalTree(str(root)).entries()}
-    assert entries["again"].kind is Kind.REGULAR
-    assert (entries["top"].kind, entries["top"].link) == (Kind.HARD_LINK, "again")
+    assert entries["again"].kind is TarKind.REGULAR
+    assert (entries["top"].kind, entries["top"].link) == (TarKind.HARD_LINK, "again")
 
 
 def test_sockets_stay_behind(root):

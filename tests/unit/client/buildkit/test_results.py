@@ -4,7 +4,7 @@ import pytest
 
 from sampan.client.buildkit.results import DirectorySink, FileSink
 from sampan.errors import SampanError
-from sampan.lib.tarstream import Entry, Kind
+from sampan.lib.tar.reader import TarEntry, TarKind
 
 
 @pytest.fixture
@@ -16,12 +16,16 @@ def sink(tmp_path):
 
 def test_files_get_content_mode_and_time(tmp_path):
     sink = DirectorySink(str(tmp_path / "out"))
-    sink.announce(Entry(name="d", kind=Kind.DIRECTORY, mode=0o700, mtime_ns=5_000_000_000), b"")
-    index = sink.announce(Entry(name="d/f", mode=0o640, size_bytes=3, mtime_ns=7_000_000_000), b"")
+    sink.announce(
+        TarEntry(name="d", kind=TarKind.DIRECTORY, mode=0o700, mtime_ns=5_000_000_000), b""
+    )
+    index = sink.announce(
+        TarEntry(name="d/f", mode=0o640, size_bytes=3, mtime_ns=7_000_000_000), b""
+    )
     sink.data(index, b"abc")
     sink.end(index)
-    sink.announce(Entry(name="d/h", kind=Kind.HARD_LINK, link="d/f"), b"")
-    sink.announce(Entry(name="d/l", kind=Kind.SYMLINK, link="/etc/passwd"), b"")
+    sink.announce(TarEntry(name="d/h", kind=TarKind.HARD_LINK, link="d/f"), b"")
+    sink.announce(TarEntry(name="d/l", kind=TarKind.SYMLINK, link="/etc/passwd"), b"")
     sink.close()
     out = tmp_path / "out"
     assert (out / "d/f").read_bytes() == b"abc"
@@ -34,9 +38,9 @@ def test_files_get_content_mode_and_time(tmp_path):
 
 def test_a_link_is_never_followed(sink, tmp_path):
     (tmp_path / "outside").mkdir()
-    sink.announce(Entry(name="way", kind=Kind.SYMLINK, link=str(tmp_path / "outside")), b"")
+    sink.announce(TarEntry(name="way", kind=TarKind.SYMLINK, link=str(tmp_path / "outside")), b"")
     with pytest.raises(OSError, match="way"):
-        sink.announce(Entry(name="way/f", size_bytes=1), b"")
+        sink.announce(TarEntry(name="way/f", size_bytes=1), b"")
     assert not list((tmp_path / "outside").iterdir())
 
 
@@ -44,7 +48,7 @@ def test_a_link_that_was_there_is_replaced_by_a_file(sink, tmp_path):
     victim = tmp_path / "victim"
     victim.write_text("untouched")
     (tmp_path / "out/f").symlink_to(victim)
-    index = sink.announce(Entry(name="f", size_bytes=3), b"")
+    index = sink.announce(TarEntry(name="f", size_bytes=3), b"")
     sink.data(index, b"new")
     sink.end(index)
     assert victim.read_text() == "untouched"
@@ -54,7 +58,7 @@ def test_a_link_that_was_there_is_replaced_by_a_file(sink, tmp_path):
 @pytest.mark.parametrize("name", ["../x", "a/../../x"])
 def test_names_that_climb_are_refused(name, sink):
     with pytest.raises(SampanError):
-        sink.announce(Entry(name=name, size_bytes=1), b"")
+        sink.announce(TarEntry(name=name, size_bytes=1), b"")
 
 
 def test_content_that_nobody_asked_for(sink):
@@ -83,8 +87,8 @@ def test_what_was_there_besides_goes_away(sink, tmp_path):
     (out / "kept").mkdir()
     (out / "kept/x").touch()
     (out / "way").symlink_to(tmp_path / "outside")
-    sink.announce(Entry(name="kept", kind=Kind.DIRECTORY), b"")
-    sink.announce(Entry(name="kept/new", kind=Kind.SYMLINK, link="/"), b"")
+    sink.announce(TarEntry(name="kept", kind=TarKind.DIRECTORY), b"")
+    sink.announce(TarEntry(name="kept/new", kind=TarKind.SYMLINK, link="/"), b"")
     sink.clear()
     assert [path.name for path in out.rglob("*")] == ["kept", "new"]
     assert (tmp_path / "outside").exists()

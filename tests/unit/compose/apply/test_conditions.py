@@ -8,20 +8,20 @@ from sampan.compose.apply.conditions import (
     COMPLETED,
     HEALTHY,
     RUNNING_OR_HEALTHY,
+    AwaitedContainer,
     ConditionWaiter,
     ContainerExited,
     DependencyFailed,
     DependencyMissing,
     NoHealthcheck,
     NotCompleted,
-    ServiceContainer,
     Unhealthy,
     is_condition_met,
 )
 from sampan.compose.apply.progress import StepEvent, StepPhase
 from sampan.compose.model.attributes import DependsOn
 
-DB = ServiceContainer("id", "p-db-1", "db")
+DB = AwaitedContainer("id", "p-db-1", "db")
 
 
 def inspected(status: str, *, health: str = "", code: int = 0) -> dict[str, Any]:

@@ -16,6 +16,7 @@ from sampan.compose.apply.references import (
 from sampan.compose.apply.translate import NotHonoured, make_create_body
 from sampan.compose.model.attributes import (
     BindOptions,
+    ComposeResourceAmounts,
     DependsOn,
     Deploy,
     DeployResources,
@@ -23,7 +24,6 @@ from sampan.compose.model.attributes import (
     Healthcheck,
     NetworkAttachment,
     RequestedDevices,
-    ResourceAmounts,
     RestartPolicy,
     ServiceDevice,
     ServicePort,
@@ -224,8 +224,8 @@ def test_a_network_mode_has_no_endpoints():
 
 def test_limits_of_deploy_win():
     resources = DeployResources(
-        limits=ResourceAmounts(cpus=Float32(0.5), memory=Bytes(64), pids=7),
-        reservations=ResourceAmounts(memory=Bytes(32)),
+        limits=ComposeResourceAmounts(cpus=Float32(0.5), memory=Bytes(64), pids=7),
+        reservations=ComposeResourceAmounts(memory=Bytes(32)),
     )
     deploy = Deploy(
         resources=resources, restart_policy=RestartPolicy(condition="on-failure", max_attempts=3)

@@ -5,13 +5,13 @@ import asyncio
 import pytest
 
 from sampan.builder.git_url import GitUrl
-from sampan.builder.given_secrets import Lent
+from sampan.builder.secrets import ClientSecrets
 from sampan.engine.builds.git import BuildNeedsGit, CloneFailed, GitClones, SubdirMissing, _finish
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 
 def clone(tmp_path, remote):
-    clones = GitClones(tmp_path, Workers(), Lent())
+    clones = GitClones(tmp_path, Workers(), ClientSecrets())
     return asyncio.run(clones.clone(GitUrl(remote)))
 
 

@@ -6,7 +6,7 @@ import socket
 import pytest
 
 from sampan.engine.builds.remote import RemoteFailed, UrlDownloader
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 
 def test_a_refused_connection_is_told_in_the_words_of_docker(tmp_path):

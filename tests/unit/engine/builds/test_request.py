@@ -7,8 +7,8 @@ import pytest
 
 from sampan.builder import progress
 from sampan.builder.ops.exec import RunFailed
+from sampan.engine.builds.classic_stream import EventRenderer
 from sampan.engine.builds.messages import read_build
-from sampan.engine.builds.rendering import EventRenderer
 from sampan.engine.builds.request import parse_build_query
 from sampan.errors import InvalidArgument
 

@@ -6,10 +6,10 @@ import zipfile
 
 import pytest
 
-from sampan.builder.directory import DirectoryTree
+from sampan.builder.files.directory import DirectoryTree
 from sampan.engine.builds.sbom.document import make_document
 from sampan.engine.builds.sbom.scan import read_packages, scan
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 FILES = {
     "etc/os-release": 'ID=debian\nVERSION_ID=12\nPRETTY_NAME="Debian 12"\n',

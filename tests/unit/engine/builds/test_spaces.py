@@ -8,8 +8,8 @@ import pytest
 from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.request import parse_build_query
 from sampan.errors import InvalidArgument
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import fields
-from sampan.lib.workers import Workers
 from tarballs import member, packed
 
 

@@ -1,6 +1,6 @@
 """Containers made of nothing but what a test says."""
 
-from sampan.engine.containers.record import Container, MountPoint, State
+from sampan.engine.containers.record import Container, MountPoint, RunState
 from sampan.lib.ids import ContainerId, random_id
 from sampan.oci.digest import Digest
 from sampan.wire.containers import ContainerConfig, HostSettings
@@ -9,7 +9,7 @@ from sampan.wire.containers import ContainerConfig, HostSettings
 def container(
     name: str = "box",
     *,
-    state: State | None = None,
+    state: RunState | None = None,
     host: HostSettings | None = None,
     mounts: tuple[MountPoint, ...] = (),
     **config,
@@ -25,6 +25,6 @@ def container(
         config=ContainerConfig(**settings),
         host=host or HostSettings(NetworkMode="bridge"),
         argv=("sleep", "60"),
-        state=state or State(),
+        state=state or RunState(),
         mounts=mounts,
     )

@@ -10,17 +10,17 @@ from typing import Any
 import pytest
 
 from sampan.engine.containers.record import (
-    Attachment,
     Container,
     Health,
     MountPoint,
-    State,
+    NetworkMembership,
+    RunState,
 )
 from sampan.engine.containers.views import parts as views
 from sampan.engine.containers.views.inspect import network_settings, state_view
-from sampan.engine.containers.views.rows import Links, Row, summary
-from sampan.lib import gotime
-from sampan.network.model import Endpoint, PublishedPort
+from sampan.engine.containers.views.rows import ContainerRow, LinkNames, summarise_row
+from sampan.lib.go import gotime
+from sampan.network.model import PublishedPort, SandboxEndpoint
 from sampan.wire.codec import convert, to_plain
 from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettings
 
@@ -46,7 +46,7 @@ def container_of(golden: dict[str, Any]) -> Container:
         config=convert(golden["Config"], ContainerConfig),
         host=convert(golden["HostConfig"], HostSettings),
         argv=(golden["Path"], *golden["Args"]),
-        state=State(
+        state=RunState(
             pid=state["Pid"],
             started_ns=gotime.parse_ns(state["StartedAt"]),
             finished_ns=gotime.parse_ns(state["FinishedAt"]),
@@ -67,7 +67,7 @@ def container_of(golden: dict[str, Any]) -> Container:
             for mount in golden["Mounts"]
         ),
         networks={
-            name: Attachment(view["NetworkID"], _asked(view), _endpoint(name, view))
+            name: NetworkMembership(view["NetworkID"], _asked(view), _endpoint(name, view))
             for name, view in golden["NetworkSettings"]["Networks"].items()
         },
         ports=tuple(
@@ -83,10 +83,10 @@ def _asked(view: dict[str, Any]) -> EndpointSettings:
     return EndpointSettings(Aliases=view["Aliases"])
 
 
-def _endpoint(name: str, view: dict[str, Any]) -> Endpoint | None:
+def _endpoint(name: str, view: dict[str, Any]) -> SandboxEndpoint | None:
     if not view["EndpointID"]:
         return None
-    return Endpoint(
+    return SandboxEndpoint(
         id=view["EndpointID"],
         network_id=view["NetworkID"],
         network_name=name,
@@ -139,10 +139,10 @@ def test_rows_of_ps_are_a_real_engines():
     inspected = {"cre": "created", "run1": "running", "onun": "onun", "ex": "exited"}
     for name, file in inspected.items():
         container = container_of(load(file))
-        links = Links({container.id: ["/linker/db"]} if name == "run1" else {})
-        status = views.status_text(container.state, container.created_ns)
-        row = Row(container, container.image_name, links.of(container), status)
-        ours = to_plain(summary(row))
+        links = LinkNames({container.id: ["/linker/db"]} if name == "run1" else {})
+        status = views.format_status(container.state, container.created_ns)
+        row = ContainerRow(container, container.image_name, links.of(container), status)
+        ours = to_plain(summarise_row(row))
         assert ours.pop("Health")["Status"] == "none"  # newer than the recording
         skipped = {".Status", ".NetworkSettings.Networks.un.Aliases"}
         golden = rows[name]

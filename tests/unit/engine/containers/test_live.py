@@ -3,7 +3,7 @@ import logging
 
 import pytest
 
-from sampan.engine.containers.live import Background, LiveContainers, NotRunning, Outcome
+from sampan.engine.containers.live import Background, LiveContainers, NotRunning, WaitOutcome
 
 
 async def test_waiters_are_told_once_and_forgotten():
@@ -11,10 +11,10 @@ async def test_waiters_are_told_once_and_forgotten():
     exit_waiter, removal_waiter = live.wait_for_exit("a"), live.wait_for_removal("a")
     cancelled = live.wait_for_exit("a")
     cancelled.cancel()
-    live.tell_exit("a", Outcome(3))
+    live.tell_exit("a", WaitOutcome(3))
     assert (await exit_waiter).exit_code == 3
     assert not removal_waiter.done()
-    live.tell_removal("a", Outcome(3, "disk"))
+    live.tell_removal("a", WaitOutcome(3, "disk"))
     assert (await removal_waiter).error == "disk"
     await asyncio.sleep(0)
     assert live._entries == {}
@@ -23,7 +23,7 @@ async def test_waiters_are_told_once_and_forgotten():
 async def test_a_removal_ends_waits_for_an_exit():
     live = LiveContainers()
     waiter = live.wait_for_exit("a")
-    live.tell_removal("a", Outcome(0))
+    live.tell_removal("a", WaitOutcome(0))
     assert (await waiter).exit_code == 0
 
 

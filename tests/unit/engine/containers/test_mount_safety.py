@@ -6,16 +6,16 @@ from pathlib import Path
 
 import pytest
 
-from sampan.engine.containers.create.mount_places import Places
 from sampan.engine.containers.record import MountPoint
-from sampan.engine.containers.run import spec_mounts
+from sampan.engine.containers.spec import mounts
+from sampan.engine.containers.spec.mount_destinations import MountDestinations
 from sampan.errors import InvalidArgument, NotFound
-from sampan.runtime.spec_builder import SpecMount
+from sampan.runtime.spec.spec_builder import SpecMount
 
 
 def check(mount):
-    place = Places(Path("/nosuch")).add(mount.destination, mount.source)
-    spec_mounts._check_not_in_proc(mount, place)
+    place = MountDestinations(Path("/nosuch")).add(mount.destination, mount.source)
+    mounts._check_not_in_proc(mount, place)
 
 
 @pytest.mark.parametrize("place", ["/proc", "/proc/sys", "/proc/self/attr", "/x/../proc"])
@@ -38,7 +38,7 @@ def pinned(point, folder):
     pins = folder / "pins"
     pins.mkdir()
     with ExitStack() as held:
-        yield Path(spec_mounts._mount(spec_mounts._pinned(point, pins, held)).source)
+        yield Path(mounts._mount(mounts._pinned(point, pins, held)).source)
     assert list(pins.iterdir()) == []
 
 
@@ -71,4 +71,4 @@ def test_links_of_a_volume_do_not_lead_out_of_it(tmp_path, link):
     (tmp_path / "sub").symlink_to(link)
     point = MountPoint("volume", "/data", source=str(tmp_path), subpath="sub", rw=True)
     with ExitStack() as held, pytest.raises(NotFound, match="cannot access path"):
-        spec_mounts._pinned(point, tmp_path, held)
+        mounts._pinned(point, tmp_path, held)

@@ -8,12 +8,12 @@ from sampan.engine.containers.record import MountPoint
 from sampan.engine.containers.registry import (
     AmbiguousId,
     Busy,
+    ContainerNameTaken,
     ContainerRegistry,
-    NameTaken,
     NoSuchContainer,
 )
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
-from sampan.lib.workers import Workers
 from sampan.store.metadata import Database, Documents
 from unit.engine.containers.samples import container
 
@@ -59,7 +59,7 @@ async def test_containers_are_found_by_id_name_and_prefix(open_registry):
 async def test_a_name_has_one_holder_until_it_is_removed(open_registry):
     registry = await open_registry()
     one = await added(registry)
-    with pytest.raises(NameTaken, match=f'name "/box" is already in use .* "{one.id}"'):
+    with pytest.raises(ContainerNameTaken, match=f'name "/box" is already in use .* "{one.id}"'):
         registry.reserve("box", container().id)
     with pytest.raises(ZeroDivisionError), registry.reserved("other", container().id):
         raise ZeroDivisionError
@@ -71,8 +71,8 @@ async def test_a_name_has_one_holder_until_it_is_removed(open_registry):
 async def test_committed_changes_survive_and_unsaved_ones_do_not(open_registry):
     registry = await open_registry()
     one = await added(registry)
-    await registry.update(one.id, partial(record.renamed, name="new"))
-    await registry.update_unsaved(one.id, partial(record.paused, value=True))
+    await registry.update(one.id, partial(record.set_name, name="new"))
+    await registry.update_unsaved(one.id, partial(record.set_paused, value=True))
     assert registry.get(one.id).state.paused
     again = await open_registry()
     assert again.get(one.id).name == "new"
@@ -89,9 +89,9 @@ async def test_what_is_about_to_be_removed_is_saved_without_a_sync(open_registry
     registry = await open_registry()
     one, other = await added(registry), await added(registry, "other")
     with registry.leaving(one.id):
-        await registry.update(one.id, record.stop_asked)
-        await registry.update(other.id, record.stop_asked)
-    await registry.update(one.id, partial(record.renamed, name="new"))
+        await registry.update(one.id, record.mark_stop_requested)
+        await registry.update(other.id, record.mark_stop_requested)
+    await registry.update(one.id, partial(record.set_name, name="new"))
     again = (await open_registry()).get(one.id)
     assert (again.state.manually_stopped, again.name) == (True, "new")
     assert unsynced == [one.id]
@@ -102,7 +102,7 @@ async def test_concurrent_updates_do_not_lose_each_other(open_registry):
     one = await added(registry)
     await asyncio.gather(
         *(registry.update(one.id, partial(_count, by=1)) for _ in range(20)),
-        registry.update(one.id, partial(record.paused, value=True)),
+        registry.update(one.id, partial(record.set_paused, value=True)),
     )
     assert registry.get(one.id).restart_count == 20
     assert registry.get(one.id).state.paused
@@ -117,7 +117,7 @@ async def test_a_removed_container_can_not_be_changed(open_registry):
     one = await added(registry)
     await registry.remove(one.id)
     with pytest.raises(NoSuchContainer):
-        await registry.update(one.id, record.stop_asked)
+        await registry.update(one.id, record.mark_stop_requested)
     assert (await open_registry()).list() == []
 
 

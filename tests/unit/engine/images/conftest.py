@@ -10,23 +10,23 @@ from sampan.engine.images.listing import ImageListing
 from sampan.engine.images.new_layer import LayerAdder
 from sampan.engine.images.platforms import PlatformViews
 from sampan.engine.images.prune import ImagePruner
-from sampan.engine.images.remote_archive import Limits, RemoteArchives
+from sampan.engine.images.remote.url_archive import ArchiveFetchLimits, RemoteArchives
 from sampan.engine.images.remove import ImageRemover
 from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.tag import Tagger
 from sampan.engine.images.tar import Importer, Loader, Saver
 from sampan.engine.images.users import ImageUser
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.oci import image_config
 from sampan.oci.digest import chain_ids, sha256_of
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec, RootFS
 from sampan.oci.reference import parse_reference
 from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
+from sampan.store.layout.load import ImageLoader
+from sampan.store.layout.save import ImageSaver
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database, Documents
-from sampan.store.oci_load import ImageLoader
-from sampan.store.oci_save import ImageSaver
 from sampan.store.snapshots import Snapshotter, Usage
 from sampan.store.unpack import Unpacker
 
@@ -98,7 +98,7 @@ class Engine:
             layers=LayerAdder(
                 content=self.content, snapshots=self.snapshots, leases=leases, **shared
             ),
-            archives=RemoteArchives(Limits(silence_s=0.5, max_bytes=1 << 20)),
+            archives=RemoteArchives(ArchiveFetchLimits(silence_s=0.5, max_bytes=1 << 20)),
             tagger=self.tagger,
             events=self.events,
             workers=self.workers,

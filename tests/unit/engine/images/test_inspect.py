@@ -10,7 +10,7 @@ from archives import once
 from sampan.errors import NotFound
 from sampan.oci.platform import PlatformMismatch, parse_platform
 from sampan.wire.codec import to_plain
-from sampan.wire.images import inspect_for, summary_for
+from sampan.wire.images import adapt_inspect, adapt_summary
 
 GOLDEN = Path(__file__).parent / "golden"
 API = (1, 41)
@@ -34,7 +34,7 @@ def loaded(engine):
 
 
 def test_inspect_is_as_dockers(loaded):
-    found = inspect_for(API, asyncio.run(loaded.inspector.inspect("example/app:1")))
+    found = adapt_inspect(API, asyncio.run(loaded.inspector.inspect("example/app:1")))
     expected = golden("inspect")
     for data in (found, expected):
         for member in ("Metadata", "Parent"):  # of the machine; parents weren't loaded
@@ -56,7 +56,7 @@ def test_history_is_as_dockers(loaded):
 
 
 def test_list_is_as_dockers(loaded):
-    found = [summary_for(API, item) for item in asyncio.run(loaded.listing.list())]
+    found = [adapt_summary(API, item) for item in asyncio.run(loaded.listing.list())]
     expected = golden("list")
     for row in expected:
         row["ParentId"] = ""
@@ -67,10 +67,10 @@ def test_list_is_as_dockers(loaded):
 def test_versions_differ_in_what_they_show(engine):
     engine.tag(engine.image(("a", 5)), "plain")
     image = asyncio.run(engine.inspector.inspect("plain"))
-    assert inspect_for((1, 43), image)["VirtualSize"] == 5
-    assert inspect_for((1, 44), image)["ContainerConfig"]["Cmd"] is None
-    assert "VirtualSize" not in inspect_for((1, 51), image)
-    assert inspect_for((1, 51), image)["ContainerConfig"]["Volumes"] is None
+    assert adapt_inspect((1, 43), image)["VirtualSize"] == 5
+    assert adapt_inspect((1, 44), image)["ContainerConfig"]["Cmd"] is None
+    assert "VirtualSize" not in adapt_inspect((1, 51), image)
+    assert adapt_inspect((1, 51), image)["ContainerConfig"]["Volumes"] is None
 
 
 def test_history_names_parents_that_are_here(engine):

@@ -8,7 +8,7 @@ from sampan.oci.image_config import ImageSpec, encode
 from sampan.oci.reference import parse_reference
 from sampan.store.metadata import Documents
 from sampan.wire.filters import Filters
-from sampan.wire.images import summary_for
+from sampan.wire.images import adapt_summary
 
 
 def listed(engine, *, filters=None, **options):
@@ -143,8 +143,8 @@ def test_shared_size_and_containers_are_counted_when_asked(engine):
 def test_older_api_versions_show_what_they_had(engine):
     engine.image(("a", 3))
     (found,) = listed(engine)
-    assert summary_for((1, 51), found)["RepoTags"] == []
-    old = summary_for((1, 41), found)
+    assert adapt_summary((1, 51), found)["RepoTags"] == []
+    old = adapt_summary((1, 41), found)
     assert (old["RepoTags"], old["RepoDigests"]) == (["<none>:<none>"], ["<none>@<none>"])
     assert old["VirtualSize"] == 3
 

@@ -6,7 +6,7 @@ from sampan.hub.accounts import users
 from sampan.hub.accounts.limits import RepositoryLimit, find_scope, make_limits
 from sampan.hub.accounts.names import BadName
 from sampan.hub.accounts.permissions import TokenScope
-from sampan.hub.administering import organisation_entry
+from sampan.hub.commands.accounts import organisation_entry
 from unit.hub.whole import Tool, Visitor, basic
 
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from sampan.hub.accounts import users
-from sampan.hub.auditing import audit_entry
+from sampan.hub.commands.audit import audit_entry
 from unit.hub.whole import PASSWORD, Tool, Visitor, basic
 
 

@@ -5,7 +5,7 @@ import subprocess
 
 from sampan.hub.automation.addresses import AddressGuard
 from sampan.hub.automation.builds.checkout import Checkout
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 
 def git(folder, *words):

@@ -25,8 +25,8 @@ from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db import schema as registry
 from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.migrations import migrate
-from sampan.lib.tasks import tasks_beside
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.tasks import tasks_beside
+from sampan.lib.concurrency.workers import Workers
 from unit.hub.automation.local_git import checkout, git, scratch
 from unit.hub.running import shown_repository
 

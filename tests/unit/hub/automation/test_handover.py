@@ -7,9 +7,9 @@ import pytest
 from sampan.hub.accounts import organisation_tokens, organisations, teams, users
 from sampan.hub.accounts.permissions import OrgRole, Role
 from sampan.hub.accounts.repository_access import find_repository
-from sampan.hub.administering import organisation_entry
-from sampan.hub.automating import _BuildTokens
 from sampan.hub.automation import schema
+from sampan.hub.automation_setup import _BuildTokens
+from sampan.hub.commands.accounts import organisation_entry
 from unit.hub.automation.test_rights import tell
 from unit.hub.whole import Tool, Visitor, WholeHub
 

@@ -8,8 +8,8 @@ from sampan.hub.automation.addresses import AddressGuard
 from sampan.hub.automation.builds.checkout import Checkout
 from sampan.hub.automation.builds.remotes import BadSourceUrl, parse_remote
 from sampan.hub.automation.builds.rules import SourceRef
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.git import Git, GitFailed
-from sampan.lib.workers import Workers
 from unit.hub.automation.local_git import git
 
 MAIN = SourceRef("branch", "main")

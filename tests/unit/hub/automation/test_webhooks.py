@@ -24,7 +24,7 @@ from sampan.hub.automation.webhooks.fairness import SECOND_NS, RetrySchedule
 from sampan.hub.db import schema as registry
 from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.migrations import migrate
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from unit.hub.running import shown_repository
 
 SPEC = Path(__file__).parent / "webhook-payload-example.json"

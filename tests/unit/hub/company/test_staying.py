@@ -8,8 +8,8 @@ from sqlalchemy import update
 
 from sampan.hub.accounts.login_tables import outside_logins
 from sampan.hub.login_setup import LogIns
-from sampan.lib.tasks import tasks_beside
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.tasks import tasks_beside
+from sampan.lib.concurrency.workers import Workers
 from unit.hub.company.provider import AUTHORITY, CLIENT, SECRET, Company
 from unit.hub.mail.receiver import Receiver
 from unit.hub.whole import Visitor, WholeHub, basic

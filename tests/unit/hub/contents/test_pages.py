@@ -11,7 +11,7 @@ from sampan.hub.contents import scanner as scanning
 from sampan.hub.contents.osv_index import KnownFaults
 from sampan.hub.contents.scanner import Scanner
 from sampan.hub.contents.search import InstalledPackage, ScanResult
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from unit.hub.contents.test_layers import STATUS, dpkg, make_layer
 from unit.hub.whole import Tool, Visitor, WholeHub
 

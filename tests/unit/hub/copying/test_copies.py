@@ -8,10 +8,10 @@ import sys
 
 import pytest
 
-from sampan.hub.automating import make_copies
-from sampan.hub.config import Config
+from sampan.hub.automation_setup import make_copies
+from sampan.hub.commands.copies import copy_entry
+from sampan.hub.config import HubConfig
 from sampan.hub.copying import rules, runner
-from sampan.hub.copying_commands import copy_entry
 from unit.hub.running import INDEX, MANIFEST, digest_of, wait_until
 from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub
 
@@ -53,7 +53,7 @@ def run_due(hub):
 
 
 def start_due(hub):
-    config = Config(root=hub.root, listen=f"127.0.0.1:{hub.port}")
+    config = HubConfig(root=hub.root, listen=f"127.0.0.1:{hub.port}")
     copies = make_copies(config, hub.database, hub.services.signer)
     return asyncio.run_coroutine_threadsafe(copies.run_due(), hub.loop)
 

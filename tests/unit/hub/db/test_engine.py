@@ -8,9 +8,9 @@ from contextlib import contextmanager, nullcontext
 import pytest
 from sqlalchemy import event
 
-from sampan.hub.administering import user_entry
+from sampan.hub.commands.accounts import user_entry
 from sampan.hub.db.engine import HubDatabase, SharedConnections, make_default_url
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 
 @contextmanager

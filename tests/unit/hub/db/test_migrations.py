@@ -11,7 +11,7 @@ from sampan.hub.company.people import AdmissionRules, adopt_links, find_linked
 from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.migrations import NewerSchema, SchemaPart, migrate
 from sampan.hub.db.schema import PART, audit_log, former_names, namespaces
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 
 @pytest.fixture

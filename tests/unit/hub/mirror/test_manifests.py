@@ -5,7 +5,7 @@ import asyncio
 from sampan.hub.mirror.cache import Shelf
 from sampan.hub.mirror.manifests import REST_S, Manifests
 from sampan.hub.mirror.settings import Upstream
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.registry.failures import Unreachable
 from unit.hub.running import digest_of
 

@@ -13,7 +13,7 @@ from sampan.hub.db import migrations, schema
 from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.migrations import migrate
 from sampan.hub.tidying.patterns import matches_any
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 TAGS = ["v", "vv", "v1", "v1.2", "v10", "1.2", "3", "3.1", "30", "dev", "release.1"]
 EXPRESSIONS = ["v.*", "3.*", "[0-9]*", "v1?", "[0-9.]+", "^v", "latest", ".*", "(dev|edge)", "1?.*"]

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from sampan.hub.accounts.quota_settings import DefaultQuotas
-from sampan.hub.ruling import rules_entry
+from sampan.hub.commands.tag_rules import rules_entry
 from sampan.hub.tidying import rules
 from sampan.hub.tidying.tidier import Tidier
 from sampan.hub.v2.repositories import find_id

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from sampan.lib.workers import WORKERS
+from sampan.lib.concurrency.workers import WORKERS
 from unit.hub.running import RunningRegistry, wait_until
 
 CONTENT = os.urandom(8 << 20)  # more than the sockets of both sides hold

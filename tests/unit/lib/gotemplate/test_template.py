@@ -2,7 +2,7 @@ import pytest
 
 from sampan.lib.gotemplate.nodes import TemplateError
 from sampan.lib.gotemplate.template import Template
-from sampan.lib.gotemplate.values import GoStruct, NilMap, Record
+from sampan.lib.gotemplate.values import GoStruct, NilMap, TemplateRow
 
 DATA = GoStruct(
     {
@@ -126,7 +126,7 @@ def test_execution_errors_are_gos(text, message):
 
 def test_records_compute_fields_and_call_methods():
     columns = {"ID": ("ID", lambda item: item["id"]), "Label": ("", lambda item: item["l"].get)}
-    record = Record("*formatter.X", columns, {"id": "1<", "l": {"a": "b"}})
+    record = TemplateRow("*formatter.X", columns, {"id": "1<", "l": {"a": "b"}})
     assert Template('{{.ID}} {{.Label "a"}} {{json .}}').render(record) == '1< b {"ID":"1\\u003c"}'
     with pytest.raises(TemplateError, match=r"can't evaluate field No in type \*formatter.X"):
         Template("{{.No}}").render(record)

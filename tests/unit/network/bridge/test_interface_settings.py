@@ -1,7 +1,11 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.network.bridge.interface_settings import is_ipv6_off, lacks_ipv6, list_interface_sysctls
+from sampan.network.bridge.interface_settings import (
+    is_ipv6_disabled,
+    is_ipv6_off,
+    list_interface_sysctls,
+)
 from sampan.network.model import OPTION_SYSCTLS
 
 
@@ -40,5 +44,5 @@ def test_ipv6_that_is_switched_off():
     assert is_ipv6_off(options("net.ipv6.conf.IFNAME.disable_ipv6=1"))
     assert not is_ipv6_off(options("net.ipv6.conf.IFNAME.disable_ipv6=0"))
     assert not is_ipv6_off({})
-    assert lacks_ipv6({"net.ipv6.conf.all.disable_ipv6": "1"})
-    assert not lacks_ipv6({"net.ipv6.conf.all.disable_ipv6": "0", "net.ipv4.ip_forward": "1"})
+    assert is_ipv6_disabled({"net.ipv6.conf.all.disable_ipv6": "1"})
+    assert not is_ipv6_disabled({"net.ipv6.conf.all.disable_ipv6": "0", "net.ipv4.ip_forward": "1"})

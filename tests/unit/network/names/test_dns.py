@@ -2,7 +2,7 @@ import struct
 
 import pytest
 
-from sampan.network.model import Endpoint
+from sampan.network.model import SandboxEndpoint
 from sampan.network.names import dns
 from sampan.network.names.table import NameTable, View
 
@@ -17,7 +17,7 @@ def query(name, kind=dns.A, flags=0x0100, questions=1):
 
 def table():
     names = NameTable()
-    names.add(Endpoint("e1", "n1", "net", ipv4="10.0.0.2", dns_names=("web", "www")))
+    names.add(SandboxEndpoint("e1", "n1", "net", ipv4="10.0.0.2", dns_names=("web", "www")))
     return names
 
 
@@ -99,8 +99,8 @@ def test_a_datagram_has_as_many_addresses_as_fit(offered, kind, count):
 
 def test_names_are_seen_by_network_and_alias_shared():
     names = table()
-    names.add(Endpoint("e2", "n1", "net", ipv4="10.0.0.3", dns_names=("db", "www")))
-    names.add(Endpoint("e3", "n2", "other", ipv4="10.1.0.3", dns_names=("far",)))
+    names.add(SandboxEndpoint("e2", "n1", "net", ipv4="10.0.0.3", dns_names=("db", "www")))
+    names.add(SandboxEndpoint("e3", "n2", "other", ipv4="10.1.0.3", dns_names=("far",)))
     assert {end.id for end in names.resolve(VIEW, "www.")} == {"e1", "e2"}
     assert [end.id for end in names.resolve(VIEW, "db.net")] == ["e2"]
     assert names.resolve(VIEW, "far") == ()
@@ -108,6 +108,6 @@ def test_names_are_seen_by_network_and_alias_shared():
         "e2"
     ]
     assert names.resolve(View({"n1": "net", "n2": "other"}, {("n1", "x"): "far"}), "x") == ()
-    names.remove(Endpoint("e2", "n1", "net"))
+    names.remove(SandboxEndpoint("e2", "n1", "net"))
     assert names.resolve(VIEW, "db") == ()
     assert names.reverse(VIEW, "10.0.0.3") == ""

@@ -1,10 +1,10 @@
 from sampan.lib.dataclass import replace
-from sampan.network.model import Endpoint
+from sampan.network.model import SandboxEndpoint
 from sampan.network.names.table import NameTable, View
 
 VIEW = View({"n1": "net"})
-WEB = Endpoint("e1", "n1", "net", ipv4="10.0.0.2", ipv6="fd00::2", dns_names=("web", "WWW"))
-OTHER = Endpoint("e2", "n1", "net", ipv4="10.0.0.3", dns_names=("other", "www"))
+WEB = SandboxEndpoint("e1", "n1", "net", ipv4="10.0.0.2", ipv6="fd00::2", dns_names=("web", "WWW"))
+OTHER = SandboxEndpoint("e2", "n1", "net", ipv4="10.0.0.3", dns_names=("other", "www"))
 
 
 def resolve(names: NameTable, name: str) -> list[str]:

@@ -6,7 +6,7 @@ from sampan.network.names.table import NameTable, View
 from sampan.network.overlay.model import MeshPort, OverlayName, OverlayService, OverlayState
 from sampan.network.overlay.names import build_names
 from sampan.network.overlay.return_ways import derive_mark, render_return_rules
-from sampan.network.overlay.rules import IngressFacts, mesh_text
+from sampan.network.overlay.rules import IngressFacts, render_mesh_table
 
 WEB = OverlayService("web", ("www",), "10.0.1.2", ("10.0.1.3", "10.0.1.4"))
 
@@ -22,7 +22,7 @@ def test_ports_of_the_mesh() -> None:
         MeshPort("udp", 53, 5353, ("10.0.0.5",)),
         MeshPort("tcp", 9000, 9000),
     ]
-    text = mesh_text("eth0", ports)
+    text = render_mesh_table("eth0", ports)
     assert rules(text, "ports") == [
         "tcp dport 8080 dnat to numgen inc mod 2 map { 0 : 10.0.0.5, 1 : 10.0.0.6 } : 80",
         "udp dport 53 dnat to 10.0.0.5 : 5353",
@@ -32,7 +32,9 @@ def test_ports_of_the_mesh() -> None:
 
 def test_a_port_that_keeps_its_clients_addresses() -> None:
     ports = [MeshPort("tcp", 8080, 80, ("10.0.0.5",), keeps_source=True)]
-    text = mesh_text("eth0", ports, around=IngressFacts(("10.0.0.0/24", "172.18.0.0/16"), 1450))
+    text = render_mesh_table(
+        "eth0", ports, around=IngressFacts(("10.0.0.0/24", "172.18.0.0/16"), 1450)
+    )
     assert rules(text, "leave") == [
         (
             'oifname "eth0" ip saddr != { 10.0.0.0/24, 172.18.0.0/16 }'

@@ -10,7 +10,7 @@ from sampan.network.ports.ruleset import (
     PortRule,
     render_bridge_elements,
     render_port_element,
-    table_text,
+    render_table,
 )
 
 
@@ -56,13 +56,13 @@ def test_port_stands_in_the_map_of_its_address(host_ip, target, element):
 
 
 def test_only_ipv6_leaves_the_hosts_loopback_alone():
-    assert "ip6 daddr ::1 return" in table_text(IPV6, "t")
-    assert " return" not in table_text(IPV4, "t")
+    assert "ip6 daddr ::1 return" in render_table(IPV6, "t")
+    assert " return" not in render_table(IPV4, "t")
 
 
 @pytest.mark.parametrize("family", [IPV4, IPV6])
 def test_older_libraries_can_read_the_sets_of_newer_ones(family):
     """They crash at a plain type (see `ruleset`), not at a concatenation nor at `typeof`."""
-    declared = re.findall(r"(?:set|map) \w+ \{ type ([^;]+);", table_text(family, "t"))
+    declared = re.findall(r"(?:set|map) \w+ \{ type ([^;]+);", render_table(family, "t"))
     assert declared
     assert all(" . " in types.split(" : ")[0] for types in declared)

@@ -4,15 +4,15 @@ import json
 
 import pytest
 
-from sampan.engine.events import Event, EventLog
+from sampan.engine.events import EngineEvent, EventLog
 from sampan.server.routers.events import EventsRouter, encode, matches_filters
 from sampan.wire.filters import Filters
 
-START = Event(
+START = EngineEvent(
     "container", "start", "c" * 64, {"name": "web", "image": "busybox:1", "a": "b"}, time_ns=5
 )
-HEALTH = Event("container", "health_status: healthy", "c" * 64, {"name": "web"})
-PULL = Event("image", "pull", "busybox:1", {"name": "busybox"})
+HEALTH = EngineEvent("container", "health_status: healthy", "c" * 64, {"name": "web"})
+PULL = EngineEvent("image", "pull", "busybox:1", {"name": "busybox"})
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,9 @@ def test_container_events_repeat_the_old_fields():
     assert message["from"] == "busybox:1"
     assert message["Actor"]["Attributes"]["name"] == "web"
     assert message["timeNano"] == 5
-    network = json.loads(encode(Event("network", "create", "n", {"name": "x", "type": "bridge"})))
+    network = json.loads(
+        encode(EngineEvent("network", "create", "n", {"name": "x", "type": "bridge"}))
+    )
     assert "status" not in network
 
 

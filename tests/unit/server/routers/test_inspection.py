@@ -1,7 +1,7 @@
 import json
 
-from sampan.engine.containers.record import State
-from sampan.engine.containers.views.rows import Row
+from sampan.engine.containers.record import RunState
+from sampan.engine.containers.views.rows import ContainerRow
 from sampan.lib.dataclass import replace
 from sampan.server.routers.inspection import RowCache
 from sampan.wire import codec
@@ -10,7 +10,7 @@ from unit.engine.containers.samples import container
 
 
 def row(record, status="Created", names=None):
-    return Row(record, "busybox", names or [f"/{record.name}"], status)
+    return ContainerRow(record, "busybox", names or [f"/{record.name}"], status)
 
 
 def shown(kept, *rows):
@@ -36,7 +36,7 @@ def test_a_row_is_made_once_for_as_long_as_nothing_of_it_changes():
 def test_whatever_changes_is_shown():
     kept, record = RowCache(), container("one")
     assert shown(kept, row(record))[0]["State"] == "created"
-    record = replace(record, state=State(pid=5, started_ns=1))
+    record = replace(record, state=RunState(pid=5, started_ns=1))
     for changed, member, value in [
         (row(record, "Up 1 second"), "State", "running"),
         (row(record, "Up 2 seconds"), "Status", "Up 2 seconds"),

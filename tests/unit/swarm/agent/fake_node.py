@@ -16,7 +16,7 @@ from sampan.swarm.agent.task_records import TaskRecords
 from sampan.swarm.agent.worker import Worker
 from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
 from sampan.swarm.dispatcher.logs import LogBroker
-from sampan.swarm.messages import LogLine
+from sampan.swarm.messages import TaskLogLine
 from sampan.swarm.model import Cluster, ContainerStatus, Node, NodeDescription, Task, TaskStatus
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Update
@@ -51,7 +51,7 @@ class Machine:
         self.networks_seen: list[object] = []
         self.seen_secrets: dict[str, object] = {}
         self.node: Node | None = None
-        self.log: dict[str, list[LogLine]] = {}
+        self.log: dict[str, list[TaskLogLine]] = {}
 
     # --- documents and workers --------------------------------------------------------------
 

@@ -1,6 +1,6 @@
 import asyncio
 
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.agent.task_records import TaskFolder, TaskRecord, TaskRecords
 from sampan.swarm.model import TaskStatus
 from sampan.swarm.states import TaskState

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from sampan.lib.gotime import NANOS
+from sampan.lib.go.gotime import NANOS
 from sampan.swarm.control.control import make_control
 from sampan.swarm.model import Cluster, Network, Node
 from sampan.swarm.store.interface import Create

@@ -5,7 +5,7 @@ import base64
 import pytest
 
 from sampan.errors import InvalidArgument, SampanError
-from sampan.swarm.control.editions import ON_UPDATE, Asked, ContentReaction, replace_content
+from sampan.swarm.control.editions import ON_UPDATE, ContentReaction, ContentUpdate, replace_content
 from sampan.swarm.model import Secret, Service
 from sampan.wire.services import FileTarget, SecretReference, ServiceContainer, TaskSpec
 from sampan.wire.swarm import ConfigSpec, SecretSpec
@@ -25,7 +25,7 @@ def change(manager, text, content="new", then=""):
     secrets = manager.control.secrets
     spec = SecretSpec(Name="s", Data=data(text))
     version = secrets.inspect("s").Version.Index
-    manager.do(secrets.update("s", version, spec, Asked(content=content, reaction=then)))
+    manager.do(secrets.update("s", version, spec, ContentUpdate(content=content, reaction=then)))
 
 
 def held(manager):

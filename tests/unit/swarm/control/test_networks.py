@@ -7,9 +7,9 @@ from sampan.swarm.control.networks import VNI_OPTION, view_network
 from sampan.swarm.model import Service, ServiceEndpoint, Task, TaskAttachment, TaskStatus, VirtualIP
 from sampan.swarm.states import TaskState
 from sampan.wire.networks import (
-    ConfigReference,
     IPAMConfig,
     IPAMView,
+    NetworkConfigReference,
     NetworkContainer,
     NetworkCreate,
 )
@@ -108,7 +108,7 @@ def test_networks_that_cant_be(manager):
     [
         ({"EnableIPv4": False}, "IPv4 cannot be disabled in a Swarm scoped network"),
         ({"Options": {VNI_OPTION: "5000"}}, "the swarm gives its networks their ids itself"),
-        ({"ConfigFrom": ConfigReference(Network="c")}, "from a configuration network"),
+        ({"ConfigFrom": NetworkConfigReference(Network="c")}, "from a configuration network"),
     ],
 )
 def test_nothing_is_taken_and_then_left_out(manager, asked, said):

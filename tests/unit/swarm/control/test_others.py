@@ -7,7 +7,7 @@ import pytest
 from sampan.errors import SampanError
 from sampan.swarm.control.events import make_client_event
 from sampan.swarm.control.logs import LogRequest
-from sampan.swarm.messages import LogLine, LogOptions
+from sampan.swarm.messages import TaskLogLine, TaskLogOptions
 from sampan.swarm.model import Cluster, Node, NodeDescription, NodeStatus, Service, Task
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
@@ -37,10 +37,10 @@ def test_an_update_of_the_swarm_replaces_only_what_it_says(manager):
 
 
 def read_logs(manager, **options):
-    manager.logs.lines = [LogLine(task_id="t1", stream="stderr", time_ns=1, data=b"hi\n")]
+    manager.logs.lines = [TaskLogLine(task_id="t1", stream="stderr", time_ns=1, data=b"hi\n")]
     service = manager.service()
     make_task(manager, service_id=service, node_id="n")
-    request = LogRequest(LogOptions(), **options)
+    request = LogRequest(TaskLogOptions(), **options)
 
     async def collect():
         is_raw, chunks = manager.control.logs.of_service("web", request)

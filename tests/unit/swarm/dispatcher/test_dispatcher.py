@@ -18,10 +18,10 @@ from sampan.swarm.messages import (
     Barrier,
     Down,
     Hello,
-    LogLine,
-    LogOptions,
     ManagerAddresses,
     Myself,
+    TaskLogLine,
+    TaskLogOptions,
     TaskReport,
 )
 from sampan.swarm.model import Node, NodeDescription, NodeStatus, Task, TaskStatus
@@ -239,8 +239,8 @@ async def test_the_leader_declares_down_what_nobody_has_in_session():
 # --- logs -----------------------------------------------------------------------------------------
 
 
-def line(task_id: str, text: str) -> LogLine:
-    return LogLine(task_id=task_id, stream="stdout", time_ns=1, data=text.encode())
+def line(task_id: str, text: str) -> TaskLogLine:
+    return TaskLogLine(task_id=task_id, stream="stdout", time_ns=1, data=text.encode())
 
 
 def logs_of(world, *others):
@@ -255,7 +255,7 @@ async def test_logs_come_from_the_node_and_end(world):
     }
     logs = logs_of(world)
     tasks = world.store.tables.all(Task)
-    found = [one async for batch in logs.read(tasks, LogOptions()) for one in batch]
+    found = [one async for batch in logs.read(tasks, TaskLogOptions()) for one in batch]
     own = [one.data for one in found if one.task_id == "t1"]
     assert own == [one.data for one in world.machine.log["t1"]]
     assert len(found) == 3001
@@ -266,7 +266,7 @@ async def test_an_old_task_whose_container_was_pruned_has_no_log_and_spoils_no_o
     world.machine.log = {"t1": None, "t2": [line("t2", "x")]}
     logs = logs_of(world)
     tasks = world.store.tables.all(Task)
-    found = [one async for batch in logs.read(tasks, LogOptions()) for one in batch]
+    found = [one async for batch in logs.read(tasks, TaskLogOptions()) for one in batch]
     assert [one.data for one in found] == [b"x"]
 
 
@@ -275,7 +275,7 @@ async def test_a_long_log_takes_few_round_trips_and_no_pauses(world):
     world.machine.log = {"t1": [line("t1", f"{number}\n") for number in range(30_000)]}
     begun_ns = world.managers[0].dispatcher._clock.now_ns()
     logs = logs_of(world)
-    batches = [batch async for batch in logs.read(world.store.tables.all(Task), LogOptions())]
+    batches = [batch async for batch in logs.read(world.store.tables.all(Task), TaskLogOptions())]
     assert sum(map(len, batches)) == 30_000
     assert world.managers[0].dispatcher._clock.now_ns() - begun_ns < NANOS // 10
 
@@ -284,7 +284,7 @@ async def test_following_goes_on_with_later_tasks_until_the_reader_goes(world):
     await world.run("t1")
     world.machine.log = {"t1": [line("t1", "one")], "t2": [line("t2", "two")]}
     logs = logs_of(world)
-    options = LogOptions(follow=True)
+    options = TaskLogOptions(follow=True)
     reading = logs.read(world.store.tables.all(Task), options, later=lambda _: True)
     assert [one.data for one in await anext(reading)] == [b"one"]
     await world.store.apply(Create(task("t2")))
@@ -300,7 +300,7 @@ async def test_a_node_that_cannot_be_asked_is_told_of_at_the_end():
     manager = Manager(store)
     logs = TaskLogs(store, lambda: [manager.broker])
     with pytest.raises(IncompleteLogs, match="node node1 is not available"):
-        async for _ in logs.read(store.tables.all(Task), LogOptions()):
+        async for _ in logs.read(store.tables.all(Task), TaskLogOptions()):
             raise AssertionError("there is nothing to read")
     await manager.die()
 
@@ -312,7 +312,7 @@ async def test_a_dead_manager_keeps_nobody_from_the_logs_of_other_managers_nodes
 
     await world.run("t1")
     world.machine.log = {"t1": [line("t1", "x")]}
-    batches = logs_of(world, Dead()).read(world.store.tables.all(Task), LogOptions())
+    batches = logs_of(world, Dead()).read(world.store.tables.all(Task), TaskLogOptions())
     assert [one.data async for batch in batches for one in batch] == [b"x"]
 
 
@@ -320,13 +320,16 @@ async def test_a_reader_that_stops_holds_few_lines_no_commits_and_no_other_reade
     await world.run("t1")
     world.machine.log = {"t1": [line("t1", "x" * 1000)] * 20_000}
     tasks, watchers = world.store.tables.all(Task), len(world.store._watchers._watchers)
-    async with aclosing(logs_of(world).read(tasks, LogOptions())) as stalled:
+    async with aclosing(logs_of(world).read(tasks, TaskLogOptions())) as stalled:
         await anext(stalled)
         await asyncio.sleep(60)
         (queue,) = world.managers[0].broker._queues.values()
         assert sum(len(batch.lines) for batch in queue._queue) <= 100
         assert len(world.store._watchers._watchers) == watchers
-        assert sum([len(each) async for each in logs_of(world).read(tasks, LogOptions())]) == 20_000
+        assert (
+            sum([len(each) async for each in logs_of(world).read(tasks, TaskLogOptions())])
+            == 20_000
+        )
 
 
 async def test_a_report_about_another_nodes_task_does_not_displace_the_true_one(world):

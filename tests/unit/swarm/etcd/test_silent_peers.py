@@ -1,6 +1,6 @@
 from ipaddress import ip_address
 
-from sampan.linux.tcpdiag import Connection
+from sampan.linux.net.tcpdiag import TcpConnection
 from sampan.swarm.etcd.members import EtcdMember
 from sampan.swarm.etcd.silent_peers import REPEATS, list_peer_addresses, list_silent
 
@@ -8,7 +8,7 @@ OWN_PORT = 7946
 
 
 def _connection(remote, *, local_port=40000, remote_port=7946, repeats=REPEATS):
-    return Connection(
+    return TcpConnection(
         local_port=local_port,
         remote=ip_address(remote),
         remote_port=remote_port,

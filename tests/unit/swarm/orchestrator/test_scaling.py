@@ -5,7 +5,7 @@ from random import Random
 import msgspec
 import pytest
 
-from sampan.lib.clock import NANOS
+from sampan.lib.concurrency.clock import NANOS
 from sampan.swarm.model import ScalingStatus, Service
 from sampan.swarm.orchestrator.autoscaler import Autoscaler, describe_loads
 from sampan.swarm.orchestrator.policies import get_replicas

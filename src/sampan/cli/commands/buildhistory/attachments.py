@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
-from sampan.client.buildkit.asking import ask
+from sampan.client.buildkit.calls import ask
 from sampan.lib.jsontext import NotJson, decode
 from sampan.wire.buildkit.content import READ, ReadContentRequest, ReadContentResponse
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 import os
 import time
 
-from sampan.cli.building.places import name_build, recall
+from sampan.cli.building.local_refs import name_build, recall
 from sampan.cli.commands.buildhistory.attachments import (
     get_attachment_type,
     list_attachments,
     list_materials,
 )
 from sampan.cli.commands.buildhistory.records import get_status, measure_duration_ns, to_nanoseconds
-from sampan.lib.gotime import NANOS, format_ns
+from sampan.lib.go.gotime import NANOS, format_ns
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ import io
 import sys
 import tarfile
 
-from sampan.cli.building.places import recall
+from sampan.cli.building.local_refs import recall
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildhistory.attachments import list_attachments, read_blob
 from sampan.cli.commands.buildhistory.records import find_record, list_records

@@ -143,9 +143,9 @@ def _format_failure(context: Context, record: HistoryRecord) -> str:
     """Return the failed step's last lines and the Dockerfile around it, or ""."""
     if record.externalError is None:
         return ""
-    from sampan.cli.building.endings import failure
+    from sampan.cli.building.summary import render_failure
     from sampan.cli.building.trace import Trace
-    from sampan.client.buildkit.asking import CONTROL, ask_for_each
+    from sampan.client.buildkit.calls import CONTROL, ask_for_each
     from sampan.wire.buildkit.common import Status
     from sampan.wire.buildkit.control import StatusRequest, StatusResponse
     from sampan.wire.buildkit.protobuf import decode
@@ -154,7 +154,7 @@ def _format_failure(context: Context, record: HistoryRecord) -> str:
     trace = Trace()
     request = StatusRequest(record.Ref)
     ask_for_each(context.client, f"{CONTROL}Status", request, StatusResponse, trace.add)
-    return failure(trace, status) + "\n"
+    return render_failure(trace, status) + "\n"
 
 
 def run_buildx_history_inspect_attachment(

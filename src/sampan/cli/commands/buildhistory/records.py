@@ -14,9 +14,9 @@ import operator
 import re
 
 from sampan.cli.command import Exit
-from sampan.client.buildkit.asking import CONTROL, ask
-from sampan.lib.goduration import parse_duration_ns
-from sampan.lib.gotime import NANOS, now_ns, parse_ns
+from sampan.client.buildkit.calls import CONTROL, ask
+from sampan.lib.go.goduration import parse_duration_ns
+from sampan.lib.go.gotime import NANOS, now_ns, parse_ns
 from sampan.wire.buildkit.common import Code
 from sampan.wire.buildkit.history import HistoryEvent, HistoryEventType, HistoryRequest
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from sampan.cli.building.places import forget, name_build, recall
+from sampan.cli.building.local_refs import forget, name_build, recall
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildhistory.records import (
     find_record,
@@ -20,7 +20,7 @@ from sampan.cli.commands.buildx.common import COMMON, check_builder
 from sampan.cli.flags import Flag
 from sampan.cli.human import format_age
 from sampan.cli.output import Listing
-from sampan.lib.gotime import NANOS, format_ns
+from sampan.lib.go.gotime import NANOS, format_ns
 from sampan.lib.jsontext import encode
 
 TYPE_CHECKING = False
@@ -101,7 +101,7 @@ def _find_repository() -> str:
     """Return the remote URL of the current git repository, without credentials."""
     import subprocess
 
-    from sampan.lib.urlsecrets import hide_credentials
+    from sampan.lib.web.url_secrets import hide_credentials
 
     for words in (["remote", "get-url", "origin"], ["remote", "get-url", "upstream"]):
         try:
@@ -114,7 +114,7 @@ def _find_repository() -> str:
 
 
 def run_buildx_history_rm(context: Context, flags: Flags, names: list[str]) -> int:
-    from sampan.client.buildkit.asking import CONTROL, ask
+    from sampan.client.buildkit.calls import CONTROL, ask
     from sampan.rpc.calls import CallFailed
     from sampan.wire.buildkit.common import Empty
     from sampan.wire.buildkit.history import HistoryUpdate
@@ -137,15 +137,15 @@ def run_buildx_history_rm(context: Context, flags: Flags, names: list[str]) -> i
 
 
 def run_buildx_history_logs(context: Context, flags: Flags, names: list[str]) -> int:
-    from sampan.cli.building.run import make_display, mode_of
+    from sampan.cli.building.run import choose_mode, make_display
     from sampan.cli.building.trace import Trace
-    from sampan.client.buildkit.asking import CONTROL, ask_for_each
+    from sampan.client.buildkit.calls import CONTROL, ask_for_each
     from sampan.wire.buildkit.control import StatusRequest, StatusResponse
 
     check_builder(context, flags)
     record = find_record(context, *names)
     trace = Trace()
-    display = make_display(mode_of(context, flags), trace, sys.stderr, context.environment)
+    display = make_display(choose_mode(context, flags), trace, sys.stderr, context.environment)
 
     def take(update: StatusResponse) -> None:
         display.update(update, trace.add(update))

@@ -7,7 +7,7 @@ from sampan.cli.commands.buildx.common import COMMON, TIMEOUT, check_builder
 from sampan.cli.flags import Flag
 from sampan.cli.human import format_age
 from sampan.cli.output import Listing
-from sampan.lib.gotime import NANOS, format_ns, parse_ns
+from sampan.lib.go.gotime import NANOS, format_ns, parse_ns
 from sampan.lib.units import human_size
 
 TYPE_CHECKING = False
@@ -44,7 +44,7 @@ def _list_records(context: Context) -> list[Item]:
 
 def _list_filtered(context: Context, flags: Flags) -> list[Item]:
     """Return the cache records that match `--filter`, which the engine evaluates."""
-    from sampan.client.buildkit.asking import CONTROL, ask
+    from sampan.client.buildkit.calls import CONTROL, ask
     from sampan.wire.buildkit.control import DiskUsageRequest, DiskUsageResponse
 
     terms = []

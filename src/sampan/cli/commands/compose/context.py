@@ -51,7 +51,7 @@ class ComposeContext:
         from pathlib import Path
 
         from sampan.compose.load.files import find_variables
-        from sampan.lib.workdir import current_directory
+        from sampan.lib.workdir import find_current_directory
 
         try:
             return find_variables(
@@ -59,7 +59,7 @@ class ComposeContext:
                 project_directory=self._get_directory(),
                 env_files=self.flags.items("env-file"),
                 environment=self.environment,
-                working_directory=Path(current_directory()),
+                working_directory=Path(find_current_directory()),
             )
         except SampanError:
             return self.environment  # the error is reported when the files are loaded

@@ -16,7 +16,7 @@ from queue import Empty
 
 from sampan.cli.commands.compose.convergence import prepare_plan
 from sampan.compose.api import Query
-from sampan.compose.apply.lifecycle import ContainerVerbs, act_in_order, map_dependencies
+from sampan.compose.apply.lifecycle import ProjectContainerVerbs, act_in_order, map_dependencies
 from sampan.compose.apply.logs import STDERR, LogPrinter, copy_logs, make_logs_query, read_streams
 from sampan.compose.apply.monitor import ENDED, STARTED, ProjectMonitor, has_ended_for_good
 from sampan.compose.plan.actions import ActionKind, ProjectPlan
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
     from sampan.client.api import Hijacked
     from sampan.compose.apply.apply import Apply
-    from sampan.compose.apply.conditions import ServiceContainer
+    from sampan.compose.apply.conditions import AwaitedContainer
     from sampan.compose.apply.monitor import ContainerChange
     from sampan.compose.model.model import Project
     from sampan.compose.plan.convergence import UpOptions
@@ -127,7 +127,7 @@ class Foreground:
         self._wait()
         self._join()
 
-    def _attach(self, members: Iterable[ServiceContainer]) -> None:
+    def _attach(self, members: Iterable[AwaitedContainer]) -> None:
         shown = [member for member in members if member.service in self._shown]
         names = self._short_names
         self._printer.register(names[member.id] for member in shown)
@@ -283,7 +283,7 @@ class Foreground:
         containers = self._list_containers()
         timeout_s = self._choices.apply.stop_timeout_s
         with self._context.display("Stopping") as display:
-            verbs = ContainerVerbs(
+            verbs = ProjectContainerVerbs(
                 self._context.api,
                 display,
                 self._project,
@@ -295,7 +295,7 @@ class Foreground:
 
     def _kill_all(self) -> None:
         with self._context.display("Killing") as display:
-            verbs = ContainerVerbs(self._context.api, display, self._project)
+            verbs = ProjectContainerVerbs(self._context.api, display, self._project)
             alive = [container for container in self._list_containers() if container.alive]
             act_in_order(alive, {}, lambda container: verbs.kill(container, "SIGKILL"))
 

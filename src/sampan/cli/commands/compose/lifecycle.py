@@ -8,8 +8,8 @@ from sampan.cli.command import Exit
 from sampan.cli.commands.compose.selection import list_service_containers, load_known_project
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
-from sampan.compose.apply.conditions import ConditionWaiter, ServiceContainer
-from sampan.compose.apply.lifecycle import ContainerVerbs, act_in_order, map_dependencies
+from sampan.compose.apply.conditions import AwaitedContainer, ConditionWaiter
+from sampan.compose.apply.lifecycle import ProjectContainerVerbs, act_in_order, map_dependencies
 from sampan.compose.load.selection import select_services
 from sampan.compose.plan.convergence import wait_running
 from sampan.compose.plan.observe import ObservedProject, list_containers
@@ -35,8 +35,10 @@ def _read_timeout_s(flags: Flags) -> int | None:
 
 def _make_lifecycle(
     context: ComposeContext, progress: Progress, timeout_s: int | None = None
-) -> ContainerVerbs:
-    return ContainerVerbs(context.api, progress, context.project_if_any(), timeout_s=timeout_s)
+) -> ProjectContainerVerbs:
+    return ProjectContainerVerbs(
+        context.api, progress, context.project_if_any(), timeout_s=timeout_s
+    )
 
 
 def _print_dry_run(
@@ -148,11 +150,11 @@ def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str])
     return 0
 
 
-def _group_by_service(containers: Sequence[ObservedContainer]) -> dict[str, list[ServiceContainer]]:
-    found: dict[str, list[ServiceContainer]] = {}
+def _group_by_service(containers: Sequence[ObservedContainer]) -> dict[str, list[AwaitedContainer]]:
+    found: dict[str, list[AwaitedContainer]] = {}
     for each in containers:
         found.setdefault(each.service, []).append(
-            ServiceContainer(each.id, each.name, each.service)
+            AwaitedContainer(each.id, each.name, each.service)
         )
     return found
 

@@ -15,7 +15,7 @@ from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag, Flags
 from sampan.client.api import encode_filters
 from sampan.compose.apply.hooks import run_hooks
-from sampan.compose.apply.lifecycle import ContainerVerbs
+from sampan.compose.apply.lifecycle import ProjectContainerVerbs
 from sampan.compose.apply.watch_rules import SYNCS, list_rules, plan_reactions
 from sampan.compose.model.labels import PROJECT
 from sampan.compose.plan.images import ImageChoice
@@ -151,7 +151,7 @@ class Watcher:
                 lambda found, line: self._context.say(f"{names[found]} ->  | {line}"),
             )
         if reaction.restart:
-            verbs = ContainerVerbs(self._context.api, QuietProgress(), self._project)
+            verbs = ProjectContainerVerbs(self._context.api, QuietProgress(), self._project)
             for container in containers:
                 verbs.restart(container)
             self._say(f'service(s) ["{service}"] restarted')

@@ -95,8 +95,8 @@ def _unpack(
 
     import msgspec
 
-    from sampan.lib.tarstream import Kind, TarReader
-    from sampan.store.extractor import Extractor
+    from sampan.lib.tar.reader import TarKind, TarReader
+    from sampan.store.trees.extractor import Extractor
 
     folder, name = plan_copy(source, target)
     owner = None if keep_owner else (os.getuid(), os.getgid())
@@ -105,7 +105,7 @@ def _unpack(
         for entry in reader:
             if name:
                 link = entry.link
-                if entry.kind is Kind.HARD_LINK:
+                if entry.kind is TarKind.HARD_LINK:
                     link = rename_root(link, source.base, name)
                 entry = msgspec.structs.replace(
                     entry, name=rename_root(entry.name, source.base, name), link=link

@@ -77,9 +77,9 @@ def _set_endpoint(context: Context, target: StoredContext, text: str) -> dict[st
         return _copy(_read(context, source), target)
     host = given.get("host", "")
     if host:
-        from sampan.client.transport import Endpoint
+        from sampan.client.transport import EngineAddress
 
-        Endpoint(host)  # a typing error shows here, not at first use
+        EngineAddress(host)  # a typing error shows here, not at first use
     skip = given.get("skip-tls-verify", "").lower() in _TRUE
     target.values["Endpoints"] = {
         **(target.values.get("Endpoints") or {}),

@@ -24,19 +24,19 @@ def show(columns: Columns, items: Sequence[object], format_text: str) -> str:
 
 
 def run_hub_user(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("sampan.hub.administering", "user_entry", words, show)
+    return enter_hub("sampan.hub.commands.accounts", "user_entry", words, show)
 
 
 def run_hub_org(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("sampan.hub.administering", "organisation_entry", words, show)
+    return enter_hub("sampan.hub.commands.accounts", "organisation_entry", words, show)
 
 
 def run_hub_rules(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("sampan.hub.ruling", "rules_entry", words, show)
+    return enter_hub("sampan.hub.commands.tag_rules", "rules_entry", words, show)
 
 
 def run_hub_copy(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("sampan.hub.copying_commands", "copy_entry", words, show)
+    return enter_hub("sampan.hub.commands.copies", "copy_entry", words, show)
 
 
 COPY = Command(

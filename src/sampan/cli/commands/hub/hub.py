@@ -35,15 +35,15 @@ def run_hub(_context: Context, _flags: Flags, words: list[str]) -> int:
 
 
 def run_hub_gc(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("sampan.hub.collecting", "entry", words)
+    return enter_hub("sampan.hub.commands.gc", "entry", words)
 
 
 def run_hub_audit(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("sampan.hub.auditing", "audit_entry", words)
+    return enter_hub("sampan.hub.commands.audit", "audit_entry", words)
 
 
 def run_hub_logins(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("sampan.hub.trying_logins", "logins_entry", words)
+    return enter_hub("sampan.hub.commands.logins", "logins_entry", words)
 
 
 AUDIT = Command(run_hub_audit, "--root DIR [OPTIONS] [NAME]", most=None, raw=True)

@@ -24,7 +24,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference, parse_reference
 from sampan.registry.client import Repository
-from sampan.registry.resolver import Blob, fetch_manifest, fetch_small
+from sampan.registry.resolver import ManifestBlob, fetch_manifest, fetch_small
 
 Document = dict[str, Any]
 
@@ -92,7 +92,7 @@ def _indent(value: object) -> str:
     return encode_indented(decode(to_json(value)), "  ")
 
 
-def _format_manifest(reference: Reference, blob: Blob) -> str:
+def _format_manifest(reference: Reference, blob: ManifestBlob) -> str:
     kind, digest = blob.descriptor.mediaType, blob.descriptor.digest
     text = f"Name:      {reference}\nMediaType: {kind}\nDigest:    {digest}\n"
     document = decode(blob.data)
@@ -138,7 +138,7 @@ def _to_go_struct(value: object, key: str = "") -> object:
     return GoStruct(members, {go: members[name] for go, name in names.items()})
 
 
-def _describe_manifest(blob: Blob) -> object:
+def _describe_manifest(blob: ManifestBlob) -> object:
     described = blob.descriptor
     facts = {"mediaType": described.mediaType, "digest": described.digest, "size": described.size}
     document = decode(blob.data)
@@ -151,7 +151,7 @@ def _describe_manifest(blob: Blob) -> object:
 class _Parts:
     """The images behind a name, with their attestations."""
 
-    def __init__(self, repository: Repository, blob: Blob) -> None:
+    def __init__(self, repository: Repository, blob: ManifestBlob) -> None:
         self._repository = repository
         self._blob = blob
 
@@ -187,7 +187,7 @@ class _Parts:
                     found["Provenance"] = GoStruct({"SLSA": told["predicate"]})
         return found
 
-    async def _fetch(self, digest: str) -> Blob:
+    async def _fetch(self, digest: str) -> ManifestBlob:
         return await fetch_manifest(self._repository, digest) if digest else self._blob
 
     async def _read(self, descriptor: Document) -> Document:

@@ -12,9 +12,9 @@ import msgspec
 from sampan.cli.commands.imagetools.index import Entry, IndexSource
 from sampan.cli.context import Context
 from sampan.cli.credentials import find_credentials
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.jsontext import NotJson, decode
-from sampan.lib.proxies import read_proxies
-from sampan.lib.workers import Workers
+from sampan.lib.web.proxies import read_proxies
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import Digest, parse_digest
 from sampan.oci.manifest import Index, parse_manifest
@@ -23,7 +23,7 @@ from sampan.oci.platform import normalise
 from sampan.oci.reference import Reference
 from sampan.registry.client import PUSH, Registries, Repository
 from sampan.registry.pusher import CHUNK_BYTES, BlobPusher
-from sampan.registry.resolver import Blob, Resolver, fetch_manifest, fetch_small
+from sampan.registry.resolver import ManifestBlob, ManifestResolver, fetch_manifest, fetch_small
 from sampan.registry.settings import RegistrySettings
 
 
@@ -34,11 +34,11 @@ class RemoteImages:
         self._context = context
         self._registries = registries
 
-    async def find(self, reference: Reference) -> tuple[Repository, Blob]:
+    async def find(self, reference: Reference) -> tuple[Repository, ManifestBlob]:
         """Fetch the manifest or index of a reference. Raises NotFound, and the registry's
         errors.
         """
-        resolver = Resolver(self._registries)
+        resolver = ManifestResolver(self._registries)
         return await resolver.top(
             reference, credentials=find_credentials(self._context.config, reference)
         )
@@ -54,7 +54,7 @@ class RemoteImages:
             }
         return IndexSource(entry, blob.data)
 
-    async def _read_platform(self, repository: Repository, blob: Blob) -> dict[str, str]:
+    async def _read_platform(self, repository: Repository, blob: ManifestBlob) -> dict[str, str]:
         config = await self.config(repository, blob.data)
         try:
             platform = normalise(msgspec.convert(config, Platform))

@@ -33,7 +33,7 @@ from sampan.oci.digest import sha256_of
 from sampan.oci.manifest import Index, parse_manifest
 from sampan.oci.reference import Reference, parse_reference
 from sampan.registry.client import Repository
-from sampan.registry.resolver import Blob, fetch_manifest, fetch_small
+from sampan.registry.resolver import ManifestBlob, fetch_manifest, fetch_small
 
 _INSECURE = "Allow communication with an insecure registry"
 
@@ -46,7 +46,7 @@ def _open_lists(context: Context) -> ManifestLists:
     return ManifestLists(Path(context.config.path).parent)
 
 
-async def _find(remote: RemoteImages, reference: Reference) -> tuple[Repository, Blob]:
+async def _find(remote: RemoteImages, reference: Reference) -> tuple[Repository, ManifestBlob]:
     try:
         return await remote.find(reference)
     except NotFound as error:
@@ -54,7 +54,7 @@ async def _find(remote: RemoteImages, reference: Reference) -> tuple[Repository,
 
 
 async def _describe(
-    name: str, repository: Repository, blob: Blob, platform: Platform | None = None
+    name: str, repository: Repository, blob: ManifestBlob, platform: Platform | None = None
 ) -> ImageManifest:
     """Return an image's entry for a list, with `platform` or else that of its configuration."""
     parsed = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)

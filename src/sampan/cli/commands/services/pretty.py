@@ -10,7 +10,7 @@ from sampan.cli.human import parse_seconds
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.errors import SampanError
-from sampan.lib.goduration import format_duration
+from sampan.lib.go.goduration import format_duration
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -170,11 +170,11 @@ def _format_verbose_text(usage: Usage) -> str:
 
 
 def _render_verbose(usage: Usage, text: str) -> str:
-    from sampan.lib.gotemplate.values import Record
+    from sampan.lib.gotemplate.values import TemplateRow
 
     listings, items = _make_verbose_listings(full_ids=True), _list_verbose_items(usage)
     records: dict[str, object] = {
-        name: [Record(listing.type_name, listing.columns, item) for item in items[name]]
+        name: [TemplateRow(listing.type_name, listing.columns, item) for item in items[name]]
         for name, listing in listings.items()
     }
     if text == "json":

@@ -36,8 +36,8 @@ def parse_time_flag(text: str) -> str:
 
     Durations count back from now; "0" is the beginning of time.
     """
-    from sampan.lib.goduration import parse_duration_ns
-    from sampan.lib.gotime import NANOS, now_ns, parse_ns
+    from sampan.lib.go.goduration import parse_duration_ns
+    from sampan.lib.go.gotime import NANOS, now_ns, parse_ns
 
     if not text or text.replace(".", "", 1).isdecimal():
         return text

@@ -39,8 +39,8 @@ def _describe_client(context: Context, server: dict[str, Any] | None) -> dict[st
         "ApiVersion": used,
         "DefaultAPIVersion": API_VERSION,
         "PythonVersion": platform.python_version(),
-        "GitCommit": provenance.commit(),
-        "BuildTime": _format_build_time(provenance.built()),
+        "GitCommit": provenance.read_commit(),
+        "BuildTime": _format_build_time(provenance.read_build_time()),
         "Os": "linux",
         "Arch": {"x86_64": "amd64", "aarch64": "arm64"}.get(machine, machine),
         "Context": context.engine_name,
@@ -51,7 +51,7 @@ def _format_build_time(moment: str) -> str:
     """Format a time like "Wed Nov 22 08:27:20 2026"; other text stays as it is."""
     from datetime import UTC, datetime
 
-    from sampan.lib import gotime
+    from sampan.lib.go import gotime
 
     try:
         seconds = gotime.parse_ns(moment) // gotime.NANOS

@@ -1,29 +1,27 @@
 """Runs the frontends and definitions of a build, for its request or for calls of LLBBridge.
 
 A Dockerfile whose `# syntax=` names another image than Docker's is given to that image's frontend.
-That runs in a container and calls back (bridge_methods.py), within its client's rights and limits.
+That runs in a container and calls back (methods.py), within its client's rights and limits.
 """
 
 from collections.abc import Callable, Mapping, Sequence
 
-from sampan.builder.cache_space import SPACE_ARGUMENT, get_cache_space
+from sampan.builder.cache.space import SPACE_ARGUMENT, get_cache_space
 from sampan.builder.entitlements import ALLOWED, NETWORK_HOST, check_grants, check_step
 from sampan.builder.results import ImageState
-from sampan.engine.builds.buildkit.attesting import BuildFacts, parse_attested
 from sampan.engine.builds.buildkit.build_call import FrontendResult
-from sampan.engine.builds.buildkit.deferred import DeferredFailures
+from sampan.engine.builds.buildkit.export.attestations import BuildFacts, parse_attested
+from sampan.engine.builds.buildkit.export.sbom_generator import run_generator
 from sampan.engine.builds.buildkit.failures import make_failure
-from sampan.engine.builds.buildkit.frontend import build_dockerfile
-from sampan.engine.builds.buildkit.generating import run_generator
-from sampan.engine.builds.buildkit.image_frontends import (
+from sampan.engine.builds.buildkit.frontends.definitions import solve_definition
+from sampan.engine.builds.buildkit.frontends.dockerfile import build_dockerfile
+from sampan.engine.builds.buildkit.frontends.images import (
     FrontendConnection,
     is_built_in,
     run_frontend_image,
 )
-from sampan.engine.builds.buildkit.jobs import BuildJobs
-from sampan.engine.builds.buildkit.llb_build import solve_definition
-from sampan.engine.builds.buildkit.named import define_state, is_result
-from sampan.engine.builds.buildkit.options import (
+from sampan.engine.builds.buildkit.frontends.named_contexts import define_state, is_result
+from sampan.engine.builds.buildkit.frontends.options import (
     ATTEST,
     BUILD_ARG,
     DEFAULT_DOCKERFILE,
@@ -32,14 +30,16 @@ from sampan.engine.builds.buildkit.options import (
     parse_host_settings,
     strip_prefix,
 )
-from sampan.engine.builds.buildkit.platforms import find_state
+from sampan.engine.builds.buildkit.frontends.platforms import find_state
+from sampan.engine.builds.buildkit.gateway.deferred_failures import DeferredFailures
+from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.running import RunningBuild, RunningBuilds
-from sampan.engine.builds.buildkit.uploads import PostedUploads, SessionUploads
+from sampan.engine.builds.buildkit.session.uploads import PostedUploads, SessionUploads
 from sampan.engine.builds.buildkit.worker import WorkerFacts
 from sampan.engine.builds.caches import CacheOption
 from sampan.errors import NotFound, SampanError
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass, field, replace
+from sampan.lib.go import gotime
 from sampan.rpc.connection import Handler
 from sampan.wire.buildkit.common import Definition
 from sampan.wire.buildkit.control import CacheEntry, SolveRequest
@@ -47,7 +47,7 @@ from sampan.wire.buildkit.control import CacheEntry, SolveRequest
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Bridge:
-    """`make_methods` is that of bridge_methods.py; `allowed` are the grantable entitlements."""
+    """`make_methods` is that of methods.py; `allowed` are the grantable entitlements."""
 
     jobs: BuildJobs
     posted: PostedUploads

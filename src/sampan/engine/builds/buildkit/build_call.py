@@ -2,10 +2,10 @@
 
 from collections.abc import Callable, Mapping
 
-from sampan.builder.cache import SolvedStep
+from sampan.builder.cache.records import SolvedStep
 from sampan.builder.results import ImageState
-from sampan.engine.builds.buildkit.attesting import BuildFacts
-from sampan.engine.builds.buildkit.uploads import SessionUploads
+from sampan.engine.builds.buildkit.export.attestations import BuildFacts
+from sampan.engine.builds.buildkit.session.uploads import SessionUploads
 from sampan.engine.builds.buildkit.vertices import Vertices
 from sampan.engine.builds.caches import CacheOption
 from sampan.lib.dataclass import dataclass, field
@@ -33,7 +33,7 @@ class BuildCall:
     uploads: SessionUploads | None = None
     keep: Callable[[SnapshotKey], None] | None = None  # see Workspaces
     host: HostSettings = field(default_factory=HostSettings)  # of definitions, as the next one
-    space: str = ""  # see builder/cache_space.py
+    space: str = ""  # see builder/cache/space.py
 
 
 @dataclass(frozen=True, slots=True)

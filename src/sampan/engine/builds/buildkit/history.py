@@ -17,11 +17,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from sampan.errors import NotFound
-from sampan.lib import gotime
 from sampan.lib.atomicfile import write_atomic
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field, replace
-from sampan.lib.urlsecrets import hide_credentials
-from sampan.lib.workers import Workers
+from sampan.lib.go import gotime
+from sampan.lib.web.url_secrets import hide_credentials
 from sampan.oci.digest import sha256_of
 from sampan.wire.buildkit.common import Status, timestamp
 from sampan.wire.buildkit.control import StatusResponse

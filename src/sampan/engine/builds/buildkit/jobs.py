@@ -11,27 +11,31 @@ from pathlib import Path
 
 from sampan.builder.build import Builder
 from sampan.builder.build_spec import BuildSpec
-from sampan.builder.cache import SolvedStep
-from sampan.builder.cache_import import ImportedCache
-from sampan.builder.cache_space import SPACE_ARGUMENT
-from sampan.builder.context import ContextTree
+from sampan.builder.cache.imports import ImportedCache
+from sampan.builder.cache.records import SolvedStep
+from sampan.builder.cache.space import SPACE_ARGUMENT
 from sampan.builder.dockerfile.stages import Dockerfile
-from sampan.builder.given_secrets import Lent
+from sampan.builder.files.context import ContextTree
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.results import ImageState
+from sampan.builder.secrets import ClientSecrets
 from sampan.builder.solver import Solver
 from sampan.engine.builds.bases import CredentialSource, GivenCredentials
 from sampan.engine.builds.buildkit.build_call import BuildCall
-from sampan.engine.builds.buildkit.client_store import make_store_finder
-from sampan.engine.builds.buildkit.lending import SessionAgents, SessionCredentials, SessionSecrets
-from sampan.engine.builds.buildkit.options import DEFAULT_HOSTNAME
-from sampan.engine.builds.buildkit.policing import SessionPolicy
-from sampan.engine.builds.buildkit.sessions import Sessions
+from sampan.engine.builds.buildkit.frontends.options import DEFAULT_HOSTNAME
+from sampan.engine.builds.buildkit.session.attachables import (
+    SessionAgents,
+    SessionCredentials,
+    SessionSecrets,
+)
+from sampan.engine.builds.buildkit.session.client_store import make_store_finder
+from sampan.engine.builds.buildkit.session.policy import SessionPolicy
+from sampan.engine.builds.buildkit.session.sessions import ClientSessions
 from sampan.engine.builds.builds import Builds, read_remote_context
 from sampan.engine.builds.caches import INLINE, LOCAL, CacheOption
 from sampan.engine.builds.remote import UrlDownloader
 from sampan.errors import SampanError
-from sampan.lib.cleanup import shielded
+from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.dataclass import dataclass
 from sampan.store.images import Image
 from sampan.wire.containers import HostSettings
@@ -42,11 +46,11 @@ class BuildJob:
     """The means of one job. Whatever is put on `stack` is released when the job ends."""
 
     builds: Builds
-    sessions: Sessions
+    sessions: ClientSessions
     call: BuildCall
     stack: AsyncExitStack
     scratch: Path
-    lent: Lent
+    lent: ClientSecrets
     credentials: CredentialSource
     policy: SessionPolicy | None
     downloader: UrlDownloader
@@ -122,19 +126,19 @@ class BuildJob:
 @dataclass(frozen=True, slots=True)
 class BuildJobs:
     builds: Builds
-    sessions: Sessions
+    sessions: ClientSessions
 
     @asynccontextmanager
     async def open(self, call: BuildCall) -> AsyncIterator[BuildJob]:
         """Begin a job; at its end close the sockets of agents and remove its directory."""
         async with self.builds.scratch_directory() as scratch, AsyncExitStack() as stack:
-            lent, policy = Lent(), None
+            lent, policy = ClientSecrets(), None
             credentials: CredentialSource = GivenCredentials({})
             if call.session:
                 get_caller = partial(self.sessions.get, call.session)
                 agents = SessionAgents(get_caller, scratch)
-                stack.push_async_callback(shielded, agents.aclose, what="ssh agents of a build")
-                lent = Lent(SessionSecrets(get_caller), agents)
+                stack.push_async_callback(run_shielded, agents.aclose, what="ssh agents of a build")
+                lent = ClientSecrets(SessionSecrets(get_caller), agents)
                 credentials = SessionCredentials(get_caller)
                 if call.policy:
                     policy = SessionPolicy(partial(self.sessions.get, call.policy))

@@ -20,9 +20,9 @@ from typing import Any
 
 import msgspec
 
-from sampan.engine.builds.buildkit.options import DOCKERFILE_FRONTEND
+from sampan.engine.builds.buildkit.frontends.options import DOCKERFILE_FRONTEND
+from sampan.engine.builds.buildkit.session.uploads import POSTED_URL, PostedUploads
 from sampan.engine.builds.buildkit.solves import Solves
-from sampan.engine.builds.buildkit.uploads import POSTED_URL, PostedUploads
 from sampan.engine.builds.request import Query, parse_build_query
 from sampan.errors import InvalidArgument, SampanError, Unsupported
 from sampan.lib.ids import random_id
@@ -56,7 +56,7 @@ class LegacyBuilds:
         if kind == UPLOAD_REQUEST:
             await self._posted.offer(of_build, body)
             return
-        request = solve_request(query)
+        request = make_solve_request(query)
         own = _get_first(query, "remote") == ""
         task = asyncio.ensure_future(self._solve(request, body if own else None))
         self._running[request.Ref] = task
@@ -95,7 +95,7 @@ class LegacyBuilds:
             task.cancel()
 
 
-def solve_request(query: Query) -> SolveRequest:
+def make_solve_request(query: Query) -> SolveRequest:
     """Convert the classic query to a Solve request. Raises Unsupported, InvalidArgument."""
     for name in _CLASSIC:
         if _get_first(query, name) not in {"", "0"}:

@@ -10,18 +10,18 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, ParamSpec, Self, TypeVar
 
-from sampan.builder.trees import FileTree
-from sampan.engine.builds.buildkit.attesting import BuildFacts
+from sampan.builder.files.trees import FileTree
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
-from sampan.engine.builds.buildkit.left_steps import LeftSteps
-from sampan.engine.builds.buildkit.made_container import ContainerSlot
-from sampan.engine.builds.buildkit.options import LIMITS, parse_host_settings
+from sampan.engine.builds.buildkit.export.attestations import BuildFacts
+from sampan.engine.builds.buildkit.frontends.options import LIMITS, parse_host_settings
+from sampan.engine.builds.buildkit.gateway.container import ContainerSlot
+from sampan.engine.builds.buildkit.gateway.failed_steps import LeftSteps
+from sampan.engine.builds.buildkit.session.uploads import SessionUploads
 from sampan.engine.builds.buildkit.status_log import StatusLog
-from sampan.engine.builds.buildkit.uploads import SessionUploads
 from sampan.engine.builds.buildkit.vertices import Vertices
 from sampan.engine.builds.caches import CacheOption
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.cleanup import shielded
+from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.ids import random_id
 from sampan.oci.reference import parse_reference
 from sampan.rpc.calls import CallFailed, failure
@@ -141,7 +141,7 @@ class RunningBuild:
         self.results.clear()
         self.containers.clear()
         self.trees.clear()
-        await shielded(self.stack.aclose, what="sources that a client looked into")
+        await run_shielded(self.stack.aclose, what="sources that a client looked into")
         if not self.is_frontend:
             self.log.end()
 

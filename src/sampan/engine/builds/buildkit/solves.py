@@ -19,19 +19,19 @@ from contextlib import suppress
 import msgspec
 
 from sampan.builder.entitlements import check_grants
-from sampan.engine.builds.buildkit.attesting import BuildFacts, make_provenance
 from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.build_call import BuildResult, FrontendResult
-from sampan.engine.builds.buildkit.exporting import ResultExporter, list_exporters
+from sampan.engine.builds.buildkit.export.attestations import BuildFacts, make_provenance
+from sampan.engine.builds.buildkit.export.exporters import ResultExporter, list_exporters
 from sampan.engine.builds.buildkit.failures import make_failure
 from sampan.engine.builds.buildkit.history import BuildHistory, EndedBuild
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.engine.builds.caches import check_targets
 from sampan.errors import NotFound, SampanError, Unsupported
-from sampan.lib.cleanup import shielded
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.concurrency.workers import finish
 from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import finish
-from sampan.rpc.calls import status_of
+from sampan.rpc.calls import make_status
 from sampan.store.attestations import PREDICATE, STATEMENT
 from sampan.wire.buildkit.common import Code, Status
 from sampan.wire.buildkit.control import SolveRequest, StatusResponse
@@ -64,7 +64,7 @@ class Solves:
             record.ExporterResponse = dict(answer)
             return answer
         except SampanError as failed:
-            error = status_of(failed)
+            error = make_status(failed)
             raise
         except asyncio.CancelledError:
             error = Status(Code.CANCELLED, "context canceled")
@@ -93,7 +93,7 @@ class Solves:
                 error=error,
                 attestations=self._list_attestations(request.Ref, build.facts),
             )
-            await shielded(lambda: self.history.end(ended), what="a build's record")
+            await run_shielded(lambda: self.history.end(ended), what="a build's record")
 
     def _list_attestations(
         self, reference: str, facts: BuildFacts | None

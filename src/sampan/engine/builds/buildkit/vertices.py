@@ -14,10 +14,10 @@ from sampan.builder import progress
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.progress import Changed, Reason
 from sampan.engine.builds.buildkit.failures import word_failure
-from sampan.engine.builds.buildkit.linting import make_rule_url
+from sampan.engine.builds.buildkit.frontends.lint import make_rule_url
 from sampan.engine.builds.buildkit.status_log import StatusLog
 from sampan.errors import SampanError
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.wire.buildkit.common import Position, Range, SourceInfo, Timestamp, timestamp
 from sampan.wire.buildkit.control import (
     StatusResponse,

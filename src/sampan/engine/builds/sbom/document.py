@@ -3,7 +3,7 @@
 import hashlib
 
 from sampan.engine.builds.sbom.scan import ScannedPackages
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 
 _NONE = "NOASSERTION"
 _ROOT = "SPDXRef-DocumentRoot"

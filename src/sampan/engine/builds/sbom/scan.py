@@ -1,6 +1,7 @@
 """Looks for packages in a file system; nothing in it is run.
 
-`python -m` of this module is the reader's process (lib/readerprocess.py); its argument is the root.
+`python -m` of this module is the reader's process (lib/concurrency/reader_process.py); its argument
+is the root.
 """
 
 import sys
@@ -10,12 +11,12 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.builder.directory import DirectoryTree
-from sampan.builder.trees import resolve, walk
+from sampan.builder.files.directory import DirectoryTree
+from sampan.builder.files.trees import resolve, walk
+from sampan.lib.concurrency.reader_process import run_reader, serve_reader
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.readerprocess import run_reader, serve_reader
-from sampan.lib.tarstream import Entry, Kind
-from sampan.lib.workers import Workers
+from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.oci.packages.files import LIMIT_BYTES, find_reader, read_release
 from sampan.oci.packages.gobinary import ELF, read_go
 from sampan.oci.packages.package import Package
@@ -43,7 +44,7 @@ def scan(tree: DirectoryTree) -> ScannedPackages:
     """Return the distribution and all packages of a file system. Blocks."""
     packages = set()
     for entry in walk(tree, ""):
-        if entry.kind is Kind.REGULAR:
+        if entry.kind is TarKind.REGULAR:
             packages |= set(_read_file(tree, entry))
     release = _find_release(tree)
     return ScannedPackages(
@@ -54,7 +55,7 @@ def scan(tree: DirectoryTree) -> ScannedPackages:
     )
 
 
-def _read_file(tree: DirectoryTree, entry: Entry) -> Iterator[Package]:
+def _read_file(tree: DirectoryTree, entry: TarEntry) -> Iterator[Package]:
     read = find_reader(entry.name)
     if read is not None:
         if entry.size_bytes <= LIMIT_BYTES:
@@ -68,7 +69,7 @@ def _read_file(tree: DirectoryTree, entry: Entry) -> Iterator[Package]:
 
 def _find_release(tree: DirectoryTree) -> dict[str, str]:
     found = resolve(tree, "etc/os-release")
-    if found is None or found.entry.kind is not Kind.REGULAR:
+    if found is None or found.entry.kind is not TarKind.REGULAR:
         return {}
     return read_release(b"".join(tree.data(found.entry)))
 

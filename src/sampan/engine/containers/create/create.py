@@ -23,39 +23,39 @@ from sampan.engine.containers.create.mounts import MountPlan, NoBindSource, plan
 from sampan.engine.containers.create.names import check_name, random_name
 from sampan.engine.containers.create.network_plan import plan_networks
 from sampan.engine.containers.create.resolve import Defaults
-from sampan.engine.containers.create.validate import container_of
-from sampan.engine.containers.record import Container, Link, MountPoint
+from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.record import Container, ContainerLink, MountPoint
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.networking import Networking
-from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
 from sampan.engine.containers.run.rootfs import RootFilesystems
+from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.volumes import Volumes
 from sampan.errors import InvalidArgument, SystemFailed
-from sampan.lib import gotime
-from sampan.lib.cleanup import shielded
+from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.dataclass import dataclass, replace
+from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, random_id, short
 from sampan.linux.beneath import resolve_beneath
-from sampan.logs.drivers import writes_file
+from sampan.logs.drivers import has_log_file
 from sampan.network.model import BRIDGE, HOST, NONE
 from sampan.oci.image_config import ImageRunConfig
 from sampan.oci.platform import Platform, host_platform, parse_platform, serves
-from sampan.runtime.foreign import why_not
-from sampan.runtime.placeholders import lay
+from sampan.runtime.emulation import explain_unrunnable
+from sampan.runtime.placeholders import create_placeholders
 from sampan.store.images import Image, ImageStore
 from sampan.volumes.store import VolumeStore
 from sampan.wire.containers import CreateRequest, HostSettings
 
 
 @dataclass(frozen=True, slots=True)
-class Created:
+class CreatedContainer:
     id: ContainerId
     warnings: Sequence[str]
 
 
 @dataclass(frozen=True, slots=True)
-class Planned:
+class PlannedContainer:
     """A checked container that can be made; if it has no name it gets one then."""
 
     container: Container
@@ -89,7 +89,7 @@ class Creator(ContainerVerb):
         name: str | None = None,
         platform: str | None = None,
         read_only_below: bool = True,
-    ) -> Created:
+    ) -> CreatedContainer:
         """Check a request and make its container. Raises NameTaken and the errors of `plan`."""
         self.warm_up()
         planned = await self.plan(
@@ -105,7 +105,7 @@ class Creator(ContainerVerb):
         platform: str | None = None,
         read_only_below: bool = True,
         images: FoundImages | None = None,
-    ) -> Planned:
+    ) -> PlannedContainer:
         """Check a request and complete it from the image and the defaults; change nothing.
 
         `read_only_below`: a read-only bind covers the mounts below its source, too. Raises
@@ -125,9 +125,9 @@ class Creator(ContainerVerb):
             plans, warnings = await self.workers.run(self._settle_binds, plans, read_only_below)
         warnings += self.checks.check(container.host)
         warnings += [*_warn_of_ports(container), *foreign]
-        return Planned(replace(container, name=wanted_name), plans, warnings)
+        return PlannedContainer(replace(container, name=wanted_name), plans, warnings)
 
-    async def make_all(self, planned: Sequence[Planned]) -> Sequence[Created]:
+    async def make_all(self, planned: Sequence[PlannedContainer]) -> Sequence[CreatedContainer]:
         """Make planned containers, all or none, with one commit. Raises NameTaken."""
         with ExitStack() as held:  # names for good, the rest until the records say what is used
             containers = []
@@ -138,7 +138,7 @@ class Creator(ContainerVerb):
             await self._make(containers, [one.mounts for one in planned], held)
         for container in containers:
             self.publish(container, "create")
-        return [Created(one.container.id, one.warnings) for one in planned]
+        return [CreatedContainer(one.container.id, one.warnings) for one in planned]
 
     # --- image ------------------------------------------------------------------------------------
 
@@ -161,7 +161,7 @@ class Creator(ContainerVerb):
         self, identifier: ContainerId, request: CreateRequest, image: Image | None
     ) -> tuple[Container, list[MountPlan]]:
         """Build the container's record, and plan its mounts and networks."""
-        host = resolve.complete_host(resolve.asked_host(request), self.defaults)
+        host = resolve.complete_host(resolve.read_host_settings(request), self.defaults)
         config = resolve.merge_config(
             request,
             image.spec.config if image else ImageRunConfig(),
@@ -203,19 +203,19 @@ class Creator(ContainerVerb):
 
     def _choose_log_path(self, identifier: ContainerId, host: HostSettings) -> str:
         """Return the path of the log file; "" if the log driver writes none."""
-        has_file = writes_file(host.LogConfig.Type, host.LogConfig.Config)
+        has_file = has_log_file(host.LogConfig.Type, host.LogConfig.Config)
         return str(self.paths.log(identifier)) if has_file else ""
 
     def _choose_hostname(self, identifier: ContainerId, host: HostSettings) -> str:
         if host.NetworkMode == "host":
             return self.hostname
-        return "" if container_of(host.NetworkMode) is not None else short(identifier)
+        return "" if parse_container_mode(host.NetworkMode) is not None else short(identifier)
 
     def _pin_namespaces(self, host: HostSettings) -> HostSettings:
         """Replace names in `container:<name>` modes by ids, since names may change hands."""
         changes: dict[str, Any] = {}
         for field, must_exist in (("NetworkMode", False), ("IpcMode", True), ("PidMode", True)):
-            name = container_of(getattr(host, field))
+            name = parse_container_mode(getattr(host, field))
             if name is None:
                 continue
             target = self.registry.find(name)
@@ -231,7 +231,7 @@ class Creator(ContainerVerb):
         except NoSuchContainer as error:
             raise InvalidArgument(error.message) from error
 
-    def _resolve_links(self, host: HostSettings) -> tuple[Link, ...]:
+    def _resolve_links(self, host: HostSettings) -> tuple[ContainerLink, ...]:
         """Resolve `--link` on the default bridge; user-defined networks resolve links by DNS."""
         if host.NetworkMode not in {BRIDGE, HOST, NONE}:
             return ()
@@ -248,7 +248,7 @@ class Creator(ContainerVerb):
                     "conflicting options: host type networking can't be used with links. "
                     "This would result in undefined behavior"
                 )
-            found.append(Link(target.id, alias))
+            found.append(ContainerLink(target.id, alias))
         return tuple(found)
 
     # --- making -----------------------------------------------------------------------------------
@@ -270,7 +270,7 @@ class Creator(ContainerVerb):
                 points = await self._ensure_volumes(container.id, plans, undo)
                 whole.append(replace(container, mounts=tuple(points)))
             undo.push_async_callback(
-                shielded, partial(self._discard, whole), what="undo a creation"
+                run_shielded, partial(self._discard, whole), what="undo a creation"
             )
             for container in await self.workers.run(self._prepare, whole):
                 async with self.rootfs.mounted(container.id) as root:
@@ -309,7 +309,7 @@ class Creator(ContainerVerb):
                 )
                 if not point.name:
                     undo.push_async_callback(
-                        shielded,
+                        run_shielded,
                         partial(self.volumes.remove, volume.name, force=True),
                         what="undo a volume",
                     )
@@ -346,7 +346,9 @@ class Creator(ContainerVerb):
         for point in container.mounts:
             if point.type == "volume" and point.copy_up:
                 if point.destination == "/etc":
-                    lay(root)  # the volume gets mtab and the other files of every container
+                    create_placeholders(
+                        root
+                    )  # the volume gets mtab and the other files of every container
                 source = resolve_beneath(root, point.destination)
                 if source.exists() and not (source.is_dir() or point.subpath):
                     raise InvalidArgument(
@@ -369,7 +371,7 @@ def _warn_of_platform(image: Image, *, is_asked: bool) -> list[str]:
             f"The requested image's platform ({found}) does not match the detected host platform "
             f"({host}) and no specific platform was requested"
         )
-    reason = why_not(found)
+    reason = explain_unrunnable(found)
     return [*warnings, reason] if reason else warnings
 
 

@@ -14,7 +14,7 @@ from sampan.engine.containers.create.mounts import NoBindSource
 from sampan.engine.containers.record import MountPoint
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, replace
-from sampan.linux.mountinfo import mount_of
+from sampan.linux.mountinfo import find_mount
 
 DOCKER_SOCKETS = frozenset({"/var/run/docker.sock", "/run/docker.sock"})
 DOCKER_DATA = Path("/var/lib/docker")
@@ -77,7 +77,7 @@ class HostBinds:
             return point.propagation
         if not (_overlap(source, self.data_root) or _overlap(source, self.exec_root)):
             return PRIVATE
-        found = mount_of(source)
+        found = find_mount(source)
         return "rslave" if found.shared or found.slave else PRIVATE
 
 

@@ -2,20 +2,20 @@
 
 from collections.abc import Sequence
 
-from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
-from sampan.engine.containers.run.seccomp_choice import BUILTIN, UNCONFINED
+from sampan.engine.containers.spec.seccomp_choice import BUILTIN, UNCONFINED
+from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.lib.dataclass import dataclass
 from sampan.logs import drivers
-from sampan.runtime import apparmor, limits, security_options
-from sampan.runtime.facts import HostFacts
 from sampan.runtime.runtimes import Runtimes
-from sampan.runtime.seccomp import check_profile
+from sampan.runtime.spec import apparmor, limits, security_options
+from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.seccomp import check_profile
 from sampan.wire.containers import HostSettings
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class RuntimeChecks:
-    facts: HostFacts
+    facts: HostLimits
     runtimes: Runtimes
     remapping: Remapping = NO_REMAPPING
 

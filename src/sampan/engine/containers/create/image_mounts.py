@@ -14,10 +14,10 @@ from contextlib import contextmanager
 
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
+from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import ContainerId
-from sampan.lib.workers import Workers
 from sampan.linux.mounts import mount_all, unmount_below
 from sampan.store.images import ImageStore
 from sampan.store.leases import Leases

@@ -14,7 +14,7 @@ For consecutive ports of one protocol `_START` and `_END` variables name the who
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
-from sampan.engine.containers.create.ports import exposed
+from sampan.engine.containers.create.ports import list_exposed
 from sampan.engine.containers.record import Container
 from sampan.errors import InvalidArgument
 from sampan.lib.ids import short
@@ -37,37 +37,37 @@ def parse_link(text: str) -> tuple[str, str]:
     return name.removeprefix("/"), alias.rpartition("/")[2]
 
 
-def link_rules(source: Container, target: Container, owner: Container) -> list[LinkRule]:
+def make_link_rules(source: Container, target: Container, owner: Container) -> list[LinkRule]:
     """Return the rules that open the target's exposed ports on a bridge with `icc=false`.
 
     `owner` is the container whose network the target uses, mostly itself.
     """
-    source_ip, target_ip = bridge_address(source), bridge_address(owner)
+    source_ip, target_ip = find_bridge_address(source), find_bridge_address(owner)
     if not source_ip or not target_ip:
         return []
     return [
         LinkRule(proto, source_ip, target_ip, port)
-        for port, proto in exposed(target.config, target.host)
+        for port, proto in list_exposed(target.config, target.host)
     ]
 
 
-def bridge_address(container: Container) -> str:
+def find_bridge_address(container: Container) -> str:
     """Return the container's IPv4 address on the default bridge; "" if it has none."""
     attachment = container.networks.get(BRIDGE)
     return attachment.endpoint.ipv4 if attachment and attachment.endpoint else ""
 
 
-def link_view(container: Container, target: Container, alias: str) -> str:
+def describe_link(container: Container, target: Container, alias: str) -> str:
     return f"/{target.name}:/{container.name}/{alias}"
 
 
-def hosts_entry(target: Container, alias: str) -> str:
+def format_hosts_entry(target: Container, alias: str) -> str:
     """Return the names for the target's line in /etc/hosts, each once."""
     names = dict.fromkeys((alias, target.config.Hostname or short(target.id), target.name))
     return " ".join(names)
 
 
-def environment(
+def make_link_environment(
     parent: Container, target: Container, alias: str, *, address: str, ports: Sequence[Port]
 ) -> list[str]:
     """Return the variables of one link. `ports` are the target's exposed ports."""

@@ -28,7 +28,7 @@ _KINDS = (_RW, _LABELS, _PROPAGATION, _COPY, _CONSISTENCY)
 _TMPFS_DEFAULTS = ("nosuid", "nodev", "noexec")
 
 
-class InvalidMode(InvalidArgument):
+class InvalidMountMode(InvalidArgument):
     def __init__(self, mode: str) -> None:
         super().__init__(f"invalid mode: {mode}")
 
@@ -120,7 +120,7 @@ def _inherit(text: str, mounts_of: Callable[[str], Iterable[MountPoint]]) -> Ite
     name, _, mode = text.partition(":")
     words = _parse_mode(mode)
     if words & (_COPY | _PROPAGATION):
-        raise InvalidMode(mode)
+        raise InvalidMountMode(mode)
     for point in mounts_of(name):
         propagation = "" if point.propagation == "rprivate" else point.propagation
         yield replace(
@@ -191,7 +191,7 @@ def _parse_mode(mode: str) -> set[str]:
         return set()
     words = mode.split(",")
     if not _is_mode(mode) or any(sum(word in kind for word in words) > 1 for kind in _KINDS):
-        raise InvalidMode(mode)
+        raise InvalidMountMode(mode)
     return set(words)
 
 
@@ -254,11 +254,11 @@ def _check_forced(mount: Mount, options: MountBindOptions) -> None:
         raise InvalidMount("bind", "ReadOnlyForceRecursive needs a read-only mount")
     if options.Propagation not in {"", "private", "rprivate"}:
         raise InvalidMount("bind", "ReadOnlyForceRecursive needs private propagation")
-    if not recursive_attributes():
+    if not has_recursive_attributes():
         raise InvalidMount("bind", "read-only mounts can't be recursive on this kernel")
 
 
-def recursive_attributes() -> bool:
+def has_recursive_attributes() -> bool:
     """Return whether the kernel has mount_setattr(2), which came with Linux 5.12."""
     major, minor = os.uname().release.split(".")[:2]
     return (int(major), int(minor)) >= (5, 12)
@@ -332,7 +332,7 @@ def _check_subpath(kind: str, subpath: str) -> None:
         raise InvalidMount(kind, "subpath must be a relative path within the volume")
 
 
-def tmpfs_options(text: str) -> tuple[str, ...]:
+def parse_tmpfs_options(text: str) -> tuple[str, ...]:
     """Return the mount options of `--tmpfs path:options`: defaults, then the given ones."""
     return _add_tmpfs_defaults([word for word in text.split(",") if word])
 

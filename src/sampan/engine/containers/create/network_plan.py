@@ -17,27 +17,27 @@ import msgspec
 
 from sampan.engine.containers.create.links import parse_link
 from sampan.engine.containers.create.names import check_length
-from sampan.engine.containers.create.validate import container_of
-from sampan.engine.containers.record import Attachment
+from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.record import NetworkMembership
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.dataclass import replace
-from sampan.network.bridge.interface_settings import lacks_ipv6
-from sampan.network.model import BRIDGE, HOST, NONE, EndpointRequest, Network
-from sampan.network.service import NetworkService
+from sampan.network.bridge.interface_settings import is_ipv6_disabled
+from sampan.network.model import BRIDGE, HOST, NONE, EndpointRequest, LocalNetwork
+from sampan.network.service import NodeNetworking
 from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettings
 
 
 async def plan_networks(
-    known: NetworkService,
+    known: NodeNetworking,
     config: ContainerConfig,
     host: HostSettings,
     asked: Mapping[str, EndpointSettings],
-) -> dict[str, Attachment]:
+) -> dict[str, NetworkMembership]:
     """Return the container's networks by their present names, the main one first.
 
     A network that doesn't exist yet stays under the requested name: the start looks it up.
     """
-    shared = container_of(host.NetworkMode) is not None
+    shared = parse_container_mode(host.NetworkMode) is not None
     if config.NetworkDisabled:
         if shared or host.NetworkMode == HOST:
             raise InvalidArgument("conflicting options: disabled networking and the network mode")
@@ -49,15 +49,15 @@ async def plan_networks(
             )
         return {}
     named = {BRIDGE if name == "default" else name: one for name, one in asked.items()}
-    found: dict[str, Attachment] = {}
+    found: dict[str, NetworkMembership] = {}
     for name, settings in (named or {host.NetworkMode: EndpointSettings()}).items():
         network = await find_network(known, settings.NetworkID or name)
         key = network.name if network else name
         if key in found and settings == EndpointSettings():
             continue
         if network is not None and settings != EndpointSettings():
-            await known.check(endpoint_request(network.id, settings, config, host))
-        found[key] = Attachment(network.id if network else "", settings)
+            await known.check(make_endpoint_request(network.id, settings, config, host))
+        found[key] = NetworkMembership(network.id if network else "", settings)
     main = await _find_main_name(known, host.NetworkMode, found)
     if {HOST, NONE} & {main, *found} and set(found) != {main}:
         raise InvalidArgument(
@@ -68,14 +68,16 @@ async def plan_networks(
     return _apply_mac(ordered, config, main)
 
 
-async def find_network(known: NetworkService, text: str) -> Network | None:
+async def find_network(known: NodeNetworking, text: str) -> LocalNetwork | None:
     try:
         return await known.get(text)
     except NotFound:
         return None
 
 
-async def _find_main_name(known: NetworkService, mode: str, found: Mapping[str, Attachment]) -> str:
+async def _find_main_name(
+    known: NodeNetworking, mode: str, found: Mapping[str, NetworkMembership]
+) -> str:
     """Return the name of the network that `mode` gives by name or id."""
     if mode in found:
         return mode
@@ -83,7 +85,7 @@ async def _find_main_name(known: NetworkService, mode: str, found: Mapping[str, 
     return network.name if network else mode
 
 
-def endpoint_request(
+def make_endpoint_request(
     network_id: str, asked: EndpointSettings, config: ContainerConfig, host: HostSettings
 ) -> EndpointRequest:
     for alias in asked.Aliases or ():
@@ -100,7 +102,7 @@ def endpoint_request(
         links=tuple(parse_link(text) for text in asked.Links or ()),
         hostname=config.Hostname,
         link_local=tuple((addressing and addressing.LinkLocalIPs) or ()),
-        with_ipv6=not lacks_ipv6(host.Sysctls or {}),
+        with_ipv6=not is_ipv6_disabled(host.Sysctls or {}),
     )
 
 
@@ -109,8 +111,8 @@ def _normalise_mac(text: str) -> str:
 
 
 def _apply_mac(
-    found: dict[str, Attachment], config: ContainerConfig, main: str
-) -> dict[str, Attachment]:
+    found: dict[str, NetworkMembership], config: ContainerConfig, main: str
+) -> dict[str, NetworkMembership]:
     """Move the `Config.MacAddress` of old clients to the main network, or the only one."""
     macs = {config.MacAddress, *(one.asked.MacAddress for one in found.values())} - {""}
     if macs and {HOST, NONE} & set(found):

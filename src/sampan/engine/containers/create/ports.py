@@ -8,7 +8,7 @@ from sampan.network.model import PortRequest, PublishedPort, parse_address
 from sampan.wire.containers import ContainerConfig, HostSettings, PortBinding
 
 
-class InvalidPort(InvalidArgument):
+class InvalidPortSpec(InvalidArgument):
     def __init__(self, text: str) -> None:
         super().__init__(f'invalid port specification: "{text}"')
 
@@ -18,7 +18,7 @@ def parse_range(text: str, *, within: str) -> tuple[int, int]:
     try:
         return read_range(text)
     except ValueError as error:
-        raise InvalidPort(within) from error
+        raise InvalidPortSpec(within) from error
 
 
 def parse_port(text: str) -> tuple[int, int, str]:
@@ -30,13 +30,13 @@ def parse_port(text: str) -> tuple[int, int, str]:
     return (*parse_range(number, within=text), proto)
 
 
-def port_requests(config: ContainerConfig, host: HostSettings) -> Iterator[PortRequest]:
+def list_port_requests(config: ContainerConfig, host: HostSettings) -> Iterator[PortRequest]:
     """Yield the ports to publish: the bindings, and with `-P` every other exposed port."""
     bound = set()
     for text, bindings in sorted((host.PortBindings or {}).items()):
         first, _, proto = parse_port(text)
         if first == 0:
-            raise InvalidPort(text)
+            raise InvalidPortSpec(text)
         bound.add((first, proto))
         for binding in bindings or [PortBinding()]:
             yield _parse_binding(first, proto, binding)
@@ -66,7 +66,7 @@ def _parse_binding(port: int, proto: str, binding: PortBinding) -> PortRequest:
     )
 
 
-def exposed(config: ContainerConfig, host: HostSettings) -> list[tuple[int, str]]:
+def list_exposed(config: ContainerConfig, host: HostSettings) -> list[tuple[int, str]]:
     """Return the container's exposed and published ports as (number, protocol), sorted."""
     found: set[tuple[int, str]] = set()
     for text in (*(config.ExposedPorts or ()), *(host.PortBindings or ())):
@@ -78,7 +78,7 @@ def exposed(config: ContainerConfig, host: HostSettings) -> list[tuple[int, str]
     return sorted(found)
 
 
-def bindings_view(
+def describe_bindings(
     ports: tuple[PublishedPort, ...], declared: list[tuple[int, str]]
 ) -> dict[str, list[PortBinding] | None]:
     """Return `NetworkSettings.Ports` of a running container; None for unpublished ports."""

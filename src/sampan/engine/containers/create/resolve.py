@@ -129,7 +129,7 @@ def _merge_health(asked: HealthConfig | None, image: HealthSpec | None) -> Healt
     )
 
 
-def asked_host(request: CreateRequest) -> HostSettings:
+def read_host_settings(request: CreateRequest) -> HostSettings:
     """Return the request's `HostConfig`, with the runtime that old clients put beside it."""
     host = request.HostConfig
     return msgspec.structs.replace(host, Runtime=host.Runtime or request.Runtime)

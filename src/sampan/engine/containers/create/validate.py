@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from ipaddress import ip_address
 
-from sampan.engine.containers.create.ports import port_requests
+from sampan.engine.containers.create.ports import list_port_requests
 from sampan.errors import InvalidArgument
 from sampan.lib.labels import HEALTH_ON_FAILURE, HEALTH_REACTIONS
 from sampan.runtime import restart
@@ -96,7 +96,7 @@ def check_host(config: ContainerConfig, host: HostSettings) -> None:
     restart.check(host.RestartPolicy, auto_remove=host.AutoRemove)
     for entry in host.ExtraHosts or ():
         check_extra_host(entry)
-    list(port_requests(config, host))
+    list(list_port_requests(config, host))
     if host.CgroupnsMode not in {"", "host", "private"}:
         raise InvalidArgument(f"invalid cgroup namespace mode: {host.CgroupnsMode}")
     if not -1000 <= host.OomScoreAdj <= 1000:
@@ -172,27 +172,27 @@ def check_mac(text: str) -> None:
         raise InvalidArgument(f"address {text}: invalid MAC address")
 
 
-def container_of(mode: str) -> str | None:
+def parse_container_mode(mode: str) -> str | None:
     """Return the name in a mode `container:<name>`; None for other modes."""
     return mode.removeprefix("container:") if mode.startswith("container:") else None
 
 
 def _check_modes(host: HostSettings) -> None:
-    if container_of(host.NetworkMode) == "":
+    if parse_container_mode(host.NetworkMode) == "":
         raise InvalidArgument("Invalid network mode: invalid container format container:<name|id>")
     if host.UsernsMode not in {"", "host"}:
         raise InvalidArgument("--userns: invalid USER mode")
     if host.UTSMode not in {"", "host"}:
         raise InvalidArgument(f"invalid UTS mode: {host.UTSMode}")
-    if host.PidMode not in {"", "host"} and not container_of(host.PidMode):
+    if host.PidMode not in {"", "host"} and not parse_container_mode(host.PidMode):
         raise InvalidArgument(f"invalid PID mode: {host.PidMode}")
     ipc = {"", "none", "private", "shareable", "host"}
-    if host.IpcMode not in ipc and not container_of(host.IpcMode):
+    if host.IpcMode not in ipc and not parse_container_mode(host.IpcMode):
         raise InvalidArgument(f"invalid IPC mode: {host.IpcMode}")
 
 
 def _list_network_conflicts(config: ContainerConfig, host: HostSettings) -> Iterator[str]:
-    shared = container_of(host.NetworkMode) is not None
+    shared = parse_container_mode(host.NetworkMode) is not None
     if config.Hostname and host.UTSMode == "host":
         yield "hostname and the UTS mode"
     if config.Domainname and host.UTSMode == "host":

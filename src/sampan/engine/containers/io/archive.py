@@ -13,17 +13,17 @@ from posixpath import basename, normpath
 
 from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
+from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
-from sampan.lib import gotime
-from sampan.lib.bridge import Outlet, consumed, produced
+from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread, stream_to_thread
 from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
 from sampan.linux.beneath import open_beneath, resolve_beneath
-from sampan.runtime.users import resolve_user
-from sampan.store.apply import plain_extract
-from sampan.store.diff import write_path
-from sampan.wire.archive import PathStat, go_mode
+from sampan.runtime.spec.users import resolve_user
+from sampan.store.trees.apply import plain_extract
+from sampan.store.trees.diff import write_path
+from sampan.wire.archive import PathStat, convert_mode
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _UNREADABLE = ("/proc/", "/sys/")  # files say a size of 0 or 4096 there, whatever they hold
@@ -54,7 +54,7 @@ class Archives(ContainerVerb):
             return await self.workers.run(_stat, root, path, text)
 
     async def get(
-        self, text: str, path: str, outlet: Outlet | None = None
+        self, text: str, path: str, outlet: ThreadOutlet | None = None
     ) -> tuple[PathStat, AsyncIterator[bytes]]:
         """Return a path's description and a tar stream of it (see bridge.produced).
 
@@ -66,7 +66,7 @@ class Archives(ContainerVerb):
         return facts, self._read(container, path, outlet)
 
     async def _read(
-        self, container: Container, path: str, outlet: Outlet | None
+        self, container: Container, path: str, outlet: ThreadOutlet | None
     ) -> AsyncIterator[bytes]:
         ids = self.remapping.ids(container)
         async with self.views.open(container) as root:
@@ -76,7 +76,7 @@ class Archives(ContainerVerb):
                 keep = _filter_kernel_files(
                     await self.workers.run(_resolve_inside, root, path), shown
                 )
-                chunks = produced(
+                chunks = stream_from_thread(
                     lambda out: write_path(folder, name, out, as_name=shown, keep=keep, ids=ids),
                     outlet,
                 )
@@ -114,7 +114,7 @@ class Archives(ContainerVerb):
             if as_user and container.config.User:
                 user = await self.workers.run(resolve_user, root, container.config.User)
                 owner = user.uid, user.gid
-            await consumed(
+            await stream_to_thread(
                 stream,
                 lambda source: plain_extract(
                     source,
@@ -194,7 +194,7 @@ def _stat(root: Path, path: str, container: str) -> PathStat:
     return PathStat(
         name=_name_in_archive(path),
         size=found.st_size,
-        mode=go_mode(found.st_mode),
+        mode=convert_mode(found.st_mode),
         mtime=gotime.format_ns(found.st_mtime_ns),
         linkTarget=target,
     )

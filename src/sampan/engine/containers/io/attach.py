@@ -5,9 +5,15 @@ from contextlib import suppress
 from functools import partial
 
 from sampan.engine.containers.io.attach_hub import AttachHub
-from sampan.engine.containers.io.logs import LogOptions, LogReading
-from sampan.engine.containers.io.session import DEFAULT, Ready, Session, StreamSource, parse
-from sampan.engine.containers.live import Outcome
+from sampan.engine.containers.io.logs import LogReading, LogSelection
+from sampan.engine.containers.io.session import (
+    DEFAULT,
+    ProcessSession,
+    Ready,
+    StreamSource,
+    parse_detach_keys,
+)
+from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.starts import StillStarting
 from sampan.engine.containers.verb import ContainerVerb
@@ -34,7 +40,7 @@ class _Run:
     """A stream source with the wait for the run's end, which is cancelled with it."""
 
     source: StreamSource
-    ended: asyncio.Future[Outcome]
+    ended: asyncio.Future[WaitOutcome]
 
     async def stream(self) -> TaskStream | None:
         return await self.source.stream()
@@ -45,18 +51,18 @@ class _Run:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Attacher(ContainerVerb):
+class ContainerAttacher(ContainerVerb):
     hub: AttachHub
     logs: LogReading
 
-    async def attach(self, text: str, options: AttachOptions) -> Session:
+    async def attach(self, text: str, options: AttachOptions) -> ProcessSession:
         """Attach a client, which misses no output from then on. The caller closes the session.
 
         Raises NoSuchContainer, Conflict (paused, restarting) and InvalidDetachKeys.
         """
         container = self.registry.get(text)
         _check(container, text)
-        keys = parse(options.detach_keys or DEFAULT)
+        keys = parse_detach_keys(options.detach_keys or DEFAULT)
         source: StreamSource = Ready(None)
         on_end = None
         if options.stream:
@@ -65,10 +71,10 @@ class Attacher(ContainerVerb):
             on_end = partial(self._wait_for_end, container.id, ended)
         replay = None
         if options.logs:
-            wanted = LogOptions(stdout=options.stdout, stderr=options.stderr)
+            wanted = LogSelection(stdout=options.stdout, stderr=options.stderr)
             replay = self.logs.read(container, wanted)
         self.publish(container, "attach")
-        return Session(
+        return ProcessSession(
             source,
             tty=container.config.Tty,
             stdin=options.stdin and container.config.OpenStdin,
@@ -87,7 +93,9 @@ class Attacher(ContainerVerb):
             )
         return Ready(await task.attach(stdin=stdin, stdout=options.stdout, stderr=options.stderr))
 
-    async def _wait_for_end(self, identifier: ContainerId, ended: asyncio.Future[Outcome]) -> None:
+    async def _wait_for_end(
+        self, identifier: ContainerId, ended: asyncio.Future[WaitOutcome]
+    ) -> None:
         """Wait until the run has ended or failed to start: clients then ask for the exit code."""
         with suppress(StillStarting):
             await self.live.starts.settle(identifier)

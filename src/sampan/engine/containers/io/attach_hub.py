@@ -11,7 +11,7 @@ import asyncio
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import ContainerId
 from sampan.runtime.streams import TaskStream
-from sampan.runtime.tasks import Task
+from sampan.runtime.tasks import ContainerTask
 
 
 @dataclass(slots=True, eq=False)
@@ -60,7 +60,7 @@ class AttachHub:
         self._waiting.setdefault(container, []).append(pending)
         return pending
 
-    async def connect(self, container: ContainerId, task: Task) -> None:
+    async def connect(self, container: ContainerId, task: ContainerTask) -> None:
         """Give each waiting client a stream of `task`, between its creation and its launch.
 
         If one can't be attached, the start fails and all stop waiting.

@@ -9,22 +9,22 @@ from contextlib import AsyncExitStack, contextmanager, suppress
 from typing import Protocol
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
 from sampan.engine.containers.run.rootfs import RootFilesystems
+from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, SampanError, Unavailable
-from sampan.lib.bridge import Outlet, produced
+from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread
 from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import Digest
-from sampan.runtime.placeholders import placeholders
-from sampan.store.diff import changes, write_tree
+from sampan.runtime.placeholders import find_placeholders
+from sampan.store.trees.diff import list_changes, write_tree
 from sampan.wire.archive import FilesystemChange
 from sampan.wire.containers import ContainerConfig
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CommitRequest:
-    """`changes` are Dockerfile instructions; `config` is completed by the container's."""
+    """`list_changes` are Dockerfile instructions; `config` is completed by the container's."""
 
     container: str
     repo: str = ""
@@ -67,22 +67,24 @@ class Changes(ContainerVerb):
     def _list(self, container: Container) -> Sequence[FilesystemChange]:
         snapshots = self.rootfs.snapshots
         upper, lowers = snapshots.upper(container.id), snapshots.lowers(container.id)
-        hidden = placeholders(upper, lowers)
+        hidden = find_placeholders(upper, lowers)
         return [
             FilesystemChange(Path=change.path, Kind=int(change.kind))
-            for change in changes(upper, lowers)
+            for change in list_changes(upper, lowers)
             if change.path.lstrip("/") not in hidden
         ]
 
-    def export(self, text: str, outlet: Outlet | None = None) -> AsyncIterator[bytes]:
+    def export(self, text: str, outlet: ThreadOutlet | None = None) -> AsyncIterator[bytes]:
         """Return the root file system as a tar stream. Raises NoSuchContainer at once."""
         return self._export(self.registry.get(text), outlet)
 
-    async def _export(self, container: Container, outlet: Outlet | None) -> AsyncIterator[bytes]:
+    async def _export(
+        self, container: Container, outlet: ThreadOutlet | None
+    ) -> AsyncIterator[bytes]:
         with self._refusing_removed(container):
             ids = self.remapping.ids(container)
             async with self.rootfs.mounted(container.id) as root:
-                tree = produced(lambda out: write_tree(root, out, ids=ids), outlet)
+                tree = stream_from_thread(lambda out: write_tree(root, out, ids=ids), outlet)
                 async for chunk in tree:
                     yield chunk
         self.publish(container, "export")

@@ -8,18 +8,18 @@ import os
 from pathlib import Path
 from typing import Any
 
-from sampan.engine.containers.io.rootview import process_root
+from sampan.engine.containers.io.rootview import open_process_root
 from sampan.engine.containers.live import NotRunning
 from sampan.engine.containers.record import Container
-from sampan.runtime.apparmor import UNCONFINED
-from sampan.runtime.facts import HostFacts
+from sampan.runtime.spec.apparmor import UNCONFINED
+from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.users import ProcessUser, resolve_user
 from sampan.runtime.task_spec import LaunchFailed
-from sampan.runtime.users import User, resolve_user
 from sampan.wire.execs import ExecCreate
 
 
 def make_process(
-    bundle: Path, container: Container, request: ExecCreate, facts: HostFacts
+    bundle: Path, container: Container, request: ExecCreate, facts: HostLimits
 ) -> dict[str, Any]:
     """Build an exec's process object from the running container's bundle. Blocks.
 
@@ -53,9 +53,9 @@ def make_process(
     return process
 
 
-def find_user(container: Container, wanted: str) -> User:
+def find_user(container: Container, wanted: str) -> ProcessUser:
     """Look a user up in the running container's files. Raises InvalidArgument, NotRunning."""
-    root = process_root(container.state.pid)
+    root = open_process_root(container.state.pid)
     if root is None:
         raise NotRunning(container.id)
     try:

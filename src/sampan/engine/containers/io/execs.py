@@ -13,7 +13,14 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from sampan.engine.containers.io.exec_process import find_user, make_process
-from sampan.engine.containers.io.session import DEFAULT, Ready, Session, framed, parse, unframed
+from sampan.engine.containers.io.session import (
+    DEFAULT,
+    ProcessSession,
+    Ready,
+    add_frame,
+    make_unframer,
+    parse_detach_keys,
+)
 from sampan.engine.containers.live import NotRunning
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
@@ -22,8 +29,8 @@ from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import ContainerId, ExecId, random_id
 from sampan.lib.spans import span
 from sampan.runtime.exec_task import ExecTask
-from sampan.runtime.facts import HostFacts
 from sampan.runtime.monitor.control import MonitorGone
+from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.task_spec import ExecSpec, LaunchFailed
 from sampan.wire.execs import ExecCreate, ExecInspect, ExecProcess, ExecStart
 from sampan.wire.stdcopy import Demultiplexer, Stream, frame
@@ -84,7 +91,7 @@ class _Exec:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Execs(ContainerVerb):
-    facts: HostFacts
+    facts: HostLimits
     _execs: dict[str, _Exec] = field(default_factory=dict, init=False)
 
     # --- create -----------------------------------------------------------------------------------
@@ -98,7 +105,7 @@ class Execs(ContainerVerb):
             task.expect_exec()  # clients start what they create, some milliseconds later
         if request.User:  # it may be gone by the start, but most mistakes are told in time
             await self.workers.run(find_user, container, request.User)
-        keys = parse(request.DetachKeys or DEFAULT)
+        keys = parse_detach_keys(request.DetachKeys or DEFAULT)
         made = _Exec(ExecId(random_id()), container.id, request, keys, container.state.started_ns)
         if request.ConsoleSize and request.Tty:
             made.console_size = (request.ConsoleSize[0], request.ConsoleSize[1])
@@ -147,7 +154,7 @@ class Execs(ContainerVerb):
 
     # --- start ------------------------------------------------------------------------------------
 
-    async def start(self, exec_id: str, request: ExecStart) -> Session | None:
+    async def start(self, exec_id: str, request: ExecStart) -> ProcessSession | None:
         """Run an exec and return its session; None if it is detached.
 
         Raises NoSuchExec, Conflict (already started), ExecFailed (missing program; inspect then
@@ -179,7 +186,7 @@ class Execs(ContainerVerb):
         if request.Detach:
             await this.task.stream.aclose()
             return None
-        return Session(
+        return ProcessSession(
             Ready(this.task.stream),
             tty=this.config.Tty,
             stdin=this.config.AttachStdin,
@@ -305,10 +312,10 @@ def _choose_converter(*, terminal: bool, raw: bool) -> Callable[[bytes], bytes] 
     """Return a converter if the client wants `raw` or framed output and gets the other."""
     if terminal == raw:
         return None
-    return unframed() if raw else framed
+    return make_unframer() if raw else add_frame
 
 
-async def _end_late(this: _Exec, starting: asyncio.Task[Session | None]) -> None:
+async def _end_late(this: _Exec, starting: "asyncio.Task[ProcessSession | None]") -> None:
     """Kill a probe that timed out before its process existed, once it does."""
     with suppress(SampanError):
         session = await starting

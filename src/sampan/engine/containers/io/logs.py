@@ -16,8 +16,8 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import dataclass
 from sampan.logs import reader
-from sampan.logs.journal import Journal
-from sampan.logs.jsonfile import Record
+from sampan.logs.journal import JournalReader
+from sampan.logs.jsonfile import JsonLogRecord
 from sampan.wire.stdcopy import HEADER, Stream
 
 JOURNALD = "journald"
@@ -30,7 +30,7 @@ class NotReadable(Unsupported):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LogOptions:
+class LogSelection:
     """`tail` None means all; times in nanoseconds, 0 for no bound."""
 
     stdout: bool = True
@@ -45,9 +45,9 @@ class LogOptions:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class LogReading(ContainerVerb):
-    journal: Journal
+    journal: JournalReader
 
-    def open(self, text: str, options: LogOptions) -> tuple[bool, AsyncIterator[bytes]]:
+    def open(self, text: str, options: LogSelection) -> tuple[bool, AsyncIterator[bytes]]:
         """Return whether the log is raw (of a terminal) or framed, and its chunks.
 
         Raises NoSuchContainer, InvalidArgument (no stream chosen) and NotReadable at once.
@@ -62,8 +62,8 @@ class LogReading(ContainerVerb):
         return container.config.Tty, self.read(container, options)
 
     async def records(
-        self, container: Container, options: LogOptions
-    ) -> AsyncGenerator[list[Record], None]:
+        self, container: Container, options: LogSelection
+    ) -> AsyncGenerator[list[JsonLogRecord], None]:
         """Yield the container's log in batches of records. Raises NotReadable."""
         if container.host.LogConfig.Type == JOURNALD:
             self.journal.check()
@@ -81,7 +81,7 @@ class LogReading(ContainerVerb):
         while batch := await self.workers.run(next, batches, None):
             yield batch
 
-    async def read(self, container: Container, options: LogOptions) -> AsyncIterator[bytes]:
+    async def read(self, container: Container, options: LogSelection) -> AsyncIterator[bytes]:
         """Yield the container's log as clients get it; nothing if its driver keeps none."""
         render = _Renderer(options, tty=container.config.Tty)
         in_journal = container.host.LogConfig.Type == JOURNALD
@@ -104,8 +104,8 @@ class LogReading(ContainerVerb):
             yield chunk
 
     async def _follow(
-        self, container: Container, path: Path, options: LogOptions
-    ) -> AsyncIterator[list[Record]]:
+        self, container: Container, path: Path, options: LogSelection
+    ) -> AsyncIterator[list[JsonLogRecord]]:
         end = self._watch_end(container)
         try:
             async for records in reader.follow(
@@ -122,8 +122,8 @@ class LogReading(ContainerVerb):
             end.cancel()
 
     async def _read_journal(
-        self, container: Container, options: LogOptions
-    ) -> AsyncIterator[list[Record]]:
+        self, container: Container, options: LogSelection
+    ) -> AsyncIterator[list[JsonLogRecord]]:
         end = self._watch_end(container) if options.follow else None
         try:
             async with aclosing(
@@ -151,7 +151,7 @@ class LogReading(ContainerVerb):
         return asyncio.ensure_future(task.wait())
 
 
-def _read_stored(path: Path, options: LogOptions) -> Iterator[list[Record]]:
+def _read_stored(path: Path, options: LogSelection) -> Iterator[list[JsonLogRecord]]:
     return reader.read(
         path,
         tail=options.tail,
@@ -168,16 +168,16 @@ class _Renderer:
     A line of several records has them once, at its beginning.
     """
 
-    def __init__(self, options: LogOptions, *, tty: bool) -> None:
+    def __init__(self, options: LogSelection, *, tty: bool) -> None:
         self._options = options
         self._tty = tty
         self._inside: dict[str, bool] = {}  # of a line, by stream
 
-    def render_next(self, batches: Iterator[list[Record]]) -> bytes:
+    def render_next(self, batches: Iterator[list[JsonLogRecord]]) -> bytes:
         """Render the next batch; return b"" at the end."""
         return self.batch(next(batches, []))
 
-    def batch(self, records: list[Record]) -> bytes:
+    def batch(self, records: list[JsonLogRecord]) -> bytes:
         if self._options.details or self._options.timestamps:
             lines = [self._add_head(record) for record in records]
         else:
@@ -189,7 +189,7 @@ class _Renderer:
             parts += (HEADER.pack(STREAMS[record.stream], len(line)), line)
         return b"".join(parts)
 
-    def _add_head(self, record: Record) -> bytes:
+    def _add_head(self, record: JsonLogRecord) -> bytes:
         line = record.line
         inside = self._inside.get(record.stream, False)
         self._inside[record.stream] = record.goes_on
@@ -202,7 +202,7 @@ class _Renderer:
         return line
 
 
-def _render_details(record: Record) -> bytes:
+def _render_details(record: JsonLogRecord) -> bytes:
     """Join a record's attributes as URL-escaped `key=value` pairs, sorted by key."""
     attrs = record.attrs or {}
     return ",".join(f"{quote_plus(key)}={quote_plus(attrs[key])}" for key in sorted(attrs)).encode()

@@ -18,17 +18,17 @@ from functools import partial
 from pathlib import Path
 
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.run.etc_files import etc_paths
-from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
 from sampan.engine.containers.run.rootfs import RootFilesystems
-from sampan.engine.containers.run.shifted_volumes import ShiftedVolumes
+from sampan.engine.containers.spec.etc_files import find_etc_paths
+from sampan.engine.containers.spec.shifted_volumes import ShiftedVolumes
+from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import NotFound
 from sampan.lib.dataclass import dataclass, replace
-from sampan.linux.acting import acting_as
 from sampan.linux.beneath import bind_beneath, open_beneath
+from sampan.linux.file_owner import act_as
 from sampan.linux.mounts import bind, unmount
-from sampan.runtime.placeholders import lay
+from sampan.runtime.placeholders import create_placeholders
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -40,7 +40,7 @@ class RootViews(ContainerVerb):
     @asynccontextmanager
     async def open(self, container: Container, *, writing: bool = False) -> AsyncIterator[Path]:
         """Yield a path of the host under which the container's files and mounts lie."""
-        held = process_root(container.state.pid) if container.state.pid else None
+        held = open_process_root(container.state.pid) if container.state.pid else None
         if held is not None:
             try:
                 yield Path(f"/proc/self/fd/{held}")
@@ -63,20 +63,20 @@ class RootViews(ContainerVerb):
         if userns and self.volumes:
             shown = self.volumes.shown(userns, pins)
             container = replace(container, mounts=tuple(map(shown, container.mounts)))
-        with acting_as(userns.ids.root if userns else None):
-            lay(root)  # before its first run, too
+        with act_as(userns.ids.root if userns else None):
+            create_placeholders(root)  # before its first run, too
             return _mount_view(container, files, root)
 
     def _list_network_files(self, container: Container) -> list[MountPoint]:
         """Return binds for hosts, hostname and resolv.conf; none if the network's owner is gone."""
         try:
-            found = etc_paths(container, self.registry, self.paths)
+            found = find_etc_paths(container, self.registry, self.paths)
         except NotFound:
             return []
         return [MountPoint("bind", place, source=str(source)) for source, place in found]
 
 
-def process_root(pid: int) -> int | None:
+def open_process_root(pid: int) -> int | None:
     """Open the root directory of a container's process; return None if it has ended.
 
     The pid may belong to another process by now, so the host's own root is never returned.

@@ -1,9 +1,9 @@
 """A client's conversation with a process: output to it, input from it, half-close, detach keys.
 
 The monitor frames the output already (8-byte headers unless there is a terminal), so a session only
-pumps bytes, unless the client wants the other form of it. Reading ends with `b""`
-when the process's output is over or the client detached. The stream may come later than the
-session: a client that attached before the start waits here, and so does what it types.
+pumps bytes, unless the client wants the other form (`add_frame`, `make_unframer`). Reading ends
+with `b""` when the process's output is over or the client detached. The stream may come later than
+the session: a client that attached before the start waits here, and so does what it types.
 """
 
 import asyncio
@@ -41,18 +41,18 @@ class Ready:
             await self._stream.aclose()
 
 
-def framed(data: bytes) -> bytes:
+def add_frame(data: bytes) -> bytes:
     """Wrap a terminal's output for a client that expects frames."""
     return frame(Stream.STDOUT, data)
 
 
-def unframed() -> Callable[[bytes], bytes]:
+def make_unframer() -> Callable[[bytes], bytes]:
     """Return a function that strips frame headers; it gives b"" until a frame is whole."""
     frames = Demultiplexer()
     return lambda data: b"".join(payload for _, payload in frames.feed(data))
 
 
-class Session:
+class ProcessSession:
     """One attached client. `tty` tells whether the output is raw (True) or framed.
 
     `replay` is sent first (stored logs); `keys` end the session without ending the process and
@@ -140,7 +140,7 @@ class InvalidDetachKeys(InvalidArgument):
         super().__init__(f"Invalid detach keys ({keys}) provided")
 
 
-def parse(keys: str) -> bytes:
+def parse_detach_keys(keys: str) -> bytes:
     """Turn keys such as `ctrl-a,x,DEL` into a terminal's bytes. Raises InvalidDetachKeys."""
     return bytes(_parse_key(word, keys) for word in keys.split(","))
 

@@ -6,25 +6,25 @@ The order is that of `docker run`, whose client asks for each step; the same hap
 events. A client that goes away before the start leaves a container that hasn't been started.
 """
 
-from sampan.engine.containers.create.create import Created, Creator
-from sampan.engine.containers.io.attach import Attacher, AttachOptions
-from sampan.engine.containers.io.session import Session
-from sampan.engine.containers.live import Outcome
-from sampan.engine.containers.run.start import Starter
+from sampan.engine.containers.create.create import CreatedContainer, Creator
+from sampan.engine.containers.io.attach import AttachOptions, ContainerAttacher
+from sampan.engine.containers.io.session import ProcessSession
+from sampan.engine.containers.live import WaitOutcome
+from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.wait import NEXT_EXIT, REMOVED, Ticket, Waiter
 from sampan.lib.dataclass import dataclass
 from sampan.wire.containers import CreateRequest
 
 
 @dataclass(frozen=True, slots=True)
-class AttendedRun:
+class AttachedRun:
     """A created container with its attached client; `session` is None without streams."""
 
-    created: Created
-    session: Session | None
+    created: CreatedContainer
+    session: ProcessSession | None
     removes_itself: bool
     _ticket: Ticket
-    _starter: Starter
+    _starter: ContainerStarter
 
     async def start(self) -> None:
         """Start the container; if that fails and it has `--rm`, wait for its removal first."""
@@ -35,7 +35,7 @@ class AttendedRun:
                 await self._ticket.result()
             raise
 
-    async def outcome(self) -> Outcome:
+    async def outcome(self) -> WaitOutcome:
         """Wait for the container's end, and with `--rm` for its removal."""
         return await self._ticket.result()
 
@@ -48,9 +48,9 @@ class AttendedRun:
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Attendance:
     creator: Creator
-    attacher: Attacher
+    attacher: ContainerAttacher
     waiter: Waiter
-    starter: Starter
+    starter: ContainerStarter
 
     async def make(
         self,
@@ -60,7 +60,7 @@ class Attendance:
         name: str | None = None,
         platform: str | None = None,
         read_only_below: bool = True,
-    ) -> AttendedRun:
+    ) -> AttachedRun:
         """Create a container and attach to it. The caller starts and closes the result."""
         created = await self.creator.create(
             request, name=name, platform=platform, read_only_below=read_only_below
@@ -69,4 +69,4 @@ class Attendance:
         session = await self.attacher.attach(created.id, options) if wants_streams else None
         removes_itself = request.HostConfig.AutoRemove
         ticket = self.waiter.register(created.id, REMOVED if removes_itself else NEXT_EXIT)
-        return AttendedRun(created, session, removes_itself, ticket, self.starter)
+        return AttachedRun(created, session, removes_itself, ticket, self.starter)

@@ -8,25 +8,30 @@ way round: the record counts. What a killed daemon did by half its successor und
 
 import logging
 
-from sampan.engine.containers.create.network_plan import endpoint_request, find_network
-from sampan.engine.containers.create.validate import container_of
-from sampan.engine.containers.record import Attachment, Container, with_network, without_network
+from sampan.engine.containers.create.network_plan import find_network, make_endpoint_request
+from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.record import (
+    Container,
+    NetworkMembership,
+    with_network,
+    without_network,
+)
 from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
-from sampan.engine.containers.run.etc_files import EtcFiles
 from sampan.engine.containers.run.networking import Networking
+from sampan.engine.containers.spec.etc_files import EtcFiles
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.log import fields
-from sampan.lib.workers import Workers
 from sampan.network.model import (
     HOST,
     NONE,
     EndpointRequest,
-    Network,
+    LocalNetwork,
     NoSuchNetwork,
     PublishedPort,
 )
-from sampan.network.service import NetworkService
+from sampan.network.service import NodeNetworking
 from sampan.wire.containers import EndpointSettings
 
 log = logging.getLogger(__name__)
@@ -37,7 +42,7 @@ class AlreadyConnected(Denied):
         super().__init__(f"endpoint with name {container} already exists in network {network}")
 
 
-class NotConnected(SampanError):
+class ContainerNotConnected(SampanError):
     """dockerd answers 500 for this one, with one more word if the container isn't running.
 
     Terraform's provider goes by that word.
@@ -51,7 +56,7 @@ class NotConnected(SampanError):
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Connections:
     registry: ContainerRegistry
-    service: NetworkService
+    service: NodeNetworking
     networking: Networking
     files: EtcFiles
     workers: Workers
@@ -82,9 +87,9 @@ class Connections:
                 if _asks_nothing(asked):  # other settings replace the earlier ones, as in dockerd
                     return
             _check_modes(container, network)
-            request = endpoint_request(network.id, asked, container.config, container.host)
+            request = make_endpoint_request(network.id, asked, container.config, container.host)
             await self.service.check(request)
-            attachment = Attachment(network.id, asked)
+            attachment = NetworkMembership(network.id, asked)
             if container.state.pid:
                 attachment, after = await self._join(container, network, attachment, request)
                 await self._refresh_files(container, after)
@@ -100,7 +105,7 @@ class Connections:
         async with self.registry.lock_in_time(container.id):
             if self.registry.get(container.id).state.pid:
                 raise NoSuchNetwork(network)
-            attachment = Attachment("", asked)
+            attachment = NetworkMembership("", asked)
             await self.registry.update(
                 container.id, lambda one: with_network(one, network, attachment)
             )
@@ -108,10 +113,10 @@ class Connections:
     async def _join(
         self,
         container: Container,
-        network: Network,
-        attachment: Attachment,
+        network: LocalNetwork,
+        attachment: NetworkMembership,
         request: EndpointRequest,
-    ) -> tuple[Attachment, Container]:
+    ) -> tuple[NetworkMembership, Container]:
         """Join a running container to a network, publish its ports if none are, and commit."""
         endpoint = await self.service.join(container.id, container.name, request, is_running=True)
         joined = replace(attachment, endpoint=endpoint)
@@ -154,7 +159,7 @@ class Connections:
             name = network.name if network else network_text
             attachment = container.networks.get(name)
             if attachment is None:
-                raise NotConnected(container, name)
+                raise ContainerNotConnected(container, name)
             if name == HOST and container.state.pid:
                 raise InvalidArgument(
                     "cannot disconnect container from host network - "
@@ -179,7 +184,7 @@ class Connections:
             log.warning(fields("container.hosts_not_written", id=after.id, why=error))
 
 
-def _check_modes(container: Container, network: Network) -> None:
+def _check_modes(container: Container, network: LocalNetwork) -> None:
     """Refuse a network that conflicts with the container's mode or its present networks."""
     mode = container.host.NetworkMode
     if network.name == HOST and mode != HOST:
@@ -187,7 +192,7 @@ def _check_modes(container: Container, network: Network) -> None:
             "cannot connect container to host network - "
             "container must be created in host network mode"
         )
-    if container_of(mode) is not None or (mode == HOST and network.name != HOST):
+    if parse_container_mode(mode) is not None or (mode == HOST and network.name != HOST):
         raise InvalidArgument(
             "container sharing network namespace with another container or host "
             "cannot be connected to any other network"

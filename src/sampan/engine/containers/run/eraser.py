@@ -12,7 +12,7 @@ from functools import partial
 
 from sampan.engine.containers import record
 from sampan.engine.containers.io.attach_hub import AttachHub
-from sampan.engine.containers.live import Outcome
+from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.rootfs import RootFilesystems
@@ -39,19 +39,19 @@ class Eraser(ContainerVerb):
 
     async def commit(self, container: Container, *, volumes: bool) -> None:
         """Delete the container's record; if that fails, mark it dead and tell its waiters."""
-        await self.registry.update_unsaved(container.id, record.removing)
+        await self.registry.update_unsaved(container.id, record.mark_removing)
         try:
             await self.volumes.disown(self._list_kept_volumes(container, volumes=volumes))
             await self.registry.remove(container.id)
         except Exception as error:
-            await self.registry.update_unsaved(container.id, record.removal_failed)
-            self.live.tell_removal(container.id, Outcome(container.state.exit_code, str(error)))
+            await self.registry.update_unsaved(container.id, record.mark_dead)
+            self.live.tell_removal(container.id, WaitOutcome(container.state.exit_code, str(error)))
             raise
 
     def tell(self, container: Container) -> None:
         """Announce the removal to event readers, waiters and attached clients."""
         self.publish(container, "destroy")
-        self.live.tell_removal(container.id, Outcome(container.state.exit_code))
+        self.live.tell_removal(container.id, WaitOutcome(container.state.exit_code))
         self.hub.dismiss(container.id)
 
     def _list_kept_volumes(self, container: Container, *, volumes: bool) -> list[str]:

@@ -17,34 +17,34 @@ import logging
 from functools import partial
 
 from sampan.engine.containers import record
-from sampan.engine.containers.live import Outcome
+from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.eraser import Eraser
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.run_resources import RunResources, together
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.lib.cleanup import shielded
+from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.lib.spans import span
-from sampan.runtime.restart import Decision
-from sampan.runtime.tasks import ExitStatus, Task
+from sampan.runtime.restart import RestartDecision
+from sampan.runtime.tasks import ContainerTask, ExitStatus
 
 log = logging.getLogger(__name__)
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Exits(ContainerVerb):
+class ExitHandler(ContainerVerb):
     resources: RunResources
     restarts: Restarts
     eraser: Eraser
     probes: HealthChecks
 
     async def handle(
-        self, identifier: ContainerId, task: Task | None, status: ExitStatus
-    ) -> Decision:
+        self, identifier: ContainerId, task: ContainerTask | None, status: ExitStatus
+    ) -> RestartDecision:
         """Commit the end of a run and release its resources; return the restart decision."""
         async with self.registry.lock(identifier):
             before = self.registry.get(identifier)
@@ -66,23 +66,23 @@ class Exits(ContainerVerb):
                 with span("end.network"):
                     await together(*ending)
             finally:
-                self.live.tell_exit(identifier, Outcome(status.code))
+                self.live.tell_exit(identifier, WaitOutcome(status.code))
             if auto_remove:
                 self.eraser.tell(after)
             with span("end.clean"):
                 await self.resources.release(before)
                 if task is not None and saved:
-                    await shielded(task.delete, what="delete task")
+                    await run_shielded(task.delete, what="delete task")
                 if auto_remove:
                     await self.eraser.clean(after, volumes=True)
         return decision
 
     async def _commit(
-        self, before: Container, status: ExitStatus, decision: Decision, *, unsaved: bool
+        self, before: Container, status: ExitStatus, decision: RestartDecision, *, unsaved: bool
     ) -> tuple[Container, bool]:
         """Record the exit. Return the new record, and False if it couldn't be saved."""
         change = partial(
-            record.exited,
+            record.mark_exited,
             exit_code=status.code,
             now_ns=status.exited_ns,
             oom_killed=status.oom_killed,
@@ -110,5 +110,5 @@ class Exits(ContainerVerb):
     def _publish_die(self, before: Container, after: Container, status: ExitStatus) -> None:
         if status.oom_killed and not status.oom_told:
             self.publish(after, "oom")
-        seconds = record.execution_seconds(before, now_ns=status.exited_ns)
+        seconds = record.count_run_seconds(before, now_ns=status.exited_ns)
         self.publish(after, "die", exitCode=str(status.code), execDuration=str(seconds))

@@ -18,14 +18,14 @@ from sampan.engine.containers.record import (
     HEALTH_UNHEALTHY,
     Container,
     HealthResult,
-    event_attributes,
+    make_event_attributes,
     with_health,
 )
 from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
 from sampan.engine.containers.run import health_rules as rules
 from sampan.engine.events import EventLog
 from sampan.errors import NotFound, NotModified, SampanError
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import HEALTH_ON_FAILURE
 from sampan.lib.log import fields
@@ -63,7 +63,7 @@ class HealthChecks:
 
     def watch(self, container: Container) -> None:
         """Begin to probe this run, if the container has a probe."""
-        probe = rules.probe_of(container.config.Healthcheck, container.config.Shell)
+        probe = rules.make_probe(container.config.Healthcheck, container.config.Shell)
         self.stop(container.id)
         if probe is not None and container.state.health is not None:
             loop = self._probe_forever(container.id, container.state.started_ns, probe)
@@ -105,7 +105,7 @@ class HealthChecks:
             text = rules.read_output(framed)
         except TimeoutError as error:
             printed = rules.read_output(getattr(error, "output", b""))
-            code, text = -1, rules.tell_timeout(probe.timeout_ns, printed)
+            code, text = -1, rules.describe_timeout(probe.timeout_ns, printed)
         except (SampanError, OSError) as error:  # missing program, too many open files
             code, text = -1, str(error)
         self.probes += 1
@@ -125,7 +125,7 @@ class HealthChecks:
         before = container.state.health
         if container.state.started_ns != started_ns or not container.state.running:
             return
-        health = rules.after(before, result, probe, started_ns=started_ns)
+        health = rules.apply_result(before, result, probe, started_ns=started_ns)
         changed = health.status != before.status
         store = self._registry.update if changed else self._registry.update_unsaved
         try:
@@ -142,7 +142,7 @@ class HealthChecks:
                 "container",
                 f"health_status: {health.status}",
                 container_id,
-                event_attributes(container),
+                make_event_attributes(container),
             )
         if health.status == HEALTH_UNHEALTHY:
             self._react(container)

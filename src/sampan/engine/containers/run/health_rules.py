@@ -17,8 +17,8 @@ from sampan.engine.containers.record import (
     HealthResult,
 )
 from sampan.lib.dataclass import dataclass
-from sampan.lib.goduration import format_duration
-from sampan.lib.gotime import NANOS
+from sampan.lib.go.goduration import format_duration
+from sampan.lib.go.gotime import NANOS
 from sampan.wire.containers import HealthConfig
 from sampan.wire.stdcopy import HEADER, Demultiplexer
 
@@ -44,7 +44,7 @@ class Probe:
     retries: int
 
 
-def probe_of(config: HealthConfig | None, shell: Sequence[str] | None) -> Probe | None:
+def make_probe(config: HealthConfig | None, shell: Sequence[str] | None) -> Probe | None:
     """Return the probe of a health configuration; None for none, `NONE` or an unknown kind.
 
     An image may say anything here, so durations below the minimum become the defaults.
@@ -76,7 +76,7 @@ def read_output(framed: bytes) -> str:
     return output[:KEPT_OUTPUT_BYTES].decode(errors="replace") + more
 
 
-def tell_timeout(limit_ns: int, output: str) -> str:
+def describe_timeout(limit_ns: int, output: str) -> str:
     text = f"Health check exceeded timeout ({format_duration(limit_ns)})"
     return f"{text}: {output}" if output else text
 
@@ -85,7 +85,7 @@ def _choose_duration(asked_ns: int, default_ns: int) -> int:
     return asked_ns if asked_ns >= MINIMUM_NS else default_ns
 
 
-def after(health: Health, result: HealthResult, probe: Probe, *, started_ns: int) -> Health:
+def apply_result(health: Health, result: HealthResult, probe: Probe, *, started_ns: int) -> Health:
     """Return the health after one more probe result."""
     log = (*health.log, result)[-KEPT_RESULTS:]
     if result.exit_code == 0:

@@ -12,17 +12,17 @@ Which networks a container is in was decided when it was created (`network_plan`
 import logging
 from collections.abc import Mapping
 
-from sampan.engine.containers.create.links import link_rules
+from sampan.engine.containers.create.links import make_link_rules
 from sampan.engine.containers.create.network_plan import (
-    endpoint_request,
     find_network,
+    make_endpoint_request,
 )
-from sampan.engine.containers.create.ports import port_requests
-from sampan.engine.containers.create.validate import container_of
-from sampan.engine.containers.record import Attachment, Container
+from sampan.engine.containers.create.ports import list_port_requests
+from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.record import Container, NetworkMembership
 from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
-from sampan.engine.containers.run.owners import find_network_owner
-from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
+from sampan.engine.containers.run.dependencies import find_network_owner
+from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.events import EventLog
 from sampan.errors import (
     Conflict,
@@ -36,19 +36,19 @@ from sampan.errors import (
 )
 from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.log import fields
-from sampan.network.endpoints import gateway_endpoint
+from sampan.network.endpoints import find_gateway_endpoint
 from sampan.network.model import (
     BRIDGE,
     HOST,
     NONE,
     NULL_DRIVER,
     OVERLAY,
-    Endpoint,
     NoSuchNetwork,
     PublishedPort,
+    SandboxEndpoint,
 )
 from sampan.network.ports.ruleset import LinkRule
-from sampan.network.service import NetworkService, NewSandbox
+from sampan.network.service import NewSandbox, NodeNetworking
 from sampan.wire.containers import HostSettings
 
 log = logging.getLogger(__name__)
@@ -70,11 +70,11 @@ class Connected:
 
     netns: str = ""
     sandbox: str = ""
-    networks: Mapping[str, Attachment] = field(default_factory=dict)
+    networks: Mapping[str, NetworkMembership] = field(default_factory=dict)
     ports: tuple[PublishedPort, ...] = ()
 
 
-def running_target(registry: ContainerRegistry, name: str, what: str) -> Container:
+def get_running_target(registry: ContainerRegistry, name: str, what: str) -> Container:
     """Return the running container of a mode `container:<name>`. Raises NotFound, Conflict."""
     target = registry.find(name)
     if target is None:
@@ -86,7 +86,7 @@ def running_target(registry: ContainerRegistry, name: str, what: str) -> Contain
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Networking:
-    service: NetworkService
+    service: NodeNetworking
     registry: ContainerRegistry
     events: EventLog
     remapping: Remapping = NO_REMAPPING
@@ -95,11 +95,11 @@ class Networking:
 
     async def connect(self, container: Container) -> Connected:
         """Make the sandbox, join every network, publish the ports; on failure nothing is left."""
-        name = container_of(container.host.NetworkMode)
+        name = parse_container_mode(container.host.NetworkMode)
         if name is not None:
             if self.registry.get(name).id == container.id:
                 raise Conflict("cannot join own network namespace")
-            target = running_target(self.registry, name, "network namespace")
+            target = get_running_target(self.registry, name, "network namespace")
             return Connected(netns=f"/proc/{target.state.pid}/ns/net")
         try:
             return await self._connect(container)
@@ -117,7 +117,7 @@ class Networking:
                 make=userns.make_netns if userns else None,
             )
             sandbox = str(self.service.sandbox_path(container.id))
-        networks: dict[str, Attachment] = {}
+        networks: dict[str, NetworkMembership] = {}
         for name, attachment in container.networks.items():
             joined = await self._join(container, name, attachment, unmade)
             if joined.endpoint is None:
@@ -130,7 +130,7 @@ class Networking:
                 container.id, dns=unmade.dns, sees_rules=unmade.sees_rules, make=unmade.make
             )
         ports = await self.publish(container, networks)
-        if self.service.links_need_leave:
+        if self.service.needs_link_rules:
             await self._allow_links(replace(container, networks=networks))
         for attachment in networks.values():
             if attachment.endpoint is not None:
@@ -148,13 +148,17 @@ class Networking:
                 owner = target and find_network_owner(target, self.registry.find)
                 if target and owner and container.id in {source.id, owner.id}:
                     found = rules.setdefault((source.id, owner.id), [])
-                    found += link_rules(source, target, owner)
+                    found += make_link_rules(source, target, owner)
         for (source_id, owner_id), opened in rules.items():
             await self.service.allow_link(source_id, owner_id, opened)
 
     async def _join(
-        self, container: Container, name: str, attachment: Attachment, unmade: NewSandbox | None
-    ) -> Attachment:
+        self,
+        container: Container,
+        name: str,
+        attachment: NetworkMembership,
+        unmade: NewSandbox | None,
+    ) -> NetworkMembership:
         """Join a network. An engine without a default bridge leaves the endpoint out."""
         try:
             return await self._join_by_id(
@@ -172,18 +176,18 @@ class Networking:
         self,
         container: Container,
         network: str,
-        attachment: Attachment,
+        attachment: NetworkMembership,
         unmade: NewSandbox | None,
-    ) -> Attachment:
-        request = endpoint_request(network, attachment.asked, container.config, container.host)
+    ) -> NetworkMembership:
+        request = make_endpoint_request(network, attachment.asked, container.config, container.host)
         endpoint = await self.service.join(container.id, container.name, request, sandbox=unmade)
         return replace(attachment, network_id=endpoint.network_id, endpoint=endpoint)
 
     async def publish(
-        self, container: Container, networks: Mapping[str, Attachment]
+        self, container: Container, networks: Mapping[str, NetworkMembership]
     ) -> tuple[PublishedPort, ...]:
         """Publish the container's ports through the one of `networks` that leads outside."""
-        wanted = list(port_requests(container.config, container.host))
+        wanted = list(list_port_requests(container.config, container.host))
         endpoint = find_outward_endpoint(
             [one.endpoint for one in networks.values() if one.endpoint]
         )
@@ -202,7 +206,7 @@ class Networking:
 
     async def disconnect(self, container: Container) -> None:
         """Remove the sandbox of a run, given the record from before its end. Idempotent."""
-        if container_of(container.host.NetworkMode) is not None:
+        if parse_container_mode(container.host.NetworkMode) is not None:
             return
         await self.service.destroy_sandbox(container.id)
         for attachment in container.networks.values():
@@ -211,14 +215,14 @@ class Networking:
 
     async def finish_restore(self) -> None:
         """Reopen the running containers' links, and remove the leftovers of all others."""
-        for container in self.registry.list() if self.service.links_need_leave else ():
+        for container in self.registry.list() if self.service.needs_link_rules else ():
             if container.state.pid and container.links:
                 await self._allow_links(container)
         await self.service.finish_restore()
 
     async def restore(self, container: Container) -> None:
         """Take up a container that kept running while there was no daemon. Raises NotFound."""
-        if container_of(container.host.NetworkMode) is not None:
+        if parse_container_mode(container.host.NetworkMode) is not None:
             return
         endpoints = [one.endpoint for one in container.networks.values() if one.endpoint]
         await self.service.restore(
@@ -229,7 +233,7 @@ class Networking:
             sees_rules=_can_change_rules(container.host),
         )
 
-    def tell(self, action: str, container: Container, attachment: Attachment) -> None:
+    def tell(self, action: str, container: Container, attachment: NetworkMembership) -> None:
         """Publish the `network` event of a container's connection or disconnection."""
         name = attachment.endpoint.network_name if attachment.endpoint else ""
         kind = {HOST: HOST, NONE: NULL_DRIVER}.get(name)
@@ -254,7 +258,7 @@ def _reword(error: SampanError, message: str) -> SampanError:
     return Internal(message, hint=error.hint)
 
 
-def find_outward_endpoint(endpoints: list[Endpoint]) -> Endpoint | None:
+def find_outward_endpoint(endpoints: list[SandboxEndpoint]) -> SandboxEndpoint | None:
     """Return the endpoint for published ports: the one with the gateway, else an overlay's."""
     overlay = next((endpoint for endpoint in endpoints if endpoint.driver == OVERLAY), None)
-    return gateway_endpoint(endpoints) or overlay
+    return find_gateway_endpoint(endpoints) or overlay

@@ -28,11 +28,11 @@ class Pauser(ContainerVerb):
             if container.state.paused:
                 raise Conflict(f"container {container.id} is already paused")
             task = self.live.task(container.id)
-            await self.registry.update(container.id, partial(record.paused, value=True))
+            await self.registry.update(container.id, partial(record.set_paused, value=True))
             try:
                 await task.pause()
             except BaseException as error:
-                await self.registry.update(container.id, partial(record.paused, value=False))
+                await self.registry.update(container.id, partial(record.set_paused, value=False))
                 if isinstance(error, MonitorGone):  # it ends just now
                     raise NotRunning(container.id) from error
                 raise
@@ -45,5 +45,5 @@ class Pauser(ContainerVerb):
             if not container.state.paused:
                 raise Conflict(f"container {container.id} is not paused")
             await self.live.task(container.id).resume()
-            await self.registry.update(container.id, partial(record.paused, value=False))
+            await self.registry.update(container.id, partial(record.set_paused, value=False))
         self.publish(container, "unpause")

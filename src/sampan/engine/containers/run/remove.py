@@ -16,8 +16,8 @@ from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, InvalidArgument, NotFound
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass, field
+from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.wire.filters import Filters, InvalidFilter
 
@@ -83,7 +83,7 @@ class Remover(ContainerVerb):
         self.restarts.call_off(container.id)
         with self.registry.leaving(container.id):
             try:
-                await self.registry.update(container.id, record.stop_asked)
+                await self.registry.update(container.id, record.mark_stop_requested)
             except NoSuchContainer:
                 return
             await self.stopper.end_by_force(container.id)

@@ -4,7 +4,7 @@ from functools import partial
 
 from sampan.engine.containers import record
 from sampan.engine.containers.create.names import InvalidName, check_name
-from sampan.engine.containers.registry import NameTaken
+from sampan.engine.containers.registry import ContainerNameTaken
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, InvalidArgument
@@ -28,9 +28,9 @@ class Renamer(ContainerVerb):
                 wanted = check_name(name)
                 with self.registry.reserved(wanted, before.id):
                     after = await self.registry.update(
-                        before.id, partial(record.renamed, name=wanted)
+                        before.id, partial(record.set_name, name=wanted)
                     )
-            except NameTaken as error:
+            except ContainerNameTaken as error:
                 raise Conflict(f"Error when allocating new name: {error.message}") from error
             except InvalidName as error:
                 raise InvalidArgument(f"Error when allocating new name: {error.message}") from error

@@ -7,10 +7,10 @@ timers of those that wait. In memory: after a daemon restart the delays begin an
 import asyncio
 
 from sampan.engine.containers.record import Container
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.runtime import restart
-from sampan.runtime.restart import Decision
+from sampan.runtime.restart import RestartDecision
 
 
 class Restarts:
@@ -19,9 +19,9 @@ class Restarts:
         self._waits: dict[ContainerId, asyncio.Event] = {}
         self._held: set[ContainerId] = set()
 
-    def decide(self, container: Container, *, exit_code: int, now_ns: int) -> Decision:
+    def decide(self, container: Container, *, exit_code: int, now_ns: int) -> RestartDecision:
         """Decide whether and when to restart a container, given its record from before the end."""
-        decision = restart.after_exit(
+        decision = restart.decide_after_exit(
             container.host.RestartPolicy,
             exit_code=exit_code,
             run_s=(now_ns - container.state.started_ns) / gotime.NANOS,

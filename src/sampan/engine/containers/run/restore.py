@@ -22,22 +22,22 @@ from sampan.engine.containers import record
 from sampan.engine.containers.create.image_mounts import ImageMounts
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.eraser import Eraser
-from sampan.engine.containers.run.exits import Exits
+from sampan.engine.containers.run.exits import ExitHandler
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.run.shm import SharedMemory
-from sampan.engine.containers.run.start import Starter
-from sampan.engine.containers.run.task_files import TaskFiles
+from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.update import Updater
+from sampan.engine.containers.spec.task import TaskFiles
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import NotFound, SampanError
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass, replace
+from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.runtime import restart
-from sampan.runtime.restart import Decision
-from sampan.runtime.tasks import ExitStatus, Task, TaskService
+from sampan.runtime.restart import RestartDecision
+from sampan.runtime.tasks import ContainerTask, ExitStatus, TaskService
 from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
@@ -45,16 +45,16 @@ log = logging.getLogger(__name__)
 REBOOTED = 137  # nobody saw the end: as if killed
 REACHED_AT_ONCE = 32
 
-Reached = Task | ExitStatus | BaseException | None
+Reached = ContainerTask | ExitStatus | BaseException | None
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Restorer(ContainerVerb):
     tasks: TaskService
     task_files: TaskFiles
-    exits: Exits
+    exits: ExitHandler
     eraser: Eraser
-    starter: Starter
+    starter: ContainerStarter
     networking: Networking
     rootfs: RootFilesystems
     shm: SharedMemory
@@ -65,7 +65,7 @@ class Restorer(ContainerVerb):
     async def restore(self) -> None:
         """Reconcile all containers with the machine. Call once, before clients are served."""
         running: set[ContainerId] = set()
-        starts: list[tuple[Container, Decision]] = []
+        starts: list[tuple[Container, RestartDecision]] = []
         await self.workers.run(self._remake_homes)
         for container in self.registry.list():
             if self._update_paths(container) is not container:
@@ -86,7 +86,7 @@ class Restorer(ContainerVerb):
         await self._discard_tasks(running)
         for container, _ in starts:  # all, before the first begins: each knows whom to wait for
             await self.registry.update_unsaved(
-                container.id, partial(record.restart_awaited, at_boot=True)
+                container.id, partial(record.mark_restarting, at_boot=True)
             )
         for container, decision in starts:
             work = self.starter.restart_after(container.id, decision.delay_s)
@@ -111,7 +111,7 @@ class Restorer(ContainerVerb):
         """Ask the monitors of an earlier daemon, many at once, for their task or exit status."""
         room = asyncio.Semaphore(REACHED_AT_ONCE)
 
-        async def reach(container: Container) -> Task | ExitStatus | None:
+        async def reach(container: Container) -> ContainerTask | ExitStatus | None:
             async with room:
                 return await self.tasks.adopt(container.id, self.task_files.spec(container))
 
@@ -126,11 +126,11 @@ class Restorer(ContainerVerb):
 
     async def _restore(
         self, container: Container, found: Reached, running: set[ContainerId]
-    ) -> Decision | None:
+    ) -> RestartDecision | None:
         """Adopt a container's run or handle its end; return whether to restart it."""
         if isinstance(found, BaseException):
             raise found
-        if isinstance(found, Task):
+        if isinstance(found, ContainerTask):
             if not await self._adopt(container, found):
                 return await self._restore_stopped(container)
             running.add(container.id)
@@ -148,7 +148,7 @@ class Restorer(ContainerVerb):
 
     # --- running ----------------------------------------------------------------------------------
 
-    async def _adopt(self, container: Container, task: Task) -> bool:
+    async def _adopt(self, container: Container, task: ContainerTask) -> bool:
         """Take over a running task; end it and return False if its start wasn't committed."""
         if not container.state.pid:
             # launched, but the start was never committed: nobody was told that it runs
@@ -174,7 +174,7 @@ class Restorer(ContainerVerb):
 
     async def _handle_end(
         self, container: Container, status: ExitStatus, *, seen: bool = True
-    ) -> Decision | None:
+    ) -> RestartDecision | None:
         """Handle a run that ended without a daemon; `seen` is False after a reboot."""
         spec = self.task_files.spec(container)
         if not container.state.pid and not container.state.restarting:
@@ -194,7 +194,7 @@ class Restorer(ContainerVerb):
         if container.auto_remove:
             await self.eraser.erase(container, volumes=True)
 
-    async def _restore_stopped(self, container: Container) -> Decision | None:
+    async def _restore_stopped(self, container: Container) -> RestartDecision | None:
         """Finish a stopped container's removal, or return its policy's decision at boot."""
         if container.id not in self.registry:  # gone with its start
             return None
@@ -203,7 +203,7 @@ class Restorer(ContainerVerb):
             return None
         decision = _decide_at_boot(container, was_running=container.state.restarting)
         if container.state.restarting and not decision.restart:
-            await self.registry.update(container.id, record.restart_given_up)
+            await self.registry.update(container.id, record.cancel_restart)
         return decision if container.state.started_ns else None
 
     # --- leftovers --------------------------------------------------------------------------------
@@ -246,8 +246,8 @@ def is_container_key(key: str) -> bool:
     return len(key) == 64 and all(digit in "0123456789abcdef" for digit in key)
 
 
-def _decide_at_boot(container: Container, *, was_running: bool) -> Decision:
-    return restart.at_daemon_start(
+def _decide_at_boot(container: Container, *, was_running: bool) -> RestartDecision:
+    return restart.decide_at_daemon_start(
         container.host.RestartPolicy,
         was_running=was_running,
         exit_code=container.state.exit_code,

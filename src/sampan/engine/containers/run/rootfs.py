@@ -21,11 +21,11 @@ from errno import EBUSY, EROFS
 from pathlib import Path
 
 from sampan.engine.containers.paths import ContainerPaths
+from sampan.lib.concurrency.locks import KeyedLocks
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.lib.ids import ContainerId
-from sampan.lib.locks import KeyedLocks
 from sampan.lib.log import fields
-from sampan.lib.workers import Workers
 from sampan.linux.mounts import make_writable, mount_all, unmount, unmount_below
 from sampan.oci.digest import ChainId
 from sampan.store.snapshots import SnapshotKey, Snapshotter

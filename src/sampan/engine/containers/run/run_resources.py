@@ -17,13 +17,13 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.networking import Connected, Networking
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.run.shm import SharedMemory, is_shareable
-from sampan.engine.containers.run.task_files import TaskFiles
 from sampan.engine.containers.run.volume_mounts import VolumeMounts
-from sampan.lib.cleanup import shielded
+from sampan.engine.containers.spec.task import TaskFiles
+from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.spans import span
 from sampan.linux.cgroup_mounts import HierarchyMounts
-from sampan.runtime.tasks import Task, TaskService
+from sampan.runtime.tasks import ContainerTask, TaskService
 
 log = logging.getLogger(__name__)
 
@@ -34,7 +34,7 @@ class Acquired:
 
     rootfs: Path
     connected: Connected
-    task: Task
+    task: ContainerTask
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -72,15 +72,15 @@ class RunResources:
 
     async def disconnect(self, container: Container) -> None:
         """Free a run's addresses, names and ports, given its record from before the end."""
-        await shielded(partial(self.networking.disconnect, container), what="disconnect")
+        await run_shielded(partial(self.networking.disconnect, container), what="disconnect")
 
     async def release(self, container: Container) -> None:
         """Release an ended run's mounts. Can be slow: unmounting the root writes its data back."""
         await asyncio.gather(
-            shielded(partial(self._release_rootfs, container), what="unmount the root"),
-            shielded(partial(self.volumes.release, container), what="release volumes"),
-            shielded(partial(self.shm.release, container), what="release /dev/shm"),
-            shielded(partial(self.images.release, container), what="release images"),
+            run_shielded(partial(self._release_rootfs, container), what="unmount the root"),
+            run_shielded(partial(self.volumes.release, container), what="release volumes"),
+            run_shielded(partial(self.shm.release, container), what="release /dev/shm"),
+            run_shielded(partial(self.images.release, container), what="release images"),
         )
 
     async def _release_rootfs(self, container: Container) -> None:
@@ -96,13 +96,13 @@ class RunResources:
     ) -> Any:  # of several kinds: `acquire` knows which
         with span(f"start.{what}"):
             got = await work
-        undo.push_async_callback(shielded, partial(give_back, container), what="undo a start")
+        undo.push_async_callback(run_shielded, partial(give_back, container), what="undo a start")
         return got
 
-    async def _get_task(self, undo: AsyncExitStack, container: Container) -> Task:
+    async def _get_task(self, undo: AsyncExitStack, container: Container) -> ContainerTask:
         with span("start.monitor"):
             task = await self.tasks.begin(self.task_files.spec(container))
-        undo.push_async_callback(shielded, task.end, what="undo a start")
+        undo.push_async_callback(run_shielded, task.end, what="undo a start")
         return task
 
 

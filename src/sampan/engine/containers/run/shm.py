@@ -8,11 +8,11 @@ from pathlib import Path
 
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
+from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
-from sampan.lib.workers import Workers
-from sampan.linux.mounts import Mount, mount_all, unmount
+from sampan.linux.mounts import KernelMount, mount_all, unmount
 
 SHAREABLE = "shareable"
 
@@ -50,7 +50,7 @@ class SharedMemory:
         uid, gid = own.ids.root if own else (0, 0)
         size = f"size={container.host.ShmSize}"
         options = ("nosuid", "nodev", "noexec", "mode=1777", size, f"uid={uid}", f"gid={gid}")
-        mount_all([Mount("tmpfs", "shm", options)], target)
+        mount_all([KernelMount("tmpfs", "shm", options)], target)
 
 
 def _unmount(target: Path) -> None:

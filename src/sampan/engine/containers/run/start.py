@@ -16,14 +16,14 @@ from functools import partial
 from sampan.engine.containers import record
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.run import owners
-from sampan.engine.containers.run.bundle import Bundles
+from sampan.engine.containers.run import dependencies
 from sampan.engine.containers.run.eraser import Eraser
-from sampan.engine.containers.run.exits import Exits
+from sampan.engine.containers.run.exits import ExitHandler
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.run_resources import Acquired, RunResources
 from sampan.engine.containers.run.starts import StillStarting
+from sampan.engine.containers.spec.bundle import BundleWriter
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import (
     Conflict,
@@ -33,14 +33,14 @@ from sampan.errors import (
     SampanError,
     SystemFailed,
 )
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.lib.spans import span
 from sampan.network.overlay.attacher import NoPlace
-from sampan.runtime.restart import Decision
-from sampan.runtime.tasks import LaunchFailed, Task
+from sampan.runtime.restart import RestartDecision
+from sampan.runtime.tasks import ContainerTask, LaunchFailed
 
 log = logging.getLogger(__name__)
 
@@ -49,16 +49,16 @@ MANAGER_COMES_S = 1.0  # before a manager is asked again for an address
 OWNER_BEGINS_S = 1.0  # in which the start of a container that is needed may be asked for, too
 
 
-class CommandFailed(InvalidArgument):
+class CommandNotStarted(InvalidArgument):
     """The command isn't there (127) or can't be invoked (126)."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Starter(ContainerVerb):
+class ContainerStarter(ContainerVerb):
     hub: AttachHub
     resources: RunResources
-    bundles: Bundles
-    exits: Exits
+    bundles: BundleWriter
+    exits: ExitHandler
     eraser: Eraser
     restarts: Restarts
     probes: HealthChecks
@@ -79,7 +79,7 @@ class Starter(ContainerVerb):
                 container = self.registry.get(identifier)
                 _check_startable(container)
                 await self._await_owners(container)
-                await self._launch(record.start_asked(container), by_user=True)
+                await self._launch(record.mark_start_requested(container), by_user=True)
 
     async def _await_owners(self, container: Container) -> None:
         """Wait briefly for the containers that this one needs: clients start them in any order."""
@@ -95,11 +95,11 @@ class Starter(ContainerVerb):
 
     def _list_missing_owners(self, container: Container) -> Collection[Container]:
         try:
-            return owners.missing(container, self.registry.find)
+            return dependencies.list_missing_owners(container, self.registry.find)
         except InvalidArgument:  # a name for several: the start will say so
             return ()
 
-    async def _restart_by_policy(self, identifier: ContainerId) -> Decision | None:
+    async def _restart_by_policy(self, identifier: ContainerId) -> RestartDecision | None:
         """Start a container that no user waits for. Return when to try again if that failed.
 
         Do nothing if a user stopped or started it meanwhile: then it isn't restarting any more.
@@ -115,14 +115,14 @@ class Starter(ContainerVerb):
                     return await self._plan_retry(container, error)
         return None
 
-    async def _plan_retry(self, before: Container, error: SampanError) -> Decision:
+    async def _plan_retry(self, before: Container, error: SampanError) -> RestartDecision:
         """Count a failed start as a run that ended at once: the policy decides what follows."""
         identifier, attempts = before.id, 0
         container = self.registry.get(identifier)
         if self._awaits_owners(identifier):  # one ended again just now
-            decision = Decision(True, 0.0, "awaits another container")
+            decision = RestartDecision(True, 0.0, "awaits another container")
         elif isinstance(error, NoPlace):
-            decision = Decision(True, MANAGER_COMES_S, "awaits a manager of the swarm")
+            decision = RestartDecision(True, MANAGER_COMES_S, "awaits a manager of the swarm")
         else:
             attempts = 1
             decision = self.restarts.decide(
@@ -140,7 +140,7 @@ class Starter(ContainerVerb):
         )
         if decision.restart:
             await self.registry.update_unsaved(
-                identifier, partial(record.restart_awaited, attempts=attempts)
+                identifier, partial(record.mark_restarting, attempts=attempts)
             )
         return decision
 
@@ -167,7 +167,7 @@ class Starter(ContainerVerb):
             with span("start.launch"):
                 pid = await acquired.task.launch()
         change = partial(
-            record.started,
+            record.mark_started,
             pid=pid,
             now_ns=acquired.task.started_ns or gotime.now_ns(),
             config=run.config,
@@ -185,7 +185,7 @@ class Starter(ContainerVerb):
         """Record a failed start, apply AutoRemove, and return the error for the client."""
         told, code = _explain(error)
         text = told.message if isinstance(told, SampanError) else str(told)
-        change = partial(record.start_failed, error=text, exit_code=code)
+        change = partial(record.mark_start_failed, error=text, exit_code=code)
         try:
             after = await self.registry.update(container.id, change)
         except Exception:  # the disk is full, say: the client must learn the first error
@@ -197,14 +197,14 @@ class Starter(ContainerVerb):
 
     # --- the run ----------------------------------------------------------------------------------
 
-    def follow(self, container: Container, task: Task) -> None:
+    def follow(self, container: Container, task: ContainerTask) -> None:
         """Begin to watch a run: its health, its end, and what its policy says then."""
         task.on_oom = lambda: self.publish(self.registry.find(container.id), "oom")
         self.live.put_task(container.id, task)
         self.probes.watch(container)
         self.background.spawn(self._follow(container.id, task), what=f"run {container.id}")
 
-    async def _follow(self, identifier: ContainerId, task: Task) -> None:
+    async def _follow(self, identifier: ContainerId, task: ContainerTask) -> None:
         status = await task.wait()
         handling = self.exits.handle(identifier, task, status)
         decision = await self.background.finish(handling, what=f"end of {identifier}")
@@ -216,7 +216,7 @@ class Starter(ContainerVerb):
 
         Containers whose namespaces this one shares come first.
         """
-        decision: Decision | None = Decision(True, delay_s, "")
+        decision: RestartDecision | None = RestartDecision(True, delay_s, "")
         while decision and decision.restart:
             if not await self.restarts.pause(identifier, decision.delay_s):
                 return
@@ -256,5 +256,5 @@ def _explain(error: Exception) -> tuple[Exception, int]:
     if not isinstance(error, LaunchFailed):
         return error, FAILED
     message = f"failed to create task for container: {error.message}"
-    kind = CommandFailed if error.exit_code in {126, 127} else Internal
+    kind = CommandNotStarted if error.exit_code in {126, 127} else Internal
     return kind(message, hint=error.hint), error.exit_code

@@ -12,12 +12,12 @@ from contextlib import suppress
 from functools import partial
 
 from sampan.engine.containers import record
-from sampan.engine.containers.live import Outcome
+from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import PATIENCE_S
-from sampan.engine.containers.run.owners import group_to_stop, map_dependencies
+from sampan.engine.containers.run.dependencies import group_to_stop, map_dependencies
 from sampan.engine.containers.run.restart_policy import Restarts
-from sampan.engine.containers.run.start import Starter
+from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, Internal, NotModified, Unavailable
 from sampan.lib.dataclass import dataclass
@@ -41,7 +41,7 @@ class Stopper(ContainerVerb):
     """`timeout_s`: from the stop signal to SIGKILL, for containers that don't set it themselves."""
 
     restarts: Restarts
-    starter: Starter
+    starter: ContainerStarter
     timeout_s: int = 10
 
     async def stop(
@@ -54,8 +54,8 @@ class Stopper(ContainerVerb):
         container = await self.wait_settled(text)
         if not container.state.running:
             raise NotModified(f"container {container.id} is already stopped")
-        number = parse_signal(signal_name) if signal_name else stop_signal(container)
-        await self.registry.update(container.id, record.stop_asked)
+        number = parse_signal(signal_name) if signal_name else choose_stop_signal(container)
+        await self.registry.update(container.id, record.mark_stop_requested)
         await self._end(container.id, number, self._choose_timeout_s(container, timeout_s))
         self._publish(container.id, "stop")
 
@@ -65,8 +65,8 @@ class Stopper(ContainerVerb):
         container = await self.wait_settled(text)
         if not container.state.running:
             raise CannotKill(text, f"container {container.id} is not running")
-        if number in {signal.SIGKILL, signal.SIGTERM, stop_signal(container)}:
-            await self.registry.update(container.id, record.stop_asked)
+        if number in {signal.SIGKILL, signal.SIGTERM, choose_stop_signal(container)}:
+            await self.registry.update(container.id, record.mark_stop_requested)
         if number == signal.SIGKILL:
             await self.end_by_force(container.id)
             return
@@ -79,7 +79,7 @@ class Stopper(ContainerVerb):
     ) -> None:
         """Stop, if it runs, and start; AutoRemove and policies don't act in between."""
         container = await self.wait_settled(text)
-        number = parse_signal(signal_name) if signal_name else stop_signal(container)
+        number = parse_signal(signal_name) if signal_name else choose_stop_signal(container)
         self.restarts.hold(container.id)
         try:
             if container.state.running:
@@ -112,7 +112,7 @@ class Stopper(ContainerVerb):
         ) -> None:
             if users:
                 await asyncio.wait(users)
-            await self._end(one.id, stop_signal(one), limit_s)
+            await self._end(one.id, choose_stop_signal(one), limit_s)
 
         longest_s = 0.0
         for group in group_to_stop(running, self.registry.find):
@@ -174,7 +174,7 @@ class Stopper(ContainerVerb):
         async with self.registry.lock(identifier):
             container = self.registry.get(identifier)
             if container.state.restarting:
-                await self.registry.update(identifier, record.restart_given_up)
+                await self.registry.update(identifier, record.cancel_restart)
 
     async def _send(self, container: Container, number: int) -> None:
         """Send a signal and publish `kill`; ignore a process that has just ended."""
@@ -190,7 +190,7 @@ class Stopper(ContainerVerb):
             await self.live.task(container.id).resume()
         except (Conflict, Unavailable):
             return
-        await self.registry.update_unsaved(container.id, partial(record.paused, value=False))
+        await self.registry.update_unsaved(container.id, partial(record.set_paused, value=False))
         self._publish(container.id, "unpause")
 
     def _choose_timeout_s(self, container: Container, asked: int | None) -> float | None:
@@ -203,7 +203,7 @@ class Stopper(ContainerVerb):
         self.publish(self.registry.find(identifier), action, **extra)
 
 
-def stop_signal(container: Container) -> int:
+def choose_stop_signal(container: Container) -> int:
     """Return the container's stop signal; SIGTERM if its image names an unknown one."""
     try:
         return parse_signal(container.config.StopSignal or "SIGTERM")
@@ -211,7 +211,7 @@ def stop_signal(container: Container) -> int:
         return int(signal.SIGTERM)
 
 
-async def _ends_within(ended: asyncio.Future[Outcome], timeout_s: float | None) -> bool:
+async def _ends_within(ended: asyncio.Future[WaitOutcome], timeout_s: float | None) -> bool:
     """Wait for `ended`; return whether it came within the timeout."""
     done, _ = await asyncio.wait({ended}, timeout=timeout_s)
     return bool(done)

@@ -17,12 +17,13 @@ from sampan.engine.containers.record import Container, with_host
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, SampanError
 from sampan.lib.dataclass import dataclass
-from sampan.linux.cgroups import CgroupLayout, DeviceLimit, Limits
-from sampan.runtime import limits, restart
-from sampan.runtime.devices import BLOCK_IO_FIELDS, block_io_limits
-from sampan.runtime.facts import HostFacts
-from sampan.runtime.scope_limits import tell_systemd
-from sampan.runtime.supported_limits import discard
+from sampan.linux.cgroups import CgroupLayout, CgroupLimits, DeviceLimit
+from sampan.runtime import restart
+from sampan.runtime.spec import limits
+from sampan.runtime.spec.devices import BLOCK_IO_FIELDS, build_block_io_limits
+from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.scope_limits import tell_systemd
+from sampan.runtime.spec.supported_limits import discard
 from sampan.wire.container_views import UpdateRequest
 from sampan.wire.containers import HostSettings, Resources
 
@@ -49,7 +50,7 @@ class CannotUpdate(Conflict):
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Updater(ContainerVerb):
     layout: CgroupLayout
-    facts: HostFacts
+    facts: HostLimits
 
     async def update(self, text: str, request: UpdateRequest) -> Sequence[str]:
         """Change a container's limits and restart policy; return warnings.
@@ -107,8 +108,8 @@ class Updater(ContainerVerb):
         return host, warnings
 
     async def _apply(self, container: Container, before: HostSettings, after: HostSettings) -> None:
-        wanted = changed_limits(before, after)
-        if wanted == Limits():
+        wanted = diff_limits(before, after)
+        if wanted == CgroupLimits():
             return
         group = self.live.task(container.id).spec.cgroup_path
         try:
@@ -165,7 +166,7 @@ def _drop_lone_swap(request: UpdateRequest) -> UpdateRequest:
     return msgspec.structs.replace(request, MemorySwap=0) if not request.Memory else request
 
 
-def changed_limits(before: Resources, after: Resources) -> Limits:
+def diff_limits(before: Resources, after: Resources) -> CgroupLimits:
     """Return the limits to write to the kernel: both halves of a pair, -1 for a lifted one."""
 
     def changed(*names: str) -> bool:
@@ -174,9 +175,13 @@ def changed_limits(before: Resources, after: Resources) -> Limits:
     def if_changed(name: str) -> Any:
         return getattr(after, name) if changed(name) else None
 
-    cpu = limits.cpu_quota(after) if changed("NanoCpus", "CpuQuota", "CpuPeriod") else (None, None)
+    cpu = (
+        limits.compute_cpu_quota(after)
+        if changed("NanoCpus", "CpuQuota", "CpuPeriod")
+        else (None, None)
+    )
     memory = changed("Memory", "MemorySwap")
-    return Limits(
+    return CgroupLimits(
         memory_bytes=(after.Memory or None) if memory else None,
         memory_swap_bytes=(after.MemorySwap or None) if memory else None,
         memory_reservation_bytes=if_changed("MemoryReservation"),
@@ -201,11 +206,11 @@ def _list_changed_devices(before: Resources, after: Resources) -> Iterator[Devic
     emptied = {
         name: getattr(before, name) for name in BLOCK_IO_FIELDS.values() if not getattr(after, name)
     }
-    for name, devices in block_io_limits(Resources(**emptied)).items():
+    for name, devices in build_block_io_limits(Resources(**emptied)).items():
         for device in devices:
             yield DeviceLimit(_KINDS[name], device["major"], device["minor"], 0)
-    known = block_io_limits(before) if block_io_limits(after) else {}
-    for name, devices in block_io_limits(after).items():
+    known = build_block_io_limits(before) if build_block_io_limits(after) else {}
+    for name, devices in build_block_io_limits(after).items():
         for device in devices:
             if device not in known.get(name, ()):
                 value = device.get("rate", device.get("weight", 0))

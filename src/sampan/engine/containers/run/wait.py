@@ -6,7 +6,7 @@ at once whether the container exists, the ticket's `result` blocks.
 
 import asyncio
 
-from sampan.engine.containers.live import Outcome
+from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
@@ -27,9 +27,9 @@ class InvalidCondition(InvalidArgument):
 class Ticket:
     """One wait. `cancel` when the client goes away."""
 
-    _future: asyncio.Future[Outcome]
+    _future: asyncio.Future[WaitOutcome]
 
-    async def result(self) -> Outcome:
+    async def result(self) -> WaitOutcome:
         return await asyncio.shield(self._future)
 
     def cancel(self) -> None:
@@ -48,13 +48,13 @@ class Waiter(ContainerVerb):
             return Ticket(self.live.wait_for_exit(container.id))
         if container.id in self.live.starts:
             return Ticket(asyncio.ensure_future(self._wait_through_start(container.id)))
-        done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        done.set_result(Outcome(container.state.exit_code))
+        done: asyncio.Future[WaitOutcome] = asyncio.get_running_loop().create_future()
+        done.set_result(WaitOutcome(container.state.exit_code))
         return Ticket(done)
 
-    async def _wait_through_start(self, identifier: ContainerId) -> Outcome:
+    async def _wait_through_start(self, identifier: ContainerId) -> WaitOutcome:
         """Wait for a start underway; return the outcome of its run or of its failure."""
         container = await self.live.starts.wait_settled(self.registry, identifier)
         if container.state.running:
             return await self.live.wait_for_exit(identifier)
-        return Outcome(container.state.exit_code)
+        return WaitOutcome(container.state.exit_code)

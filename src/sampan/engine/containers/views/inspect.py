@@ -6,20 +6,20 @@ from typing import Any
 import msgspec
 
 from sampan.engine.containers.create import ports
-from sampan.engine.containers.create.links import link_view
-from sampan.engine.containers.record import Container, State
-from sampan.engine.containers.run.owners import find_network_owner
+from sampan.engine.containers.create.links import describe_link
+from sampan.engine.containers.record import Container, RunState
+from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.containers.views.parts import health_view, mount_views, network_views
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import NotFound
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
-from sampan.logs.drivers import shows_file
+from sampan.logs.drivers import is_file_shown
 from sampan.network.model import BRIDGE
-from sampan.runtime import apparmor, security_options
+from sampan.runtime.spec import apparmor, security_options
 from sampan.store.images import ImageStore
 from sampan.wire.container_views import (
     ContainerInspect,
@@ -77,7 +77,7 @@ class Inspector(ContainerVerb):
             ResolvConfPath=str(self.paths.resolv_conf(files_of)) if has_files else "",
             HostnamePath=str(self.paths.hostname(files_of)) if has_files else "",
             HostsPath=str(self.paths.hosts(files_of)) if has_files else "",
-            LogPath=container.log_path if has_files and shows_file(log_driver) else "",
+            LogPath=container.log_path if has_files and is_file_shown(log_driver) else "",
             Name=f"/{container.name}",
             RestartCount=container.restart_count,
             Driver=container.driver,
@@ -102,7 +102,7 @@ class Inspector(ContainerVerb):
         for link in container.links:
             target = self.registry.find(link.container_id)
             if target is not None:
-                found.append(link_view(container, target, link.alias))
+                found.append(describe_link(container, target, link.alias))
         return found or None
 
     def _read_stored(self, container: Container) -> dict[str, Any]:
@@ -130,7 +130,7 @@ class Inspector(ContainerVerb):
         )
 
 
-def state_view(state: State) -> StateView:
+def state_view(state: RunState) -> StateView:
     return StateView(
         Status=state.status,
         Running=state.running,
@@ -151,11 +151,11 @@ def network_settings(container: Container) -> NetworkSettingsView:
     networks = network_views(container)
     bridge = networks.get(BRIDGE, EndpointSettings())
     connected = any(one.endpoint and one.endpoint.interface for one in container.networks.values())
-    declared = ports.exposed(container.config, container.host) if connected else []
+    declared = ports.list_exposed(container.config, container.host) if connected else []
     return NetworkSettingsView(
         SandboxID=container.id if container.sandbox else "",
         SandboxKey=container.sandbox,
-        Ports=ports.bindings_view(container.ports, declared),
+        Ports=ports.describe_bindings(container.ports, declared),
         EndpointID=bridge.EndpointID,
         Gateway=bridge.Gateway,
         GlobalIPv6Address=bridge.GlobalIPv6Address,

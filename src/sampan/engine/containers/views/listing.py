@@ -9,13 +9,13 @@ from collections.abc import Callable, Iterable, Sequence
 from sampan.engine.containers.create import ports
 from sampan.engine.containers.record import HEALTH_NONE, Container
 from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
-from sampan.engine.containers.views.parts import status_text
-from sampan.engine.containers.views.rows import Links, Row, summary
+from sampan.engine.containers.views.parts import format_status
+from sampan.engine.containers.views.rows import ContainerRow, LinkNames, summarise_row
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib import gotime
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
-from sampan.lib.workers import Workers
+from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
 from sampan.store.images import ImageStore
 from sampan.wire.container_views import ContainerSummary
@@ -32,7 +32,7 @@ HEALTHS = ("none", "starting", "healthy", "unhealthy")
 
 Test = Callable[[Container], bool]
 Tests = list[Test]  # the lister has a method named list
-Rows = list[Row]
+Rows = list[ContainerRow]
 Summaries = list[ContainerSummary]
 
 
@@ -48,7 +48,7 @@ class Lister:
 
     async def list(self, filters: Filters, *, everything: bool = False) -> Summaries:
         """Return the summaries of the matching containers, newest first."""
-        return [summary(row) for row in await self.rows(filters, everything=everything)]
+        return [summarise_row(row) for row in await self.rows(filters, everything=everything)]
 
     async def rows(
         self, filters: Filters, *, everything: bool = False, limit: int = 0, size: bool = False
@@ -71,11 +71,11 @@ class Lister:
         links = self._collect_links()
         now_ns = gotime.now_ns()
         return [
-            Row(
+            ContainerRow(
                 container=one,
                 image=image,
                 names=links.of(one),
-                status=status_text(one.state, now_ns),
+                status=format_status(one.state, now_ns),
                 sizes=sizes.get(one.id, (0, 0)),
                 manifest=self._manifests.get(one.image_id),
             )
@@ -102,12 +102,12 @@ class Lister:
     def _measure_all(self, containers: Iterable[Container]) -> dict[str, tuple[int, int]]:
         return {one.id: self.sizes(one) for one in containers}
 
-    def _collect_links(self) -> Links:
+    def _collect_links(self) -> LinkNames:
         names: dict[str, list[str]] = {}
         for parent in self.registry.linking():
             for link in parent.links:
                 names.setdefault(link.container_id, []).append(f"/{parent.name}/{link.alias}")
-        return Links(names)
+        return LinkNames(names)
 
     # --- filters ----------------------------------------------------------------------------------
 
@@ -211,7 +211,7 @@ def _match_published(key: str, values: tuple[str, ...]) -> Test:
 
 def _match_exposed(key: str, values: tuple[str, ...]) -> Test:
     wanted = _parse_ports(key, values)
-    return lambda one: any(port in wanted for port in ports.exposed(one.config, one.host))
+    return lambda one: any(port in wanted for port in ports.list_exposed(one.config, one.host))
 
 
 def _match_task(key: str, values: tuple[str, ...]) -> Test:

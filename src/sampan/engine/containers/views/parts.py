@@ -9,19 +9,19 @@ import msgspec
 
 from sampan.engine.containers.record import (
     HEALTH_STARTING,
-    Attachment,
     Container,
     Health,
     MountPoint,
-    State,
+    NetworkMembership,
+    RunState,
 )
-from sampan.lib import gotime
+from sampan.lib.go import gotime
 from sampan.lib.units import human_duration
 from sampan.wire.container_views import HealthResultView, HealthView, MountView
 from sampan.wire.containers import EndpointSettings
 
 
-def status_text(state: State, now_ns: int) -> str:
+def format_status(state: RunState, now_ns: int) -> str:
     """Return the status column of `ps`: "Up 3 minutes (healthy)", "Exited (0) 2 hours ago"."""
     match state.status:
         case "paused":
@@ -88,7 +88,7 @@ def mount_views(points: Iterable[MountPoint]) -> list[MountView]:
     return [mount_view(point) for point in points]
 
 
-def endpoint_view(attachment: Attachment) -> EndpointSettings:
+def endpoint_view(attachment: NetworkMembership) -> EndpointSettings:
     """Return a network's requested settings, with the endpoint's addresses while it runs."""
     asked, endpoint = attachment.asked, attachment.endpoint
     changes: dict[str, object] = {"NetworkID": attachment.network_id}
@@ -111,7 +111,7 @@ def network_views(container: Container) -> dict[str, EndpointSettings]:
     return {name: endpoint_view(one) for name, one in container.networks.items()}
 
 
-def command_text(argv: Iterable[str]) -> str:
+def format_command(argv: Iterable[str]) -> str:
     """Join a command as `ps` shows it: arguments with blanks go in single quotes."""
     first, *rest = argv
     return " ".join([first, *(f"'{word}'" if " " in word else word for word in rest)])

@@ -5,8 +5,8 @@ from typing import NamedTuple
 from sampan.engine.containers.create import ports
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views import parts as views
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
 from sampan.wire.container_views import (
     ContainerSummary,
     HealthSummary,
@@ -17,7 +17,7 @@ from sampan.wire.container_views import (
 from sampan.wire.images import OciDescriptor
 
 
-class Row(NamedTuple):
+class ContainerRow(NamedTuple):
     """The input of one row; equal rows look the same, so their rendering can be cached."""
 
     container: Container
@@ -29,7 +29,7 @@ class Row(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Links:
+class LinkNames:
     """Names that other containers gave to this one, `/parent/alias`."""
 
     names: dict[str, list[str]]
@@ -39,7 +39,7 @@ class Links:
         return sorted([f"/{container.name}", *self.names.get(container.id, [])])
 
 
-def summary(row: Row) -> ContainerSummary:
+def summarise_row(row: ContainerRow) -> ContainerSummary:
     container = row.container
     return ContainerSummary(
         Id=container.id,
@@ -47,7 +47,7 @@ def summary(row: Row) -> ContainerSummary:
         Image=row.image,
         ImageID=container.image_id,
         ImageManifestDescriptor=row.manifest,
-        Command=views.command_text(container.argv),
+        Command=views.format_command(container.argv),
         Created=container.created_ns // gotime.NANOS,
         Ports=_list_ports(container),
         SizeRw=row.sizes[0],
@@ -84,7 +84,7 @@ def _list_ports(container: Container) -> list[Port]:
         )
         for port in container.ports
     ]
-    declared = ports.exposed(container.config, container.host) if container.networks else []
+    declared = ports.list_exposed(container.config, container.host) if container.networks else []
     found += [
         Port(PrivatePort=number, Type=proto)
         for number, proto in declared

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
 from sampan.linux.cgroup_stats import GroupStats, IoEntry, read_stats
 from sampan.linux.cgroups import CgroupLayout
 from sampan.wire.stats import (
@@ -81,7 +81,7 @@ class Stats(ContainerVerb):
             return _NOTHING
         try:
             used = read_stats(self.layout, task.spec.cgroup_path)
-            networks = interface_counters(container.state.pid)
+            networks = read_interface_counters(container.state.pid)
         except OSError:  # it is just ending
             return _NOTHING
         rest = ContainerStats(
@@ -154,7 +154,7 @@ def _cap_memory_bytes(limit: int) -> int:
     return min(limit or total, total)
 
 
-def interface_counters(pid: int) -> dict[str, NetworkStats]:
+def read_interface_counters(pid: int) -> dict[str, NetworkStats]:
     """Read the counters of the process's interfaces but loopback; none in the host's network."""
     found: dict[str, NetworkStats] = {}
     if os.readlink(f"/proc/{pid}/ns/net") == os.readlink("/proc/self/ns/net"):  # noqa: PTH115 - magic links

@@ -22,7 +22,7 @@ class ProcessTable:
     rows: tuple[tuple[str, ...], ...]
 
 
-def process_table(arguments: str, pids: Collection[int]) -> ProcessTable:
+def list_processes(arguments: str, pids: Collection[int]) -> ProcessTable:
     """Run `ps` and keep the rows of `pids`. Raises InvalidArgument when `ps` refuses.
 
     It's asked for these processes alone, since some words select others ("-x": the user's own), and
@@ -77,6 +77,6 @@ class Top(ContainerVerb):
             raise Conflict(f"Container {container.id} is not running")
         group = self.live.task(container.id).spec.cgroup_path
         pids = await self.workers.run(self.layout.processes, group)
-        table = await self.workers.run(process_table, arguments, frozenset(pids))
+        table = await self.workers.run(list_processes, arguments, frozenset(pids))
         self.publish(container, "top")
         return table

@@ -16,10 +16,10 @@ from sampan.errors import InvalidArgument
 from sampan.hub.automation.addresses import AddressGuard
 from sampan.hub.automation.builds.remotes import BadSourceUrl, GitRemote, parse_remote
 from sampan.hub.automation.builds.rules import SourceRef
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.git import Git, GitFailed
-from sampan.lib.urlsecrets import hide_credentials
-from sampan.lib.workers import Workers
+from sampan.lib.web.url_secrets import hide_credentials
 
 _NOT_SHALLOW = "does not support shallow"
 _REFS_MOST = 20_000

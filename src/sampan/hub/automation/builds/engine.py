@@ -21,7 +21,7 @@ import msgspec
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tls import client_context
-from sampan.lib.webfailures import reason_of
+from sampan.lib.web.failures import describe_failure
 
 _LINE_BYTES = 4 << 20
 _CONNECT_S = 20.0
@@ -142,7 +142,7 @@ class Engine:
                     raise EngineRefused(answer.status, await _read_message(answer))
                 return await answer.read()
         except (aiohttp.ClientError, OSError) as error:
-            raise EngineUnreachable(reason_of(error)) from error
+            raise EngineUnreachable(describe_failure(error)) from error
 
     async def _stream(
         self, path: str, query: Mapping[str, str], headers: Mapping[str, str], body: Path | None
@@ -159,7 +159,7 @@ class Engine:
                             if line.strip():
                                 yield msgspec.json.decode(line, type=dict[str, Any])
         except (aiohttp.ClientError, OSError) as error:
-            raise EngineUnreachable(reason_of(error)) from error
+            raise EngineUnreachable(describe_failure(error)) from error
         except (msgspec.MsgspecError, ValueError) as error:
             raise EngineUnreachable(f"its answer can't be read: {error}") from error
 

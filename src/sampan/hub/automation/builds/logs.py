@@ -11,7 +11,7 @@ import re
 import time
 from pathlib import Path
 
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 
 MOST_BYTES = 4 << 20
 FLUSH_EVERY_S = 0.4

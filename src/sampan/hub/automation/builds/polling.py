@@ -25,7 +25,7 @@ from sampan.hub.automation.builds.sources import GitBuildSource
 from sampan.hub.automation.rights import find_lost_right
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.tasks import TaskGroup, repeat
+from sampan.lib.concurrency.tasks import TaskGroup, repeat
 
 log = logging.getLogger(__name__)
 

@@ -18,10 +18,10 @@ from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
 from sampan.hub.automation.builds.work import Ending
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.cleanup import shielded
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.concurrency.tasks import TaskGroup
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.tasks import TaskGroup
-from sampan.lib.workers import Workers
 
 log = logging.getLogger(__name__)
 
@@ -129,7 +129,7 @@ class BuildRunner:
         finally:
             self._running.pop(build.id, None)
             if ending.state is not BuildStatus.CANCELLED or build.id in self._cancelled:
-                await shielded(lambda: self._finish(build, ending), what="end of a build")
+                await run_shielded(lambda: self._finish(build, ending), what="end of a build")
             self._cancelled.discard(build.id)
             self.wake()
 

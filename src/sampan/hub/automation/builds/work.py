@@ -42,12 +42,12 @@ from sampan.hub.automation.builds.stages import StageImages
 from sampan.hub.automation.rights import get_actor
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.cleanup import shielded
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.concurrency.tasks import tasks_beside
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import KW_ONLY, dataclass
 from sampan.lib.git import GitFailed
 from sampan.lib.log import fields
-from sampan.lib.tasks import tasks_beside
-from sampan.lib.workers import Workers
 
 log = logging.getLogger(__name__)
 
@@ -124,7 +124,7 @@ class BuildWork:
                 ending = await self._try_build(build, out)
         finally:
             out.line(f"{ending.state.capitalize()}{': ' * bool(ending.reason)}{ending.reason}")
-            await shielded(out.flush, what="log of a build")
+            await run_shielded(out.flush, what="log of a build")
         return ending
 
     async def _try_build(self, build: AutomatedBuild, out: LogWriter) -> Ending:
@@ -155,7 +155,7 @@ class BuildWork:
             context = await self._fetch_context(build, source, scratch, out)
             image = await self._build_image(build, context, out)
         finally:
-            await shielded(
+            await run_shielded(
                 lambda: self.workers.run(shutil.rmtree, scratch, ignore_errors=True),
                 what="scratch of a build",
             )
@@ -248,7 +248,9 @@ class BuildWork:
                     # another build has just pulled the one before, and so taken the name
             raise BuildFailed(f"other builds pull {name}:{build.tag} all the time: try again")
         finally:
-            await shielded(lambda: self._untag(f"{name}:{build.tag}"), what="name of a built image")
+            await run_shielded(
+                lambda: self._untag(f"{name}:{build.tag}"), what="name of a built image"
+            )
 
     async def _untag(self, reference: str) -> None:
         try:

@@ -25,8 +25,8 @@ from sampan.hub.automation.webhooks.deliveries import Claimed
 from sampan.hub.automation.webhooks.fairness import AT_ONCE, DueDelivery, RetrySchedule, choose
 from sampan.hub.automation.webhooks.payload import make_headers
 from sampan.hub.db.engine import HubDatabase
+from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.log import fields
-from sampan.lib.tasks import TaskGroup
 
 log = logging.getLogger(__name__)
 

@@ -36,7 +36,7 @@ async def add(visit: Visit) -> web.StreamResponse:
     if password := form.get("password", ""):
         sealer = await services.workers.run(load_sealer, Path(services.root_path))
         secret = sealer.seal(password)
-    wanted = rules.Wanted(
+    wanted = rules.NewCopyRule(
         name=form.get("name", ""),
         source=form.get("source", "").strip(),
         target=form.get("target", "").strip(),

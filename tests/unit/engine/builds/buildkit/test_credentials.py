@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.engine.builds.buildkit.lending import SessionCredentials
+from sampan.engine.builds.buildkit.session.attachables import SessionCredentials
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.wire.buildkit.protobuf import decode
 from sampan.wire.buildkit.session import CREDENTIALS, CredentialsReply, CredentialsRequest

@@ -1,7 +1,7 @@
 """Reasons of a missed cache in words."""
 
 from sampan.builder.progress import Changed, Reason
-from sampan.engine.builds.buildkit.linting import make_rule_url
+from sampan.engine.builds.buildkit.frontends.lint import make_rule_url
 from sampan.engine.builds.buildkit.vertices import explain_miss
 
 

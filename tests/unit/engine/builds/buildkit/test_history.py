@@ -4,7 +4,7 @@ import pytest
 
 from sampan.engine.builds.buildkit import history as module
 from sampan.engine.builds.buildkit.history import BuildHistory, EndedBuild, NoRecord
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.wire.buildkit.common import Code, Status, Timestamp
 from sampan.wire.buildkit.control import StatusResponse, VertexLog, VertexRecord
 from sampan.wire.buildkit.history import HistoryEventType, HistoryRecord

@@ -4,16 +4,16 @@ import json
 
 import pytest
 
-from sampan.engine.builds.buildkit.legacy import solve_request
-from sampan.engine.builds.buildkit.options import parse_options
-from sampan.engine.builds.buildkit.uploads import POSTED_URL
+from sampan.engine.builds.buildkit.frontends.options import parse_options
+from sampan.engine.builds.buildkit.legacy import make_solve_request
+from sampan.engine.builds.buildkit.session.uploads import POSTED_URL
 from sampan.errors import InvalidArgument
 
 REMOTE = {"version": ["2"], "remote": ["client-session"], "session": ["s"], "buildid": ["b"]}
 
 
 def test_the_query_becomes_attributes():
-    request = solve_request(
+    request = make_solve_request(
         {
             **REMOTE,
             "dockerfile": ["D"],
@@ -41,14 +41,14 @@ def test_the_query_becomes_attributes():
 
 def test_outputs_are_exporters():
     outputs = json.dumps([{"Type": "local", "Attrs": None}])
-    assert solve_request({**REMOTE, "outputs": [outputs]}).Exporters[0].Type == "local"
+    assert make_solve_request({**REMOTE, "outputs": [outputs]}).Exporters[0].Type == "local"
     with pytest.raises(InvalidArgument):
-        solve_request({**REMOTE, "outputs": ["{"]})
+        make_solve_request({**REMOTE, "outputs": ["{"]})
 
 
 def test_where_the_context_is():
     posted = {"version": ["2"], "remote": ["upload-request"], "buildid": ["b1"]}
-    assert solve_request(posted).FrontendAttrs["context"] == f"{POSTED_URL}b1"
+    assert make_solve_request(posted).FrontendAttrs["context"] == f"{POSTED_URL}b1"
     url = {"version": ["2"], "remote": ["https://host/repo.git"]}
-    assert solve_request(url).FrontendAttrs["context"] == "https://host/repo.git"
-    assert "context" not in solve_request(REMOTE).FrontendAttrs
+    assert make_solve_request(url).FrontendAttrs["context"] == "https://host/repo.git"
+    assert "context" not in make_solve_request(REMOTE).FrontendAttrs

@@ -7,7 +7,7 @@ import pytest
 from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.history import BuildHistory
 from sampan.engine.builds.buildkit.solves import Solves
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit.control import SolveRequest
 

@@ -1,16 +1,16 @@
 import pytest
 
 from sampan.engine.containers.create.links import (
-    environment,
-    hosts_entry,
-    link_rules,
-    link_view,
+    describe_link,
+    format_hosts_entry,
+    make_link_environment,
+    make_link_rules,
     parse_link,
 )
-from sampan.engine.containers.record import Attachment
+from sampan.engine.containers.record import NetworkMembership
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import replace
-from sampan.network.model import Endpoint
+from sampan.network.model import SandboxEndpoint
 from sampan.network.ports.ruleset import LinkRule
 from sampan.wire.containers import EndpointSettings
 from unit.engine.containers.samples import container
@@ -37,7 +37,7 @@ def test_what_is_no_link_is_refused():
 def test_the_whole_environment_and_a_block_per_port_are_copied():
     parent = container(name="web")
     target = container(name="db1", Env=["TOKEN=t", "PATH=/bin"])
-    found = environment(
+    found = make_link_environment(
         parent, target, "my-db", address="172.17.0.2", ports=[(80, "tcp"), (81, "tcp"), (9, "udp")]
     )
     assert found[0] == "MY_DB_PORT=tcp://172.17.0.2:80"
@@ -54,23 +54,23 @@ def test_the_whole_environment_and_a_block_per_port_are_copied():
 
 def test_an_alias_that_is_the_name_prints_once():
     target = container(name="db")
-    assert hosts_entry(target, "db") == f"db {target.config.Hostname}"
-    assert hosts_entry(target, "x") == f"x {target.config.Hostname} db"
+    assert format_hosts_entry(target, "db") == f"db {target.config.Hostname}"
+    assert format_hosts_entry(target, "x") == f"x {target.config.Hostname} db"
 
 
 def test_inspect_shows_the_long_form():
-    assert link_view(container(name="web"), container(name="db1"), "db") == "/db1:/web/db"
+    assert describe_link(container(name="web"), container(name="db1"), "db") == "/db1:/web/db"
 
 
 def on_bridge(one, address):
-    end = Endpoint("e", "n", "bridge", ipv4=address)
-    return replace(one, networks={"bridge": Attachment("n", EndpointSettings(), end)})
+    end = SandboxEndpoint("e", "n", "bridge", ipv4=address)
+    return replace(one, networks={"bridge": NetworkMembership("n", EndpointSettings(), end)})
 
 
 def test_a_link_opens_the_ports_that_are_exposed():
     web = on_bridge(container(name="web"), "172.17.0.2")
     db = on_bridge(container(name="db", ExposedPorts={"5432/tcp": {}}), "172.17.0.3")
-    assert link_rules(web, db, db) == [LinkRule("tcp", "172.17.0.2", "172.17.0.3", 5432)]
+    assert make_link_rules(web, db, db) == [LinkRule("tcp", "172.17.0.2", "172.17.0.3", 5432)]
     sharing = container(name="sharing", ExposedPorts={"80/udp": {}})
-    assert link_rules(web, sharing, db) == [LinkRule("udp", "172.17.0.2", "172.17.0.3", 80)]
-    assert link_rules(web, sharing, sharing) == []
+    assert make_link_rules(web, sharing, db) == [LinkRule("udp", "172.17.0.2", "172.17.0.3", 80)]
+    assert make_link_rules(web, sharing, sharing) == []

@@ -2,9 +2,9 @@ import pytest
 
 from sampan.engine.containers.create.mounts import (
     parse_bind,
+    parse_tmpfs_options,
     plan_mount,
     plan_mounts,
-    tmpfs_options,
 )
 from sampan.engine.containers.record import MountPoint
 from sampan.errors import InvalidArgument
@@ -98,11 +98,11 @@ def test_tmpfs_mounts_keep_docker_s_options():
     options = MountTmpfsOptions(SizeBytes=1 << 20, Mode=0o1770)
     point = plan_mount(Mount(Type="tmpfs", Target="/t", TmpfsOptions=options)).point
     assert point.options == ("nosuid", "nodev", "noexec", "mode=1770", "size=1048576")
-    assert tmpfs_options("size=2m") == ("nosuid", "nodev", "noexec", "size=2m")
+    assert parse_tmpfs_options("size=2m") == ("nosuid", "nodev", "noexec", "size=2m")
 
 
 def test_a_default_of_tmpfs_goes_when_its_opposite_is_asked_for():
-    assert tmpfs_options("size=2m,exec") == ("nosuid", "nodev", "size=2m", "exec")
+    assert parse_tmpfs_options("size=2m,exec") == ("nosuid", "nodev", "size=2m", "exec")
     options = MountTmpfsOptions(Options=[["exec"]])
     point = plan_mount(Mount(Type="tmpfs", Target="/t", TmpfsOptions=options)).point
     assert point.options == ("nosuid", "nodev", "exec")

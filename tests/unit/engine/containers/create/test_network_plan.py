@@ -2,7 +2,7 @@ import pytest
 
 from sampan.engine.containers.create.network_plan import plan_networks
 from sampan.errors import InvalidArgument
-from sampan.network.model import Network, NoSuchNetwork
+from sampan.network.model import LocalNetwork, NoSuchNetwork
 from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettings
 
 pytestmark = pytest.mark.anyio
@@ -17,7 +17,7 @@ class Known:
     async def get(self, text):
         for name in self.names:
             if text in {name, f"{name}-id"}:
-                return Network(f"{name}-id", name, "bridge", 0)
+                return LocalNetwork(f"{name}-id", name, "bridge", 0)
         raise NoSuchNetwork(text)
 
     async def check(self, request):

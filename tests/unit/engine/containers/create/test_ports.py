@@ -1,10 +1,10 @@
 import pytest
 
 from sampan.engine.containers.create.ports import (
-    bindings_view,
-    exposed,
+    describe_bindings,
+    list_exposed,
+    list_port_requests,
     parse_port,
-    port_requests,
 )
 from sampan.errors import InvalidArgument
 from sampan.network.model import PortRequest, PublishedPort
@@ -12,7 +12,7 @@ from sampan.wire.containers import ContainerConfig, HostSettings, PortBinding
 
 
 def requests(config=None, **host):
-    return list(port_requests(config or ContainerConfig(), HostSettings(**host)))
+    return list(list_port_requests(config or ContainerConfig(), HostSettings(**host)))
 
 
 def test_bindings_become_requests():
@@ -43,6 +43,6 @@ def test_what_is_no_port_is_refused(text):
 
 def test_unpublished_ports_show_as_null():
     config = ContainerConfig(ExposedPorts={"80/tcp": {}, "odd": {}})
-    declared = exposed(config, HostSettings(PortBindings={"90/udp": []}))
-    view = bindings_view((PublishedPort("udp", 90, "0.0.0.0", 90),), declared)
+    declared = list_exposed(config, HostSettings(PortBindings={"90/udp": []}))
+    view = describe_bindings((PublishedPort("udp", 90, "0.0.0.0", 90),), declared)
     assert view == {"80/tcp": None, "90/udp": [PortBinding(HostIp="0.0.0.0", HostPort="90")]}

@@ -3,9 +3,9 @@ import pytest
 from sampan.engine.containers.create import resolve
 from sampan.engine.containers.create.resolve import (
     Defaults,
-    asked_host,
     complete_host,
     merge_config,
+    read_host_settings,
     tidy_path,
 )
 from sampan.errors import InvalidArgument
@@ -115,6 +115,6 @@ def test_unconfined_containers_have_no_masks():
 
 
 def test_runtime_outside_of_host_config_counts_unless_there_is_one_within():
-    assert asked_host(CreateRequest(Runtime="runc")).Runtime == "runc"
+    assert read_host_settings(CreateRequest(Runtime="runc")).Runtime == "runc"
     both = CreateRequest(Runtime="runc", HostConfig=HostSettings(Runtime="crun"))
-    assert asked_host(both).Runtime == "crun"
+    assert read_host_settings(both).Runtime == "crun"

@@ -9,13 +9,13 @@ from sampan.engine.containers.io.exec_process import find_user, make_environment
 from sampan.engine.containers.io.execs import Execs, ProbeTimedOut
 from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
-from sampan.engine.containers.record import State
+from sampan.engine.containers.record import RunState
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.starts import Starts
 from sampan.engine.events import EventLog
 from sampan.errors import Conflict, Internal, NotFound
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
-from sampan.lib.workers import Workers
 from sampan.runtime.monitor.control import MonitorGone
 from sampan.runtime.task_spec import LaunchFailed
 from sampan.store.metadata import Database, Documents
@@ -54,7 +54,7 @@ def test_another_user_gets_its_own_home_unless_one_was_chosen() -> None:
 
 def test_a_number_that_is_now_a_process_of_the_host_has_no_users() -> None:
     with pytest.raises(Conflict, match="is not running"):
-        find_user(container(state=State(pid=os.getpid())), "root")
+        find_user(container(state=RunState(pid=os.getpid())), "root")
 
 
 class SlowTask:
@@ -115,7 +115,7 @@ async def execs_of(one, task, tmp_path):
 
 
 async def test_a_resize_waits_for_the_start_under_way(tmp_path) -> None:
-    one, task = container(state=State(pid=7)), SlowTask()
+    one, task = container(state=RunState(pid=7)), SlowTask()
     async with execs_of(one, task, tmp_path) as execs:
         made = await execs.create(one.id, ExecCreate(Cmd=["sh"], Tty=True))
         starting = asyncio.ensure_future(execs.start(made, ExecStart(Tty=True)))
@@ -129,12 +129,12 @@ async def test_a_resize_waits_for_the_start_under_way(tmp_path) -> None:
 
 
 async def test_an_exec_waits_for_the_start_of_its_container(tmp_path) -> None:
-    one, task = container(state=State()), SlowTask()
+    one, task = container(state=RunState()), SlowTask()
     async with execs_of(one, task, tmp_path) as execs:
         with task.starts.underway(one.id):
             making = asyncio.ensure_future(execs.create(one.id, ExecCreate(Cmd=["sh"])))
             await asyncio.sleep(0.01)
-            await execs.registry.update(one.id, lambda old: replace(old, state=State(pid=7)))
+            await execs.registry.update(one.id, lambda old: replace(old, state=RunState(pid=7)))
         assert await making
 
 
@@ -143,7 +143,7 @@ async def test_a_resize_of_an_exec_that_nobody_starts_fails_in_the_end(
 ) -> None:
     monkeypatch.setattr(execs_module, "START_S", 0.01)
 
-    one = container(state=State(pid=7))
+    one = container(state=RunState(pid=7))
     async with execs_of(one, SlowTask(), tmp_path) as execs:
         made = await execs.create(one.id, ExecCreate(Cmd=["sh"], Tty=True))
         with pytest.raises(Internal, match="timeout waiting for exec session ready"):
@@ -167,7 +167,7 @@ class Said:
 
 
 async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(tmp_path) -> None:
-    one, task = container(state=State(pid=7)), SlowTask()
+    one, task = container(state=RunState(pid=7)), SlowTask()
     task.stream, task.killed = Said(), []
     task.go.set()
     async with execs_of(one, task, tmp_path) as execs:
@@ -178,7 +178,7 @@ async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(
 
 
 async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(tmp_path) -> None:
-    one, task = container(state=State(pid=7)), SlowTask()
+    one, task = container(state=RunState(pid=7)), SlowTask()
     ended = asyncio.get_running_loop().create_future()
 
     async def kill(number):
@@ -193,7 +193,7 @@ async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(tmp_path)
 
 
 async def test_an_exec_runs_once(tmp_path) -> None:
-    one, task = container(state=State(pid=7)), SlowTask()
+    one, task = container(state=RunState(pid=7)), SlowTask()
     task.stream = Said()
     task.go.set()
     async with execs_of(one, task, tmp_path) as execs:
@@ -215,7 +215,7 @@ async def test_an_exec_runs_once(tmp_path) -> None:
 
 
 async def test_an_exec_in_a_container_that_ends_in_this_moment_says_so(tmp_path) -> None:
-    one, task = container(state=State(pid=7)), SlowTask()
+    one, task = container(state=RunState(pid=7)), SlowTask()
 
     async def exec_too_late(_spec):
         raise MonitorGone("no monitor")
@@ -227,16 +227,16 @@ async def test_an_exec_in_a_container_that_ends_in_this_moment_says_so(tmp_path)
             await execs.start(made, ExecStart())
 
 
-@pytest.mark.parametrize("later", [State(started_ns=1), State(pid=8, started_ns=2)])
+@pytest.mark.parametrize("later", [RunState(started_ns=1), RunState(pid=8, started_ns=2)])
 async def test_an_exec_belongs_to_the_run_for_which_it_was_created(tmp_path, monkeypatch, later):
     monkeypatch.setattr(execs_module, "KEPT_FINISHED", 1)
-    one = container(state=State(pid=7, started_ns=1))
+    one = container(state=RunState(pid=7, started_ns=1))
     async with execs_of(one, SlowTask(), tmp_path) as execs:
         first, second = [await execs.create(one.id, ExecCreate(Cmd=["x"])) for _ in range(2)]
         await execs.registry.update(one.id, lambda _: replace(one, state=later))
         with pytest.raises(NotFound, match="No such exec instance"):
             await execs.start(second, ExecStart())
-        await execs.registry.update(one.id, lambda _: replace(one, state=State(pid=9)))
+        await execs.registry.update(one.id, lambda _: replace(one, state=RunState(pid=9)))
         await execs.create(one.id, ExecCreate(Cmd=["x"]))
         with pytest.raises(NotFound):
             await execs.inspect(first)

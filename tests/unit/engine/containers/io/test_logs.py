@@ -1,7 +1,7 @@
 """Records as `docker logs` sends them."""
 
-from sampan.engine.containers.io.logs import LogOptions, _Renderer
-from sampan.logs.jsonfile import Record
+from sampan.engine.containers.io.logs import LogSelection, _Renderer
+from sampan.logs.jsonfile import JsonLogRecord
 from sampan.runtime.monitor.lines import split_long
 from sampan.wire.stdcopy import Stream, frame
 
@@ -9,12 +9,12 @@ TIME = "2026-01-02T03:04:05.5Z"
 LONG = b"\xc3\xa9" * 20_000 + b"\n"
 
 
-def records(*lines: bytes, stream: str = "stdout") -> list[Record]:
-    return [Record(line.decode(), stream, TIME, {"a": "b"}) for line in lines]
+def records(*lines: bytes, stream: str = "stdout") -> list[JsonLogRecord]:
+    return [JsonLogRecord(line.decode(), stream, TIME, {"a": "b"}) for line in lines]
 
 
 def test_each_record_is_a_frame_with_its_time_and_details():
-    render = _Renderer(LogOptions(timestamps=True, details=True), tty=False)
+    render = _Renderer(LogSelection(timestamps=True, details=True), tty=False)
     found = render.batch([*records(b"one\n"), *records(b"two", stream="stderr")])
     head = b"2026-01-02T03:04:05.500000000Z a=b "
     assert found == frame(Stream.STDOUT, head + b"one\n") + frame(Stream.STDERR, head + b"two")
@@ -23,7 +23,7 @@ def test_each_record_is_a_frame_with_its_time_and_details():
 def test_a_line_of_several_records_has_its_time_once():
     pieces = split_long(LONG)
     assert len(pieces) == 3
-    render = _Renderer(LogOptions(timestamps=True), tty=True)
+    render = _Renderer(LogSelection(timestamps=True), tty=True)
     found = render.batch([*records(*pieces[:2]), *records(b"!\n", stream="stderr")])
     found += render.batch(records(pieces[2], b"next\n"))
     lines = found.split(b"2026-01-02T03:04:05.500000000Z ")
@@ -31,5 +31,5 @@ def test_a_line_of_several_records_has_its_time_once():
 
 
 def test_without_a_newline_a_short_line_ends_all_the_same():
-    render = _Renderer(LogOptions(timestamps=True), tty=True)
+    render = _Renderer(LogSelection(timestamps=True), tty=True)
     assert render.batch(records(b"end of one run", b"next\n")).count(TIME[:19].encode()) == 2

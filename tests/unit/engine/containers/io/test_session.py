@@ -1,6 +1,6 @@
 import asyncio
 
-from sampan.engine.containers.io.session import Ready, Session, framed, unframed
+from sampan.engine.containers.io.session import ProcessSession, Ready, add_frame, make_unframer
 
 
 class FakeStream:
@@ -49,7 +49,7 @@ class Later:
         self.event.set()
 
 
-async def _all(session: Session) -> bytes:
+async def _all(session: ProcessSession) -> bytes:
     got = b""
     while data := await session.read():
         got += data
@@ -58,7 +58,7 @@ async def _all(session: Session) -> bytes:
 
 async def test_output_flows_to_its_end_and_input_to_the_process() -> None:
     stream = FakeStream(b"one", b"two")
-    session = Session(Ready(stream), tty=False, stdin=True)
+    session = ProcessSession(Ready(stream), tty=False, stdin=True)
     await session.write(b"in")
     await session.close_stdin()
     assert await _all(session) == b"onetwo"
@@ -69,7 +69,7 @@ async def test_output_flows_to_its_end_and_input_to_the_process() -> None:
 
 async def test_input_without_stdin_is_dropped() -> None:
     stream = FakeStream()
-    session = Session(Ready(stream), tty=False, stdin=False)
+    session = ProcessSession(Ready(stream), tty=False, stdin=False)
     await session.write(b"in")
     await session.close_stdin()
     assert (stream.written, stream.half_closed) == (b"", False)
@@ -77,7 +77,7 @@ async def test_input_without_stdin_is_dropped() -> None:
 
 async def test_detach_keys_end_the_reading_and_tell_once() -> None:
     stream, told = FakeStream(endless=True), []
-    session = Session(
+    session = ProcessSession(
         Ready(stream), tty=True, stdin=True, keys=b"\x10\x11", on_detach=lambda: told.append(1)
     )
     async with asyncio.TaskGroup() as group:
@@ -90,14 +90,14 @@ async def test_detach_keys_end_the_reading_and_tell_once() -> None:
 
 async def test_keys_mean_nothing_without_a_terminal() -> None:
     stream = FakeStream()
-    session = Session(Ready(stream), tty=False, stdin=True, keys=b"\x10\x11")
+    session = ProcessSession(Ready(stream), tty=False, stdin=True, keys=b"\x10\x11")
     await session.write(b"\x10\x11")
     assert stream.written == b"\x10\x11"
 
 
 async def test_a_client_waits_for_the_start_and_loses_nothing() -> None:
     later, stream = Later(), FakeStream(b"hello")
-    session = Session(later, tty=False, stdin=True)
+    session = ProcessSession(later, tty=False, stdin=True)
     async with asyncio.TaskGroup() as group:
         group.create_task(session.write(b"typed early"))
         await asyncio.sleep(0)
@@ -109,7 +109,7 @@ async def test_a_client_waits_for_the_start_and_loses_nothing() -> None:
 async def test_without_a_start_there_is_nothing_to_read() -> None:
     later = Later()
     later.start(None)
-    assert await Session(later, tty=False, stdin=False).read() == b""
+    assert await ProcessSession(later, tty=False, stdin=False).read() == b""
 
 
 async def test_stored_logs_come_first() -> None:
@@ -117,16 +117,16 @@ async def test_stored_logs_come_first() -> None:
         yield b"old"
         yield b"er"
 
-    session = Session(Ready(FakeStream(b"new")), tty=False, stdin=False, replay=replay())
+    session = ProcessSession(Ready(FakeStream(b"new")), tty=False, stdin=False, replay=replay())
     assert await _all(session) == b"oldernew"
 
 
 def test_a_terminals_output_can_be_framed() -> None:
-    session = Session(Ready(FakeStream(b"a\r\n")), tty=True, stdin=False, reshape=framed)
+    session = ProcessSession(Ready(FakeStream(b"a\r\n")), tty=True, stdin=False, reshape=add_frame)
     assert asyncio.run(_all(session)) == b"\x01\0\0\0\0\0\0\x03a\r\n"
 
 
 def test_frames_can_be_taken_off_even_when_they_come_in_parts() -> None:
     stream = FakeStream(b"\x01\0\0\0\0", b"\0\0\x02ab\x02\0\0\0\0\0\0\x01", b"c")
-    session = Session(Ready(stream), tty=False, stdin=False, reshape=unframed())
+    session = ProcessSession(Ready(stream), tty=False, stdin=False, reshape=make_unframer())
     assert asyncio.run(_all(session)) == b"abc"

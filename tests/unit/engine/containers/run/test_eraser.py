@@ -9,7 +9,7 @@ from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.eraser import Eraser
 from sampan.engine.events import EventLog
 from sampan.engine.volumes import Volumes
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.store.metadata import Database, Documents
 from sampan.volumes.store import VolumeStore
 from unit.engine.containers.samples import container

@@ -2,11 +2,11 @@ import asyncio
 from contextlib import closing
 
 from sampan.engine.containers.live import Background
-from sampan.engine.containers.record import Health, State
+from sampan.engine.containers.record import Health, RunState
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.events import EventLog
-from sampan.lib.workers import Workers
+from sampan.lib.concurrency.workers import Workers
 from sampan.store.metadata import Database, Documents
 from sampan.wire.containers import HealthConfig
 from unit.engine.containers.samples import container
@@ -42,7 +42,7 @@ def test_probes_go_on_when_the_machine_is_short_of_something(tmp_path):
         documents, background = FullDisk(database, "container"), Background()
         registry = ContainerRegistry(documents=documents, workers=Workers())
         every = HealthConfig(Test=["CMD", "true"], Interval=1_000_000)
-        one = container(state=State(pid=7, started_ns=1, health=Health()), Healthcheck=every)
+        one = container(state=RunState(pid=7, started_ns=1, health=Health()), Healthcheck=every)
         await registry.add(one)
         documents.is_full = True
         probes, events = Probes(), EventLog()

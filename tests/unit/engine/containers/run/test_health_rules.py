@@ -7,11 +7,11 @@ from sampan.engine.containers.record import (
 )
 from sampan.engine.containers.run.health_rules import (
     FRAMED_BYTES,
-    after,
+    apply_result,
+    describe_timeout,
+    make_probe,
     pause_before_next_ns,
-    probe_of,
     read_output,
-    tell_timeout,
 )
 from sampan.wire.containers import HealthConfig
 from sampan.wire.stdcopy import Stream, frame
@@ -20,7 +20,7 @@ SECOND = 10**9
 
 
 def _probe(**fields):
-    probe = probe_of(HealthConfig(Test=["CMD", "true"], **fields), None)
+    probe = make_probe(HealthConfig(Test=["CMD", "true"], **fields), None)
     assert probe is not None
     return probe
 
@@ -30,14 +30,14 @@ def _result(code: int, at_s: float = 0) -> HealthResult:
 
 
 def test_none_and_absent_mean_no_probe() -> None:
-    assert probe_of(None, None) is None
-    assert probe_of(HealthConfig(Test=["NONE"]), None) is None
+    assert make_probe(None, None) is None
+    assert make_probe(HealthConfig(Test=["NONE"]), None) is None
 
 
 def test_shell_form_uses_the_images_shell() -> None:
     config = HealthConfig(Test=["CMD-SHELL", "test -f /ok"])
-    assert probe_of(config, None).argv == ("/bin/sh", "-c", "test -f /ok")
-    assert probe_of(config, ["/bin/ash", "-c"]).argv[0] == "/bin/ash"
+    assert make_probe(config, None).argv == ("/bin/sh", "-c", "test -f /ok")
+    assert make_probe(config, ["/bin/ash", "-c"]).argv[0] == "/bin/ash"
 
 
 def test_defaults_are_dockers() -> None:
@@ -47,18 +47,20 @@ def test_defaults_are_dockers() -> None:
 
 def test_unhealthy_after_as_many_failures_in_a_row_as_retries() -> None:
     probe, health = _probe(Retries=2), Health()
-    health = after(health, _result(1), probe, started_ns=0)
+    health = apply_result(health, _result(1), probe, started_ns=0)
     assert (health.status, health.failing_streak) == (HEALTH_STARTING, 1)
-    health = after(health, _result(1), probe, started_ns=0)
+    health = apply_result(health, _result(1), probe, started_ns=0)
     assert (health.status, health.failing_streak) == (HEALTH_UNHEALTHY, 2)
-    health = after(health, _result(0), probe, started_ns=0)
+    health = apply_result(health, _result(0), probe, started_ns=0)
     assert (health.status, health.failing_streak) == (HEALTH_HEALTHY, 0)
 
 
 def test_failures_inside_the_start_period_do_not_count() -> None:
     probe = _probe(Retries=1, StartPeriod=10 * SECOND)
-    assert after(Health(), _result(1, at_s=5), probe, started_ns=0).status == HEALTH_STARTING
-    assert after(Health(), _result(1, at_s=11), probe, started_ns=0).status == HEALTH_UNHEALTHY
+    assert apply_result(Health(), _result(1, at_s=5), probe, started_ns=0).status == HEALTH_STARTING
+    assert (
+        apply_result(Health(), _result(1, at_s=11), probe, started_ns=0).status == HEALTH_UNHEALTHY
+    )
 
 
 def test_start_interval_applies_only_while_starting() -> None:
@@ -71,7 +73,7 @@ def test_start_interval_applies_only_while_starting() -> None:
 def test_only_five_results_are_kept() -> None:
     health = Health()
     for number in range(7):
-        health = after(health, _result(0, at_s=number), _probe(), started_ns=0)
+        health = apply_result(health, _result(0, at_s=number), _probe(), started_ns=0)
     assert [result.started_ns // SECOND for result in health.log] == [2, 3, 4, 5, 6]
 
 
@@ -82,7 +84,7 @@ def test_an_image_can_not_have_it_probed_without_a_pause() -> None:
 
 
 def test_a_kind_that_there_is_not_means_no_probe() -> None:
-    assert probe_of(HealthConfig(Test=["WHAT"]), None) is None
+    assert make_probe(HealthConfig(Test=["WHAT"]), None) is None
 
 
 def test_the_beginning_of_what_a_probe_prints_is_kept() -> None:
@@ -96,5 +98,5 @@ def test_the_beginning_of_what_a_probe_prints_is_kept() -> None:
 
 
 def test_a_timeout_says_its_limit_and_what_was_printed() -> None:
-    assert tell_timeout(50_000_000, "") == "Health check exceeded timeout (50ms)"
-    assert tell_timeout(90 * SECOND, "hm") == "Health check exceeded timeout (1m30s): hm"
+    assert describe_timeout(50_000_000, "") == "Health check exceeded timeout (50ms)"
+    assert describe_timeout(90 * SECOND, "hm") == "Health check exceeded timeout (1m30s): hm"

@@ -1,13 +1,13 @@
 import asyncio
 
-from sampan.engine.containers.record import State
+from sampan.engine.containers.record import RunState
 from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.lib.dataclass import replace
-from sampan.lib.gotime import NANOS
+from sampan.lib.go.gotime import NANOS
 from sampan.wire.containers import HostSettings, RestartSettings
 from unit.engine.containers.samples import container
 
-RUNNING = State(pid=1, started_ns=100 * NANOS)
+RUNNING = RunState(pid=1, started_ns=100 * NANOS)
 
 
 def box(policy, **facts):

@@ -1,6 +1,6 @@
 """Whoever uses a container stops before it."""
 
-from sampan.engine.containers.run.owners import group_to_stop
+from sampan.engine.containers.run.dependencies import group_to_stop
 from sampan.wire.containers import HostSettings
 from unit.engine.containers.samples import container
 

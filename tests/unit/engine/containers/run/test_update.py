@@ -1,7 +1,7 @@
 import pytest
 
-from sampan.engine.containers.run.update import CannotUpdate, changed_limits, merge
-from sampan.linux.cgroups import DeviceLimit, Limits, v2_settings
+from sampan.engine.containers.run.update import CannotUpdate, diff_limits, merge
+from sampan.linux.cgroups import CgroupLimits, DeviceLimit, render_v2_settings
 from sampan.wire.container_views import UpdateRequest
 from sampan.wire.containers import HostSettings, Resources, RestartSettings, ThrottleDevice
 from unit.engine.containers.samples import container
@@ -40,22 +40,22 @@ NULL = "/dev/null"
 )
 def test_version_two_is_told_both_halves_of_a_pair(before, change, files):
     after = Resources(**{**before, **change})
-    assert v2_settings(changed_limits(Resources(**before), after)) == files
+    assert render_v2_settings(diff_limits(Resources(**before), after)) == files
 
 
 def test_devices_are_told_by_number_and_only_if_new():
     one, two = ThrottleDevice(Path=NULL, Rate=5), ThrottleDevice(Path="/dev/zero", Rate=6)
-    found = changed_limits(
+    found = diff_limits(
         Resources(BlkioDeviceReadBps=[one]), Resources(BlkioDeviceReadBps=[one, two])
     )
-    assert found == Limits(devices=(DeviceLimit("rbps", 1, 5, 6),))
+    assert found == CgroupLimits(devices=(DeviceLimit("rbps", 1, 5, 6),))
 
 
 def test_an_empty_list_lifts_the_limits_of_devices():
     before = HostSettings(BlkioDeviceReadBps=[ThrottleDevice(Path=NULL, Rate=5)])
     after = merge(container(host=before), UpdateRequest(BlkioDeviceReadBps=[]))
     assert after.BlkioDeviceReadBps == []
-    assert changed_limits(before, after) == Limits(devices=(DeviceLimit("rbps", 1, 3, 0),))
+    assert diff_limits(before, after) == CgroupLimits(devices=(DeviceLimit("rbps", 1, 3, 0),))
     assert merge(container(host=before), UpdateRequest(CpuShares=0)) == before
 
 

@@ -2,13 +2,13 @@ import asyncio
 
 import pytest
 
-from sampan.engine.containers.record import Attachment, Health, MountPoint, State
+from sampan.engine.containers.record import Health, MountPoint, NetworkMembership, RunState
 from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
 from sampan.engine.containers.views.listing import Lister
-from sampan.engine.containers.views.rows import summary
+from sampan.engine.containers.views.rows import summarise_row
 from sampan.errors import NotFound
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
-from sampan.lib.workers import Workers
 from sampan.network.model import PublishedPort
 from sampan.store.metadata import Database, Documents
 from sampan.wire.containers import EndpointSettings
@@ -19,16 +19,16 @@ BASE = container("one", Labels={"a": "1"})
 ONE = replace(
     BASE,
     created_ns=1,
-    state=State(pid=5, started_ns=1, health=Health("healthy")),
+    state=RunState(pid=5, started_ns=1, health=Health("healthy")),
     mounts=(MountPoint("volume", "/data", name="vol", source="/s"),),
-    networks={"bridge": Attachment("feed" * 16, EndpointSettings())},
+    networks={"bridge": NetworkMembership("feed" * 16, EndpointSettings())},
     ports=(PublishedPort("tcp", 80, "0.0.0.0", 8080),),
     sandbox="/netns",
 )
 TWO = replace(
     container("two.done", Labels={"com.docker.swarm.task.id": "t"}),
     created_ns=2,
-    state=State(started_ns=1, finished_ns=2, exit_code=3),
+    state=RunState(started_ns=1, finished_ns=2, exit_code=3),
 )
 THREE = replace(container("three", ExposedPorts={"90/udp": {}}), created_ns=3)
 
@@ -68,7 +68,7 @@ def rows(tmp_path):
                 )
                 wanted = {key: tuple(values) for key, values in (filters or {}).items()}
                 found = await lister.rows(Filters(wanted), **options)
-                return [summary(row) for row in found]
+                return [summarise_row(row) for row in found]
             finally:
                 database.close()
 

@@ -3,7 +3,7 @@ import subprocess
 
 import pytest
 
-from sampan.engine.containers.views.top import process_table, select_rows
+from sampan.engine.containers.views.top import list_processes, select_rows
 from sampan.errors import InvalidArgument
 
 OUTPUT = """UID          PID    PPID  C STIME TTY          TIME CMD
@@ -24,7 +24,7 @@ def test_output_without_a_pid_column_is_refused() -> None:
 
 
 def test_the_hosts_ps_is_asked() -> None:
-    table = process_table("-o pid,comm", {os.getpid()})
+    table = list_processes("-o pid,comm", {os.getpid()})
     assert table.titles == ("PID", "COMMAND")
     assert table.rows[0][0] == str(os.getpid())
 
@@ -32,13 +32,13 @@ def test_the_hosts_ps_is_asked() -> None:
 @pytest.mark.parametrize("words", ["-o pid", "o pid,user", "-x", "aux", ""])
 def test_whatever_the_words_select_the_containers_processes_are_shown(words: str) -> None:
     with subprocess.Popen(["sleep", "60"], user=65534) as process:
-        table = process_table(words, {process.pid})
+        table = list_processes(words, {process.pid})
         process.kill()
     assert len(table.rows) == 1
 
 
 def test_bad_ps_arguments_are_the_clients_fault() -> None:
     with pytest.raises(InvalidArgument) as failure:
-        process_table("--nosuchoption", {1})
+        list_processes("--nosuchoption", {1})
     assert failure.value.message.startswith("ps: error: ")
     assert "\n" not in failure.value.message

@@ -1,0 +1,1 @@
+"""The build cache: keys, records of steps, imported caches, and cache mounts."""

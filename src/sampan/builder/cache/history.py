@@ -1,0 +1,115 @@
+"""Steps by the history of an image that the user names with `--cache-from`.
+
+    history of the image   [base ...]  [ENV A=b]  [RUN make]  [CMD run]
+    the build so far       [base ...]  [ENV A=b]                     next: RUN make -> its layer
+
+A step is taken when the image continues what was built so far, layer by layer and entry by entry,
+and its next entry is this step, word by word. BuildKit has other words for the same, but for a
+COPY: it doesn't tell what the files are, so nothing behind the first one is found in its images.
+
+    classic     /bin/sh -c make            /bin/sh -c #(nop)  ENV A=b    COPY file:HASH in /
+    BuildKit    RUN /bin/sh -c make # buildkit    ENV A=b                COPY . / # buildkit
+
+Our own entries of COPY name the sources too (`COPY . / # dir:HASH`); the names aren't compared.
+Only the image's layer and time are used: the configuration is the build's own. Nothing proves that
+the layer is what the command makes. Who names an image here trusts it, as with Docker.
+"""
+
+import re
+from collections.abc import Callable
+
+import msgspec
+
+from sampan.builder.cache.document import CacheDocument, ExportedStep
+from sampan.builder.cache.imports import LayerBlobs
+from sampan.builder.cache.keys import CacheKey
+from sampan.builder.exporters import StepRecord, compose_spec
+from sampan.builder.results import ImageState
+from sampan.lib.dataclass import replace
+from sampan.lib.go import gotime
+from sampan.oci import image_config
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import Digest
+from sampan.oci.image_config import History, ImageSpec
+from sampan.store.images import Image
+
+_BUILDKIT = "buildkit.dockerfile.v0"  # in the comments of its entries
+_COPY = re.compile(r"((?:COPY|ADD) (?:--ch(?:own|mod)=\S+ )*+).* (/.*)", re.DOTALL)
+_PORT = re.compile(r"([\d-]+)(?:/(\w+))?")  # of `80` as of `map[80/tcp:{}]`
+
+
+class ImageHistory:
+    """An image's history as an imported cache. `get` finds images in the store."""
+
+    def __init__(
+        self,
+        spec: ImageSpec,
+        layers: tuple[Descriptor, ...],
+        get: Callable[[Digest], Image],
+        blobs: LayerBlobs,
+    ) -> None:
+        self._spec = spec
+        self._get = get
+        self.document = CacheDocument(layers=layers)
+        self.blobs = blobs
+
+    def find(self, key: CacheKey) -> ExportedStep | None:
+        """Return the step if the history continues its base image with it. Blocks."""
+        if key.record is None:
+            return None
+        state = ImageState(self._get(Digest(key.parts.base)) if key.parts.base else None)
+        below = state.image.spec if state.image is not None else ImageSpec()
+        entry = find_next(self._spec, below, key.record)
+        if entry is None:
+            return None
+        number = None if entry.empty_layer else len(below.rootfs.diff_ids)
+        record = replace(key.record, epoch_ns=gotime.parse_ns(entry.created or ""))
+        layer = None if number is None else self._spec.rootfs.diff_ids[number]
+        config = image_config.encode(compose_spec(state, layer, record)).decode()
+        return ExportedStep(key=key.digest, base=key.parts.base, config=config, layer=number)
+
+    def find_apart(self, apart: str) -> ExportedStep | None:
+        """Return None: a history doesn't say which layers fit on other bases."""
+        return None
+
+
+def find_next(image: ImageSpec, below: ImageSpec, record: StepRecord) -> History | None:
+    """Return the history entry by which `image` continues `below` with this step. Pure."""
+    count, layers = len(below.history), below.rootfs.diff_ids
+    if list(map(_normalise_entry, image.history[:count])) != list(
+        map(_normalise_entry, below.history)
+    ):
+        return None
+    if image.rootfs.diff_ids[: len(layers)] != layers:
+        return None
+    entry = next(iter(image.history[count:]), None)
+    said = History(created_by=" ".join(record.command))
+    if entry is None or _normalise_command(entry) != _normalise_command(said) or not entry.created:
+        return None
+    if not entry.empty_layer and len(image.rootfs.diff_ids) <= len(layers):
+        return None
+    wanted = record.epoch_ns
+    return entry if wanted in {None, gotime.parse_ns(entry.created)} else None
+
+
+def _normalise_entry(entry: History) -> History:
+    """Return the entry in words that don't depend on who built it."""
+    comment = "" if entry.comment == _BUILDKIT else entry.comment
+    return msgspec.structs.replace(entry, created_by=_normalise_command(entry), comment=comment)
+
+
+def _normalise_command(entry: History) -> str:
+    """Return an entry's command in one form for both builders."""
+    if entry.comment == _BUILDKIT:
+        text = entry.created_by.removesuffix(" # buildkit")
+    else:
+        _, is_setting, setting = entry.created_by.partition(" #(nop) ")
+        text = setting.strip() if is_setting else f"RUN {entry.created_by}"
+    said, _, hashed = text.rpartition(" # ")
+    if copy := _COPY.fullmatch(said):
+        return f"{copy[1]}{hashed} in {copy[2]}"
+    keyword, _, ports = text.partition(" ")
+    if keyword != "EXPOSE":
+        return text
+    found = {f"{port}/{protocol or 'tcp'}" for port, protocol in _PORT.findall(ports)}
+    return " ".join([keyword, *sorted(found)])

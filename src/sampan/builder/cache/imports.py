@@ -1,0 +1,188 @@
+"""Steps that another builder made, found by key in a document that the user named.
+
+    key found -> config and layers checked -> missing layers fetched -> an image of ours
+
+What is taken must fit what it says it continues: the image below is here, its layers and its
+history are the beginning of the new image's, and there is at most one layer more, whose content has
+the diff id that the config promises. An import that can't be fetched is no hit; the step is done.
+"""
+
+import logging
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from typing import Protocol
+
+import msgspec
+
+from sampan.builder.cache.document import BadCacheDocument, CacheDocument, ExportedStep
+from sampan.builder.cache.keys import CacheKey, StepPlace
+from sampan.builder.cache.records import SolvedStep, StepCache
+from sampan.builder.progress import Reason
+from sampan.builder.results import ImageState, VertexResult
+from sampan.errors import SampanError
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import KW_ONLY, dataclass
+from sampan.oci import image_config
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import Digest
+from sampan.oci.image_config import ImageSpec, RootFS
+from sampan.store.image_records import LocalLayer
+from sampan.store.images import Image, ImageStore
+from sampan.store.leases import Lease, Leases
+from sampan.store.unpack import Unpacker
+
+log = logging.getLogger(__name__)
+
+
+class LayerBlobs(Protocol):
+    """The origin of an imported step's layers."""
+
+    async def fetch(
+        self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
+    ) -> tuple[Descriptor, ...]:
+        """Bring the layers into the content store, under `lease`; return their blobs as stored."""
+        ...
+
+
+class ImportedCache(Protocol):
+    """Steps that another builder made."""
+
+    @property
+    def document(self) -> CacheDocument: ...
+
+    @property
+    def blobs(self) -> LayerBlobs: ...
+
+    def find(self, key: CacheKey) -> ExportedStep | None:
+        """Return the step with this key, or None. May block."""
+        ...
+
+    def find_apart(self, apart: str) -> ExportedStep | None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class DocumentCache:
+    """One cache document, and the origin of its layers."""
+
+    document: CacheDocument
+    blobs: LayerBlobs
+
+    def find(self, key: CacheKey) -> ExportedStep | None:
+        return next((step for step in self.document.steps if step.key == key.digest), None)
+
+    def find_apart(self, apart: str) -> ExportedStep | None:
+        return next((step for step in self.document.steps if step.apart == apart), None)
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class CacheWithImports:
+    """See cache.StepCache. Looks into `cache` first, then into `imports`."""
+
+    cache: StepCache
+    imports: Sequence[ImportedCache]
+    _: KW_ONLY
+    images: ImageStore
+    unpacker: Unpacker
+    leases: Leases
+    workers: Workers
+
+    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
+        found = await self.cache.find(key, step)
+        if found is not None:
+            return found
+        for one in self.imports:
+            try:
+                wanted = await self.workers.run(one.find, key)
+                if wanted is None:
+                    continue
+                state = await self._take(one, wanted, key)
+            except SampanError as error:
+                log.warning("an imported build step is not used: %s", error)
+                continue
+            await self.cache.record([SolvedStep(key, step, state)])
+            return state
+        return None
+
+    async def find_layer(self, apart: str) -> LocalLayer | None:
+        found = await self.cache.find_layer(apart)
+        if found is not None:
+            return found
+        for one in self.imports:
+            wanted = one.find_apart(apart)
+            if wanted is None or wanted.layer is None:
+                continue
+            try:
+                return await self._take_layer(one, wanted.config, wanted.layer)
+            except SampanError as error:
+                log.warning("an imported layer is not used: %s", error)
+        return None
+
+    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        return await self.cache.why(key, step)
+
+    async def record(self, made: Sequence[SolvedStep]) -> None:
+        await self.cache.record(made)
+
+    def running(self) -> AbstractContextManager[None]:
+        return self.cache.running()
+
+    async def _take(self, source: ImportedCache, step: ExportedStep, key: CacheKey) -> ImageState:
+        """Check an imported step, fetch its layer, and store its image. Raises SampanError."""
+        base = await self.workers.run(self._get_base, step, key)
+        config = step.config.encode()
+        spec = image_config.decode(config)
+        layers = list(base.layers) if base is not None else []
+        if step.layer is not None:
+            layers.append(source.document.layers[step.layer])
+        check(spec, layers, base)
+        with self.leases.hold() as lease:
+            here = await source.blobs.fetch(spec, layers, lease)
+            return await self.workers.run(self._add, config, spec, here, base, lease)
+
+    async def _take_layer(self, source: ImportedCache, config: str, number: int) -> LocalLayer:
+        """Fetch a step's layer without its base image; the build's own lease keeps it."""
+        blob = source.document.layers[number]
+        spec = image_config.decode(config.encode())
+        if not spec.rootfs.diff_ids:
+            raise BadCacheDocument("a step's layer is not in its configuration")
+        rootfs = RootFS(diff_ids=spec.rootfs.diff_ids[-1:])
+        with self.leases.hold() as lease:
+            alone = msgspec.structs.replace(spec, rootfs=rootfs)
+            (here,) = await source.blobs.fetch(alone, [blob], lease)
+        return LocalLayer(rootfs.diff_ids[0], here)
+
+    def _get_base(self, step: ExportedStep, key: CacheKey) -> Image | None:
+        if step.base != key.parts.base:
+            raise BadCacheDocument("a step continues another image")
+        return self.images.get(Digest(step.base)) if step.base else None
+
+    def _add(
+        self,
+        config: bytes,
+        spec: ImageSpec,
+        layers: Sequence[Descriptor],
+        base: Image | None,
+        lease: Lease,
+    ) -> ImageState:
+        usage = self.unpacker.ensure_unpacked(spec.rootfs.diff_ids, layers, lease=lease)
+        image = self.images.add(
+            config,
+            layers,
+            size_bytes=usage.size_bytes,
+            parent=base.id if base is not None else None,
+            built_here=True,
+        )
+        return ImageState(image)
+
+
+def check(spec: ImageSpec, layers: Sequence[Descriptor], base: Image | None) -> None:
+    """Check that an imported step's layers and history continue `base`. Raises BadCacheDocument."""
+    diff_ids = spec.rootfs.diff_ids
+    below = base.spec.rootfs.diff_ids if base is not None else ()
+    if len(layers) != len(diff_ids):
+        raise BadCacheDocument("a step's layers don't match its configuration")
+    if diff_ids[: len(below)] != below or len(diff_ids) > len(below) + 1:
+        raise BadCacheDocument("a step's layers don't continue those of the image below")
+    history = base.spec.history if base is not None else ()
+    if spec.history[:-1] != history:
+        raise BadCacheDocument("a step's history doesn't continue that of the image below")

@@ -1,0 +1,107 @@
+"""Explains a cache miss by comparing a step's inputs with those of its last build.
+
+The instruction itself comes first; then what the client changed (files, build arguments), then what
+follows from something earlier (the base, the step before). What comes with another base or another
+instruction anyway (environment, settings) is only told when nothing else is.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from sampan.builder.cache.keys import CacheKey, KeyParts, StepPlace
+from sampan.builder.progress import Changed, Reason
+
+_MOST = 20  # reasons
+_RUN = "exec"
+
+
+class StepInputs(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """The remembered text and inputs of a step."""
+
+    text: str = ""
+    base: str = ""  # the name on FROM
+    first: bool = False  # of its stage
+    arguments: dict[str, str] = {}
+    parts: KeyParts
+
+
+def remember_inputs(key: CacheKey, step: StepPlace) -> StepInputs:
+    return StepInputs(
+        text=step.text,
+        base=step.base,
+        first=step.index == 0,
+        arguments=dict(step.arguments),
+        parts=key.parts,
+    )
+
+
+def list_reasons(before: StepInputs | None, now: StepInputs) -> tuple[Reason, ...]:
+    """Return the differences between a step's last build and this one; at least one."""
+    if before is None:
+        return (Reason(Changed.NEVER_CACHED),)
+    found: list[Reason] = []
+    if before.text != now.text:
+        found.append(Reason(Changed.INSTRUCTION, "", before.text, now.text))
+    else:
+        found += _compare_files(before.parts.files, now.parts.files)
+        found += _compare_arguments(before, now)
+    if before.parts.base != now.parts.base:
+        found.append(_explain_base(before, now))
+    found += [
+        Reason(Changed.SOURCE, "", *pair)
+        for pair in zip(before.parts.sources, now.parts.sources, strict=False)
+        if pair[0] != pair[1]
+    ]
+    if not found:
+        found += _compare_values(
+            Changed.ENVIRONMENT, before.parts.environment, now.parts.environment
+        )
+        found += _compare_values(Changed.SETTING, before.parts.settings, now.parts.settings)
+    return tuple(found[:_MOST]) or (Reason(Changed.RESULT_GONE),)
+
+
+def _compare_files(before: Mapping[str, str], now: Mapping[str, str]) -> Iterator[Reason]:
+    for path in sorted(before.keys() | now.keys()):
+        if path not in before:
+            yield Reason(Changed.FILE_ADDED, path)
+        elif path not in now:
+            yield Reason(Changed.FILE_REMOVED, path)
+        elif before[path] != now[path]:
+            yield Reason(Changed.FILE_CHANGED, path)
+
+
+def _compare_arguments(before: StepInputs, now: StepInputs) -> list[Reason]:
+    """Return the changed arguments: all for a RUN, else those that the instruction names."""
+    old, new = dict(before.parts.arguments), dict(now.parts.arguments)
+    for name in {*before.arguments, *now.arguments}:
+        if now.parts.kind == _RUN or re.search(rf"\$\{{?{re.escape(name)}\b", now.text):
+            old |= _select_one(before.arguments, name)
+            new |= _select_one(now.arguments, name)
+    return list(_compare_values(Changed.ARGUMENT, old, new))
+
+
+def _select_one(values: Mapping[str, str], name: str) -> dict[str, str]:
+    return {name: values[name]} if name in values else {}
+
+
+def _explain_base(before: StepInputs, now: StepInputs) -> Reason:
+    if now.first:
+        names = "" if before.base == now.base else before.base
+        return Reason(
+            Changed.BASE,
+            now.base,
+            names or before.parts.base,
+            now.base if names else now.parts.base,
+        )
+    return Reason(Changed.PARENT)
+
+
+def _compare_values(
+    changed: Changed, before: Mapping[str, str], now: Mapping[str, str]
+) -> Iterator[Reason]:
+    for name in sorted(before.keys() | now.keys()):
+        old, new = before.get(name, ""), now.get(name, "")
+        if old != new or (name in before) != (name in now):
+            yield Reason(changed, name, old, new)

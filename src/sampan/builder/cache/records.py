@@ -1,0 +1,347 @@
+"""The build cache: the images that steps made, by the key of their inputs.
+
+    documents of kind "buildcache"
+        <key>           Entry: the image that came out, when, how often it was used, its inputs
+        at:<place>      the key that a step of a Dockerfile had the last time (see Step.places)
+        result:<image>  this image was a build's result: it is the user's, not the cache's
+
+Only entries that our own builder wrote count. What an image says of itself (its history, its
+parent) never makes it the result of a step, wherever it came from; but see history.py for
+images that the user names as a cache.
+
+The images themselves are ordinary ones: when one has been removed, its entry is dead and goes away
+when it is met, or by pruning. That an entry was used is kept in memory until the next write: a
+build that is cached from end to end writes nothing.
+
+Entries that were used since the oldest running build began are in use, and stay.
+"""
+
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from typing import Protocol
+
+import msgspec
+
+from sampan.builder.cache.keys import CacheKey, StepPlace
+from sampan.builder.cache.misses import StepInputs, list_reasons, remember_inputs
+from sampan.builder.progress import Reason
+from sampan.builder.results import ImageState, VertexResult
+from sampan.errors import InvalidArgument, NotFound
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
+from sampan.oci.digest import Digest
+from sampan.store.image_records import LocalLayer, top_layer
+from sampan.store.images import ImageStore
+from sampan.store.metadata import Documents
+
+_AT, _APART, _RESULT = "at:", "apart:", "result:"
+
+
+class CachedStep(msgspec.Struct, frozen=True, kw_only=True):
+    """One finished step; `image` is its result."""
+
+    image: Digest
+    created_ns: int
+    used_ns: int
+    uses: int = 0
+    before: StepInputs
+
+
+@dataclass(frozen=True, slots=True)
+class SolvedStep:
+    """A step of this build with its result."""
+
+    key: CacheKey
+    step: StepPlace
+    result: VertexResult
+
+
+class StepCache(Protocol):
+    """Results by content-addressed key. May forget anything at any time."""
+
+    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None: ...
+
+    async def find_layer(self, apart: str) -> LocalLayer | None:
+        """Return the layer of a step with this `CacheKey.apart`, whatever its base image was."""
+        ...
+
+    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        """Return the ways in which the step differs from its last build; at least one."""
+        ...
+
+    async def record(self, made: Sequence[SolvedStep]) -> None: ...
+
+    def running(self) -> AbstractContextManager[None]:
+        """Mark a build as running: the entries that it uses meanwhile aren't pruned."""
+        ...
+
+
+class BuildCache:
+    """See StepCache. `documents` is of kind "buildcache". One for the daemon."""
+
+    def __init__(self, documents: Documents, images: ImageStore, workers: Workers) -> None:
+        self._documents = documents
+        self._images = images
+        self._workers = workers
+        self._lock = threading.RLock()  # an entry is met, or removed with its image
+        self._running: dict[int, int] = {}  # builds: when they began
+        self._used: dict[str, tuple[int, int]] = {}  # key: (when last, how often since)
+        self._places: dict[str, bytes] = {}  # changes that aren't written yet
+
+    # --- builds -----------------------------------------------------------------------------
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        token = object()
+        with self._lock:
+            self._running[id(token)] = gotime.now_ns()
+        try:
+            yield
+        finally:
+            with self._lock:
+                del self._running[id(token)]
+
+    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
+        return await self._workers.run(self._find, key, step)
+
+    async def find_layer(
+        self, apart: str, among: frozenset[str] | None = None
+    ) -> LocalLayer | None:
+        """See StepCache; the layer must come from one of the images `among`, if given."""
+        return await self._workers.run(self._find_layer, apart, among)
+
+    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        return await self._workers.run(self._why, key, step)
+
+    async def record(self, made: Sequence[SolvedStep]) -> None:
+        await self._workers.run(self._record, made)
+
+    async def keep_result(self, image: Digest) -> None:
+        """Note that a build has ended with this image, which is the user's from now on."""
+        await self._workers.run(self._keep_result, image)
+
+    # --- its owners: all blocking -----------------------------------------------------------
+
+    def entries(self) -> dict[str, CachedStep]:
+        """Return all entries by key; some of their images may be gone."""
+        self._write_uses()
+        return {
+            key: entry
+            for key, body in self._documents.all()
+            if ":" not in key and (entry := _decode(body)) is not None
+        }
+
+    def results(self) -> frozenset[str]:
+        """Return the ids of the images that builds ended with."""
+        found = self._documents.identifiers(_RESULT)
+        return frozenset(key.removeprefix(_RESULT) for key in found)
+
+    def in_use(self, entry: CachedStep) -> bool:
+        """Return whether the entry was used since the oldest running build began."""
+        with self._lock:
+            return any(entry.used_ns >= begun_ns for begun_ns in self._running.values())
+
+    def forget_unused(self, key: str, then: Callable[[CachedStep], None]) -> bool:
+        """Remove an entry unless a build has just used it; return whether it was removed.
+
+        `then` may remove its image: no build finds the entry in between.
+        """
+        with self._lock:
+            entry = self.entry(key)
+            if entry is None or key in self._used or self.in_use(entry):
+                return False
+            self._documents.remove(key)
+            then(entry)
+            return True
+
+    def entry(self, key: str) -> CachedStep | None:
+        try:
+            return _decode(self._documents.get(key))
+        except NotFound:
+            return None
+
+    def forget(self, keys: Iterable[str]) -> None:
+        """Remove entries, and their pending counts of uses."""
+        gone = set(keys)
+        with self._lock:
+            for key in gone:
+                self._used.pop(key, None)
+        for key in gone:
+            self._documents.remove(key)
+
+    def tidy(self) -> int:
+        """Remove the entries whose images are gone, and documents that lead nowhere; count the
+        former.
+        """
+        alive = {image.id for image in self._images.list()}
+        entries = self.entries()
+        dead = {key for key, entry in entries.items() if entry.image not in alive}
+        self.forget(dead)
+        for name, body in self._documents.all():
+            lost_place = name.startswith((_AT, _APART)) and (
+                body.decode() not in entries.keys() - dead
+            )
+            lost_result = name.startswith(_RESULT) and name.removeprefix(_RESULT) not in alive
+            unreadable = ":" not in name and name not in entries
+            if lost_place or lost_result or unreadable:
+                self._documents.remove(name)
+        return len(dead)
+
+    # --- in a worker ------------------------------------------------------------------------
+
+    def _find(self, key: CacheKey, step: StepPlace) -> ImageState | None:
+        state = self._use_entry(key.digest)
+        if state is not None and step.text:
+            self._note_places(key, step)
+        return state
+
+    def _find_layer(self, apart: str, among: frozenset[str] | None) -> LocalLayer | None:
+        state = self._use_entry(self._get_place(f"{_APART}{apart}"))
+        if state is None or state.image is None:
+            return None
+        return top_layer(state.image) if among is None or state.identity in among else None
+
+    def _use_entry(self, digest: str) -> ImageState | None:
+        """Return an entry's image and count the use; drop the entry if its image is gone."""
+        with self._lock:
+            entry = self.entry(digest)
+            if entry is None:
+                return None
+            try:
+                state = ImageState(self._images.get(entry.image))
+            except NotFound:
+                self.forget([digest])
+                return None
+            _, count = self._used.get(digest, (0, 0))
+            self._used[digest] = (gotime.now_ns(), count + 1)
+        return state
+
+    def _note_places(self, key: CacheKey, step: StepPlace) -> None:
+        """Note the key that the step's places have now; it is written with the next record."""
+        for place in step.places():
+            name = f"{_AT}{place}"
+            if self._get_place(name) != key.digest:
+                with self._lock:
+                    self._places[name] = key.digest.encode()
+
+    def _get_place(self, name: str) -> str:
+        """Return the key that is stored under a place's name, or ""."""
+        with self._lock:
+            waiting = self._places.get(name)
+        if waiting is not None:
+            return waiting.decode()
+        try:
+            return self._documents.get(name).decode()
+        except NotFound:
+            return ""
+
+    def _why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        before = None
+        for place in step.places():
+            last = self._get_place(f"{_AT}{place}")
+            entry = self.entry(last) if last else None
+            if entry is not None:
+                before = entry.before
+                break
+        return list_reasons(before, remember_inputs(key, step))
+
+    def _record(self, made: Sequence[SolvedStep]) -> None:
+        now_ns = gotime.now_ns()
+        bodies: dict[str, bytes] = {}
+        for one in made:
+            if not isinstance(one.result, ImageState) or one.result.image is None:
+                continue
+            entry = CachedStep(
+                image=one.result.image.id,
+                created_ns=now_ns,
+                used_ns=now_ns,
+                before=remember_inputs(one.key, one.step),
+            )
+            bodies[one.key.digest] = msgspec.json.encode(entry)
+            if one.key.apart:
+                bodies[f"{_APART}{one.key.apart}"] = one.key.digest.encode()
+            if one.step.text:
+                for place in one.step.places():
+                    bodies[f"{_AT}{place}"] = one.key.digest.encode()
+        self._write_uses(bodies)
+
+    def _keep_result(self, image: Digest) -> None:
+        self._images.reclaim(image)
+        name = f"{_RESULT}{image}"
+        try:
+            self._documents.get(name)
+        except NotFound:
+            self._documents.put(name, b"")
+
+    def _write_uses(self, also: Mapping[str, bytes] | None = None) -> None:
+        """Write the pending uses and places, and the documents `also`, in one transaction."""
+        with self._lock:
+            used, self._used = self._used, {}
+            places, self._places = self._places, {}
+        bodies = dict(places)
+        for key, (when_ns, count) in used.items():
+            entry = self.entry(key)
+            if entry is not None:
+                entry = msgspec.structs.replace(entry, used_ns=when_ns, uses=entry.uses + count)
+                bodies[key] = msgspec.json.encode(entry)
+        bodies.update(also or {})
+        if bodies:
+            self._documents.put_many(bodies)
+
+
+def _decode(body: bytes) -> CachedStep | None:
+    """Decode an entry; return None for one that an older version wrote."""
+    try:
+        return msgspec.json.decode(body, type=CachedStep)
+    except msgspec.MsgspecError:
+        return None
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class CacheFrom:
+    """The cache as `--cache-from` narrows it: only steps of the images named, or of their parents.
+
+    Images that are named but not here are passed over; if none is left, nothing is found.
+    """
+
+    cache: BuildCache
+    names: Sequence[str]
+    images: ImageStore
+    workers: Workers
+    _known: frozenset[str] | None = None
+
+    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
+        found = await self.cache.find(key, step)
+        return found if found is not None and found.identity in await self._get_allowed() else None
+
+    async def find_layer(self, apart: str) -> LocalLayer | None:
+        return await self.cache.find_layer(apart, await self._get_allowed())
+
+    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        return await self.cache.why(key, step)
+
+    async def record(self, made: Sequence[SolvedStep]) -> None:
+        await self.cache.record(made)
+
+    def running(self) -> AbstractContextManager[None]:
+        return self.cache.running()
+
+    async def _get_allowed(self) -> frozenset[str]:
+        if self._known is None:
+            self._known = await self.workers.run(self._list_ancestors)
+        return self._known
+
+    def _list_ancestors(self) -> frozenset[str]:
+        found: set[str] = set()
+        for name in self.names:
+            try:
+                image = self.images.resolve(name)
+                found.add(image.id)
+                while image.parent is not None:
+                    image = self.images.get(image.parent)
+                    found.add(image.id)
+            except (NotFound, InvalidArgument):
+                continue
+        return frozenset(found)

@@ -1,0 +1,62 @@
+"""A private part of the build cache, so that accounts of the hub can't reach each other's results.
+
+A space is named by the build argument that separates cache mounts in BuildKit.
+"""
+
+import hashlib
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
+
+from sampan.builder.cache.keys import CacheKey, StepPlace
+from sampan.builder.cache.records import SolvedStep, StepCache
+from sampan.builder.progress import Reason
+from sampan.builder.results import VertexResult
+from sampan.lib.dataclass import replace
+from sampan.store.image_records import LocalLayer
+
+SPACE_ARGUMENT = "BUILDKIT_CACHE_MOUNT_NS"
+
+
+def get_cache_space(build_args: Mapping[str, str | None]) -> str:
+    """Return the name of the build's private cache; "" for the shared one."""
+    return build_args.get(SPACE_ARGUMENT) or ""
+
+
+class CacheSpace:
+    """See cache.StepCache."""
+
+    def __init__(self, cache: StepCache, space: str) -> None:
+        self._cache = cache
+        self._space = space
+
+    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
+        return await self._cache.find(self._convert_key(key), self._convert_step(step))
+
+    async def find_layer(self, apart: str) -> LocalLayer | None:
+        return await self._cache.find_layer(self._hash_with_space(apart))
+
+    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        return await self._cache.why(self._convert_key(key), self._convert_step(step))
+
+    async def record(self, made: Sequence[SolvedStep]) -> None:
+        own = [
+            SolvedStep(self._convert_key(one.key), self._convert_step(one.step), one.result)
+            for one in made
+        ]
+        await self._cache.record(own)
+
+    def running(self) -> AbstractContextManager[None]:
+        return self._cache.running()
+
+    def _hash_with_space(self, digest: str) -> str:
+        return hashlib.sha256(f"{self._space}\0{digest}".encode()).hexdigest()
+
+    def _convert_key(self, key: CacheKey) -> CacheKey:
+        return replace(
+            key,
+            digest=self._hash_with_space(key.digest),
+            apart=key.apart and self._hash_with_space(key.apart),
+        )
+
+    def _convert_step(self, step: StepPlace) -> StepPlace:
+        return replace(step, build=f"{self._space}\0{step.build}")

@@ -1,0 +1,1 @@
+"""Trees of files, and the rules by which COPY and ADD select and place them."""

@@ -1,0 +1,269 @@
+"""The build context: a tar stream, read once, into an index and one spool of file contents.
+
+Nothing of the archive becomes a path on this machine: member names are keys of the index, contents
+lie one after the other in an unnamed file, links are only followed inside the index. While a file
+is spooled its sha256 is taken, so that COPY needs no second look.
+
+A context that isn't a tar but one Dockerfile (`remote` may bring one) is `make_single_file`.
+"""
+
+import hashlib
+import os
+import tempfile
+import time
+from collections.abc import Callable, Hashable, Iterator
+from pathlib import Path
+from typing import Any, Self
+
+import msgspec
+
+from sampan.builder.dockerfile.ignore import IgnoreRules
+from sampan.builder.files.directory import DirectoryTree
+from sampan.builder.files.trees import resolve, walk
+from sampan.errors import InvalidArgument
+from sampan.lib.tar.reader import CHUNK, Readable, TarEntry, TarKind, TarReader
+from sampan.store.trees.decompress import open_decompressed
+from sampan.store.trees.members import BadEntry, clean_parts, strict_parts
+
+_BUFFER_BYTES = 1 << 20
+_TEXT_LIMIT = 8 << 20  # a Dockerfile or .dockerignore longer than this is a mistake
+_MAX_DEPTH = 255
+_ROOT = TarEntry(name="", kind=TarKind.DIRECTORY, mode=0o755)
+
+
+class ContextFileMissing(InvalidArgument):
+    def __init__(self, path: str) -> None:
+        super().__init__(f"Cannot locate specified Dockerfile: {path}")
+
+
+class ContextPathForbidden(InvalidArgument):
+    def __init__(self, path: str) -> None:
+        super().__init__(f"forbidden path outside the build context: {path} ()")
+
+
+class NotAFile(InvalidArgument):
+    def __init__(self, path: str) -> None:
+        super().__init__(f"unexpected error reading Dockerfile: read {path}: is a directory")
+
+
+class SpooledFile(msgspec.Struct, frozen=True):
+    """The place of a file's content in the spool; `digest` is its sha256."""
+
+    offset: int
+    digest: str
+
+
+class ContextTree:
+    """See trees.FileTree. Leaving its context frees the spool, if that is `owned`.
+
+    Trees from `without` share the spool. `known` remembers hashes and filtered trees.
+    """
+
+    def __init__(
+        self,
+        spool: int,
+        entries: dict[str, TarEntry],
+        blobs: dict[str, SpooledFile],
+        *,
+        owned: bool = True,
+    ) -> None:
+        self.known: dict[Hashable, Any] = {}  # Any: whoever adds something knows what it is
+        self._spool = spool
+        self._owned = owned
+        self._blobs = blobs
+        self._entries = {"": _ROOT}
+        self._names: dict[str, list[str]] = {"": []}
+        for path, entry in entries.items():
+            self._place(path, entry)
+        for names in self._names.values():
+            names.sort()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._owned:
+            os.close(self._spool)
+
+    def find(self, path: str) -> TarEntry | None:
+        return self._entries.get(path)
+
+    def names(self, path: str) -> list[str]:
+        return self._names.get(path, [])
+
+    def digest(self, entry: TarEntry) -> str:
+        return self._blobs[entry.name].digest
+
+    def data(self, entry: TarEntry) -> Iterator[bytes]:
+        at = self._blobs[entry.name].offset
+        end = at + entry.size_bytes
+        while at < end:
+            piece = os.pread(self._spool, min(end - at, CHUNK), at)
+            yield piece
+            at += len(piece)
+
+    def inode(self, entry: TarEntry) -> int | None:
+        """Return the file's place in the spool, which hard links share; None for an empty file."""
+        return self._blobs[entry.name].offset if entry.size_bytes else None
+
+    def without(self, excluded: Callable[[str], bool]) -> "ContextTree":
+        """Return the context without excluded paths; a folder stays while something in it does."""
+        kept = {path: entry for path, entry in self._entries.items() if path and not excluded(path)}
+        return ContextTree(self._spool, kept, self._blobs)
+
+    def read_text(self, path: str) -> str:
+        """Return a text file of the context, by a name that the client gave.
+
+        Raises ContextPathForbidden, ContextFileMissing, NotAFile.
+        """
+        try:
+            wanted = "/".join(strict_parts(path))
+        except InvalidArgument:
+            raise ContextPathForbidden(path) from None
+        found = resolve(self, wanted)
+        if found is None:
+            raise ContextFileMissing(path)
+        if found.entry.kind is not TarKind.REGULAR:
+            raise NotAFile(path)
+        if found.entry.size_bytes > _TEXT_LIMIT:
+            raise InvalidArgument(f"{path} is too large")
+        return b"".join(self.data(found.entry)).decode("utf-8", "surrogateescape")
+
+    def _place(self, path: str, entry: TarEntry) -> None:
+        """Add an entry, and the folders above it that are missing."""
+        if path in self._entries:
+            self._entries[path] = entry
+            return
+        folder, _, name = path.rpartition("/")
+        above = self._entries.get(folder)
+        if above is not None and above.kind is not TarKind.DIRECTORY:
+            raise BadEntry("open", path, "not a directory")
+        if folder not in self._names:
+            now_ns = time.time_ns()
+            implied = TarEntry(name=folder, kind=TarKind.DIRECTORY, mode=0o755, mtime_ns=now_ns)
+            self._place(folder, implied)
+        self._entries[path] = entry
+        self._names[folder].append(name)
+        if entry.kind is TarKind.DIRECTORY:
+            self._names.setdefault(path, [])
+
+
+def read_context(source: Readable, scratch: Path) -> ContextTree:
+    """Read a tar, plain or compressed. Raises InvalidArgument or DataLoss for a bad archive."""
+    _, plain = open_decompressed(source)
+    reader = TarReader(plain)
+    spool = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
+    try:
+        entries, blobs = _index(reader, _Spooling(spool), scratch)
+        reader.drain()
+        return ContextTree(spool, entries, blobs)
+    except BaseException:
+        os.close(spool)
+        raise
+
+
+def read_directory(folder: Path, scratch: Path) -> ContextTree:
+    """Copy a directory into a new context; the directory may be removed afterwards."""
+    spool = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
+    try:
+        files, spooling = DirectoryTree(folder), _Spooling(spool)
+        entries, blobs = {}, {}
+        for entry in walk(files, ""):
+            if entry.kind is TarKind.REGULAR:
+                offset, digest = spooling.size_bytes, hashlib.sha256()
+                for piece in files.data(entry):
+                    digest.update(piece)
+                    spooling.append(piece)
+                blobs[entry.name] = SpooledFile(offset, digest.hexdigest())
+            entries[entry.name] = msgspec.structs.replace(entry, uid=0, gid=0)
+        spooling.flush()
+        return ContextTree(spool, entries, blobs)
+    except BaseException:
+        os.close(spool)
+        raise
+
+
+def make_single_file(text: bytes, name: str, scratch: Path) -> ContextTree:
+    """Return a context that holds one file."""
+    spool = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
+    os.write(spool, text)
+    entry = TarEntry(name=name, size_bytes=len(text))
+    return ContextTree(
+        spool, {name: entry}, {name: SpooledFile(0, hashlib.sha256(text).hexdigest())}
+    )
+
+
+def read_ignore_rules(context: ContextTree, dockerfile: str) -> IgnoreRules:
+    """Return the rules of `<Dockerfile>.dockerignore`, or else of `.dockerignore`."""
+    for name in (f"{dockerfile}.dockerignore", ".dockerignore"):
+        try:
+            return IgnoreRules(context.read_text(name))
+        except (ContextFileMissing, ContextPathForbidden, NotAFile):
+            continue
+    return IgnoreRules()
+
+
+class _Spooling:
+    """Appends contents through a buffer, so that small files don't cost a write each."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._buffer = bytearray()
+        self.size_bytes = 0
+
+    def append(self, data: bytes | memoryview) -> None:
+        self._buffer += data
+        self.size_bytes += len(data)
+        if len(self._buffer) >= _BUFFER_BYTES:
+            self.flush()
+
+    def flush(self) -> None:
+        rest = memoryview(self._buffer)
+        while rest:
+            rest = rest[os.write(self._descriptor, rest) :]
+        self._buffer = bytearray()
+
+
+def _index(
+    reader: TarReader, spool: _Spooling, scratch: Path
+) -> tuple[dict[str, TarEntry], dict[str, SpooledFile]]:
+    """Spool the files of a tar; return its entries and the places of their contents, by path."""
+    entries: dict[str, TarEntry] = {}
+    blobs: dict[str, SpooledFile] = {}
+    for entry in reader:
+        parts = clean_parts(entry.name)
+        if len(parts) > _MAX_DEPTH:
+            raise InvalidArgument("the build context has too many levels of directories")
+        path = "/".join(parts)
+        kind = entry.kind
+        if not path or kind is TarKind.UNKNOWN:
+            continue
+        if kind is TarKind.HARD_LINK:
+            target = "/".join(clean_parts(entry.link))
+            if target not in blobs:
+                raise InvalidArgument(f"link target {entry.link!r} doesn't exist in the context")
+            blobs[path] = blobs[target]
+            entry = entries[target]
+        elif kind is TarKind.REGULAR:
+            blobs[path] = _spool_file(reader, entry, spool, scratch)
+        entries[path] = msgspec.structs.replace(entry, name=path, uid=0, gid=0, sparse=None)
+    spool.flush()
+    return entries, blobs
+
+
+def _spool_file(reader: TarReader, entry: TarEntry, spool: _Spooling, scratch: Path) -> SpooledFile:
+    offset = spool.size_bytes
+    digest = hashlib.sha256()
+    if entry.sparse is not None:
+        # Rare: laid out in a file of its own first, because its holes have no data in the tar.
+        with tempfile.TemporaryFile(dir=scratch) as whole:
+            reader.copy_to(whole.fileno())
+            whole.seek(0)
+            while piece := whole.read(CHUNK):
+                digest.update(piece)
+                spool.append(piece)
+        return SpooledFile(offset, digest.hexdigest())
+    while data := reader.read():
+        digest.update(data)
+        spool.append(data)
+    return SpooledFile(offset, digest.hexdigest())

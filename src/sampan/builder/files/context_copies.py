@@ -1,0 +1,337 @@
+"""The last copy of each client's directory: a rebuild fetches only what has changed in it.
+
+    <root>/<key>/files     contents of files, one after the other, with holes where old ones lay
+    <root>/<key>/index     what the client said of each file, and where its content lies
+
+Clients announce every file with all that `stat` tells (size, times, mode). Who announces a file in
+the same words as before isn't asked for its content. A build may take a part of the directory only;
+the last few such selections are kept, and files that none of them has are forgotten.
+
+Copies are made for speed alone. Nothing waits for the disk, and so a copy from before the machine
+started last isn't trusted. Builds of one directory at the same time share its copy, which stays in
+memory for a minute: with it everything that was found out about unchanged files.
+"""
+
+import asyncio
+import hashlib
+import logging
+import os
+import re
+import shutil
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from sampan.builder.files.context import ContextTree, SpooledFile
+from sampan.lib.atomicfile import write_atomic
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass, field
+from sampan.lib.tar.reader import TarEntry, TarKind
+from sampan.linux.libc import punch_hole
+
+_FORMAT = 1
+_SELECTIONS = 4
+_IN_MEMORY_S = 60.0
+_FILES, _INDEX = "files", "index"
+_KEY = re.compile(r"[0-9a-f]{64}")
+_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+
+log = logging.getLogger(__name__)
+
+
+class CopiedFile(msgspec.Struct, frozen=True):
+    """One announced file; `blob` is None if it has no content of its own."""
+
+    entry: TarEntry
+    blob: SpooledFile | None = None
+
+
+class _File(msgspec.Struct, frozen=True, array_like=True):
+    """A copied file as it is stored, with the bytes of its announcement."""
+
+    said: bytes
+    kind: str
+    name: str
+    mode: int
+    size_bytes: int
+    mtime_ns: int
+    link: str
+    device: tuple[int, int]
+    xattrs: dict[str, bytes]
+    offset: int
+    digest: str
+
+    def copied(self) -> CopiedFile:
+        entry = TarEntry(
+            name=self.name,
+            kind=TarKind[self.kind],
+            mode=self.mode,
+            size_bytes=self.size_bytes,
+            mtime_ns=self.mtime_ns,
+            link=self.link,
+            device=self.device,
+            xattrs=self.xattrs,
+        )
+        return CopiedFile(entry, SpooledFile(self.offset, self.digest) if self.digest else None)
+
+
+def _encode_file(said: bytes, copied: CopiedFile) -> _File:
+    entry, blob = copied.entry, copied.blob or SpooledFile(0, "")
+    return _File(
+        said=said,
+        kind=entry.kind.name,
+        name=entry.name,
+        mode=entry.mode,
+        size_bytes=entry.size_bytes,
+        mtime_ns=entry.mtime_ns,
+        link=entry.link,
+        device=entry.device,
+        xattrs=entry.xattrs,
+        offset=blob.offset,
+        digest=blob.digest,
+    )
+
+
+class _Index(msgspec.Struct, frozen=True, array_like=True):
+    """`selections` name files by their place in `files`."""
+
+    format: int
+    boot: str
+    title: str
+    files: list[_File]
+    selections: dict[str, list[int]]
+
+
+Selections = dict[str, list[bytes]]  # announcements, in order
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class ContextCopy:
+    """The copy of one directory: `files` by their announcements, and `end`, where new contents go.
+    Close it when nothing reads from it any more.
+    """
+
+    store: "ContextCopies"
+    folder: Path
+    title: str
+    descriptor: int
+    end: int = 0
+    files: dict[bytes, CopiedFile] = field(default_factory=dict)
+    selections: Selections = field(default_factory=dict)
+    trees: dict[str, ContextTree] = field(default_factory=dict)  # by selection
+    users: int = 0
+    expiry: asyncio.TimerHandle | None = None
+
+    def place(self, size_bytes: int) -> int:
+        """Reserve room for a file's content, and return its offset."""
+        offset, self.end = self.end, self.end + size_bytes
+        return offset
+
+    async def keep(self, selection: str, found: Mapping[bytes, CopiedFile | None]) -> None:
+        """Store the files that a build has fetched; those that are None aren't kept."""
+        await self.store.keep(self, selection, found)
+
+    def close(self) -> None:
+        self.store.close(self)
+
+    def take(self, selection: str, found: Mapping[bytes, CopiedFile | None]) -> bool:
+        """Replace the files of a selection, in memory; return whether anything changed."""
+        said = list(found)
+        if self.selections.get(selection) == said:
+            return False
+        self.trees.pop(selection, None)
+        files = {one: file for one, file in found.items() if file is not None}
+        said = list(files)
+        self.selections.pop(selection, None)
+        self.selections[selection] = said  # the youngest comes last
+        for old in list(self.selections)[:-_SELECTIONS]:
+            del self.selections[old]
+            self.trees.pop(old, None)
+        self.files.update(files)
+        named = {one for listed in self.selections.values() for one in listed}
+        self.files = {one: file for one, file in self.files.items() if one in named}
+        return True
+
+
+@dataclass(frozen=True, slots=True)
+class ContextCopyInfo:
+    """`title` is the client's name of its directory."""
+
+    key: str
+    title: str
+    size_bytes: int
+    created_ns: int
+    last_used_ns: int
+    in_use: bool
+
+
+CopyInfos = list[ContextCopyInfo]  # the class below has a method named list
+
+
+class ContextCopies:
+    """The copies below `root`. All methods but `clean` run on the event loop."""
+
+    def __init__(self, root: Path, workers: Workers) -> None:
+        self._root = root
+        self._workers = workers
+        self._open: dict[str, ContextCopy] = {}
+        self._opening = asyncio.Lock()
+        self._boot = _BOOT_ID.read_text().strip()
+
+    def clean(self) -> None:
+        """Remove the copies of earlier boots and unreadable ones. Blocks."""
+        self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
+        for folder in self._root.iterdir():
+            if self._read(folder) is None:
+                shutil.rmtree(folder, ignore_errors=True)
+
+    async def open(self, owner: Sequence[str], title: str) -> ContextCopy:
+        """Open or make the copy of `owner`, the words that identify a client's directory."""
+        key = hashlib.sha256(msgspec.json.encode(owner)).hexdigest()
+        async with self._opening:
+            copy = self._open.get(key)
+            if copy is None:
+                copy = await self._open_new(key, title)
+            if copy.expiry is not None:
+                copy.expiry.cancel()
+                copy.expiry = None
+            copy.users += 1
+            return copy
+
+    async def _open_new(self, key: str, title: str) -> ContextCopy:
+        made: list[ContextCopy] = []
+        try:
+            await self._workers.run(lambda: made.append(self._load(self._root / key, title)))
+        except asyncio.CancelledError:  # of a build that ends at once
+            for copy in made:
+                os.close(copy.descriptor)
+            raise
+        self._open[key] = made[0]
+        return made[0]
+
+    def close(self, copy: ContextCopy) -> None:
+        """Release a copy; it stays in memory for a minute after its last user."""
+        copy.users -= 1
+        if not copy.users:
+            loop = asyncio.get_running_loop()
+            copy.expiry = loop.call_later(_IN_MEMORY_S, self._drop, copy)
+
+    def _drop(self, copy: ContextCopy) -> None:
+        del self._open[copy.folder.name]
+        os.close(copy.descriptor)
+
+    async def keep(
+        self, copy: ContextCopy, selection: str, found: Mapping[bytes, CopiedFile | None]
+    ) -> None:
+        index = copy.folder / _INDEX
+        if not copy.take(selection, found):
+            await self._workers.run(_touch, index)
+            return
+        # nobody reads what only the old index has, nor contents that are this build's alone
+        frees = copy.users == 1 and None not in found.values()
+        files, said = copy.files, copy.selections
+        save = partial(self._save, copy, dict(files), dict(said), end=copy.end if frees else 0)
+        await run_shielded(lambda: self._workers.run(save), what="context's copy")
+
+    async def list(self) -> CopyInfos:
+        in_use = frozenset(key for key, copy in self._open.items() if copy.users)
+        return await self._workers.run(self._list, in_use)
+
+    async def remove(self, keys: Sequence[str]) -> int:
+        """Remove those of the copies that no build uses, and return their number."""
+        async with self._opening:
+            used = {key for key, copy in self._open.items() if copy.users}
+            free = [key for key in keys if key not in used and _KEY.fullmatch(key)]
+            for key in free:
+                copy = self._open.get(key)
+                if copy is not None and copy.expiry is not None:
+                    copy.expiry.cancel()
+                    self._drop(copy)
+                await self._workers.run(shutil.rmtree, self._root / key, ignore_errors=True)
+            return len(free)
+
+    # --- in a worker ------------------------------------------------------------------------
+
+    def _load(self, folder: Path, title: str) -> ContextCopy:
+        index = self._read(folder)
+        if index is None:
+            shutil.rmtree(folder, ignore_errors=True)
+            folder.mkdir(parents=True, mode=0o700)
+        flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
+        descriptor = os.open(folder / _FILES, flags, 0o600)
+        copy = ContextCopy(store=self, folder=folder, title=title, descriptor=descriptor)
+        if index is not None:
+            copy.end = os.fstat(copy.descriptor).st_size
+            copy.files = {one.said: one.copied() for one in index.files}
+            copy.selections = {
+                name: [index.files[place].said for place in places]
+                for name, places in index.selections.items()
+            }
+        return copy
+
+    def _read(self, folder: Path) -> _Index | None:
+        try:
+            index = msgspec.msgpack.decode((folder / _INDEX).read_bytes(), type=_Index)
+        except (OSError, msgspec.DecodeError):
+            return None
+        return index if (index.format, index.boot) == (_FORMAT, self._boot) else None
+
+    def _save(
+        self,
+        copy: ContextCopy,
+        files: dict[bytes, CopiedFile],
+        selections: Selections,
+        *,
+        end: int,
+    ) -> None:
+        """Write the index, and free the unused room of the contents up to the offset `end`."""
+        places = {one: place for place, one in enumerate(files)}
+        index = _Index(
+            format=_FORMAT,
+            boot=self._boot,
+            title=copy.title,
+            files=[_encode_file(said, one) for said, one in files.items()],
+            selections={name: [places[one] for one in said] for name, said in selections.items()},
+        )
+        try:
+            write_atomic(copy.folder / _INDEX, msgspec.msgpack.encode(index), durable=False)
+            _free(copy.descriptor, files, end)
+        except OSError as error:  # the build goes on without it
+            log.warning("the copy of a build context is not kept: %s", error)
+
+    def _list(self, in_use: frozenset[str]) -> CopyInfos:
+        found = []
+        for folder in sorted(self._root.iterdir()) if self._root.exists() else ():
+            index = self._read(folder)
+            with suppress(OSError):
+                data, used = (folder / _FILES).stat(), (folder / _INDEX).stat()
+                found.append(
+                    ContextCopyInfo(
+                        key=folder.name,
+                        title=index.title if index is not None else "",
+                        size_bytes=(data.st_blocks + used.st_blocks) * 512,
+                        created_ns=data.st_ctime_ns,
+                        last_used_ns=used.st_mtime_ns,
+                        in_use=folder.name in in_use,
+                    )
+                )
+        return found
+
+
+def _touch(path: Path) -> None:
+    with suppress(FileNotFoundError):  # a prune was faster
+        os.utime(path)
+
+
+def _free(descriptor: int, files: dict[bytes, CopiedFile], end: int) -> None:
+    """Give back the room of contents that no file has any more."""
+    used = [(one.blob.offset, one.entry.size_bytes) for one in files.values() if one.blob]
+    at = 0
+    for offset, size_bytes in sorted([*used, (end, 0)]):
+        if at < offset <= end:
+            punch_hole(descriptor, at, offset - at)
+        at = max(at, offset + size_bytes)

@@ -1,0 +1,77 @@
+"""A tree that lies in a directory: the mounted file system of a stage or image.
+
+Nobody else writes there while it is read, and `trees.resolve` never hands over a path with a link
+in it, so plain names below the root are safe.
+"""
+
+import errno
+import hashlib
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from sampan.lib.tar.file_entries import find_kind, make_entry
+from sampan.lib.tar.reader import CHUNK, TarEntry, TarKind
+
+_COPIED_XATTRS = ("security.capability", "user.")
+
+
+class DirectoryTree:
+    """See trees.FileTree. Sockets are left out."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self._root = os.fspath(root)
+
+    def find(self, path: str) -> TarEntry | None:
+        full = f"{self._root}/{path}"
+        try:
+            found = os.lstat(full)
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+        kind = find_kind(found)
+        if kind is None:
+            return None
+        return make_entry(
+            path,
+            found,
+            kind,
+            link=os.readlink(full) if kind is TarKind.SYMLINK else "",  # noqa: PTH115 - hot
+            xattrs=_read_xattrs(full) if kind in {TarKind.REGULAR, TarKind.DIRECTORY} else {},
+        )
+
+    def names(self, path: str) -> list[str]:
+        return sorted(os.listdir(f"{self._root}/{path}"))  # noqa: PTH208 - hot, and no Path
+
+    def digest(self, entry: TarEntry) -> str:
+        digest = hashlib.sha256()
+        for piece in self.data(entry):
+            digest.update(piece)
+        return digest.hexdigest()
+
+    def data(self, entry: TarEntry) -> Iterator[bytes]:
+        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC
+        descriptor = os.open(f"{self._root}/{entry.name}", flags)
+        try:
+            while piece := os.read(descriptor, CHUNK):
+                yield piece
+        finally:
+            os.close(descriptor)
+
+    def inode(self, entry: TarEntry) -> tuple[int, int] | None:
+        found = os.lstat(f"{self._root}/{entry.name}")
+        return (found.st_dev, found.st_ino) if found.st_nlink > 1 else None
+
+
+def _read_xattrs(path: str) -> dict[str, bytes]:
+    try:
+        names = os.listxattr(path, follow_symlinks=False)
+        return {
+            name: os.getxattr(path, name, follow_symlinks=False)
+            for name in names
+            if name.startswith(_COPIED_XATTRS)
+        }
+    except OSError as error:
+        if error.errno in {errno.ENOTSUP, errno.ENODATA}:
+            return {}
+        raise

@@ -1,0 +1,167 @@
+"""A build context that arrives file by file: names first, then contents, in any order and mixed.
+
+    index = arrivals.announce(entry)     # for regular files; None when no content is expected
+    arrivals.data(index, chunk) ...; arrivals.end(index)
+    tree = arrivals.tree()
+
+Like a context from a tar (context.py) it is an index and one spool. Each file gets the place in
+the spool that its announced size needs; one that turns out longer is moved behind the others.
+
+With the copy of an earlier build (context_copies.py) its spool is used, and `recall` knows what was
+announced before in the same words.
+"""
+
+import hashlib
+import os
+from pathlib import Path
+
+import msgspec
+
+from sampan.builder.files.context import ContextTree, SpooledFile
+from sampan.builder.files.context_copies import ContextCopy, CopiedFile
+from sampan.errors import InvalidArgument
+from sampan.lib.tar.reader import TarEntry, TarKind
+from sampan.store.trees.members import strict_parts
+
+_DEPTH_LIMIT = 255
+_GROWTH_LIMIT_BYTES = 64 << 20  # a file that grows while it is sent may grow by this
+
+
+class UnknownFile(InvalidArgument):
+    def __init__(self, index: int) -> None:
+        super().__init__(f"content of file {index} was not asked for")
+
+
+class _Incoming:
+    """A file whose content is on its way."""
+
+    def __init__(self, path: str, offset: int, room: int, said: bytes) -> None:
+        self.path = path
+        self.said = said
+        self.offset = offset
+        self.room = room
+        self.size_bytes = 0
+        self.excess = bytearray()
+        self.digest = hashlib.sha256()
+
+
+class IncomingContext:
+    """Collects the files of one transfer. Close it, unless `tree` has taken the spool over."""
+
+    def __init__(self, scratch: Path, copy: ContextCopy | None = None) -> None:
+        self._copy = copy
+        if copy is None:
+            self._spool = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
+        else:
+            self._spool = copy.descriptor
+        self._known = {} if copy is None else copy.files
+        self._end = 0
+        self.found: dict[bytes, CopiedFile | None] = {}  # None: not to be relied on another time
+        self._entries: dict[str, TarEntry] = {}
+        self._blobs: dict[str, SpooledFile] = {}
+        self._incoming: dict[int, _Incoming] = {}
+        self._count = 0
+
+    def close(self) -> None:
+        if self._copy is None:
+            os.close(self._spool)
+
+    def recall(self, said: bytes) -> bool:
+        """Take a file from the last copy if it was announced as `said` before; return whether it
+        was.
+        """
+        known = self._known.get(said)
+        if known is None:
+            return False
+        entry = known.entry
+        if entry.kind is TarKind.HARD_LINK and entry.link not in self._entries:
+            return False
+        self._count += 1
+        self.found[said] = known
+        self._entries[entry.name] = entry
+        if known.blob is not None:
+            self._blobs[entry.name] = known.blob
+        return True
+
+    def announce(self, entry: TarEntry, said: bytes = b"") -> int | None:
+        """Add an entry; for a regular file return the index under which its content comes.
+
+        Indexes count all entries from 0. Raises InvalidArgument for names that leave the context.
+        """
+        index = self._count
+        self._count += 1
+        parts = strict_parts(entry.name)
+        if len(parts) > _DEPTH_LIMIT:
+            raise InvalidArgument("the build context has too many levels of directories")
+        path = "/".join(parts)
+        if not path or entry.kind is TarKind.UNKNOWN:
+            return None
+        if entry.kind is TarKind.HARD_LINK:
+            target = "/".join(strict_parts(entry.link))
+            if target not in self._entries:
+                raise InvalidArgument(f"link target {entry.link!r} doesn't exist in the context")
+            entry = msgspec.structs.replace(entry, kind=TarKind.HARD_LINK, link=target)
+        entry = self._entries[path] = msgspec.structs.replace(entry, name=path, uid=0, gid=0)
+        if entry.kind is not TarKind.REGULAR:
+            self.found[said] = CopiedFile(entry)
+            return None
+        self.found[said] = None
+        self._incoming[index] = _Incoming(
+            path, self._place(entry.size_bytes), entry.size_bytes, said
+        )
+        return index
+
+    def data(self, index: int, chunk: bytes) -> int:
+        """Append to a file's content, and return its size so far. Raises UnknownFile."""
+        file = self._incoming.get(index)
+        if file is None:
+            raise UnknownFile(index)
+        fits = max(min(len(chunk), file.room - file.size_bytes), 0)
+        _write(self._spool, chunk[:fits], file.offset + file.size_bytes)
+        file.excess += chunk[fits:]
+        if len(file.excess) > _GROWTH_LIMIT_BYTES:
+            raise InvalidArgument(f"{file.path} changed while it was sent")
+        file.digest.update(chunk)
+        file.size_bytes += len(chunk)
+        return file.size_bytes
+
+    def end(self, index: int) -> None:
+        """Finish a file whose content has come completely."""
+        file = self._incoming.pop(index, None)
+        if file is None:
+            raise UnknownFile(index)
+        if file.excess:
+            whole = os.pread(self._spool, file.room, file.offset) + file.excess
+            file.offset = self._place(len(whole))
+            _write(self._spool, whole, file.offset)
+        blob = self._blobs[file.path] = SpooledFile(file.offset, file.digest.hexdigest())
+        entry = self._entries[file.path]
+        if file.size_bytes == entry.size_bytes:
+            self.found[file.said] = CopiedFile(entry, blob)
+        else:
+            self._entries[file.path] = msgspec.structs.replace(entry, size_bytes=file.size_bytes)
+
+    def tree(self) -> ContextTree:
+        """Return the context, once all contents have come."""
+        for path, entry in self._entries.items():
+            if entry.kind is TarKind.HARD_LINK:
+                target = self._entries[entry.link]
+                if target.kind is TarKind.REGULAR:
+                    self._blobs[path] = self._blobs[entry.link]
+                self._entries[path] = msgspec.structs.replace(target, name=path)
+        return ContextTree(self._spool, self._entries, self._blobs, owned=self._copy is None)
+
+    def _place(self, size_bytes: int) -> int:
+        """Reserve room in the spool, which builds of one directory may share; return its offset."""
+        if self._copy is not None:
+            return self._copy.place(size_bytes)
+        offset, self._end = self._end, self._end + size_bytes
+        return offset
+
+
+def _write(descriptor: int, data: bytes, offset: int) -> None:
+    rest = memoryview(data)
+    while rest:
+        written = os.pwrite(descriptor, rest, offset)
+        rest = rest[written:]
+        offset += written

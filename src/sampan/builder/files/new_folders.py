@@ -1,0 +1,149 @@
+"""Folders that a copy makes where nothing was: files and archive are written in one pass.
+
+Nothing of the layers below can show through in such a folder. So its files needn't go through the
+mounted overlay, which takes half as long again for each, and the layer's archive needs no second
+look at them:
+
+    place(root, selected, placement, later)   makes the folder, and leaves it empty
+    work.commit(later)                        unmounts; whoever writes the archive comes to the
+                                              folder and has it filled (`NewFolders.fill`)
+
+The archive is the one that a walk through the finished folder would give: plain files and folders
+are written from what is known of them, everything else is read back.
+"""
+
+import io
+import os
+from collections.abc import Callable, Hashable, Iterator
+from pathlib import Path
+
+import msgspec
+
+from sampan.builder.files.trees import FileTree, walk
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
+from sampan.lib.tar.reader import CHUNK, TarEntry, TarKind, TarReader
+from sampan.store.trees.archive import TreeWriter
+from sampan.store.trees.extractor import BadEntry, Extractor
+
+_NO_DATA = TarReader(io.BytesIO())
+_WHITEOUT = (0, 0)
+_ROOT_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+
+Change = Callable[
+    [TarEntry, str], TarEntry
+]  # an entry with its place, and the attributes it is to have
+
+
+class CopyFailed(InvalidArgument):
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"failed to copy files: {reason}")
+
+
+@dataclass(frozen=True, slots=True)
+class NewFolder:
+    """A folder that is still to be filled with the files below `source` in `tree`."""
+
+    tree: FileTree
+    source: str
+    change: Change
+
+
+class NewFolders:
+    """The unfilled folders of one copy. `firsts` has the first path of each hard-linked file."""
+
+    def __init__(self) -> None:
+        self.firsts: dict[Hashable, str] = {}
+        self._archived: set[str] = set()  # of the firsts, those that the archive has already
+        self._waiting: dict[str, NewFolder] = {}
+
+    def add(self, path: str, folder: NewFolder) -> None:
+        """Leave a folder for later; `path` is relative to the root, and has no links."""
+        self._waiting[path] = folder
+
+    def fill(self, root: Path, path: str, archive: TreeWriter) -> bool:
+        """Write a waiting folder's files to the disk and to the archive; return False for other
+        paths.
+
+        The folder's own times stay. Raises CopyFailed, NoSpace.
+        """
+        folder = self._waiting.pop(path, None)
+        if folder is None:
+            return False
+        found = (root / path).stat()
+        root_fd = os.open(root, _ROOT_FLAGS)
+        try:
+            with Extractor(root, layer=False) as extractor:
+                filling = _Filling(self.firsts, self._archived, extractor, archive, root_fd)
+                filling.add_all(folder, path)
+                extractor.finish()
+        except BadEntry as error:
+            raise CopyFailed(error.message) from error
+        finally:
+            os.close(root_fd)
+        os.utime(root / path, ns=(found.st_atime_ns, found.st_mtime_ns))
+        return True
+
+
+@dataclass(frozen=True, slots=True)
+class _Filling:
+    firsts: dict[Hashable, str]
+    archived: set[str]
+    extractor: Extractor
+    archive: TreeWriter
+    root_fd: int
+
+    def add_all(self, folder: NewFolder, path: str) -> None:
+        tree, cut = folder.tree, len(folder.source) + 1 if folder.source else 0
+        for entry in walk(tree, folder.source):
+            placed = folder.change(entry, f"{path}/{entry.name[cut:]}")
+            if entry.kind is TarKind.REGULAR:
+                self._add_file(tree, entry, placed)
+            elif entry.kind is TarKind.DIRECTORY:
+                self.extractor.add(placed, _NO_DATA)
+                self.archive.add_known(placed)
+            else:
+                self._add_other(placed)
+
+    def _add_file(self, tree: FileTree, entry: TarEntry, placed: TarEntry) -> None:
+        path, inode = placed.name, tree.inode(entry)
+        first = path if inode is None else self.firsts.setdefault(inode, path)
+        if first == path:
+            self.extractor.add(placed, _Archiving(tree.data(entry), placed, self.archive))
+            self.archived.add(path)
+            return
+        link = msgspec.structs.replace(placed, kind=TarKind.HARD_LINK, link=first, xattrs={})
+        if first in self.archived:
+            self.extractor.add(link, _NO_DATA)
+            self.archive.add_known(link)
+        else:
+            self._add_other(link)
+
+    def _add_other(self, placed: TarEntry) -> None:
+        if placed.kind is TarKind.CHARACTER and placed.device == _WHITEOUT:
+            # in a layer it would hide a file; overlay doesn't let anybody make one either
+            raise BadEntry("mknod", placed.name, "operation not permitted")
+        self.extractor.add(placed, _NO_DATA)
+        self.archive.add_one(self.root_fd, placed.name, placed.name)
+
+
+class _Archiving(TarReader):
+    """Writes a file's data to the archive while the extractor writes it to the disk."""
+
+    def __init__(
+        self, pieces: Iterator[bytes | memoryview], placed: TarEntry, archive: TreeWriter
+    ) -> None:
+        self._data = pieces
+        self._placed = placed
+        self._archive = archive
+        self._descriptor = -1
+
+    def copy_to(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._archive.add_known(self._placed, self)
+
+    def read(self, size: int = CHUNK) -> memoryview:
+        piece = rest = memoryview(next(self._data, b""))  # CHUNK at most, as is asked for
+        while rest:
+            rest = rest[os.write(self._descriptor, rest) :]
+        return piece

@@ -1,0 +1,55 @@
+"""`--chown=user:group`: resolves names with the passwd and group files of a root file system."""
+
+from pathlib import Path
+
+from sampan.errors import InvalidArgument
+from sampan.runtime.spec.users import read_rows
+
+_FILE_LIMIT = 8 << 20
+_MAX_ID = (1 << 31) - 1
+_MAX_DIGITS = 20
+
+
+class UnknownOwner(InvalidArgument):
+    def __init__(self, *, field: str, kind: str, name: str) -> None:
+        super().__init__(
+            "unable to convert uid/gid chown string to host mapping: "
+            f"can't find {field} for {kind} {name}: no such {kind}: {name}"
+        )
+
+
+def resolve_owner(root: Path, text: str) -> tuple[int, int]:
+    """Return uid and gid for `user[:group]`. Raises UnknownOwner, InvalidArgument.
+
+    Without a group, a name gets its own and a number gets the same number; `:group` means root.
+    """
+    user, colon, group = text.partition(":")
+    if (colon and not group) or ":" in group:
+        raise InvalidArgument(f"invalid chown string parse: {text}")
+    uid = gid = _parse_id(user or "0")
+    if uid is None:
+        uid, gid = _look_up(root, "etc/passwd", user, 2), _look_up(root, "etc/passwd", user, 3)
+        if uid is None or gid is None:
+            raise UnknownOwner(field="uid", kind="user", name=user)
+    if colon:
+        gid = _parse_id(group)
+        if gid is None:
+            gid = _look_up(root, "etc/group", group, 2)
+    if gid is None:
+        raise UnknownOwner(field="gid", kind="group", name=group)
+    return uid, gid
+
+
+def _parse_id(text: str) -> int | None:
+    if not text.isdecimal():
+        return None
+    value = int(text[:_MAX_DIGITS])
+    if len(text) > _MAX_DIGITS or value > _MAX_ID:
+        raise InvalidArgument(f"invalid chown string parse: {text}")
+    return value
+
+
+def _look_up(root: Path, path: str, name: str, column: int) -> int | None:
+    """Return the number in a column of the line that begins with `name`, or None."""
+    rows = read_rows(root, path, columns=column + 1, most_bytes=_FILE_LIMIT)
+    return next((_parse_id(row[column]) for row in rows if row[0] == name), None)

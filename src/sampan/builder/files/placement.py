@@ -1,0 +1,233 @@
+"""Puts selected files into a root file system, with COPY's rules about what the destination is.
+
+- a directory source: its contents go into the destination, which becomes a directory
+- a file: below the destination if that ends in "/" or is a directory, else it is the destination,
+  unless there are more sources
+- ADD: a local archive (told by content) is unpacked into the destination
+- parents that are missing are made, mode 0755, owned like the files (the classic builder's way)
+
+Links in the image are followed inside the root only: those of the destination's path, its last name
+included. A link that lies in the destination and has a file's name is replaced by the file. Names
+in --chown are looked up in the root's own passwd and group files.
+"""
+
+import os
+import stat
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from sampan.builder.files.modes import ModeChange
+from sampan.builder.files.new_folders import Change, CopyFailed, NewFolder, NewFolders
+from sampan.builder.files.owner import resolve_owner
+from sampan.builder.files.selection import Selected
+from sampan.builder.files.trees import FileTree, PieceReader
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
+from sampan.lib.tar.reader import BLOCK, CorruptTar, TarEntry, TarKind, TarReader
+from sampan.linux.beneath import make_dirs_beneath, resolve_beneath
+from sampan.store.trees.apply import plain_extract
+from sampan.store.trees.decompress import Compression, CorruptCompression, open_decompressed
+from sampan.store.trees.extractor import BadEntry, DirectoryInTheWay, Extractor
+
+
+class ManySources(InvalidArgument):
+    """Several sources for one file; BuildKit would let the last one win."""
+
+    def __init__(self, keyword: str) -> None:
+        super().__init__(
+            f"When using {keyword} with more than one source file, "
+            "the destination must be a directory and end with a /"
+        )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CopyRules:
+    """`keep_owner` is for --from; `downloads` names files that are no local archives.
+
+    Archives are unpacked when `unpack` says so; None is ADD's rule: local ones, not downloads.
+    With `replaces` a file takes the place of a directory, and the other way round. `mtime_ns` is
+    given to all files instead of their own, `folder_mode` to folders that are missing on the way.
+    """
+
+    keyword: str
+    destination: str
+    chown: str
+    chmod: ModeChange | None
+    keep_owner: bool
+    unpack: bool | None
+    downloads: frozenset[str] = frozenset()
+    replaces: bool = False
+    mtime_ns: int | None = None
+    folder_mode: int = 0o755
+
+    def unpacks(self, name: str) -> bool:
+        """Return whether an archive of that name is to be unpacked."""
+        return name not in self.downloads if self.unpack is None else self.unpack
+
+    def mode_of(self, entry: TarEntry) -> int:
+        if self.chmod is None or entry.kind is TarKind.SYMLINK:
+            return entry.mode
+        return self.chmod(entry.mode, entry.kind is TarKind.DIRECTORY)
+
+
+def place(
+    root: Path,
+    selected: Sequence[Selected],
+    placement: CopyRules,
+    later: NewFolders | None = None,
+) -> None:
+    """Copy the selected entries into `root`; the filling of new folders may be left to `later`.
+
+    Raises CopyFailed, ManySources, and InvalidArgument for bad archives and owners.
+    """
+    owner = resolve_owner(root, placement.chown) if placement.chown else None
+    if len(selected) > 1 or any(one.above or one.is_filtered for one in selected):
+        later = None  # sources may meet in a folder, and folders may go with what is in them
+    try:
+        for one in selected:
+            _place_one(root, one, placement, owner, later, is_alone=len(selected) == 1)
+    except (BadEntry, DirectoryInTheWay) as error:
+        raise CopyFailed(error.message) from error
+    except NotADirectoryError as error:
+        raise CopyFailed(f"{placement.destination}: not a directory") from error
+
+
+def lay_out(tree: FileTree, path: str, target: Path) -> Path:
+    """Copy the file or directory at `path` to `target`, with owners and modes; return `target`."""
+    entry = tree.find(path)
+    assert entry is not None
+    one = Selected(tree, path, "", entry)
+    if one.is_directory:
+        target.mkdir(exist_ok=True)
+        target.chmod(entry.mode)
+    root, base = (target, "") if one.is_directory else (target.parent, target.name)
+    with Extractor(root, layer=False) as extractor:
+        for name, found in one.entries():
+            placed = msgspec.structs.replace(found, name=name or base)
+            extractor.add(placed, _Data(tree, found))
+        extractor.finish()
+    return target
+
+
+def _place_one(
+    root: Path,
+    one: Selected,
+    placement: CopyRules,
+    owner: tuple[int, int] | None,
+    later: NewFolders | None,
+    *,
+    is_alone: bool,
+) -> None:
+    into_folder = placement.destination.endswith("/")
+    change = partial(_adapt_entry, placement=placement, owner=owner)
+    if one.merges:
+        is_new = not resolve_beneath(root, placement.destination).exists()
+        folder = _ensure_destination(root, placement, owner)
+        if is_new and placement.chmod is not None and not one.above:
+            folder.chmod(placement.chmod(stat.S_IMODE(folder.stat().st_mode), True))
+        if is_new and later is not None:
+            later.add(str(folder.relative_to(root)), NewFolder(one.tree, one.path, change))
+        else:
+            _place_files(root, folder, one, change, later, replaces=placement.replaces)
+        return
+    if placement.unpacks(one.name) and _is_archive(one):
+        folder = _ensure_destination(root, placement, owner)
+        source = PieceReader(one.tree.data(one.entry))
+        into = "/" + str(folder.relative_to(root))
+        plain_extract(source, root, into=into, owner=owner, keep_directories=True)
+        return
+    target = resolve_beneath(root, placement.destination)
+    if into_folder or target.is_dir():
+        target = _ensure_destination(root, placement, owner) / one.name
+    elif not is_alone:
+        raise ManySources(placement.keyword)
+    _make_parents(root, target.parent, placement, owner)
+    _place_files(root, target, one, change, replaces=placement.replaces)
+
+
+def _ensure_destination(root: Path, placement: CopyRules, owner: tuple[int, int] | None) -> Path:
+    folder = resolve_beneath(root, placement.destination)
+    _make_parents(root, folder, placement, owner)
+    return folder
+
+
+def _make_parents(
+    root: Path, folder: Path, placement: CopyRules, owner: tuple[int, int] | None
+) -> None:
+    path = "/" + str(folder.relative_to(root))
+    make_dirs_beneath(root, path, mode=placement.folder_mode, owner=owner or (0, 0))
+
+
+def _place_files(
+    root: Path,
+    target: Path,
+    one: Selected,
+    change: Change,
+    later: NewFolders | None = None,
+    *,
+    replaces: bool,
+) -> None:
+    """Copy the entries of one source to `target`, and keep its hard links."""
+    base = target.relative_to(root).parts
+    firsts = {} if later is None else later.firsts
+    closed: set[str] = set()
+    with Extractor(root, layer=False, keep_directories=not replaces) as extractor:
+        for name, entry in one.entries(closed):
+            path = "/".join((*base, name)) if name else "/".join(base)
+            placed = change(entry, path)
+            if later is not None and entry.kind is TarKind.DIRECTORY and _is_free(root, path):
+                later.add(path, NewFolder(one.tree, entry.name, change))
+                closed.add(entry.name)
+            inode = one.tree.inode(entry) if entry.kind is TarKind.REGULAR else None
+            first = path if inode is None else firsts.setdefault(inode, path)
+            if first != path:
+                placed = msgspec.structs.replace(placed, kind=TarKind.HARD_LINK, link=first)
+            extractor.add(placed, _Data(one.tree, entry))
+        extractor.finish()
+
+
+def _is_free(root: Path, path: str) -> bool:
+    """Return whether nothing has the name, and no link lies on the way to it."""
+    return resolve_beneath(root, path) == root / path and not os.path.lexists(root / path)
+
+
+def _adapt_entry(
+    entry: TarEntry, path: str, *, placement: CopyRules, owner: tuple[int, int] | None
+) -> TarEntry:
+    """Return the entry with the path, owner, mode and time that it gets in the image."""
+    uid, gid = owner or ((entry.uid, entry.gid) if placement.keep_owner else (0, 0))
+    mtime_ns = entry.mtime_ns if placement.mtime_ns is None else placement.mtime_ns
+    return msgspec.structs.replace(
+        entry, name=path, uid=uid, gid=gid, mode=placement.mode_of(entry), mtime_ns=mtime_ns
+    )
+
+
+class _Data(TarReader):
+    """Gives the extractor a member's data from a file of a tree."""
+
+    def __init__(self, tree: FileTree, entry: TarEntry) -> None:
+        self._tree = tree
+        self._member = entry
+
+    def copy_to(self, descriptor: int) -> None:
+        for piece in self._tree.data(self._member):
+            rest = memoryview(piece)
+            while rest:
+                rest = rest[os.write(descriptor, rest) :]
+
+
+def _is_archive(one: Selected) -> bool:
+    """Return whether the file's content is a tar, plain or compressed."""
+    if one.entry.kind is not TarKind.REGULAR or one.entry.size_bytes == 0:
+        return False
+    source = PieceReader(one.tree.data(one.entry))
+    try:
+        compression, plain = open_decompressed(source)
+        if compression is Compression.PLAIN and one.entry.size_bytes < BLOCK:
+            return False
+        return next(iter(TarReader(plain)), None) is not None
+    except (CorruptTar, CorruptCompression):
+        return False

@@ -1,0 +1,145 @@
+"""Sources that no tree has: here-documents, downloads and repositories of one COPY or ADD.
+
+Contents of the Dockerfile and downloads become files of one small tree (given.py); a repository is
+a directory of its own. Everything lies in the build's scratch directory and goes away with it.
+"""
+
+import hashlib
+import time
+from pathlib import Path
+from typing import Protocol
+
+from sampan.builder.files.directory import DirectoryTree
+from sampan.builder.files.virtual_trees import FlatTree
+from sampan.builder.git_url import GitUrl, parse_git_url
+from sampan.errors import InvalidArgument, SampanError
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
+from sampan.lib.tar.reader import TarEntry
+from sampan.lib.web.url_secrets import hide_credentials
+
+_WEB = ("http://", "https://")
+
+
+class DownloadFailed(InvalidArgument):
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"ADD failed: {reason}")
+
+
+class DownloadMismatch(InvalidArgument):
+    def __init__(self, url: str, *, expected: str, found: str) -> None:
+        shown = hide_credentials(url)
+        super().__init__(f"digest mismatch for {shown}: {found}, expected: {expected}")
+
+
+class BadChecksum(InvalidArgument):
+    pass
+
+
+@dataclass(frozen=True, slots=True)
+class Downloaded:
+    """`name` is the last element of the URL's path, `path` a file that may be moved away."""
+
+    path: Path
+    name: str
+    size_bytes: int
+    mtime_ns: int
+
+
+class Downloader(Protocol):
+    """Fetches sources that live as long as the build. Failures are SampanErrors."""
+
+    async def download(self, url: str) -> Downloaded: ...
+
+    async def clone(self, url: GitUrl, *, keep_git_dir: bool, checksum: str) -> Path:
+        """Check out the repository that `url` means, and return its directory."""
+        ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CopySources:
+    """The sources that one instruction names; `inline` are here-documents, by name."""
+
+    sources: tuple[str, ...]
+    inline: tuple[tuple[str, bytes], ...] = ()
+    is_add: bool = False
+    checksum: str = ""
+    keep_git_dir: bool = False
+
+
+class FetchedSources:
+    """After `fetch`, `files` and `repositories` hold the fetched sources, and `local` the
+    others.
+    """
+
+    def __init__(self, wanted: CopySources, downloader: Downloader, workers: Workers) -> None:
+        self._wanted = wanted
+        self._downloader = downloader
+        self._workers = workers
+        self.files = FlatTree()
+        self.repositories: list[DirectoryTree] = []
+        self.downloads: set[str] = set()
+        self.local: list[str] = []
+
+    async def fetch(self) -> None:
+        """Download and clone all remote sources, once. Raises DownloadFailed, WrongDigest,
+        BadChecksum.
+        """
+        wanted = self._wanted
+        for name, content in wanted.inline:
+            size, now_ns = len(content), time.time_ns()
+            self.files.add(TarEntry(name=name, size_bytes=size, mtime_ns=now_ns), content)
+        if wanted.checksum:
+            self._check_checksum()
+        for source in wanted.sources:
+            await self._fetch_one(source)
+
+    async def _fetch_one(self, source: str) -> None:
+        wanted = self._wanted
+        git = parse_git_url(source) if wanted.is_add else None
+        try:
+            if git is not None:
+                path = await self._downloader.clone(
+                    git, keep_git_dir=wanted.keep_git_dir, checksum=wanted.checksum
+                )
+                self.repositories.append(DirectoryTree(path))
+            elif wanted.is_add and source.startswith(_WEB):
+                await self._download(source)
+            else:
+                self.local.append(source)
+        except DownloadMismatch:
+            raise
+        except SampanError as error:
+            raise DownloadFailed(error.message) from error
+
+    async def _download(self, url: str) -> None:
+        found = await self._downloader.download(url)
+        if self._wanted.checksum:
+            digest = await self._workers.run(digest_file, found.path)
+            if digest != self._wanted.checksum:
+                raise DownloadMismatch(url, expected=self._wanted.checksum, found=digest)
+        entry = TarEntry(
+            name=found.name, mode=0o600, size_bytes=found.size_bytes, mtime_ns=found.mtime_ns
+        )
+        self.files.add(entry, found.path)
+        self.downloads.add(found.name)
+
+    def _check_checksum(self) -> None:
+        wanted = self._wanted
+        if len(wanted.sources) + len(wanted.inline) != 1:
+            raise BadChecksum("checksum can't be specified for multiple sources")
+        source = wanted.sources[0] if wanted.sources else ""
+        if parse_git_url(source) is not None:
+            if wanted.checksum.strip("0123456789abcdefABCDEF"):
+                raise BadChecksum(f"invalid checksum for a git repository: {wanted.checksum}")
+            return
+        if not source.startswith(_WEB):
+            raise BadChecksum("checksum requires HTTP(S) or Git sources")
+        algorithm, _, digits = wanted.checksum.partition(":")
+        if algorithm != "sha256" or len(digits) != 64 or digits.strip("0123456789abcdef"):
+            raise BadChecksum(f"invalid checksum digest format: {wanted.checksum}")
+
+
+def digest_file(path: Path) -> str:
+    with path.open("rb") as source:
+        return f"sha256:{hashlib.file_digest(source, 'sha256').hexdigest()}"

@@ -1,0 +1,262 @@
+"""Selects the entries that COPY and ADD take, and hashes them.
+
+A source is a path or a pattern (Go's filepath.Match, one element at a time). A directory stands
+for its contents. Links in a source's own path are followed inside the tree; links met inside a
+directory are copied as links.
+
+The hash covers name, mode, owner, size, kind, link target, device and xattrs of every entry and
+the content of files; times don't count. One file is `file:HASH`, one directory `dir:HASH`, more
+sources `multi:HASH`.
+"""
+
+import hashlib
+import re
+from collections.abc import Container, Iterator, Sequence
+
+from sampan.builder.dockerfile.glob import make_matcher
+from sampan.builder.dockerfile.ignore import IgnoreRules
+from sampan.builder.files.context import ContextTree
+from sampan.builder.files.trees import FileTree, resolve, walk
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass, replace
+from sampan.lib.tar.reader import TarEntry, TarKind
+
+_FOLDER = TarEntry(name="", kind=TarKind.DIRECTORY, mode=0o755)
+_MAGIC = re.compile(r"[*?\[\\]")
+
+
+class SourceMissing(InvalidArgument):
+    """`from_context` tells whether .dockerignore may be the reason."""
+
+    def __init__(self, keyword: str, path: str, *, from_context: bool) -> None:
+        where = "file not found in build context or excluded by .dockerignore: "
+        super().__init__(
+            f"{keyword} failed: {where if from_context else ''}stat {path}: file does not exist"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Selected:
+    """One source after expansion: `path` in `tree`, links resolved; `called` is its path as the
+    source says it, `name` the last element of that.
+
+    `above` are the folders that --parents keeps: paths below the destination, outermost first, the
+    last of them the entry's own. `excluded` are the patterns of --exclude; of what `included`
+    patterns don't match only the folders are left that lead to something.
+    """
+
+    tree: FileTree
+    path: str
+    name: str
+    entry: TarEntry
+    called: str = ""
+    above: tuple[str, ...] = ()
+    excluded: IgnoreRules | None = None
+    included: IgnoreRules | None = None
+
+    @property
+    def is_directory(self) -> bool:
+        return self.entry.kind is TarKind.DIRECTORY
+
+    @property
+    def is_filtered(self) -> bool:
+        return self.excluded is not None or self.included is not None
+
+    @property
+    def merges(self) -> bool:
+        """Return whether its entries go into the destination, rather than one file becoming it."""
+        return self.is_directory or bool(self.above)
+
+    def entries(self, closed: Container[str] = ()) -> Iterator[tuple[str, TarEntry]]:
+        """Yield each entry with its path below the destination, which is "" for a lone file.
+
+        The contents of the directories in `closed` are left out.
+        """
+        if self.included is None:
+            yield from self._list_entries(closed)
+            return
+        waiting: list[tuple[str, TarEntry]] = []  # folders in which nothing was found yet
+        for path, entry in self._list_entries():
+            while waiting and not path.startswith(f"{waiting[-1][0]}/"):
+                waiting.pop()
+            if self.included.excluded(path or self.name):
+                yield from waiting
+                waiting.clear()
+                yield path, entry
+            elif entry.kind is TarKind.DIRECTORY:
+                waiting.append((path, entry))
+
+    def _list_entries(self, closed: Container[str] = ()) -> Iterator[tuple[str, TarEntry]]:
+        if not self.merges:
+            if not self._is_excluded(self.name):
+                yield "", self.entry
+            return
+        prefix = ""
+        if self.above:
+            prefix = self.above[-1]
+            if self._is_excluded(prefix):
+                return
+            yield from self._list_parents()
+            yield prefix, self.entry
+            if not self.is_directory:
+                return
+            prefix += "/"
+        cut = len(self.path) + 1 if self.path else 0
+        for entry in walk(self.tree, self.path, closed):
+            path = prefix + entry.name[cut:]
+            if not self._is_excluded(path):
+                yield path, entry
+
+    def _list_parents(self) -> Iterator[tuple[str, TarEntry]]:
+        """Yield the parent folders that --parents keeps; a link among them becomes a directory."""
+        up = len(self.above) - 1
+        for index, path in enumerate(self.above[:-1]):
+            folder = "/".join(self.path.split("/")[: index - up])
+            found = self.tree.find(folder)
+            is_folder = found is not None and found.kind is TarKind.DIRECTORY
+            yield path, found if found is not None and is_folder else _FOLDER
+
+    def _is_excluded(self, path: str) -> bool:
+        return self.excluded is not None and self.excluded.excluded(path)
+
+
+def select_with_parents(
+    tree: FileTree, source: str, *, keyword: str, from_context: bool
+) -> list[Selected]:
+    """Expand a source of COPY --parents, which keeps its folders, or those after `/./`. Raises as
+    `select`.
+    """
+    before = source.partition("/./")[0] if "/./" in source else ""
+    kept_from = len(_clean(before).split("/")) if before else 0
+    found = []
+    for one in select(tree, source, keyword=keyword, from_context=from_context):
+        parts = one.called.split("/")[kept_from:]
+        above = tuple("/".join(parts[: length + 1]) for length in range(len(parts)))
+        found.append(replace(one, above=above) if any(parts) else one)
+    return found
+
+
+def select(tree: FileTree, source: str, *, keyword: str, from_context: bool) -> list[Selected]:
+    """Return the entries that a path or pattern names; a pattern may find none. Raises
+    SourceMissing.
+    """
+    path = _clean(source)
+    if not _MAGIC.search(path):
+        found = _select_path(tree, path)
+        if found is None:
+            raise SourceMissing(keyword, path, from_context=from_context)
+        return [found]
+    try:
+        parts = path.split("/")
+        for part in parts:
+            make_matcher(part)
+    except re.error as error:
+        raise InvalidArgument(f"{keyword} failed: syntax error in pattern") from error
+    matches = (_select_path(tree, match) for match in _match_parts(tree, "", parts))
+    return [match for match in matches if match is not None]
+
+
+def match_paths(tree: FileTree, pattern: str) -> list[str]:
+    """Return the paths that match a pattern; a link at the end isn't followed."""
+    return list(_match_parts(tree, "", _clean(pattern).split("/")))
+
+
+def _select_path(tree: FileTree, path: str) -> Selected | None:
+    found = resolve(tree, path)
+    if found is None:
+        return None
+    return Selected(tree, found.path, path.rpartition("/")[2], found.entry, called=path)
+
+
+def _clean(source: str) -> str:
+    """Normalise a path; `..` stops at the root, as in BuildKit."""
+    parts: list[str] = []
+    for part in source.split("/"):
+        if part == "..":
+            del parts[-1:]
+        elif part not in {"", "."}:
+            parts.append(part)
+    return "/".join(parts)
+
+
+def _match_parts(tree: FileTree, folder: str, parts: list[str]) -> Iterator[str]:
+    """Yield the matching paths as they are named: links on the way stay in them."""
+    first, rest = parts[0], parts[1:]
+    if first == "**":
+        yield from _match_at_any_depth(tree, folder, rest)
+        return
+    found = resolve(tree, folder)
+    if found is None or found.entry.kind is not TarKind.DIRECTORY:
+        return
+    matches = make_matcher(first)
+    for name in tree.names(found.path):
+        if not matches(name):
+            continue
+        path = f"{folder}/{name}" if folder else name
+        if rest:
+            yield from _match_parts(tree, path, rest)
+        else:
+            yield path
+
+
+def _match_at_any_depth(tree: FileTree, folder: str, rest: list[str]) -> Iterator[str]:
+    """Match `rest` in a folder and in all below it, as `**` does; links aren't followed."""
+    found = resolve(tree, folder)
+    if found is None or found.entry.kind is not TarKind.DIRECTORY:
+        return
+    if not rest:
+        yield from (entry.name for entry in walk(tree, found.path))
+        return
+    seen: set[str] = set()
+    folders = [found.path]
+    folders += [one.name for one in walk(tree, found.path) if one.kind is TarKind.DIRECTORY]
+    for one in folders:
+        for path in _match_parts(tree, one, rest):
+            if path not in seen:
+                seen.add(path)
+                yield path
+
+
+def hash_selection(selected: Sequence[Selected], files: dict[str, str] | None = None) -> str:
+    """Return the hash that the history shows; add each entry's hash to `files`, by path."""
+    hashes = [_hash_one(one, {} if files is None else files) for one in selected]
+    if len(hashes) == 1:
+        return hashes[0]
+    joined = ",".join(hashes).encode()
+    return f"multi:{hashlib.sha256(joined).hexdigest()}"
+
+
+def _hash_one(selected: Selected, files: dict[str, str]) -> str:
+    tree = selected.tree
+    if not selected.merges:
+        hashed = files[selected.path] = _hash_entry(tree, selected.name, selected.entry)
+        return f"file:{hashed}"
+    known = tree.known if isinstance(tree, ContextTree) and not selected.is_filtered else {}
+    key = (selected.path, selected.above)
+    if key not in known:
+        known[key] = _hash_directory(selected)
+    hashed, found = known[key]
+    files.update(found)
+    return f"dir:{hashed}"
+
+
+def _hash_directory(selected: Selected) -> tuple[str, dict[str, str]]:
+    digest = hashlib.sha256()
+    prefix = f"{selected.path}/" if selected.path else ""
+    files = {}
+    for name, entry in selected.entries():
+        hashed = files[prefix + name] = _hash_entry(selected.tree, name, entry)
+        digest.update(hashed.encode())
+    return digest.hexdigest(), files
+
+
+def _hash_entry(tree: FileTree, name: str, entry: TarEntry) -> str:
+    content = tree.digest(entry) if entry.kind is TarKind.REGULAR else ""
+    fields = (
+        f"{name}\0{entry.kind.name}\0{entry.mode:o}\0{entry.uid}\0{entry.gid}\0{entry.size_bytes}"
+        f"\0{entry.link}\0{entry.device}\0{content}"
+    )
+    text = fields.encode("utf-8", "surrogateescape")
+    for key in sorted(entry.xattrs):
+        text += key.encode() + b"=" + entry.xattrs[key]
+    return hashlib.sha256(text).hexdigest()

@@ -1,0 +1,117 @@
+"""Trees of files that COPY reads: the build context, or the file system of another stage.
+
+A tree answers by path relative to its root ("" is the root, no leading slash). Links are followed
+inside the tree only: an absolute link starts at its root, ".." stops there.
+"""
+
+from collections.abc import Container, Hashable, Iterable, Iterator
+from typing import Protocol
+
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
+from sampan.lib.tar.reader import TarEntry, TarKind
+
+_LINK_LIMIT = 255  # as Go's filepath.EvalSymlinks
+
+
+class FileTree(Protocol):
+    """A tree of files whose entries are named by their paths. All methods block."""
+
+    def find(self, path: str) -> TarEntry | None:
+        """Return the entry at `path`, without following any link; None if there is none."""
+        ...
+
+    def names(self, path: str) -> list[str]:
+        """Return the names in a directory, sorted."""
+        ...
+
+    def digest(self, entry: TarEntry) -> str:
+        """Return the sha256 of a regular file's content, in hexadecimal."""
+        ...
+
+    def data(self, entry: TarEntry) -> Iterator[bytes | memoryview]:
+        """Yield a regular file's content in pieces."""
+        ...
+
+    def inode(self, entry: TarEntry) -> Hashable | None:
+        """Return a value that all hard links of a file share; None if it has only one name."""
+        ...
+
+
+class LinkLoop(InvalidArgument):
+    def __init__(self, path: str) -> None:
+        super().__init__(f"too many links: {path}")
+
+
+@dataclass(frozen=True, slots=True)
+class ResolvedEntry:
+    """`path` has all links resolved."""
+
+    path: str
+    entry: TarEntry
+
+
+def resolve(tree: FileTree, path: str) -> ResolvedEntry | None:
+    """Follow the links in `path` inside the tree, the last one too; None if nothing is there."""
+    done: list[str] = []
+    rest = path.split("/")[::-1]
+    links = 0
+    entry = tree.find("")
+    while rest:
+        part = rest.pop()
+        if part in {"", "."}:
+            continue
+        if part == "..":
+            del done[-1:]
+            continue
+        entry = tree.find("/".join([*done, part]))
+        if entry is None:
+            return None
+        if entry.kind is not TarKind.SYMLINK:
+            done.append(part)
+            continue
+        links += 1
+        if links > _LINK_LIMIT:
+            raise LinkLoop(path)
+        if entry.link.startswith("/"):
+            done.clear()
+        rest.extend(entry.link.split("/")[::-1])
+    final = "/".join(done)
+    entry = tree.find(final)
+    return None if entry is None else ResolvedEntry(final, entry)
+
+
+def walk(tree: FileTree, path: str, closed: Container[str] = ()) -> Iterable[TarEntry]:
+    """Yield all entries below a directory, parents first and sorted; links aren't followed.
+
+    The contents of directories in `closed` are skipped; the caller may add one when it is yielded.
+    """
+    pending = [iter(_list_children(tree, path))]  # no recursion: images can nest deeply
+    while pending:
+        name = next(pending[-1], None)
+        if name is None:
+            pending.pop()
+            continue
+        entry = tree.find(name)
+        if entry is None:
+            continue
+        yield entry
+        if entry.kind is TarKind.DIRECTORY and name not in closed:
+            pending.append(iter(_list_children(tree, name)))
+
+
+def _list_children(tree: FileTree, path: str) -> list[str]:
+    return [f"{path}/{name}" if path else name for name in tree.names(path)]
+
+
+class PieceReader:
+    """A file's pieces as a stream with `read`."""
+
+    def __init__(self, pieces: Iterator[bytes | memoryview]) -> None:
+        self._pieces = pieces
+        self._rest = memoryview(b"")
+
+    def read(self, size: int, /) -> bytes:
+        piece = self._rest or memoryview(next(self._pieces, b""))
+        self._rest = piece[size:]
+        return bytes(piece[:size])

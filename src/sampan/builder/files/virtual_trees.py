@@ -1,0 +1,135 @@
+"""Trees that lie in no directory and no archive.
+
+JoinedTree    several trees, each in a folder of its name (the platforms of `-o type=local`)
+MergedTree    several trees in one place; a file may be in only one of them
+GivenFiles    a few files side by side: here-documents, downloads, attestations
+"""
+
+import hashlib
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from pathlib import Path
+
+import msgspec
+
+from sampan.builder.files.trees import FileTree, walk
+from sampan.errors import InvalidArgument
+from sampan.lib.tar.reader import CHUNK, TarEntry, TarKind
+
+_ROOT = TarEntry(name="", kind=TarKind.DIRECTORY, mode=0o755)
+
+
+class JoinedTree:
+    """See trees.FileTree."""
+
+    def __init__(self, trees: Mapping[str, FileTree]) -> None:
+        self._trees = trees
+
+    def find(self, path: str) -> TarEntry | None:
+        folder, _, below = path.partition("/")
+        if not folder:
+            return _ROOT
+        tree = self._trees.get(folder)
+        found = None if tree is None else tree.find(below)
+        return None if found is None else msgspec.structs.replace(found, name=path)
+
+    def names(self, path: str) -> list[str]:
+        folder, _, below = path.partition("/")
+        return self._trees[folder].names(below) if folder else sorted(self._trees)
+
+    def digest(self, entry: TarEntry) -> str:
+        tree, own = self._split_entry(entry)
+        return tree.digest(own)
+
+    def data(self, entry: TarEntry) -> Iterator[bytes | memoryview]:
+        tree, own = self._split_entry(entry)
+        return tree.data(own)
+
+    def inode(self, entry: TarEntry) -> Hashable | None:
+        tree, own = self._split_entry(entry)
+        return tree.inode(own)
+
+    def _split_entry(self, entry: TarEntry) -> tuple[FileTree, TarEntry]:
+        folder, _, below = entry.name.partition("/")
+        return self._trees[folder], msgspec.structs.replace(entry, name=below)
+
+
+class FileTwice(InvalidArgument):
+    def __init__(self, path: str, first: str, second: str) -> None:
+        super().__init__(
+            f"cannot overwrite {path} from {first} with {second} when split option is disabled"
+        )
+
+
+class MergedTree:
+    """See trees.FileTree. Making one walks through all of them; raises FileTwice."""
+
+    def __init__(self, trees: Mapping[str, FileTree]) -> None:
+        self._owners: dict[str, FileTree] = {"": next(iter(trees.values()))}
+        self._below: dict[str, list[str]] = {"": []}
+        names: dict[str, str] = {}
+        for name, tree in trees.items():
+            for entry in walk(tree, ""):
+                path, is_folder = entry.name, entry.kind is TarKind.DIRECTORY
+                if path in self._owners:
+                    if is_folder and path in self._below:
+                        continue
+                    raise FileTwice(path, names[path], name)
+                self._owners[path], names[path] = tree, name
+                self._below[path.rpartition("/")[0]].append(path.rpartition("/")[2])
+                if is_folder:
+                    self._below[path] = []
+
+    def find(self, path: str) -> TarEntry | None:
+        owner = self._owners.get(path)
+        return None if owner is None else owner.find(path)
+
+    def names(self, path: str) -> list[str]:
+        return sorted(self._below[path])
+
+    def digest(self, entry: TarEntry) -> str:
+        return self._owners[entry.name].digest(entry)
+
+    def data(self, entry: TarEntry) -> Iterator[bytes | memoryview]:
+        return self._owners[entry.name].data(entry)
+
+    def inode(self, entry: TarEntry) -> Hashable | None:
+        return self._owners[entry.name].inode(entry)
+
+
+class FlatTree:
+    """See trees.FileTree. Contents are bytes in memory or files of ours."""
+
+    def __init__(self, files: Iterable[tuple[TarEntry, bytes | Path]] = ()) -> None:
+        self._entries: dict[str, TarEntry] = {"": _ROOT}
+        self._contents: dict[str, bytes | Path] = {}
+        for entry, content in files:
+            self.add(entry, content)
+
+    def add(self, entry: TarEntry, content: bytes | Path) -> None:
+        """Add a file, whose name has no slash."""
+        self._entries[entry.name] = entry
+        self._contents[entry.name] = content
+
+    def find(self, path: str) -> TarEntry | None:
+        return self._entries.get(path)
+
+    def names(self, path: str) -> list[str]:
+        return sorted(self._contents) if not path else []
+
+    def digest(self, entry: TarEntry) -> str:
+        digest = hashlib.sha256()
+        for piece in self.data(entry):
+            digest.update(piece)
+        return digest.hexdigest()
+
+    def data(self, entry: TarEntry) -> Iterator[bytes]:
+        content = self._contents[entry.name]
+        if isinstance(content, bytes):
+            yield content
+            return
+        with content.open("rb") as source:
+            while piece := source.read(CHUNK):
+                yield piece
+
+    def inode(self, entry: TarEntry) -> None:
+        return None

@@ -1,0 +1,74 @@
+"""Names to which the client gives a meaning of its own (`--build-context`, BuildKit's `context:`).
+
+Such a name goes before stages and images wherever FROM or --from say it. It matches as written, in
+either case, or as the image name that it is (`alpine` is `docker.io/library/alpine:latest`).
+"""
+
+from collections.abc import Mapping, Sequence
+
+from sampan.builder.cache.keys import CacheKey
+from sampan.builder.ops.source import BuildContext
+from sampan.builder.progress import Emit
+from sampan.builder.results import ImageState, VertexResult
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
+from sampan.oci.reference import parse_reference
+
+
+@dataclass(frozen=True, slots=True)
+class ContextImage:
+    reference: str
+
+
+@dataclass(frozen=True, slots=True)
+class NamedFiles:
+    context: BuildContext
+
+
+@dataclass(frozen=True, slots=True)
+class NamedState:
+    """The result of another build."""
+
+    state: ImageState
+
+
+Named = ContextImage | NamedFiles | NamedState
+
+
+class FilesAsBase(InvalidArgument):
+    def __init__(self, name: str) -> None:
+        super().__init__(f"the named context {name} is a directory and can't be a base image")
+
+
+class NamedSources:
+    """Looks named contexts up, in every spelling of an image's name."""
+
+    def __init__(self, named: Mapping[str, Named]) -> None:
+        self._named = {_normalise_name(name): meaning for name, meaning in named.items()}
+
+    def find(self, name: str) -> Named | None:
+        return self._named.get(_normalise_name(name)) if self._named else None
+
+
+def is_same_name(one: str, other: str) -> bool:
+    return _normalise_name(one) == _normalise_name(other)
+
+
+def _normalise_name(name: str) -> str:
+    try:
+        return str(parse_reference(name.lower()).with_default_tag())
+    except InvalidArgument:
+        return name.lower()
+
+
+class KnownState:
+    """An operation that returns a state which exists already."""
+
+    def __init__(self, state: ImageState) -> None:
+        self._state = state
+
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        return None
+
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        return self._state

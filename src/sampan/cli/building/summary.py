@@ -1,0 +1,98 @@
+"""The texts after the last step: reasons for cache misses, warnings, and the failure.
+
+Not cached:
+  #7 [2/3] COPY . /app: file app/x.py changed
+
+ 1 warning found:
+ - LegacyKeyValueFormat: "ENV key=value" should be used (line 3)
+
+------
+ > [3/3] RUN make:
+0.312 make: *** No rule
+------
+Dockerfile:4
+--------------------
+   3 |     COPY . /app
+   4 | >>> RUN make
+--------------------
+ERROR: failed to solve: process "/bin/sh -c make" did not complete successfully: exit code: 2
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import json
+
+from sampan.builder.dockerfile.excerpt import render_excerpt
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from typing import Any
+
+    from sampan.cli.building.trace import Trace
+    from sampan.wire.buildkit.common import Status
+    from sampan.wire.buildkit.control import VertexWarning
+
+_SOURCE = "errdefs.Source+json"
+_SHOWN_LOG = 50
+
+
+def render_explanations(trace: Trace) -> str:
+    found = [
+        f"  #{step.number} {step.name}: {step.reason.removeprefix('not cached: ')}\n"
+        for step in trace.explained()
+    ]
+    return "".join(["\nNot cached:\n", *found]) if found else "\nAll steps were cached.\n"
+
+
+def render_warnings(found: list[VertexWarning]) -> str:
+    if not found:
+        return ""
+    count = "1 warning" if len(found) == 1 else f"{len(found)} warnings"
+    lines = [f" - {_render_warning(one)}\n" for one in found]
+    return "".join([f"\n {count} found:\n", *lines])
+
+
+def _render_warning(one: VertexWarning) -> str:
+    text = one.short.decode("utf-8", "replace")
+    line = next((span.start.line for span in one.ranges if span.start is not None), 0)
+    return f"{text} (line {line})" if line and "(line " not in text else text
+
+
+def render_failure(trace: Trace, status: Status) -> str:
+    """Return the failed step's last output and its lines in the Dockerfile."""
+    return "".join([*_render_log(trace), *_render_source(status)])
+
+
+def _render_log(trace: Trace) -> Iterator[str]:
+    step = trace.failed()
+    if step is None or not step.lines:
+        return
+    yield f"------\n > {step.name}:\n"
+    for line in step.lines[-_SHOWN_LOG:]:
+        yield f"{line.after_s:.3f} {line.text}\n"
+    yield "------\n"
+
+
+def _render_source(status: Status) -> Iterator[str]:
+    for detail in status.details:
+        if not detail.type_url.endswith(_SOURCE):
+            continue
+        try:
+            source = json.loads(detail.value)
+            yield from _mark_lines(source["info"], source["ranges"])
+        except (KeyError, TypeError, ValueError, binascii.Error):
+            continue  # an engine with other words: the message is all there is
+
+
+def _mark_lines(info: dict[str, Any], ranges: list[dict[str, Any]]) -> Iterator[str]:
+    lines = base64.b64decode(info["data"]).decode("utf-8", "replace").splitlines()
+    failed = {
+        number
+        for span in ranges
+        for number in range(span["start"]["line"], span["end"]["line"] + 1)
+    }
+    for line in render_excerpt(info["filename"], lines, failed):
+        yield f"{line}\n"

@@ -1,0 +1,1 @@
+"""The daemon's settings: their declaration, flags, daemon.json and validation."""

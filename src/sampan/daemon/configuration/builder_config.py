@@ -1,0 +1,128 @@
+"""The `builder` object of daemon.json.
+
+    {"builder": {"max-parallelism": 4,
+                 "gc": {"enabled": true, "defaultKeepStorage": "10GB",
+                        "policy": [{"keepStorage": "10GB", "filter": ["unused-for=2200h"]},
+                                   {"keepStorage": "50GB", "all": true}]},
+                 "entitlements": {"security-insecure": true}}}
+
+`defaultReservedSpace` and `defaultMaxUsedSpace`, dockerd's later names, mean the same bound here;
+the last one given wins. Nothing given: programs of builds run at once are twice the processors, and
+the cache may take a tenth of the disk, 20 GB at most. Rules of a `policy` take the bound's place,
+one after the other. `entitlements` say what clients can grant to their builds
+(builder/entitlements.py). Letter case doesn't count, as in dockerd.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from sampan.builder.entitlements import ALLOWED, DEVICE, INSECURE, NETWORK_HOST
+from sampan.engine.builds.prune_wish import PruneWish
+from sampan.lib.dataclass import dataclass
+from sampan.lib.go.goduration import parse_duration_ns
+from sampan.lib.units import parse_size_bytes
+from sampan.wire.filters import Filters
+
+_BOUNDS = ("defaultkeepstorage", "defaultreservedspace", "defaultmaxusedspace")
+_ENTITLEMENTS = {
+    "network-host": NETWORK_HOST,
+    "security-insecure": INSECURE,
+    "device": DEVICE,
+}
+_SIZES = {
+    "keepstorage": "reserved_bytes",
+    "reservedspace": "reserved_bytes",
+    "maxusedspace": "max_used_bytes",
+    "minfreespace": "min_free_bytes",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class BuilderConfig:
+    """0, None and (): the default."""
+
+    max_parallelism: int = 0
+    collects: bool = True
+    kept_bytes: int | None = None
+    policy: tuple[PruneWish, ...] = ()
+    entitlements: frozenset[str] = ALLOWED
+
+
+def parse_builder_config(value: Any) -> BuilderConfig:
+    """Parse the `builder` object. Raises TypeError, ValueError or KeyError for a wrong value."""
+    known = _parse_object(value, {"gc", "max-parallelism", "entitlements"})
+    limit = known.get("max-parallelism", 0)
+    if isinstance(limit, bool) or not isinstance(limit, int) or limit < 0:
+        raise TypeError
+    rules = _parse_object(known.get("gc", {}), {"enabled", "policy", *_BOUNDS})
+    collects = _parse_switch(rules.get("enabled", True))
+    sizes = [_parse_size(rules[name]) for name in _BOUNDS if name in rules]
+    policy = rules.get("policy", [])
+    if not isinstance(policy, list):
+        raise TypeError
+    return BuilderConfig(
+        limit,
+        collects,
+        sizes[-1] if sizes else None,
+        tuple(map(_parse_rule, policy)),
+        _parse_entitlements(known.get("entitlements", {})),
+    )
+
+
+def _parse_entitlements(value: Any) -> frozenset[str]:
+    """Return the grantable entitlements; those that aren't named keep their defaults."""
+    found = set(ALLOWED)
+    for name, allowed in _parse_object(value, set(_ENTITLEMENTS)).items():
+        if _parse_switch(allowed):
+            found.add(_ENTITLEMENTS[name])
+        else:
+            found.discard(_ENTITLEMENTS[name])
+    return frozenset(found)
+
+
+def _parse_rule(value: Any) -> PruneWish:
+    rule = _parse_object(value, {"all", "filter", *_SIZES})
+    sizes = {field: _parse_size(rule[name]) for name, field in _SIZES.items() if name in rule}
+    filters = _parse_filters(rule.get("filter", []))
+    ages = filters.pop("unused-for", ())
+    return PruneWish(
+        everything=_parse_switch(rule.get("all", False)),
+        filters=Filters(filters),
+        unused_for_ns=parse_duration_ns(ages[0]) if ages else 0,
+        **sizes,
+    )
+
+
+def _parse_filters(value: Any) -> dict[str, tuple[str, ...]]:
+    """Parse `["name=value"]`, or the older `{"name": {"value": true}}`."""
+    found: dict[str, tuple[str, ...]] = {}
+    if isinstance(value, dict):
+        return {name: tuple(values) for name, values in value.items()}
+    for text in value:
+        name, equals, wanted = text.partition("=")
+        if not equals:
+            raise ValueError(text)
+        name = name.strip().lower()
+        found[name] = (*found.get(name, ()), wanted.strip())
+    return found
+
+
+def _parse_switch(value: Any) -> bool:
+    if not isinstance(value, bool):
+        raise TypeError
+    return value
+
+
+def _parse_size(value: Any) -> int:
+    """Parse a text with a unit, or a number of bytes."""
+    return parse_size_bytes(str(value))
+
+
+def _parse_object(value: Any, keys: set[str]) -> Mapping[str, Any]:
+    """Return a JSON object with its keys in lower case. Raises KeyError for unknown keys."""
+    if not isinstance(value, dict):
+        raise TypeError
+    found = {name.lower(): item for name, item in value.items()}
+    if unknown := set(found) - keys:
+        raise KeyError(*sorted(unknown))
+    return found

@@ -1,0 +1,156 @@
+"""Make a `DaemonConfig` from defaults, daemon.json and flags.
+
+A setting given in both the file and a flag is refused, as dockerd does, because neither would be
+the obvious winner. The file may be saved by any editor: UTF-8 or UTF-16, with a byte order mark or
+without, with any line ends. Nothing here touches the machine, except that the file is read.
+"""
+
+import difflib
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+from sampan.daemon.configuration.config import DEFAULT_CONFIG_FILE, SETTINGS, DaemonConfig
+from sampan.daemon.configuration.dockerd_settings import FIXED_BY_KEY, RENAMED, check_fixed
+from sampan.daemon.configuration.flags import parse_arguments
+from sampan.daemon.configuration.settings import SettingKind
+from sampan.daemon.configuration.validation import check
+from sampan.daemon.configuration.values import NotTextual, read_json
+from sampan.daemon.listeners import add_scheme
+from sampan.errors import InvalidArgument
+from sampan.lib.textfile import decode_object
+
+_MERGED = frozenset(
+    {
+        SettingKind.MAP,
+        SettingKind.RUNTIMES,
+        SettingKind.SWITCHES,
+        SettingKind.ULIMITS,
+        SettingKind.OPTIONS,
+    }
+)
+_PATHS = ("config_file", "data_root", "exec_root", "pidfile")
+_BY_KEY = {setting.key: setting for setting in SETTINGS if setting.key}
+
+
+class InvalidConfig(InvalidArgument):
+    """The file can't be used, or contradicts the flags."""
+
+    def __init__(self, path: Path, why: str) -> None:
+        super().__init__(f"unable to configure the Docker daemon with file {path}: {why}")
+
+
+def load(arguments: list[str]) -> DaemonConfig:
+    """Return the validated configuration of the command line and its daemon.json.
+
+    Raises InvalidArgument naming the fault.
+    """
+    given = parse_arguments(arguments)
+    path = Path(given.get("config_file", DEFAULT_CONFIG_FILE))
+    from_file = _read(path, required="config_file" in given)
+    _refuse_conflicts(path, given, from_file)
+    values = _read_values(path, from_file)
+    for name, value in given.items():
+        merges = isinstance(value, dict) and name in values
+        values[name] = {**values[name], **value} if merges else value
+    config = _build(values)
+    check(config)
+    return config
+
+
+def _read(path: Path, *, required: bool) -> dict[str, Any]:
+    """Return the file's settings under their present names. Raises InvalidConfig."""
+    try:
+        content = path.read_bytes()
+    except FileNotFoundError:
+        if required:
+            raise InvalidConfig(path, f"open {path}: no such file or directory") from None
+        return {}
+    except OSError as error:
+        raise InvalidConfig(path, f"open {path}: {error.strerror}") from error
+    try:
+        data = _flatten(decode_object(content))
+    except ValueError as error:
+        raise InvalidConfig(path, str(error)) from error
+    _refuse_unknown(path, set(data) - set(_BY_KEY) - set(FIXED_BY_KEY))
+    return data
+
+
+def _flatten(data: Mapping[str, Any]) -> dict[str, Any]:
+    """Rename old keys, lift those of `proxies` to the top, and drop null values."""
+    data = {key: value for key, value in data.items() if value is not None}
+    if isinstance(proxies := data.get("proxies"), dict):
+        data = {**data, **_flatten(proxies)}
+        del data["proxies"]
+    if "host-gateway-ip" in data:
+        data["host-gateway-ips"] = [data.pop("host-gateway-ip")]
+    return {RENAMED.get(key, key): value for key, value in data.items()}
+
+
+def _refuse_unknown(path: Path, unknown: Iterable[str]) -> None:
+    if not (names := sorted(unknown)):
+        return
+    text = f"the following directives don't match any configuration option: {', '.join(names)}"
+    known = [*_BY_KEY, *FIXED_BY_KEY]
+    near = {name: difflib.get_close_matches(name, known, 1) for name in names}
+    meant = [f"{found[0]} for {name}" for name, found in near.items() if found]
+    raise InvalidConfig(path, f"{text} (do you mean {', '.join(meant)}?)" if meant else text)
+
+
+def _refuse_conflicts(path: Path, given: Mapping[str, Any], from_file: Mapping[str, Any]) -> None:
+    both = [
+        f"{key}: (from flag: {_show(given[setting.field])}, from file: {_show(value)})"
+        for key, value in sorted(from_file.items())
+        if (setting := _BY_KEY.get(key)) and setting.field in given and setting.kind not in _MERGED
+    ]
+    if both:
+        raise InvalidConfig(
+            path,
+            "the following directives are specified both as a flag and in the configuration "
+            f"file: {', '.join(both)}",
+        )
+
+
+def _show(value: Any) -> str:
+    if isinstance(value, bool):
+        return str(value).lower()
+    if isinstance(value, list | tuple):
+        return f"[{' '.join(str(item) for item in value)}]"
+    return str(value)
+
+
+def _read_values(path: Path, data: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the file's values by field of Config. Raises InvalidConfig for a wrong type."""
+    found = {}
+    for key, value in data.items():
+        fixed = FIXED_BY_KEY.get(key)
+        setting = fixed.setting if fixed else _BY_KEY[key]
+        try:
+            read = read_json(setting.kind, value)
+        except NotTextual as error:
+            raise InvalidConfig(path, f"{key}: {error}") from error
+        except (TypeError, KeyError, ValueError):
+            kind = setting.kind.name.lower()
+            raise InvalidConfig(path, f"{key} must be of type {kind}, not {value!r}") from None
+        if fixed:
+            _check_fixed(path, key, read)
+        else:
+            found[setting.field] = read
+    return found
+
+
+def _check_fixed(path: Path, key: str, value: Any) -> None:
+    try:
+        check_fixed(key, FIXED_BY_KEY[key], value)
+    except InvalidArgument as error:
+        raise InvalidConfig(path, error.message) from error
+
+
+def _build(values: Mapping[str, Any]) -> DaemonConfig:
+    shaped = dict(values)
+    for name in _PATHS:
+        if name in shaped:
+            shaped[name] = Path(shaped[name])
+    if "hosts" in shaped:
+        shaped["hosts"] = tuple(map(add_scheme, shaped["hosts"]))
+    return DaemonConfig(**shaped)

@@ -1,0 +1,82 @@
+"""The declaration of settings: one field of `Config` gives flag, key in daemon.json, help and
+manual.
+
+    mtu: int = setting(0, "MTU of the default bridge")
+
+Flag and key are the field's name with dashes, unless others are given; "" means that there is none.
+`live` settings are taken over when the daemon gets SIGHUP.
+"""
+
+from enum import Enum, auto
+from typing import Any
+
+from sampan.lib.dataclass import dataclass, field, fields
+
+
+class SettingKind(Enum):
+    ANY = auto()  # for settings of dockerd's that have no meaning here
+    TEXT = auto()
+    BOOLEAN = auto()
+    INTEGER = auto()
+    SIZE = auto()  # bytes: 64m, or a number
+    LIST = auto()  # a flag that may be given several times; an array in the file
+    MAP = auto()  # key=value on the command line, an object of texts in the file
+    SWITCHES = auto()  # key=true, an object of booleans in the file
+    RUNTIMES = auto()  # name=path, {"name": {"path":, "runtimeArgs":}} in the file
+    POOLS = auto()  # base=10.0.0.0/8,size=24, [{"base":, "size":}] in the file
+    ULIMITS = auto()  # nofile=1024:2048, {"nofile": {"Soft":, "Hard":}} in the file
+    OPTIONS = auto()  # bridge=option=value, {"bridge": {"option": "value"}} in the file
+    BUILDER = auto()  # only in the file: see builder_config.py
+    REGISTRIES = auto()  # only in the file: {"reg.example": {"mirrors": ["https://m.example"]}}
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """One setting. `field` is its name in Config; "" for dockerd's settings without a choice."""
+
+    flag: str
+    key: str
+    kind: SettingKind
+    field: str
+    about: str
+    short: str = ""
+    live: bool = False
+
+
+def setting(
+    default: Any,
+    about: str,
+    kind: SettingKind | None = None,
+    *,
+    flag: str | None = None,
+    key: str | None = None,
+    short: str = "",
+    live: bool = False,
+) -> Any:
+    """Declare a field of Config as a setting. A `default` that is a class is its factory."""
+
+    def describe(name: str) -> Setting:
+        dashed = name.replace("_", "-")
+        names = (dashed if flag is None else flag, dashed if key is None else key)
+        return Setting(*names, kind or _infer_kind(default), name, about, short, live)
+
+    metadata = {"describe": describe}
+    if isinstance(default, type):
+        return field(default_factory=default, metadata=metadata)
+    return field(default=default, metadata=metadata)
+
+
+def _infer_kind(default: Any) -> SettingKind:
+    match default:
+        case bool():
+            return SettingKind.BOOLEAN
+        case int():
+            return SettingKind.INTEGER
+        case tuple():
+            return SettingKind.LIST
+    return SettingKind.TEXT
+
+
+def list_settings(record: type) -> tuple[Setting, ...]:
+    """Return the settings that a dataclass declares, in the order of its fields."""
+    return tuple(each.metadata["describe"](each.name) for each in fields(record))

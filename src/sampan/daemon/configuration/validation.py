@@ -1,0 +1,144 @@
+"""Validate a configuration, as far as that needs no look at the machine."""
+
+import ipaddress
+import re
+
+from sampan.daemon.configuration.config import DaemonConfig
+from sampan.daemon.configuration.dockerd_settings import FEATURES
+from sampan.errors import InvalidArgument
+from sampan.lib.log import FORMATS, LEVELS
+from sampan.logs import drivers as log_drivers
+from sampan.network.options import is_interface_name
+from sampan.registry import settings as registries
+from sampan.runtime import runtimes
+
+_LEAST_ONE = ("max_concurrent_downloads", "max_concurrent_uploads", "max_download_attempts")
+_EXEC_OPTIONS = {"native.cgroupdriver=cgroupfs", "native.cgroupdriver=systemd"}
+_CHOICES = {
+    "log_format": FORMATS,
+    "default_cgroupns_mode": ("", "host", "private"),
+    "default_ipc_mode": ("", "private", "shareable"),
+}
+
+
+def check(config: DaemonConfig) -> None:
+    """Raise InvalidArgument for the first invalid setting."""
+    if config.log_level not in LEVELS:
+        raise InvalidArgument(f"unable to parse logging level: {config.log_level}")
+    _check_values(config)
+    if config.default_runtime not in {"", *runtimes.BUILT_IN, *config.runtimes}:
+        raise InvalidArgument(
+            f"specified default runtime '{config.default_runtime}' does not exist"
+        )
+    try:
+        log_drivers.check_defaults(config.log_driver, config.log_opts)
+    except InvalidArgument as error:
+        raise InvalidArgument(f"failed to set log opts: {error.message}") from error
+    for label in config.labels:
+        if not re.fullmatch(r"[^=]+=.*", label):
+            raise InvalidArgument(f"bad attribute format: {label}")
+    for host in config.hosts:
+        check_host(host)
+    for server in config.dns:
+        _check_address(server, f"{server} is not an ip address")
+    _check_networks(config)
+    if unknown := set(config.exec_opts) - _EXEC_OPTIONS:
+        raise InvalidArgument(
+            f"exec-opts can't be {', '.join(sorted(unknown))}: "
+            "the only option is native.cgroupdriver=cgroupfs or systemd"
+        )
+    _ = config.swarm_etcd
+    for registry in config.insecure_registries:
+        if re.search(r"[\s]|://", registry):
+            raise InvalidArgument(f"insecure registry {registry} is not valid")
+    registries.check(
+        registries.RegistrySettings(
+            mirrors=config.registry_mirrors,
+            mirrors_of=config.registries,
+            default=config.default_registry,
+        )
+    )
+
+
+def _check_values(config: DaemonConfig) -> None:
+    for name in _LEAST_ONE:
+        if (number := getattr(config, name)) < 1:
+            raise InvalidArgument(f"invalid {name.replace('_', ' ')}: {number}")
+    for name, choices in _CHOICES.items():
+        if (text := getattr(config, name)) not in choices:
+            known = ", ".join(filter(None, choices))
+            raise InvalidArgument(f"invalid {name.replace('_', '-')} {text}: it is one of {known}")
+    if not -1000 <= config.oom_score_adjust <= 1000:
+        raise InvalidArgument(f"invalid oom-score-adjust: {config.oom_score_adjust}")
+    if unknown := {name for name, on in config.features.items() if on} - FEATURES:
+        raise InvalidArgument(f"unknown feature {', '.join(sorted(unknown))}")
+    if config.metrics_addr and not re.fullmatch(r".*:[0-9]{1,5}", config.metrics_addr):
+        raise InvalidArgument(f"invalid metrics-addr {config.metrics_addr}: it is HOST:PORT")
+
+
+def check_host(host: str) -> None:
+    scheme, separator, rest = host.partition("://")
+    if not separator or scheme not in {"unix", "tcp", "fd"} or (scheme == "unix" and not rest):
+        raise InvalidArgument(
+            f'invalid argument "{host}" for "-H, --host" flag: Invalid bind address format: {host}'
+        )
+
+
+def _check_networks(config: DaemonConfig) -> None:
+    if config.bridge and not is_interface_name(config.bridge):
+        raise InvalidArgument(f"invalid bridge name: {config.bridge}")
+    if config.bip:
+        if config.bridge == "none":
+            raise InvalidArgument("bip can't be used without the default bridge (bridge none)")
+        _check_bip(config.bip)
+    if not config.iptables and not config.icc:
+        raise InvalidArgument(
+            "you specified --iptables=false with --icc=false. ICC=false uses iptables to function. "
+            "Please set --icc or --iptables to true"
+        )
+    if config.ip6tables and not config.iptables:
+        raise InvalidArgument("ip6tables can't be true without iptables: say both or neither")
+    _check_address(config.ip, f"{config.ip} is not an ip address")
+    for address in config.host_gateway_ips:
+        _check_address(address, f"{address} is not an ip address")
+    if config.default_gateway:
+        _check_address(config.default_gateway, f"{config.default_gateway} is not an ip address")
+    if config.fixed_cidr:
+        _check_subnet(config.fixed_cidr, 4)
+    if config.mtu < 0:
+        raise InvalidArgument(f"invalid default MTU: {config.mtu}")
+    if config.fixed_cidr_v6:
+        _check_subnet(config.fixed_cidr_v6, 6)
+    for base, size in config.default_address_pools:
+        try:
+            network = ipaddress.ip_network(base)
+        except ValueError:
+            raise InvalidArgument(f"invalid base pool {base!r}") from None
+        if not network.prefixlen <= size <= network.max_prefixlen:
+            raise InvalidArgument(f"invalid pool size {size} for base {base}")
+
+
+def _check_subnet(text: str, version: int) -> None:
+    try:
+        right = ipaddress.ip_network(text).version == version
+    except ValueError:
+        right = False
+    if not right:
+        raise InvalidArgument(f"invalid CIDR address: {text}")
+
+
+def _check_bip(text: str) -> None:
+    """Check that `bip` is a host's IPv4 address with a prefix length."""
+    try:
+        bridge = ipaddress.IPv4Interface(text if "/" in text else "")
+    except ValueError:
+        raise InvalidArgument(f"invalid CIDR address: {text}") from None
+    if bridge.ip == bridge.network.network_address:
+        raise InvalidArgument(f"bip {text} is a network and not an address in it")
+
+
+def _check_address(text: str, message: str) -> None:
+    try:
+        ipaddress.ip_address(text)
+    except ValueError:
+        raise InvalidArgument(message) from None

@@ -1,0 +1,67 @@
+"""Background collection of garbage, and of build cache beyond its limit.
+
+Removals collect at once what they free; this finds what crashes and failed pulls left.
+"""
+
+import logging
+import shutil
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from sampan.engine.builds.prune_wish import PruneWish
+from sampan.lib.concurrency.tasks import repeat
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.log import fields
+from sampan.store.gc import GarbageCollector
+
+if TYPE_CHECKING:
+    from sampan.engine.builds.cache_use import BuildCacheUse  # most of the builder
+
+log = logging.getLogger(__name__)
+
+FIRST_AFTER_S = 60.0  # a start has more urgent things to do
+GARBAGE_EVERY_S = 3600.0
+CACHE_EVERY_S = 600.0
+CACHE_SHARE = 10  # of the disk: one part in so many
+CACHE_MOST_BYTES = 20_000_000_000
+
+
+async def collect_garbage(collector: GarbageCollector, workers: Workers) -> None:
+    """Remove unused blobs and snapshots once an hour, until cancelled."""
+
+    async def collect() -> None:
+        done = await workers.run(collector.collect)
+        if done.blobs or done.snapshots:
+            log.info(
+                fields(
+                    "garbage collected",
+                    blobs=done.blobs,
+                    snapshots=done.snapshots,
+                    freed_bytes=done.freed_bytes,
+                )
+            )
+
+    complaint = "garbage collection failed"
+    await repeat(collect, every_s=GARBAGE_EVERY_S, first_after_s=FIRST_AFTER_S, complaint=complaint)
+
+
+def choose_cache_limit(root: Path) -> int:
+    """Return the default size limit of the build cache: a tenth of the disk, 20 GB at most."""
+    return min(shutil.disk_usage(root).total // CACHE_SHARE, CACHE_MOST_BYTES)
+
+
+async def collect_cache(use: "BuildCacheUse", wishes: Sequence[PruneWish]) -> None:
+    """Prune the build cache by each of `wishes` in order, every ten minutes, until cancelled."""
+
+    async def collect() -> None:
+        for wish in wishes:
+            done = await use.collect(wish)
+            if done.records:
+                count, freed = len(done.records), done.freed_bytes
+                log.info(fields("build cache collected", records=count, freed_bytes=freed))
+
+    complaint = "collecting the build cache failed"
+    await repeat(
+        collect, every_s=CACHE_EVERY_S, first_after_s=FIRST_AFTER_S / 2, complaint=complaint
+    )

@@ -1,0 +1,117 @@
+"""The wiring that is loaded late: images, builds, networks, volumes, the swarm, disk usage.
+
+These need two fifths of the engine's modules. wiring.py imports this one in a worker thread once
+containers are served; requests for these routes wait until then (server/app.py).
+"""
+
+import os
+
+from sampan.daemon.building import Building, make_builds
+from sampan.daemon.configuration.config import DaemonConfig
+from sampan.daemon.containers import ContainerWiring
+from sampan.daemon.core import Core
+from sampan.daemon.images import ImageWiring, make_registry_settings
+from sampan.daemon.mechanisms import Mechanisms
+from sampan.daemon.swarm_seat import SwarmRouteBackend, SwarmSeat
+from sampan.engine.containers.io.archive import Archives
+from sampan.engine.containers.io.changes import Changes, ImageFromContainer
+from sampan.engine.containers.io.rootview import RootViews
+from sampan.engine.disk_usage import DiskUsages
+from sampan.engine.networks import LocalNetworks
+from sampan.lib.dataclass import dataclass
+from sampan.registry.client import Registries
+from sampan.registry.login import RegistryLogins
+from sampan.server.routers.container_files import ContainerFilesRouter
+from sampan.server.routers.disk_usage import DiskUsageRouter
+from sampan.server.routers.login import LoginRouter
+from sampan.server.routers.networks import NetworksRouter
+from sampan.server.routers.services import ServicesRouter
+from sampan.server.routers.swarm import SwarmRouter, refresh_before
+from sampan.server.routers.swarm_files import SwarmFilesRouter
+from sampan.server.routers.unsupported import make_refusals
+from sampan.server.routers.volumes import VolumesRouter
+from sampan.server.routes import EngineRoute
+
+
+@dataclass(frozen=True, slots=True)
+class LateEngineParts:
+    """The parts of the engine that are made after it has begun to answer."""
+
+    images: ImageWiring
+    registries: Registries
+    routes: list[EngineRoute]
+
+    def reconfigure(self, config: DaemonConfig) -> None:
+        self.registries.reconfigure(make_registry_settings(config, dict(os.environ)))
+
+
+async def make_late_parts(
+    core: Core, parts: Mechanisms, containers: ContainerWiring, swarm: SwarmSeat
+) -> LateEngineParts:
+    """Make the late parts and their routes; end and remove what an earlier daemon's builds left."""
+    await core.workers.run(core.storage.snapshots.check)  # nobody adds a layer before
+    registries = Registries(make_registry_settings(core.config, dict(os.environ)))
+    images = ImageWiring(core, registries)
+    builds = await make_builds(core, parts, images, registries)
+    routes = [
+        *images.make_routes(),
+        *builds.routes,
+        *_make_file_routes(core, parts, containers, images.committer),
+        *DiskUsageRouter(usage=_make_disk_usage(core, parts, containers, images, builds)).routes(),
+        *LoginRouter(logins=RegistryLogins(registries=registries)).routes(),
+        *VolumesRouter(volumes=parts.volumes, sending=swarm).routes(),
+        *_make_network_routes(core, parts, containers, swarm),
+        *refresh_before(
+            SwarmRouteBackend(swarm).refresh,
+            [
+                *SwarmRouter(swarm=swarm).routes(),
+                *ServicesRouter(swarm=swarm).routes(),
+                *SwarmFilesRouter(swarm=swarm).routes(),
+            ],
+        ),
+        *make_refusals(),
+    ]
+    return LateEngineParts(images, registries, routes)
+
+
+def _make_network_routes(
+    core: Core, parts: Mechanisms, containers: ContainerWiring, swarm: SwarmSeat
+) -> list[EngineRoute]:
+    networks = LocalNetworks(service=parts.network, containers=core.containers, events=core.events)
+    router = NetworksRouter(networks=swarm.networks(networks), connector=containers.connections)
+    return refresh_before(swarm.refresh, router.routes())
+
+
+def _make_disk_usage(
+    core: Core,
+    parts: Mechanisms,
+    containers: ContainerWiring,
+    images: ImageWiring,
+    builds: Building,
+) -> DiskUsages:
+    storage = core.storage
+    return DiskUsages(
+        containers=containers.lister,
+        listing=images.listing,
+        volumes=parts.volumes,
+        cache=builds.cache,
+        images=storage.images,
+        content=storage.content,
+        snapshots=storage.snapshots,
+        workers=core.workers,
+    )
+
+
+def _make_file_routes(
+    core: Core, parts: Mechanisms, containers: ContainerWiring, committer: ImageFromContainer
+) -> list[EngineRoute]:
+    """Return the routes of `cp`, `diff`, `export` and `commit`."""
+    shared, rootfs, remapping = core.shared, containers.rootfs, parts.remapping
+    views = RootViews(
+        **shared, rootfs=rootfs, remapping=remapping, volumes=containers.shifted_volumes
+    )
+    router = ContainerFilesRouter(
+        archives=Archives(**shared, views=views, remapping=remapping),
+        changes=Changes(**shared, rootfs=rootfs, images=committer, remapping=remapping),
+    )
+    return router.routes()

@@ -1,0 +1,114 @@
+"""Wiring, part eight: this node in a swarm.
+
+SwarmNode   this node's place in a swarm: state.json, certificates, the store    <data-root>/swarm
+SwarmWork   what it does there: agent, dispatcher, orchestration
+SwarmApi    what the API's routers call
+"""
+
+import re
+from collections.abc import Sequence
+
+from sampan.daemon.containers import ContainerWiring
+from sampan.daemon.core import Core
+from sampan.daemon.images import ImageWiring
+from sampan.daemon.instance import Instance
+from sampan.daemon.mechanisms import Mechanisms
+from sampan.daemon.swarm_networks import AllNetworks
+from sampan.daemon.tasks.controller import TaskEngine
+from sampan.daemon.tasks.duties import SwarmWork
+from sampan.daemon.tasks.images import SharedImages
+from sampan.daemon.tasks.payloads import PayloadFiles
+from sampan.daemon.tasks.volumes import MovingVolumes
+from sampan.engine.containers.create.names import random_name
+from sampan.engine.info import SystemInfo
+from sampan.linux.net.netlink import Netlink
+from sampan.server.routers.networks import NetworksBackend
+from sampan.swarm.membership.addresses import Interface
+from sampan.swarm.membership.files import NodeFiles
+from sampan.swarm.model import Service
+from sampan.swarm.node.api import SwarmApi
+from sampan.swarm.node.node import SwarmNode
+from sampan.volumes.copies import Copies
+
+OWN_BRIDGE = re.compile(r"br-[0-9a-f]{12}|docker_gwbridge")  # of the engine's networks
+LOOPBACK = "lo"
+# Bridges of engines and of libvirt: nobody outside this machine reaches a node there.
+INNER = re.compile(r"br-[0-9a-f]{12}|sampan[0-9a-f]*|docker0|docker_gwbridge|virbr\d+")
+
+
+class SwarmWiring:
+    """All parts of this node's swarm; swarm_seat.py creates it on first use."""
+
+    def __init__(
+        self, core: Core, parts: Mechanisms, images: ImageWiring, containers: ContainerWiring
+    ) -> None:
+        instance, userns = core.instance, parts.remapping.userns
+        files = NodeFiles(instance.data_root / "swarm", instance.exec_root / "swarm")
+        self.moving = MovingVolumes(
+            copies=Copies(instance.volumes, parts.volume_store),
+            volumes=parts.volume_store,
+            containers=core.containers,
+            events=core.events,
+            workers=core.workers,
+        )
+        engine = TaskEngine(
+            lifecycle=containers.lifecycle,
+            containers=core.containers,
+            images=core.storage.images,
+            puller=images.puller,
+            shared=SharedImages(
+                core.storage.images,
+                core.storage.content,
+                images.puller,
+                images.saver,
+                images.loader,
+                core.workers,
+            ),
+            network=parts.network,
+            events=core.events,
+            files=PayloadFiles(instance.exec_root / "payloads", userns.ids if userns else None),
+            moving=self.moving,
+            workers=core.workers,
+        )
+        self._work = SwarmWork(engine, files.worker, core.config.swarm_etcd)
+        self._node = SwarmNode(
+            files,
+            self._work.duties,
+            core.workers,
+            lambda: _list_interfaces(instance),
+            advertise=core.config.swarm_default_advertise_addr,
+        )
+        self.api = SwarmApi(self._node, logs=self._work, random_name=self._make_service_name)
+
+    async def start(self, system: SystemInfo) -> None:
+        """Resume this node's membership, if any. `system` describes the engine to managers."""
+        self._work.system = system
+        await self._node.start()
+
+    async def close(self) -> None:
+        await self._node.close()
+
+    def networks(self, local: NetworksBackend) -> NetworksBackend:
+        return AllNetworks(local, self.api)
+
+    def _make_service_name(self) -> str:
+        tables = self._node.store().tables
+        return random_name(lambda name: tables.find_named(Service, name) is not None)
+
+
+def _list_interfaces(instance: Instance) -> Sequence[Interface]:
+    """Return the interfaces by which other nodes could reach this one."""
+    own = (instance.veth_prefix, instance.overlay_prefix)
+    with Netlink() as netlink:
+        links, addresses = netlink.links(), netlink.addresses()
+    found = []
+    for link in links:
+        is_inner = link.name.startswith(own) or INNER.fullmatch(link.name)
+        if not link.up or is_inner or link.name == instance.bridge:
+            continue
+        if link.kind == "bridge" and OWN_BRIDGE.fullmatch(link.name):
+            continue
+        held = tuple(str(each.ip) for index, each in addresses if index == link.index)
+        if held:
+            found.append(Interface(link.name, held, loopback=link.name == LOOPBACK))
+    return found

@@ -1,0 +1,160 @@
+"""Plain containers that join networks of the swarm: this node's side (see swarm.attachments).
+
+    join -> attach: ask a manager -> wait for the task -> address; the sandbox joins with it
+    task:   start: its address is here, whoever waits goes on
+            wait:  until the container left (or never came); then the task is complete
+
+An attachment lasts as long as the container is in the network. Nothing is recorded here: after a
+restart the task is taken up again and ends by itself if its container isn't in the network.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection
+from typing import Protocol
+
+from sampan.errors import NotFound
+from sampan.network.model import NoSuchNetwork
+from sampan.network.overlay.attacher import NoPlace, OverlayAddress
+from sampan.swarm.agent.executor import ObservedTask, TaskUsage
+from sampan.swarm.attachments import AttachmentWanted
+from sampan.swarm.model import ContainerStatus, Task
+from sampan.swarm.peer.client import NoManager
+
+PATIENCE_S = 20.0  # for the manager's answer to become a task of this node
+JOINING_S = 60.0  # for the container to come after its place was there
+LOOK_S = 10.0
+AGAIN_S = 0.1
+
+Ask = Callable[[AttachmentWanted], Awaitable[str]]
+
+
+class Sandboxes(Protocol):
+    """The part of network.service.NetworkService that is needed here."""
+
+    async def containers_on(self, network_id: str) -> Collection[str]: ...
+
+
+class SwarmNetworkAttacher:
+    """Gives plain containers addresses in the swarm's networks, and controls their attachment
+    tasks.
+    """
+
+    def __init__(self, ask: Ask, sandboxes: Sandboxes) -> None:
+        self._ask = ask
+        self._sandboxes = sandboxes
+        self._places: dict[str, OverlayAddress] = {}  # by task id
+        self._expected: dict[str, float] = {}  # until when a container may still come, by task id
+        self._over: set[str] = set()  # tasks that are complete, if managers don't know it yet
+        self._news = asyncio.Event()  # replaced whenever it is set
+
+    # --- for networking ------------------------------------------------------------------
+
+    async def attach(
+        self, network: str, container_id: str, names: tuple[str, ...]
+    ) -> OverlayAddress:
+        """Ask a manager for an address in the network and wait for it. Raises NoSuchNetwork,
+        NoPlace.
+        """
+        wanted = AttachmentWanted(network=network, container_id=container_id, names=names)
+        try:
+            async with asyncio.timeout(PATIENCE_S):
+                task_id = await self._request_task(wanted)
+                while task_id not in self._places:
+                    await self._news.wait()
+        except NotFound as error:
+            raise NoSuchNetwork(network) from error
+        except (TimeoutError, NoManager) as error:
+            raise NoPlace from error
+        return self._places[task_id]
+
+    async def _request_task(self, wanted: AttachmentWanted) -> str:
+        """Return the id of the attachment task; ask again while given one that has just ended."""
+        while True:
+            task_id = await self._ask(wanted)
+            if task_id not in self._over:
+                self._expect(task_id)
+                return task_id
+            await asyncio.sleep(AGAIN_S)
+
+    def _expect(self, task_id: str) -> None:
+        self._expected[task_id] = asyncio.get_running_loop().time() + JOINING_S
+
+    def left(self, container_id: str) -> None:
+        """Note that the container has left one network, or all."""
+        self._wake_waiters()
+
+    # --- for the agent -------------------------------------------------------------------
+
+    def controller(self, task: Task) -> "AttachmentController":
+        return AttachmentController(self, task)
+
+    def note_address(self, task: Task) -> None:
+        """Hand the task's address to the `attach` call that waits for it."""
+        place = task.networks[0]
+        bare = [text.partition("/")[0] for text in place.addresses]
+        six = next((text for text in bare if ":" in text), "")
+        self._places[task.id] = OverlayAddress(place.network_id, bare[0], six)
+        self._wake_waiters()
+
+    async def wait_for_departure(self, task: Task, container_id: str) -> None:
+        """Wait until the container has left the network, or has failed to join in time."""
+        network_id = task.networks[0].network_id
+        loop = asyncio.get_running_loop()
+        if task.id not in self._expected:
+            self._expect(task.id)  # the daemon started again
+        while True:
+            news = self._news
+            if container_id in await self._sandboxes.containers_on(network_id):
+                self._expected.pop(task.id, None)
+            elif loop.time() > self._expected.get(task.id, 0.0):
+                self._over.add(task.id)
+                return
+            try:
+                async with asyncio.timeout(LOOK_S):
+                    await news.wait()
+            except TimeoutError:
+                continue
+
+    def forget(self, task: Task) -> None:
+        self._places.pop(task.id, None)
+        self._expected.pop(task.id, None)
+
+    def _wake_waiters(self) -> None:
+        news, self._news = self._news, asyncio.Event()
+        news.set()
+
+
+class AttachmentController:
+    """The agent's controller of an attachment task, which has no container of its own."""
+
+    def __init__(self, attaching: SwarmNetworkAttacher, task: Task) -> None:
+        self._attaching = attaching
+        self._task = task
+        attached = task.spec.NetworkAttachmentSpec
+        self._container_id = attached.ContainerID if attached else ""
+
+    async def prepare(self) -> None:
+        """Do nothing: the network has been set up already."""
+
+    async def start(self) -> None:
+        self._attaching.note_address(self._task)
+
+    async def wait(self) -> None:
+        self._attaching.note_address(self._task)  # also after a restart
+        await self._attaching.wait_for_departure(self._task, self._container_id)
+        self._attaching.forget(self._task)
+
+    async def measure_usage(self) -> TaskUsage:
+        return TaskUsage()
+
+    async def renew(self) -> None:
+        """Do nothing: an attachment has no secrets or configs."""
+
+    async def shutdown(self) -> None:
+        self._attaching.forget(self._task)
+
+    async def remove(self) -> None:
+        self._attaching.forget(self._task)
+
+    async def observe(self) -> ObservedTask:
+        return ObservedTask(ContainerStatus(container_id=self._container_id))

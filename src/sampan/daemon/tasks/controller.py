@@ -1,0 +1,327 @@
+"""One task's container on this engine: the swarm agent's Controller (agent/executor.py).
+
+    prepare   image -> volumes that move -> networks there? -> payload files -> container created
+              (found, if it is there)
+    start     the volumes' last changes -> started, unless it runs or ran already -> healthy, if it
+              has a health check
+    wait      until it ends; an unhealthy one is stopped
+    shutdown  stop signal, grace period, kill       remove   container, its volumes, its files
+
+A container belongs to the task whose name and id it carries. Everything looks at what is there
+first, so all of it can be done again after a crash.
+"""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Callable
+
+from sampan.daemon.containers import ContainerVerbs
+from sampan.daemon.tasks.file_renewal import list_stale, replace_files
+from sampan.daemon.tasks.images import SharedImages, finish_pull
+from sampan.daemon.tasks.payloads import Payload, PayloadFiles, render_payloads
+from sampan.daemon.tasks.volumes import MovingVolumes
+from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
+from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
+from sampan.engine.events import EngineEvent, EventLog
+from sampan.engine.images.remote.pull import Puller
+from sampan.errors import Internal, InvalidArgument, NotFound, NotModified, SampanError
+from sampan.lib.concurrency.workers import Workers, finish
+from sampan.lib.dataclass import dataclass, field
+from sampan.lib.log import fields
+from sampan.linux.tcp_counters import count_accepted
+from sampan.network.service import NodeNetworking
+from sampan.oci.reference import parse_reference
+from sampan.registry import keychain
+from sampan.store.images import ImageStore
+from sampan.swarm.agent import container_spec
+from sampan.swarm.agent.container_spec import LABEL, PREDEFINED, PlacedFile
+from sampan.swarm.agent.dependencies import Dependencies
+from sampan.swarm.agent.executor import UNHEALTHY, NotYet, ObservedTask, TaskExited, TaskUsage
+from sampan.swarm.agent.templates import Expander
+from sampan.swarm.model import ContainerStatus, Node, Task
+from sampan.wire.services import PortConfig
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 5.0  # between looks at the state, should an event be lost
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaskEngine:
+    """The parts of the engine that task controllers use."""
+
+    lifecycle: ContainerVerbs
+    containers: ContainerRegistry
+    images: ImageStore
+    puller: Puller
+    shared: SharedImages
+    network: NodeNetworking
+    events: EventLog
+    files: PayloadFiles
+    moving: MovingVolumes
+    workers: Workers
+
+
+class NetworkNotArrived(NotYet):
+    def __init__(self, network_id: str) -> None:
+        super().__init__(f"network {network_id} isn't on this node yet")
+
+
+class PlaceMissing(NotYet):
+    def __init__(self, network_id: str) -> None:
+        super().__init__(f"network {network_id} doesn't have the task's address on this node yet")
+
+
+class StartFailed(Internal):
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"starting container failed: {reason}")
+
+
+def get_task_id(container: Container) -> str:
+    """Return the id of the container's task, or ""; labels of its image don't count."""
+    labels = container.own_labels
+    is_ours = labels.get(f"{LABEL}.task.name") == container.name
+    return labels.get(f"{LABEL}.task.id", "") if is_ours else ""
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class ContainerController:
+    """Runs one task's container. `node` returns this node as managers last sent it."""
+
+    engine: TaskEngine
+    task: Task
+    node: Callable[[], Node]
+    dependencies: Dependencies
+    _renewing: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    # --- prepare ----------------------------------------------------------------------------------
+
+    async def prepare(self) -> None:
+        image = container_spec.get_container_spec(self.task).Image
+        if self._find() is not None:
+            return
+        await self._pull(image)
+        await self.engine.moving.fetch(self.task)
+        await self._check_networks()
+        request = container_spec.make_create_request(
+            self.task,
+            self.node(),
+            log_driver=self.dependencies.log_driver,
+            files=await self._place_files(),
+        )
+        await self.engine.lifecycle.creator.create(request, name=self.task.name)
+
+    async def _place_files(self) -> list[PlacedFile]:
+        """Write the task's secrets and configs. Raises PayloadMissing until a manager has sent
+        them.
+        """
+        return await self.engine.workers.run(
+            self.engine.files.write, self.task.id, self._render_files()
+        )
+
+    def _render_files(self) -> list[Payload]:
+        return render_payloads(self.task, self.dependencies, Expander(self.task, self.node()))
+
+    async def _pull(self, image: str) -> None:
+        """Fetch the image from other nodes, else its registry, else a manager. Failures are only
+        logged: creating the container reports a missing image.
+        """
+        named = parse_reference(image)
+        reference = named if named.digest or named.tag else named.with_tag("latest")
+        is_here = await self._is_here(image)
+        if is_here and reference.digest is not None:
+            return
+        if not is_here and await self.engine.shared.fetch(self.task, reference):
+            return
+        credentials = self.dependencies.credentials(self.task.service_id)
+        pull = self.engine.puller.pull_reference(
+            reference,
+            platform=None,
+            credentials=keychain.from_header(credentials or None),
+        )
+        try:
+            await finish_pull(pull)
+        except SampanError as error:
+            log.warning(
+                fields("task.pull_failed", task=self.task.id, image=image, why=error.message)
+            )
+            if not await self._is_here(image):
+                await self.engine.shared.fetch_archive(self.task)
+
+    async def _is_here(self, image: str) -> bool:
+        try:
+            await self.engine.workers.run(self.engine.images.resolve, image)
+        except SampanError:
+            return False
+        return True
+
+    async def _check_networks(self) -> None:
+        """Raise NotYet unless the task's networks and its addresses in them exist on this node."""
+        for place in self.task.networks:
+            if place.network_id in PREDEFINED:
+                continue
+            try:
+                await self.engine.network.get(place.network_id)
+            except NotFound as error:
+                raise NetworkNotArrived(place.network_id) from error
+            address = next((text for text in place.addresses if ":" not in text), "")
+            if address and not await self.engine.network.has_place(
+                place.network_id, address.partition("/")[0]
+            ):
+                raise PlaceMissing(place.network_id)
+
+    # --- start, wait ------------------------------------------------------------------------------
+
+    async def start(self) -> None:
+        container = self._get()
+        if not container.state.started_ns:
+            await self._check_networks()
+            placed = self._render_files()
+            await self._place_files()  # they don't outlive a daemon, a created container does
+            await self.engine.moving.take_over(self.task)
+            try:
+                await self.engine.lifecycle.starter.start(container.id)
+            except NotModified:
+                pass  # somebody else was faster
+            except SampanError as error:
+                raise StartFailed(error.message) from error
+            if self._render_files() != placed:
+                await self.renew()
+        await self._follow(until_healthy=True)
+
+    async def wait(self) -> None:
+        await self._follow(until_healthy=False)
+
+    async def _follow(self, *, until_healthy: bool) -> None:
+        """Wait until the container ends or, if asked, is healthy; stop it if it turns unhealthy.
+        Raises TaskExited unless it ended with 0 by itself.
+        """
+        cause = ""
+        with self.engine.events.subscribe() as events:
+            while True:
+                container = self._get()
+                state = container.state
+                if not state.running:
+                    if state.exit_code or cause:
+                        raise TaskExited(state.exit_code, cause)
+                    return
+                if state.health is not None and state.health.status == HEALTH_UNHEALTHY:
+                    cause = UNHEALTHY
+                    await self.shutdown()
+                    continue
+                if until_healthy and (state.health is None or state.health.status == "healthy"):
+                    return
+                try:
+                    async with asyncio.timeout(LOOK_S):
+                        await _wait_for_event(events, container.id)
+                except TimeoutError:
+                    continue
+
+    async def measure_usage(self) -> TaskUsage:
+        container = self._get()
+        samples = self.engine.lifecycle.stats.stream(container.id, follow=False, one_shot=True)
+        cpu_ns = sum([each.cpu_stats.cpu_usage.total_usage async for each in samples])
+        accepted = await self.engine.workers.run(count_accepted, container.state.pid)
+        return TaskUsage(cpu_ns, accepted)
+
+    # --- new secrets and configs ------------------------------------------------------------------
+
+    async def renew(self) -> None:
+        """Replace the secrets and configs that the running container sees outdated, and signal
+        it.
+        """
+        async with self._renewing:
+            container = self._find()
+            if container is not None and container.state.running:
+                await finish(asyncio.ensure_future(self._renew(container)))
+
+    async def _renew(self, container: Container) -> None:
+        found, pid, placed = self._render_files(), container.state.pid, self.engine.files
+        run = self.engine.workers.run
+        changed = await run(list_stale, pid, found)
+        signals = await run(placed.load_signals, self.task.id)
+        if changed:
+            files = await run(placed.write, self.task.id, found)
+            new = (found[number].signal for number in changed)
+            signals = list(dict.fromkeys(filter(None, (*signals, *new))))
+            await run(placed.save_signals, self.task.id, signals)
+            await run(replace_files, pid, [files[number] for number in changed])
+            log.info(fields("task.files_renewed", task=self.task.id, count=len(changed)))
+        for name in signals:
+            await self.engine.lifecycle.stopper.kill(container.id, name)
+        if signals:
+            await run(placed.save_signals, self.task.id, ())
+
+    # --- end --------------------------------------------------------------------------------------
+
+    async def shutdown(self) -> None:
+        container = self._find()
+        if container is None or not container.state.running:
+            return
+        grace_s = container_spec.get_grace_s(self.task)
+        try:
+            await self.engine.lifecycle.stopper.stop(container.id, grace_s)
+        except (NotModified, NoSuchContainer):
+            return
+
+    async def remove(self) -> None:
+        container = self._find()
+        if container is not None:
+            try:
+                await self.engine.lifecycle.remover.remove(container.id, force=True, volumes=True)
+            except NoSuchContainer:
+                log.debug(fields("task.container_gone", task=self.task.id))
+        await self.engine.workers.run(self.engine.files.remove, self.task.id)
+
+    async def observe(self) -> ObservedTask:
+        container = self._find()
+        if container is None:
+            return ObservedTask()
+        state = container.state
+        status = ContainerStatus(
+            container_id=container.id, pid=max(0, state.pid), exit_code=state.exit_code
+        )
+        return ObservedTask(status, tuple(self._list_host_ports(container)))
+
+    def _list_host_ports(self, container: Container) -> list[PortConfig]:
+        """Return the task's host-mode ports with the numbers that they got."""
+        given = {
+            (port.proto, port.container_port): port.host_port
+            for port in container.ports
+            if port.host_port
+        }
+        return [
+            PortConfig(
+                Name=port.Name,
+                Protocol=port.Protocol or "tcp",
+                TargetPort=port.TargetPort,
+                PublishedPort=given[port.Protocol or "tcp", port.TargetPort],
+                PublishMode="host",
+            )
+            for port in container_spec.list_host_ports(self.task)
+            if (port.Protocol or "tcp", port.TargetPort) in given
+        ]
+
+    # --- the container ----------------------------------------------------------------------------
+
+    def _find(self) -> Container | None:
+        """Return the task's container. Raises InvalidArgument if another one has its name."""
+        container = self.engine.containers.find(self.task.name)
+        if container is None or container.name != self.task.name:
+            return None
+        if get_task_id(container) != self.task.id:
+            raise InvalidArgument(f"the container name {self.task.name} is taken")
+        return container
+
+    def _get(self) -> Container:
+        found = self._find()
+        if found is None:
+            raise NoSuchContainer(self.task.name)
+        return found
+
+
+async def _wait_for_event(events: AsyncIterator[EngineEvent], identifier: str) -> None:
+    async for event in events:
+        if event.actor_id == identifier and event.type == "container":
+            return
+    await asyncio.get_running_loop().create_future()

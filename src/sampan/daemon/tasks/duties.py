@@ -1,0 +1,220 @@
+"""Wires agent, dispatcher and orchestration for this node's roles in a swarm.
+
+    agent     runs tasks on this engine; its own manager is reached without a network
+    manager   dispatcher with its routes; logs of tasks for the API (`logs`)
+    leader    liveness of nodes, and orchestration (swarm/components)
+
+`duties` is what the node starts and stops with its role; see swarm/node/duties.py.
+"""
+
+import logging
+import shutil
+from collections.abc import AsyncGenerator, Callable, Sequence
+from functools import partial
+from pathlib import Path
+
+from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
+from sampan.daemon.tasks.controller import TaskEngine
+from sampan.daemon.tasks.executor import EngineExecutor, describe_engine, sweep
+from sampan.daemon.tasks.overlay_feed import OverlayFeed
+from sampan.engine.events import EventLog
+from sampan.engine.info import SystemInfo
+from sampan.errors import Unavailable
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.concurrency.clock import SystemClock
+from sampan.lib.concurrency.tasks import TaskGroup
+from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
+from sampan.swarm.agent.agent import Agent
+from sampan.swarm.agent.link import ManagerLink
+from sampan.swarm.agent.peer_link import LocalLink, PeerManagers
+from sampan.swarm.agent.reports import Reports
+from sampan.swarm.agent.task_records import TaskFolder, TaskRecords
+from sampan.swarm.agent.worker import Worker
+from sampan.swarm.attachments import ATTACH, AttachmentTasks
+from sampan.swarm.components import make_components
+from sampan.swarm.control.events import make_client_event
+from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
+from sampan.swarm.dispatcher.liveness import Claimant, Liveness
+from sampan.swarm.dispatcher.logs import LogBroker, TaskLogs
+from sampan.swarm.dispatcher.routes import OtherManager, make_dispatcher_routes
+from sampan.swarm.etcd.external import ExternalEtcd
+from sampan.swarm.image_sources import ImageSources
+from sampan.swarm.leader import Routine, SwarmComponent
+from sampan.swarm.messages import TaskLogLine, TaskLogOptions
+from sampan.swarm.model import Node, Task
+from sampan.swarm.node.duties import AgentContext, Duties, ManagerContext, ManagerSide
+from sampan.swarm.states import NodeState
+from sampan.swarm.store.interface import Store
+from sampan.swarm.volume_places import VolumePlaces
+from sampan.wire.swarm import NodeSpec
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class _Managing:
+    dispatcher: NodeDispatcher
+    broker: LogBroker
+    logs: TaskLogs
+
+
+class SwarmWork:
+    """Builds this daemon's components for each role. `folder` is the agent's folder.
+
+    `system` is what the engine says of itself: set before the node starts. It can't come earlier,
+    since the node's standing is a part of it.
+    """
+
+    system: SystemInfo
+
+    def __init__(self, engine: TaskEngine, folder: Path, external: ExternalEtcd | None) -> None:
+        self._engine = engine
+        self._folder = folder
+        self._feed = OverlayFeed(engine.network)
+        self._clock = SystemClock()
+        self._managing: _Managing | None = None
+        self.duties = Duties(
+            manager=self._make_manager,
+            leader=self._make_leader,
+            agent=self._make_agent,
+            leave=self._leave,
+            exchange=[*engine.moving.routes(), *engine.shared.routes()],
+            external=external,
+        )
+
+    def read(
+        self,
+        tasks: Sequence[Task],
+        options: TaskLogOptions,
+        *,
+        later: Callable[[Task], bool] | None = None,
+    ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
+        """Stream the logs of tasks on any node. Raises Unavailable unless this is a manager."""
+        if self._managing is None:
+            raise Unavailable("this manager isn't ready")
+        return self._managing.logs.read(tasks, options, later=later or (lambda _: False))
+
+    async def _leave(self) -> None:
+        """Remove the swarm's containers, networks and files from this node, after the agent
+        ended.
+        """
+        await sweep(self._engine, frozenset())
+        self._engine.network.attacher = None
+        self._engine.shared.managers = None
+        await self._engine.moving.leave()
+        await self._feed.leave()
+        await self._engine.workers.run(partial(shutil.rmtree, self._folder, ignore_errors=True))
+        await self._engine.workers.run(self._engine.files.close)
+
+    # --- the duties -------------------------------------------------------------------------------
+
+    def _make_manager(self, context: ManagerContext) -> ManagerSide:
+        store = context.store
+        dispatcher = NodeDispatcher(
+            store,
+            self._clock,
+            lambda: _list_other_managers(context, up=True),
+            context.is_store_silent,
+        )
+        broker = LogBroker(dispatcher.find_session)
+        logs = TaskLogs(store, lambda: [broker, *_list_other_managers(context)])
+        routes = [
+            *make_dispatcher_routes(dispatcher, broker),
+            *AttachmentTasks(store).routes(),
+            *ImageSources(store).routes(),
+            *VolumePlaces(store).routes(),
+            self._engine.shared.route_archives(store),
+        ]
+        dispatch = partial(self._dispatch, _Managing(dispatcher, broker, logs))
+        publish = partial(_publish_events, store, self._engine.events)
+        return ManagerSide(routes, [Routine("dispatcher", dispatch), Routine("events", publish)])
+
+    async def _dispatch(self, managing: _Managing) -> None:
+        self._managing = managing
+        try:
+            await managing.dispatcher.run()
+        finally:
+            if self._managing is managing:
+                self._managing = None
+            await run_shielded(managing.dispatcher.close, what="sessions of nodes")
+
+    def _make_leader(self, context: ManagerContext) -> Sequence[SwarmComponent]:
+        def list_claimants() -> list[Claimant]:
+            return [
+                *_list_other_managers(context),
+                *([self._managing.dispatcher] if self._managing else []),
+            ]
+
+        liveness = Liveness(context.store, self._clock, list_claimants)
+        return [liveness, *make_components(context.store, self._clock)]
+
+    def _make_agent(self, context: AgentContext) -> SwarmComponent:
+        reports = Reports()
+        network = self._engine.network
+        caller = self._engine.shared.managers = self._engine.moving.member = context.caller
+        attaching = network.attacher = SwarmNetworkAttacher(partial(caller.ask, ATTACH), network)
+        description = describe_engine(self.system.info())
+        node = Node(id=context.node_id, spec=NodeSpec(), description=description)
+        executor = EngineExecutor(self._engine, self.system, self._feed.apply, node, attaching)
+        folder = TaskFolder(context.folder / "tasks")
+
+        def find_own_link() -> ManagerLink | None:
+            managing = self._managing
+            if managing is None:
+                return None
+            return LocalLink(managing.dispatcher, managing.broker, context.node_id, context.address)
+
+        agent = Agent(
+            executor=executor,
+            worker=Worker(
+                executor=executor,
+                records=TaskRecords(folder, self._engine.workers),
+                reports=reports,
+                clock=self._clock,
+            ),
+            reports=reports,
+            managers=PeerManagers(caller.client, caller.managers, own=find_own_link),
+            clock=self._clock,
+            data_path_addr=context.data_path_addr,
+            exchange_addr=context.exchange_addr,
+        )
+        return Routine("agent", partial(self._run_agent, agent))
+
+    async def _run_agent(self, agent: Agent) -> None:
+        """Run the agent together with the upkeep of networks and moving volumes."""
+        network, moving = self._engine.network, self._engine.moving
+        try:
+            async with TaskGroup() as group:
+                for work in (self._feed.run, network.watch_nodes, network.catch_up, moving.run):
+                    group.create_task(work())
+                await agent.run()
+        finally:
+            self._engine.files.close()
+
+
+def _list_other_managers(context: ManagerContext, *, up: bool = False) -> list[OtherManager]:
+    """Return the other managers; with `up`, only those that aren't known to be down."""
+    return [
+        OtherManager(context.client, node.manager.addr)
+        for node in context.store.tables.all(Node)
+        if node.manager is not None
+        and node.id != context.node_id
+        and not (up and node.status.state == NodeState.DOWN)
+    ]
+
+
+async def _publish_events(store: Store, events: EventLog) -> None:
+    """Publish the store's changes to this manager's clients (`docker events`, scope swarm)."""
+    with store.watch() as commits:
+        async for commit in commits:
+            for found in filter(None, map(make_client_event, commit.events)):
+                time_ns = found.time_ns or gotime.now_ns()
+                events.publish(
+                    found.type,
+                    found.action,
+                    found.actor_id,
+                    found.attributes,
+                    scope="swarm",
+                    time_ns=time_ns,
+                )

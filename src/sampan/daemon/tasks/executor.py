@@ -1,0 +1,125 @@
+"""This engine as a swarm agent sees it: see swarm/agent/executor.py."""
+
+import asyncio
+import logging
+import socket
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from contextlib import aclosing
+
+from msgspec.structs import replace
+
+from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
+from sampan.daemon.tasks.controller import ContainerController, TaskEngine, get_task_id
+from sampan.engine.containers.io.logs import LogSelection as EngineLogOptions
+from sampan.engine.containers.registry import NoSuchContainer
+from sampan.engine.info import SystemInfo
+from sampan.errors import SampanError
+from sampan.lib.dataclass import dataclass
+from sampan.lib.log import fields
+from sampan.swarm.agent.dependencies import Dependencies
+from sampan.swarm.agent.executor import TaskController
+from sampan.swarm.messages import TaskLogLine, TaskLogOptions
+from sampan.swarm.model import Node, NodeDescription, NodePlugin, Task
+from sampan.swarm.networkstate import NodeNetworks
+from sampan.wire.services import ResourceAmounts
+from sampan.wire.system import Info
+
+log = logging.getLogger(__name__)
+
+STARTED_LOOK_S = 0.2
+
+Feed = Callable[[NodeNetworks], Awaitable[None]]
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class EngineExecutor:
+    """Runs tasks on this engine. `feed` applies network states to the engine's networking."""
+
+    engine: TaskEngine
+    system: SystemInfo
+    feed: Feed
+    node: Node  # as known without a manager, until one says more
+    attaching: SwarmNetworkAttacher
+
+    async def describe(self) -> NodeDescription:
+        key = await self.engine.network.encryption_key()
+        return replace(describe_engine(self.system.info()), encryption_key=key)
+
+    async def configure(self, node: Node) -> None:
+        self.node = node
+
+    async def networks(self, networks: NodeNetworks) -> None:
+        await self.feed(networks)
+
+    def controller(self, task: Task, dependencies: Dependencies) -> TaskController:
+        if task.spec.NetworkAttachmentSpec is not None:
+            return self.attaching.controller(task)
+        return ContainerController(self.engine, task, lambda: self.node, dependencies)
+
+    async def sweep(self, keep: frozenset[str]) -> None:
+        await sweep(self.engine, keep)
+
+    async def logs(
+        self, task: Task, options: TaskLogOptions
+    ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
+        container = self.engine.containers.find(task.name)
+        if container is None:
+            raise NoSuchContainer(task.name)
+        while options.follow and not container.state.started_ns:
+            await asyncio.sleep(STARTED_LOOK_S)
+            container = self.engine.containers.get(task.name)
+        asked = EngineLogOptions(
+            stdout=options.stdout,
+            stderr=options.stderr,
+            follow=options.follow,
+            tail=options.tail,
+            since_ns=options.since_ns,
+            until_ns=options.until_ns,
+        )
+        async with aclosing(self.engine.lifecycle.logs.records(container, asked)) as batches:
+            async for batch in batches:
+                yield [
+                    TaskLogLine(
+                        task_id=task.id,
+                        stream=record.stream,
+                        time_ns=record.time_ns,
+                        data=record.line,
+                        details=record.attrs or {},
+                    )
+                    for record in batch
+                ]
+
+
+async def sweep(engine: TaskEngine, keep: frozenset[str]) -> None:
+    """Remove the containers and files of all tasks but those to keep."""
+    for container in engine.containers.list():
+        owner = get_task_id(container)
+        if not owner or owner in keep:
+            continue
+        log.info(fields("task.leftover", container=container.id, task=owner))
+        try:
+            await engine.lifecycle.remover.remove(container.id, force=True, volumes=True)
+        except SampanError as error:
+            log.warning(fields("task.leftover_stays", task=owner, why=error.message))
+    await engine.workers.run(engine.files.sweep, keep)
+
+
+def describe_engine(info: Info) -> NodeDescription:
+    return NodeDescription(
+        hostname=socket.gethostname(),
+        os=info.OSType,
+        architecture=info.Architecture,
+        resources=ResourceAmounts(NanoCPUs=info.NCPU * 1_000_000_000, MemoryBytes=info.MemTotal),
+        engine_version=info.ServerVersion,
+        engine_labels=dict(label.partition("=")[::2] for label in info.Labels or ()),
+        plugins=tuple(_list_plugins(info)),
+    )
+
+
+def _list_plugins(info: Info) -> list[NodePlugin]:
+    kinds: Mapping[str, list[str] | None] = {
+        "Log": info.Plugins.Log,
+        "Network": info.Plugins.Network,
+        "Volume": info.Plugins.Volume,
+    }
+    return [NodePlugin(type=kind, name=name) for kind in kinds for name in kinds[kind] or ()]

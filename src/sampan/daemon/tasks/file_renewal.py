@@ -1,0 +1,122 @@
+"""New content for the files of secrets and configs that a running container has.
+
+Each is a mount of its own in the container's mount namespace. The new file is mounted in the place
+of the old one: whoever opens it gets the one or the other whole, whoever has it open keeps what it
+reads. From Linux 6.5 on that is exact (mounted beneath, then the upper one goes); before, the new
+one lies on top of the old.
+"""
+
+import errno
+import os
+import threading
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from sampan.daemon.tasks.payloads import Payload
+from sampan.errors import SystemFailed
+from sampan.linux import libc
+from sampan.linux.beneath import open_regular_beneath
+from sampan.linux.mounts import unmount
+from sampan.swarm.agent.container_spec import PlacedFile
+
+
+def list_stale(pid: int, found: Sequence[Payload]) -> list[int]:
+    """Return the indexes of the payloads whose content differs in the container of `pid`."""
+    roots: list[int] = []
+    try:
+        # not /proc/PID/root: the program may have gone into a folder of its own (chroot)
+        _act_inside(pid, lambda: roots.append(os.open("/", os.O_PATH | os.O_CLOEXEC)))
+        return [
+            number
+            for root in roots
+            for number, each in enumerate(found)
+            if not _has_content(root, each)
+        ]
+    finally:
+        for root in roots:
+            os.close(root)
+
+
+def _has_content(root: int, payload: Payload) -> bool:
+    try:
+        descriptor = open_regular_beneath(root, payload.target)
+    except OSError:
+        return False
+    with os.fdopen(descriptor, "rb") as file:
+        return file.read(len(payload.content) + 1) == payload.content
+
+
+def replace_files(pid: int, files: Sequence[PlacedFile]) -> None:
+    """Mount the files over their targets in the container of `pid`, one by one. Blocks. Raises
+    SystemFailed.
+    """
+    trees: list[int] = []
+
+    def mount() -> None:
+        for tree, file in zip(trees, files, strict=True):
+            _mount_instead(tree, Path(file.target))
+
+    try:
+        trees += (_clone(file.host_path) for file in files)
+        _act_inside(pid, mount)
+    except OSError as error:
+        raise SystemFailed(error) from error
+    finally:
+        for tree in trees:
+            os.close(tree)
+
+
+def _act_inside(pid: int, act: Callable[[], None]) -> None:
+    """Call `act` in the mount namespace of `pid`, unless that has ended. Raises OSError."""
+    try:
+        namespace = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return
+    failures: list[OSError] = []
+
+    def work() -> None:  # the thread stays in that namespace, so it is used for nothing else
+        try:
+            libc.unshare(libc.CLONE_FS)
+            libc.setns(namespace, libc.CLONE_NEWNS)
+            act()
+        except OSError as error:
+            failures.append(error)
+
+    try:
+        thread = threading.Thread(target=work, name="renew-files")
+        thread.start()
+        thread.join()
+    finally:
+        os.close(namespace)
+    if failures:
+        raise failures[0]
+
+
+def _clone(path: str) -> int:
+    """Return a descriptor of a detached, read-only bind mount of the file."""
+    flags = libc.OPEN_TREE_CLONE | libc.OPEN_TREE_CLOEXEC
+    tree = libc.open_tree(libc.AT_FDCWD, path, flags)
+    try:
+        libc.mount_setattr(
+            tree,
+            "",
+            libc.AT_EMPTY_PATH,
+            set_=libc.MOUNT_ATTR_RDONLY,
+            propagation=libc.MS_PRIVATE,
+        )
+    except BaseException:
+        os.close(tree)
+        raise
+    return tree
+
+
+def _mount_instead(tree: int, target: Path) -> None:
+    flags = libc.MOVE_MOUNT_F_EMPTY_PATH
+    try:
+        libc.move_mount(tree, "", libc.AT_FDCWD, target, flags | libc.MOVE_MOUNT_BENEATH)
+    except OSError as error:
+        if error.errno != errno.EINVAL:
+            raise
+        libc.move_mount(tree, "", libc.AT_FDCWD, target, flags)
+    else:
+        unmount(target, lazy=True)

@@ -1,0 +1,283 @@
+"""Images from node to node: a service's image leaves its registry once.
+
+The node that has it serves what a registry would (manifests, blobs by digest), over the swarm's
+TLS, and the puller takes it as from a mirror: it fetches only the layers that are missing, checks
+each digest, and goes to the registry where a node fails. Who has what, and who may have it, a
+manager says (swarm/image_sources.py).
+
+The last source is a manager's archive, as `docker save` writes it: an image that was built there
+and pushed nowhere has no manifest to serve. It also helps while the registry is away. A node gets
+only the images of its own tasks, and private images only with their credentials.
+"""
+
+import asyncio
+import logging
+import random
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager
+
+import aiohttp
+from aiohttp import web
+
+from sampan.engine.images.remote.pull import Puller
+from sampan.engine.images.tar import Loader, Saver
+from sampan.errors import NotFound, SampanError
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass, field
+from sampan.lib.log import fields
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import parse_digest
+from sampan.oci.reference import Reference
+from sampan.registry.client import Repository
+from sampan.registry.failures import ErrorAnswer, Unreachable
+from sampan.registry.keychain import ANONYMOUS, Credentials
+from sampan.registry.resolver import ManifestResolver
+from sampan.registry.settings import RegistryEndpoint
+from sampan.registry.transport import SILENCE_S, Body
+from sampan.store.content import ContentStore
+from sampan.store.images import ImageStore
+from sampan.swarm.agent.container_spec import get_container_spec
+from sampan.swarm.image_sources import (
+    ALLOWED,
+    SOURCES,
+    ImageAsked,
+    ImageHolder,
+    check_private,
+    get_task_on,
+)
+from sampan.swarm.model import Task
+from sampan.swarm.peer import faults
+from sampan.swarm.peer.client import ManagerCaller, PeerClient
+from sampan.swarm.peer.client import NodeUnreachable as PeerUnreachable
+from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
+from sampan.swarm.store.interface import Store
+
+log = logging.getLogger(__name__)
+
+PATIENCE_S = 600.0  # for the node that fetches it from the registry
+POLL_S = 0.5
+ALLOWED_S = 60.0
+ARCHIVE, ARCHIVE_SILENCE_S = "/images/task", 120.0
+
+
+@dataclass(frozen=True, slots=True)
+class _Shared:
+    """The blobs that one node may fetch for one task, until a moment."""
+
+    top: Descriptor
+    digests: frozenset[str]
+    until_s: float
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class SharedImages:
+    """Fetches images from other nodes and serves them. `managers` is None outside of a swarm."""
+
+    images: ImageStore
+    content: ContentStore
+    puller: Puller
+    saver: Saver
+    loader: Loader
+    workers: Workers
+    managers: ManagerCaller | None = None
+    _allowed: dict[tuple[str, str], _Shared] = field(default_factory=dict)
+
+    # --- taking -----------------------------------------------------------------------------------
+
+    async def fetch(self, task: Task, reference: Reference) -> bool:
+        """Pull the task's image from other nodes; return whether that worked."""
+        loop = asyncio.get_running_loop()
+        give_up_s = loop.time() + PATIENCE_S
+        while self.managers is not None:
+            client = self.managers.client
+            try:
+                found = await self.managers.ask(SOURCES, ImageAsked(task=task.id))
+            except SampanError as error:  # none in reach, or one of an older version
+                log.debug(fields("task.image_sources", task=task.id, why=error.message))
+                return False
+            if not found.nodes:
+                return False
+            try:
+                await self._pull(client, task, reference, found.nodes)
+            except SampanError as error:
+                if not found.soon or loop.time() > give_up_s:
+                    log.info(fields("task.image_not_shared", task=task.id, why=error.message))
+                    return False
+            else:
+                log.info(fields("task.image_shared", task=task.id, nodes=len(found.nodes)))
+                return True
+            await asyncio.sleep(POLL_S * random.uniform(0.5, 1.5))  # noqa: S311 - no secret
+        return False
+
+    async def _pull(
+        self, client: PeerClient, task: Task, reference: Reference, nodes: Sequence[ImageHolder]
+    ) -> None:
+        pull = self.puller.pull_reference(
+            reference,
+            platform=None,
+            credentials=ANONYMOUS,
+            resolver=ManifestResolver(_Neighbours(client, task.id, nodes)),
+        )
+        await finish_pull(pull)
+
+    async def fetch_archive(self, task: Task) -> None:
+        """Load the task's image from the first manager that has it; do nothing if none has."""
+        if (caller := self.managers) is None:
+            return
+        for address in caller.managers.list_in_order():
+            try:
+                async with (
+                    caller.client.download(
+                        address, ARCHIVE, ImageAsked(task=task.id), silence_s=ARCHIVE_SILENCE_S
+                    ) as chunks,
+                    aclosing(self.loader.load(chunks, quiet=True)) as progress,
+                ):
+                    failures = [str(item["error"]) async for item in progress if "error" in item]
+            except NotFound:
+                continue
+            except SampanError as error:
+                failures = [error.message]
+            if not failures:
+                log.info(fields("task.image_handed", task=task.id, manager=address))
+                return
+            log.warning(fields("task.image_not_handed", manager=address, why=failures[0]))
+
+    # --- giving -----------------------------------------------------------------------------------
+
+    def routes(self) -> list[PeerRoute]:
+        return [PeerRoute("GET", "/images/{task}/{kind}/{name}", MEMBERS, self._serve_content)]
+
+    def route_archives(self, store: Store) -> PeerRoute:
+        """Return the route on which a manager sends a node the image of one of its tasks."""
+
+        async def send_archive(call: PeerCall) -> web.StreamResponse:
+            task = get_task_on(store.tables, call.node_id, (await call.body(ImageAsked)).task)
+            check_private(store.tables, task)
+            async with aclosing(self.saver.save([get_container_spec(task).Image])) as chunks:
+                return await call.answer_stream(chunks)
+
+        return PeerRoute("POST", ARCHIVE, MEMBERS, send_archive)
+
+    async def _serve_content(self, call: PeerCall) -> web.StreamResponse:
+        parts = call.request.match_info
+        shared = await self._get_permission(call.node_id, parts["task"])
+        name = shared.top.digest if ":" not in parts["name"] else parse_digest(parts["name"])
+        if name not in shared.digests or not await self.workers.run(self.content.has, name):
+            raise NotFound(f"{name} isn't here, or isn't of the task's image")
+        if parts["kind"] != "manifests":
+            return web.FileResponse(self.content.path(name))
+        descriptor = await self.workers.run(self.images.tops.descriptor, name)
+        kind = descriptor.mediaType if descriptor is not None else shared.top.mediaType
+        body = await self.workers.run(self.content.read, name)
+        return web.Response(
+            body=body, headers={"Content-Type": kind, "Docker-Content-Digest": name}
+        )
+
+    async def _get_permission(self, node_id: str, task_id: str) -> _Shared:
+        """Return the blobs that a manager lets the node fetch. Raises Denied, NotFound."""
+        now_s = asyncio.get_running_loop().time()
+        self._allowed = {key: one for key, one in self._allowed.items() if one.until_s > now_s}
+        found = self._allowed.get((node_id, task_id))
+        if found is not None:
+            return found
+        if self.managers is None:
+            raise NotFound("this node isn't a member")
+        image = await self.managers.ask(ALLOWED, ImageAsked(task=task_id, node=node_id))
+        top, digests = await self.workers.run(self._list_published, image)
+        found = _Shared(top, digests, now_s + ALLOWED_S)
+        self._allowed[node_id, task_id] = found
+        return found
+
+    def _list_published(self, image: str) -> tuple[Descriptor, frozenset[str]]:
+        """Return the image's top descriptor and digests. Raises NotFound if no registry ever had
+        it.
+        """
+        top = self.images.resolve_named(image).top
+        descriptor = self.images.tops.descriptor(top) if top is not None else None
+        if top is None or descriptor is None:
+            raise NotFound(f"{image} was never published")
+        return descriptor, frozenset(self.images.tops.walk([top]))
+
+
+async def finish_pull(pull: AsyncGenerator[object, None]) -> None:
+    """Run a pull to its end, dropping its progress messages."""
+    async with aclosing(pull) as progress:
+        async for _ in progress:
+            continue
+
+
+@dataclass(frozen=True, slots=True)
+class _Neighbours:
+    """The nodes to ask for an image, in the form of a resolver's registries."""
+
+    client: PeerClient
+    task_id: str
+    nodes: Sequence[ImageHolder]
+
+    async def repositories(
+        self,
+        reference: Reference,
+        credentials: Credentials,
+        *,
+        actions: str,
+        without: Collection[str] = (),
+    ) -> AsyncIterator[Repository]:
+        for node in self.nodes:
+            endpoint = RegistryEndpoint(f"https://{node.addr}", node.addr, mirror=True)
+            if endpoint.base not in without:
+                yield _Neighbour(self.client, self.task_id, node, endpoint, reference.path)
+
+
+class _Neighbour(Repository):
+    """One task's image on another node."""
+
+    def __init__(
+        self,
+        client: PeerClient,
+        task_id: str,
+        node: ImageHolder,
+        endpoint: RegistryEndpoint,
+        name: str,
+    ) -> None:
+        self.endpoint = endpoint
+        self.name = name
+        self._client = client
+        self._task_id = task_id
+        self._node = node
+
+    @property
+    def max_attempts(self) -> int:
+        return 1
+
+    def url(self, path: str) -> str:
+        return f"/images/{self._task_id}/{path}"
+
+    @asynccontextmanager
+    async def request(
+        self,
+        method: str,
+        path: str,
+        *,
+        headers: Mapping[str, str] | None = None,
+        body: Body = None,
+        expect: Collection[int] = (200,),
+        scopes: Sequence[str] = (),
+        retry: bool = True,
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
+        try:
+            async with self._client.request(
+                self._node.addr,
+                "GET",
+                self.url(path),
+                headers=headers,
+                server=self._node.node,
+                silence_s=SILENCE_S,
+            ) as response:
+                if response.status not in expect:
+                    why = faults.decode(await response.read()).message
+                    log.debug(fields("task.image_refused", node=self._node.node, why=why))
+                    raise ErrorAnswer(status=response.status, items=(), reason=why)
+                yield response
+        except PeerUnreachable as error:
+            url = f"{self.endpoint.base}{self.url(path)}"
+            raise Unreachable(method=method, url=url, reason=error.message) from error

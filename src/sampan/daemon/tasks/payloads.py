@@ -1,0 +1,219 @@
+"""Secrets and configs of tasks as files, in memory only, each bound into its container read-only.
+
+    <exec-root>/payloads/            a tmpfs of its own, mode 0700
+        <task id>/0, 1, 2 ...        in the order of the task's references
+        <task id>/signals            that its container gets once it has new files
+
+The tmpfs is mounted with the first payload and goes when the daemon stops: running containers hold
+their files in any case, and one that is still to start gets them again. Nothing of a payload ever
+reaches a disk (swap apart).
+"""
+
+import base64
+import binascii
+import os
+import shutil
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
+from sampan.linux.idmap import IdMap
+from sampan.linux.mounts import KernelMount, list_mounts_below, mount_one, unmount
+from sampan.swarm.agent.container_spec import PlacedFile, expand_environment, get_container_spec
+from sampan.swarm.agent.dependencies import Dependencies
+from sampan.swarm.agent.executor import NotYet
+from sampan.swarm.agent.templates import GOLANG, Expander
+from sampan.swarm.model import Config, Secret, Task
+from sampan.wire.services import FileTarget
+
+DEFAULT_MODE = 0o444
+SECRETS = "/run/secrets"
+SIGNALS = "signals"
+
+
+class PayloadMissing(NotYet):
+    def __init__(self, kind: str, name: str) -> None:
+        super().__init__(f"{kind} {name} isn't on this node yet")
+
+
+@dataclass(frozen=True, slots=True)
+class Payload:
+    """One file of a task. `target` is where its container sees it; `signal` is what the container
+    gets when the content has changed."""
+
+    target: str
+    content: bytes
+    uid: int
+    gid: int
+    mode: int
+    signal: str = ""
+
+
+def render_payloads(task: Task, dependencies: Dependencies, expander: Expander) -> list[Payload]:
+    """Return the task's secrets and configs with templates expanded. Raises PayloadMissing,
+    BadTemplate, InvalidArgument.
+    """
+    return _PayloadRenderer(task, dependencies, expander).all()
+
+
+class _PayloadRenderer:
+    def __init__(self, task: Task, dependencies: Dependencies, expander: Expander) -> None:
+        self._task = task
+        self._dependencies = dependencies
+        self._expander = expander
+        self._container = get_container_spec(task)
+
+    def all(self) -> list[Payload]:
+        found = []
+        for secret in self._container.Secrets or ():
+            if secret.File is not None:
+                kept = self._get_secret(secret.SecretID, secret.SecretName)
+                target = _make_absolute(secret.File.Name, SECRETS)
+                found.append(self._make_payload(kept, secret.File, target, "secret"))
+        for config in self._container.Configs or ():
+            if config.File is not None:
+                text = self._get_config(config.ConfigID, config.ConfigName)
+                target = _make_absolute(config.File.Name, "/")
+                found.append(self._make_payload(text, config.File, target, "config"))
+        return found
+
+    def _make_payload(
+        self, item: Secret | Config, file: FileTarget, target: str, kind: str
+    ) -> Payload:
+        return Payload(
+            target=target,
+            content=self._render_content(item, kind),
+            uid=_parse_number(file.UID, f"{kind} uid"),
+            gid=_parse_number(file.GID, f"{kind} gid"),
+            mode=file.Mode & 0o7777 if file.Mode else DEFAULT_MODE,
+            signal=item.signal,
+        )
+
+    def _render_content(self, item: Secret | Config, kind: str) -> bytes:
+        data = _decode(item.spec.Data)
+        templating = item.spec.Templating
+        if templating is None or not templating.Name:
+            return data
+        if templating.Name != GOLANG:
+            raise InvalidArgument(f"unrecognized template type: {templating.Name}")
+        entries = expand_environment(self._task, self._expander) or ()
+        env = dict(entry.partition("=")[::2] for entry in entries)
+        text = self._expander.expand_payload(
+            data.decode("utf-8", "surrogateescape"),
+            kind,
+            env=env,
+            secret=self._read_secret_at,
+            config=self._read_config_at,
+        )
+        return text.encode("utf-8", "surrogateescape")
+
+    def _get_secret(self, identifier: str, name: str) -> Secret:
+        if (found := self._dependencies.secret(identifier)) is None:
+            raise PayloadMissing("secret", name)
+        return found
+
+    def _get_config(self, identifier: str, name: str) -> Config:
+        if (found := self._dependencies.config(identifier)) is None:
+            raise PayloadMissing("config", name)
+        return found
+
+    def _read_secret_at(self, target: str) -> str | None:
+        for each in self._container.Secrets or ():
+            if each.File is not None and each.File.Name == target:
+                return _decode(self._get_secret(each.SecretID, each.SecretName).spec.Data).decode()
+        return None
+
+    def _read_config_at(self, target: str) -> str | None:
+        for each in self._container.Configs or ():
+            if each.File is not None and each.File.Name == target:
+                return _decode(self._get_config(each.ConfigID, each.ConfigName).spec.Data).decode()
+        return None
+
+
+class PayloadFiles:
+    """The files of all tasks' secrets and configs. All methods block."""
+
+    def __init__(self, root: Path, ids: IdMap | None = None) -> None:
+        """`ids` maps the owners of files into the containers' user namespace."""
+        self._root = root
+        self._ids = ids
+
+    def write(self, task_id: str, found: Sequence[Payload]) -> list[PlacedFile]:
+        """Write the task's files, replacing earlier ones; mount the tmpfs first if need be."""
+        if not found:
+            return []
+        self._ensure_mounted()
+        folder = self._root / task_id
+        folder.mkdir(exist_ok=True)
+        return [
+            PlacedFile(
+                host_path=_write(folder / str(number), payload, self._ids), target=payload.target
+            )
+            for number, payload in enumerate(found)
+        ]
+
+    def save_signals(self, task_id: str, signals: Iterable[str]) -> None:
+        """Record the signals that the container has yet to get, in case the daemon is killed."""
+        (self._root / task_id / SIGNALS).write_text("\n".join(signals))
+
+    def load_signals(self, task_id: str) -> list[str]:
+        try:
+            return (self._root / task_id / SIGNALS).read_text().split()
+        except FileNotFoundError:
+            return []
+
+    def remove(self, task_id: str) -> None:
+        shutil.rmtree(self._root / task_id, ignore_errors=True)
+
+    def sweep(self, keep: frozenset[str]) -> None:
+        """Remove the files of all tasks except `keep`."""
+        if self._is_mounted():
+            for folder in self._root.iterdir():
+                if folder.name not in keep:
+                    shutil.rmtree(folder, ignore_errors=True)
+
+    def close(self) -> None:
+        """Unmount the tmpfs. Running containers keep their files; others get them anew."""
+        if self._is_mounted():
+            unmount(self._root, lazy=True)
+            self._root.rmdir()
+
+    def _is_mounted(self) -> bool:
+        return os.path.realpath(self._root) in list_mounts_below(self._root)
+
+    def _ensure_mounted(self) -> None:
+        if self._is_mounted():
+            return
+        self._root.mkdir(parents=True, mode=0o700, exist_ok=True)
+        options = ("nosuid", "nodev", "noexec", "mode=0700")
+        mount_one(KernelMount("tmpfs", "tmpfs", options), self._root)
+
+
+def _write(path: Path, payload: Payload, ids: IdMap | None) -> str:
+    path.unlink(missing_ok=True)
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o400)
+    with os.fdopen(descriptor, "wb") as out:
+        out.write(payload.content)
+        owner = (payload.uid, payload.gid)
+        os.fchown(out.fileno(), *(ids.outside(*owner) if ids else owner))
+        os.fchmod(out.fileno(), payload.mode)
+    return str(path)
+
+
+def _make_absolute(name: str, folder: str) -> str:
+    return name if name.startswith("/") else f"{folder.rstrip('/')}/{name}"
+
+
+def _parse_number(text: str, what: str) -> int:
+    try:
+        return int(text or 0)
+    except ValueError as error:
+        raise InvalidArgument(f"{what} {text!r} isn't a number") from error
+
+
+def _decode(data: str) -> bytes:
+    try:
+        return base64.b64decode(data, validate=True)
+    except binascii.Error as error:
+        raise InvalidArgument("payload isn't base64") from error

@@ -1,0 +1,353 @@
+"""Volumes that go with their task: what this node does for it (see swarm/volume_places.py).
+
+    prepare  fetch       the content comes while the task before still runs with it
+    start    take_over   the rest, once no container there runs with it; then the volume is here
+    source               gives its content to the node that has the task, after a manager said so
+    send                 `sampan volume send`: another node gets a copy, as a volume of its own
+    run                  content that has gone on to another node is removed here
+
+Each pass is whole or leaves the one before (volumes/copies.py). The commit point is the claim at a
+manager: before it the volume is where it was, after it the copy here is the volume, and is put in
+its place by this or by the next start.
+"""
+
+import asyncio
+import logging
+import secrets
+from collections.abc import AsyncIterator, Iterator
+from contextlib import aclosing, contextmanager, suppress
+
+import msgspec
+from aiohttp import web
+
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.registry import ContainerRegistry
+from sampan.engine.events import EventLog
+from sampan.errors import Conflict, InvalidArgument, NotFound, SampanError, Unavailable
+from sampan.lib.concurrency.thread_streams import (
+    BlockingSink,
+    BlockingSource,
+    stream_from_thread,
+    stream_to_thread,
+)
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass, field
+from sampan.lib.go import gotime
+from sampan.lib.log import fields
+from sampan.swarm import volume_places
+from sampan.swarm.agent.container_spec import LABEL
+from sampan.swarm.agent.executor import NotYet
+from sampan.swarm.model import Task
+from sampan.swarm.peer.client import ManagerCaller, NodeUnreachable
+from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
+from sampan.swarm.store.interface import OutOfDate
+from sampan.swarm.volume_moves import map_moving_volumes
+from sampan.swarm.volume_places import REMOVE, VolumeBusy, VolumePlace, VolumeQuestion
+from sampan.volumes.copies import Copies
+from sampan.volumes.model import NoSuchVolume
+from sampan.volumes.store import VolumeStore
+
+log = logging.getLogger(__name__)
+
+CONTENT, OFFER = "/volumes/content", "/volumes/offer"
+LOOK_S = 10.0
+SILENCE_S = 120.0  # a large file may have to be written to the other's disk before it is read
+SINCE, WHOLE = b"+", b"0"  # the first byte of an answer: whether it begins with the caller's base
+
+
+class ContentAsked(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A request for a volume's content. `base` marks the copy that the caller has already; with
+    `last`, no running container may write to the volume.
+    """
+
+    volume: str
+    mark: str
+    task: str = ""
+    base: str = ""
+    last: bool = False
+
+
+class Offered(msgspec.Struct, frozen=True, kw_only=True):
+    volume: str
+
+
+class NotOurVolume(InvalidArgument):
+    def __init__(self, name: str) -> None:
+        super().__init__(
+            f"this node has a volume {name} already, whose content is another one: remove it, or "
+            "give the one that moves another name"
+        )
+
+
+class NotPlain(InvalidArgument):
+    def __init__(self, name: str) -> None:
+        super().__init__(f"volume {name} has options: only plain volumes can be sent")
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class MovingVolumes:
+    """Sends and receives volumes. `member` is None outside of a swarm."""
+
+    copies: Copies
+    volumes: VolumeStore
+    containers: ContainerRegistry
+    events: EventLog
+    workers: Workers
+    member: ManagerCaller | None = None
+    _busy: set[str] = field(default_factory=set)  # volumes that something is being done with
+    _offers: set[tuple[str, str]] = field(default_factory=set)  # volume, node that may ask for it
+
+    # --- the task's node --------------------------------------------------------------------------
+
+    async def fetch(self, task: Task) -> None:
+        """Copy the task's volumes here while its predecessor still runs. Raises NotYet,
+        NotOurVolume, OSError.
+        """
+        for name in map_moving_volumes(task):
+            with self._lock(name) as member:
+                place = await self._locate(member, name, task)
+                if not place.source:
+                    continue  # what is here is what it begins with
+                await self._check_ours(name)
+                mark = await self._receive(
+                    member, place, ContentAsked(volume=name, task=task.id, mark="")
+                )
+                if mark:
+                    asked = VolumeQuestion(volume=name, task=task.id, mark=mark, node=place.source)
+                    await member.ask(volume_places.COPIED, asked)
+
+    async def take_over(self, task: Task) -> None:
+        """Fetch the last changes of the task's volumes and claim them. Raises NotYet, OSError."""
+        for name in map_moving_volumes(task):
+            with self._lock(name) as member:
+                place = await self._locate(member, name, task)
+                mark = place.mark
+                self._check_alone(name, task)
+                if place.source:
+                    asked = ContentAsked(volume=name, task=task.id, mark="", last=True)
+                    mark = await self._receive(member, place, asked)
+                await self._claim(member, name, task, place, mark)
+
+    async def _locate(self, member: ManagerCaller, name: str, task: Task) -> VolumePlace:
+        place = await member.ask(volume_places.PLACE, VolumeQuestion(volume=name, task=task.id))
+        if place.why:
+            raise NotYet(place.why)
+        return place
+
+    async def _claim(
+        self, member: ManagerCaller, name: str, task: Task, place: VolumePlace, mark: str
+    ) -> None:
+        found = await self.workers.run(self.copies.find, name)
+        is_it = found is not None and found.mark == mark
+        if mark and place.mark and not is_it and await self.workers.run(self.copies.is_empty, name):
+            raise NotYet(f"the copy of volume {name} that this node had is missing")
+        asked = VolumeQuestion(volume=name, task=task.id, version=place.version, mark=mark)
+        try:
+            await member.ask(volume_places.CLAIM, asked)
+        except OutOfDate as error:
+            raise NotYet(f"volume {name} was claimed by somebody else meanwhile") from error
+        except Conflict as error:
+            raise NotYet(error.message) from error
+        await self.workers.run(self.copies.note, name)
+        if is_it:
+            await self.workers.run(self.copies.put_in_place, name)
+        elif found is not None:
+            await self.workers.run(self.copies.drop_copy, name)
+
+    async def _receive(self, member: ManagerCaller, place: VolumePlace, asked: ContentAsked) -> str:
+        """Receive a copy and return its mark, or "" if the source has no such volume."""
+        name, mark = asked.volume, secrets.token_hex(16)
+        base = await self.workers.run(self.copies.base, name)
+        wanted = msgspec.structs.replace(asked, mark=mark, base=base)
+        began_ns = gotime.now_ns()
+        try:
+            async with member.client.download(
+                place.addr, CONTENT, wanted, server=place.source, silence_s=SILENCE_S
+            ) as chunks:
+                kind, rest = await _split_first_byte(chunks)
+
+                def read(source: BlockingSource) -> None:
+                    self.copies.receive(name, mark, base if kind == SINCE else "", source)
+
+                await stream_to_thread(rest, read)
+        except NotFound:
+            return ""
+        except (Unavailable, Conflict) as error:
+            raise NotYet(f"volume {name} on node {place.source_name}: {error.message}") from error
+        took_ms = (gotime.now_ns() - began_ns) // 1_000_000
+        log.info(fields("volume.received", volume=name, source=place.source_name, took_ms=took_ms))
+        return mark
+
+    # --- the node that has it ---------------------------------------------------------------------
+
+    def routes(self) -> list[PeerRoute]:
+        return [
+            PeerRoute("POST", CONTENT, MEMBERS, self._serve_content),
+            PeerRoute("POST", OFFER, MEMBERS, self._take_offer),
+        ]
+
+    async def _serve_content(self, call: PeerCall) -> web.StreamResponse:
+        asked, member = await call.body(ContentAsked), self._get_member()
+        name = asked.volume
+        if (name, call.node_id) not in self._offers:
+            await member.ask(
+                volume_places.ALLOWED,
+                VolumeQuestion(volume=name, task=asked.task, node=call.node_id),
+            )
+        volume = await self.workers.run(self.volumes.get, name)
+        if volume.options:
+            raise NotPlain(name)
+        if asked.last:
+            self._check_idle(name)
+        known = await self.workers.run(self.copies.knows_pass, name, call.node_id, asked.base)
+        base = asked.base if known else ""
+
+        def write(out: BlockingSink) -> None:
+            sent_bytes = self.copies.send(name, call.node_id, asked.mark, base, out)
+            log.info(fields("volume.sent", volume=name, to=call.node_id, bytes=sent_bytes))
+
+        async with aclosing(stream_from_thread(write)) as chunks:
+            return await call.answer_stream(chunks, first=SINCE if known else WHOLE)
+
+    def _check_idle(self, name: str) -> None:
+        """Raise VolumeBusy while a running container can write to the volume."""
+        for container in self.containers.list():
+            if container.state.running and _can_write(container, name):
+                raise VolumeBusy(name, f"container {container.name}")
+
+    def _check_alone(self, name: str, task: Task) -> None:
+        """Raise NotYet while another task's container writes to the volume; plain ones may share
+        it.
+        """
+        for container in self.containers.list():
+            owner = container.own_labels.get(f"{LABEL}.task.id", "")
+            if (
+                container.state.running
+                and owner not in {"", task.id}
+                and _can_write(container, name)
+            ):
+                raise NotYet(f"volume {name} is still in use by container {container.name}")
+
+    # --- copies on demand -------------------------------------------------------------------------
+
+    async def send(self, name: str, node: str) -> str:
+        """Copy a volume to a node (name or id) and return the node's name. Raises NoSuchVolume, and
+        the errors of managers and of that node.
+        """
+        member = self._get_member()
+        volume = await self.workers.run(self.volumes.get, name)
+        if volume.options:
+            raise NotPlain(name)
+        target = await member.ask(volume_places.TARGET, VolumeQuestion(volume=name, node=node))
+        offer = (name, target.node)
+        if offer in self._offers:
+            raise Conflict(f"volume {name} is being sent to node {target.name} already")
+        self._offers.add(offer)
+        try:
+            async with member.client.download(
+                target.addr, OFFER, Offered(volume=name), server=target.node
+            ) as chunks:
+                answer = b"".join([chunk async for chunk in chunks])
+        finally:
+            self._offers.discard(offer)
+        if answer.strip() != b"null":
+            raise NodeUnreachable(target.addr, "it broke off")
+        return target.name
+
+    async def _take_offer(self, call: PeerCall) -> web.StreamResponse:
+        name = (await call.body(Offered)).volume
+        with self._lock(name) as member:
+            source = await member.ask(
+                volume_places.OFFERED, VolumeQuestion(volume=name, node=call.node_id)
+            )
+            await self._check_ours(name)
+            self._check_idle(name)
+            place = VolumePlace(source=source.node, source_name=source.name, addr=source.addr)
+            mark = await self._receive(member, place, ContentAsked(volume=name, mark=""))
+            if not mark:
+                raise NoSuchVolume(name)
+            self._check_idle(name)
+            await self.workers.run(self.copies.put_in_place, name)
+            await member.ask(
+                volume_places.COPIED, VolumeQuestion(volume=name, mark=mark, node=call.node_id)
+            )
+        return call.answer()
+
+    async def _check_ours(self, name: str) -> None:
+        """Raise NotOurVolume if an unrelated volume with content has the name here."""
+        run = self.workers.run
+        if not await run(self.copies.knows, name) and not await run(self.copies.is_empty, name):
+            raise NotOurVolume(name)
+
+    # --- what is left behind ----------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Call `tidy` periodically, until cancelled."""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            with suppress(Unavailable):
+                await self.tidy()
+
+    async def tidy(self) -> None:
+        """Remove, or set aside, the volumes whose content has moved to another node."""
+        names = await self.workers.run(self.copies.names)
+        if not names or self.member is None:
+            return
+        for name, what in (await self.member.ask(volume_places.OUTDATED, names)).items():
+            try:
+                with self._lock(name):
+                    self._check_idle(name)
+                    await self.workers.run(self._discard, name, what)
+            except (SampanError, OSError) as error:
+                log.info(fields("volume.stays", volume=name, why=error))
+
+    def _discard(self, name: str, what: str) -> None:
+        if self.volumes.find(name) is not None:
+            if what == REMOVE:
+                self.volumes.remove(name)
+            else:
+                aside = f"{name}.left-{gotime.now_ns() // 1_000_000_000}"
+                self.volumes.rename(name, aside)
+                log.warning(fields("volume.set_aside", volume=name, now=aside))
+        self.copies.forget(name)
+        log.info(fields("volume.left", volume=name))
+
+    async def leave(self) -> None:
+        """Forget the swarm's copies and marks; the volumes stay as the node's own."""
+        self.member = None
+        for name in await self.workers.run(self.copies.names):
+            await self.workers.run(self.copies.forget, name)
+
+    # --- inside -----------------------------------------------------------------------------------
+
+    def _get_member(self) -> ManagerCaller:
+        if self.member is None:
+            raise Conflict("This node is not part of a swarm: volumes are sent among its nodes")
+        return self.member
+
+    @contextmanager
+    def _lock(self, name: str) -> Iterator[ManagerCaller]:
+        """Reserve the volume for one operation. Raises NotYet while another one goes on."""
+        member = self._get_member()
+        if name in self._busy:
+            raise NotYet(f"volume {name} is on its way")
+        self._busy.add(name)
+        try:
+            yield member
+        finally:
+            self._busy.discard(name)
+
+
+def _can_write(container: Container, name: str) -> bool:
+    return any(one.type == "volume" and one.name == name and one.rw for one in container.mounts)
+
+
+async def _split_first_byte(chunks: AsyncIterator[bytes]) -> tuple[bytes, AsyncIterator[bytes]]:
+    first = await anext(chunks, b"")
+
+    async def rest() -> AsyncIterator[bytes]:
+        yield first[1:]
+        async for chunk in chunks:
+            yield chunk
+
+    return first[:1], rest()

@@ -1,0 +1,93 @@
+"""`userns-remap`: the containers' user namespace, and the layers as it sees them.
+
+    <exec-root>/shifted/             for the host's root alone
+    <exec-root>/shifted/snapshots    the snapshots once more, with shifted owners: containers' root
+                                     file systems are made of these
+
+Containers that run need neither the mount nor the process behind the namespace.
+"""
+
+import logging
+import os
+import stat
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from pathlib import Path
+
+from sampan.daemon.core import Core
+from sampan.engine.containers.spec.flat_binds import find_flat
+from sampan.engine.containers.spec.user_namespace import (
+    NO_REMAPPING,
+    Remapping,
+    find_conflict,
+)
+from sampan.errors import InvalidArgument
+from sampan.lib.log import fields
+from sampan.linux.mounts import unmount_below
+from sampan.linux.userns import NoShiftedOwners, UserNamespace
+from sampan.runtime.runtimes import Runtimes
+from sampan.runtime.subids import find_ids
+from sampan.runtime.system_user import make_system_user
+from sampan.store.overlay_trial import UnfitFolder
+from sampan.store.snapshots import ShiftedView
+
+log = logging.getLogger(__name__)
+
+
+class ClosedFolder(InvalidArgument):
+    def __init__(self, root: Path, folder: Path) -> None:
+        super().__init__(
+            f"userns-remap: containers' root, an ordinary user, can't get to {root}:"
+            f" {folder} lets nobody pass",
+            hint=f"chmod o+x {folder}",
+        )
+
+
+async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack) -> Remapping:
+    """Set up the user namespace and the shifted layers of `userns-remap`, if it is on.
+
+    Pushes their undo on `stack`. Raises the errors of `find_ids`, Unavailable, NoShiftedOwners and
+    ClosedFolder.
+    """
+    view = core.instance.exec_root / "shifted/snapshots"
+    await core.workers.run(_remove_view, view)  # of a daemon that was killed
+    ids = await core.workers.run(find_ids, core.config.userns_remap, make_system_user)
+    if ids is None:
+        if core.config.userns_remap:
+            log.warning("userns-remap is off: root can't be remapped to itself")
+        return NO_REMAPPING
+    userns = await core.workers.run(UserNamespace, ids)
+    stack.push_async_callback(core.workers.run, userns.close)
+    stack.push_async_callback(core.workers.run, _remove_view, view)
+    await core.workers.run(partial(_mount_view, core, userns, view))
+    log.info(fields("containers remapped", uid=ids.root[0], gid=ids.root[1]))
+    remapping = Remapping(userns, await core.workers.run(find_flat, runtimes))
+    for container in remapping.find_unfit(core.containers.list()):
+        why = find_conflict(container.host)
+        log.warning(fields("container stays the host's root", name=container.name, why=why))
+    return remapping
+
+
+def _mount_view(core: Core, userns: UserNamespace, view: Path) -> None:
+    """Mount the snapshots with shifted owners at `view`, and open the exec root to their group."""
+    exec_root, snapshots = core.instance.exec_root, core.storage.snapshots
+    _, gid = userns.ids.root
+    for folder in exec_root.parents:
+        if not folder.stat().st_mode & stat.S_IXOTH:
+            raise ClosedFolder(exec_root, folder)
+    os.chown(exec_root, 0, gid)
+    exec_root.chmod(stat.S_IMODE(exec_root.stat().st_mode) | stat.S_IXGRP)
+    view.parent.mkdir(mode=0o700, exist_ok=True)  # who breaks out owns all that is in the view
+    view.mkdir(exist_ok=True)
+    userns.show(snapshots.root, view)
+    try:
+        snapshots.show(ShiftedView(view, userns.ids))
+    except UnfitFolder as error:
+        raise NoShiftedOwners(snapshots.root, error.message) from error
+
+
+def _remove_view(view: Path) -> None:
+    unmount_below(view)
+    with suppress(FileNotFoundError):
+        view.rmdir()
+        view.parent.rmdir()

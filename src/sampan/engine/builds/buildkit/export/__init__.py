@@ -1,0 +1,1 @@
+"""Exports a build's result: names, manifests, attestations, archives and files."""

@@ -1,0 +1,54 @@
+"""Annotations that clients ask for, and the document that each goes into.
+
+    annotation.NAME                        the manifest of each image
+    annotation[linux/arm64].NAME           that of one platform
+    annotation-index.NAME                  the index over several
+    annotation-manifest-descriptor.NAME    an image's entry in the index, or in an OCI layout
+    annotation-index-descriptor.NAME       the index's own entry in a layout
+
+Pure.
+"""
+
+import re
+
+from sampan.errors import InvalidArgument
+from sampan.oci.platform import Platform
+from sampan.wire.buildkit.control import Exporter
+
+MANIFEST, INDEX = "manifest", "index"
+MANIFEST_ENTRY, INDEX_ENTRY = "manifest-descriptor", "index-descriptor"
+_ANNOTATION = re.compile(
+    r"annotation(?:-(?P<level>(?:manifest|index)(?:-descriptor)?))?"
+    r"(?:\[(?P<platform>[^]]*)\])?\.(?P<name>.+)",
+    re.DOTALL,
+)
+
+
+class NoIndex(InvalidArgument):
+    def __init__(self) -> None:
+        super().__init__("index annotations not supported for single platform export")
+
+
+def is_annotation(name: str) -> bool:
+    return _ANNOTATION.fullmatch(name) is not None
+
+
+def select_annotations(
+    exporter: Exporter, level: str, platform: Platform | None = None
+) -> dict[str, str]:
+    """Return the annotations of one level: for `platform`, or else for all platforms."""
+    found = {}
+    for name, value in exporter.Attrs.items():
+        match = _ANNOTATION.fullmatch(name)
+        if match is None or (match["level"] or MANIFEST) != level:
+            continue
+        if platform is None or match["platform"] in {None, str(platform)}:
+            found[match["name"]] = value
+    return found
+
+
+def select_image_annotations(exporter: Exporter, level: str = MANIFEST) -> dict[str, str]:
+    """Return the annotations of an image without an index. Raises NoIndex if some need one."""
+    if select_annotations(exporter, INDEX) or select_annotations(exporter, INDEX_ENTRY):
+        raise NoIndex
+    return select_annotations(exporter, level)

@@ -1,0 +1,239 @@
+"""Attestations of an image: how it was made (provenance), and its packages (SBOM).
+
+    attest:provenance = mode=min|max,builder-id=URL     SLSA provenance
+                        version=v1|v0.2,filename=NAME,reproducible=true
+    attest:sbom       =                                 SPDX, by a scanner of our own (sbom/)
+    attest:sbom       = generator=IMAGE,NAME=VALUE      by that image (sbom_generator.py)
+
+Both are in-toto statements about the image's manifest. Clients ask for a provenance by themselves,
+as far as that costs nothing (`inline-only`): here it would, so only people get one. Pure.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+from urllib.parse import quote
+
+import msgspec
+
+from sampan.errors import InvalidArgument, Unsupported
+from sampan.lib.dataclass import dataclass, field, replace
+from sampan.lib.go import gotime
+from sampan.lib.go.gobool import BOOLEANS
+from sampan.lib.web.url_secrets import hide_credentials
+from sampan.oci.digest import Digest, encoded
+from sampan.oci.platform import Platform, host_platform
+from sampan.oci.reference import Reference, parse_reference
+from sampan.store.images import Image
+
+_PROVENANCE_TYPE = "https://slsa.dev/provenance/"
+SBOM_TYPE = "https://spdx.dev/Document"
+_BUILD_TYPE = "https://github.com/moby/buildkit/blob/master/docs/attestations/slsa-definitions.md"
+_OLD_BUILD_TYPE = "https://mobyproject.org/buildkit@v1"  # in version 0.2
+_OPTIONS = frozenset({"mode", "builder-id", "filename", "version", "reproducible"})
+_SECRETIVE = ("build-arg:", "label:", "context:")  # attributes that mode=min leaves out
+
+
+@dataclass(frozen=True, slots=True)
+class AttestationOptions:
+    """The requested attestations. `provenance` is its mode, "" for none; `generator` is the image
+    that makes the SBOM with `parameters`, "" for the built-in scanner.
+    """
+
+    provenance: str = ""
+    version: str = "v1"
+    filename: str = "provenance.json"
+    builder_id: str = ""
+    is_reproducible: bool = False
+    sbom: bool = False
+    generator: str = ""
+    parameters: Mapping[str, str] = field(default_factory=dict)
+
+    def __bool__(self) -> bool:
+        return bool(self.provenance or self.sbom)
+
+
+@dataclass(frozen=True, slots=True)
+class GeneratedSbom:
+    """An SPDX document that a generator wrote into the file `name`."""
+
+    name: str
+    predicate: object
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BuildFacts:
+    """The facts of one build that its attestations state.
+
+    `bases` are its base images by name, `own_bases` those of each of several platforms;
+    `attributes` are the request's; `scans` are the generator's results by image id.
+    """
+
+    attested: AttestationOptions = field(default_factory=AttestationOptions)
+    bases: Mapping[str, Image]
+    filename: str
+    text: str
+    attributes: Mapping[str, str] = field(default_factory=dict)
+    begun_ns: int
+    own_bases: Mapping[Platform, Mapping[str, Image]] = field(default_factory=dict)
+    scans: Mapping[Digest, Sequence[GeneratedSbom]] = field(default_factory=dict)
+
+    def of_platform(self, platform: Platform) -> "BuildFacts":
+        """Return the facts with the base images of one platform."""
+        return replace(self, bases=self.own_bases.get(platform, self.bases))
+
+
+def parse_attested(wanted: Mapping[str, str]) -> AttestationOptions:
+    """Parse the `attest:` attributes, by type. Raises Unsupported, InvalidArgument."""
+    found = AttestationOptions()
+    for kind, text in wanted.items():
+        options = dict(part.partition("=")[::2] for part in text.split(",") if part)
+        options.pop("type", "")
+        if options.pop("disabled", "") == "true" or options.pop("inline-only", "") == "true":
+            continue
+        match kind:
+            case "provenance":
+                found = _add_provenance(found, options)
+            case "sbom":
+                generator = options.pop("generator", "")
+                if options and not generator:
+                    name = next(iter(options))
+                    text = f"{name} of SBOM attestations is not supported by the built-in scanner"
+                    raise Unsupported(text)
+                found = replace(found, sbom=True, generator=generator, parameters=options)
+            case _:
+                raise Unsupported(f"attestations of type {kind} are not supported by this engine")
+    return found
+
+
+def _add_provenance(found: AttestationOptions, options: Mapping[str, str]) -> AttestationOptions:
+    """Return `found` with the checked options of a provenance attestation."""
+    for name in options.keys() - _OPTIONS:
+        raise Unsupported(f"{name} of provenance attestations is not supported by this engine")
+    mode = options.get("mode", "") or "min"
+    if mode not in {"min", "max"}:
+        raise InvalidArgument(f"invalid mode {mode!r}")
+    version = options.get("version", "") or found.version
+    if version not in {"v1", "v0.2"}:
+        raise InvalidArgument(f"invalid provenance SLSA version: {version}")
+    filename = options.get("filename", "") or found.filename
+    if "/" in filename or filename in {".", ".."}:
+        raise InvalidArgument(f"invalid filename {filename!r} of a provenance attestation")
+    reproducible = options.get("reproducible", "false")
+    if reproducible not in BOOLEANS:
+        raise InvalidArgument(f"invalid reproducible value: {reproducible}")
+    return replace(
+        found,
+        provenance=mode,
+        version=version,
+        filename=filename,
+        builder_id=options.get("builder-id", ""),
+        is_reproducible=BOOLEANS[reproducible],
+    )
+
+
+def make_statement(kind: str, predicate: object, subjects: Mapping[str, str]) -> bytes:
+    """Return an in-toto statement as JSON; `subjects` are names with their sha256."""
+    statement = {
+        "_type": "https://in-toto.io/Statement/v1",
+        "predicateType": kind,
+        "subject": [{"name": name, "digest": {"sha256": hex_}} for name, hex_ in subjects.items()],
+        "predicate": predicate,
+    }
+    return msgspec.json.encode(statement)
+
+
+def name_subjects(image: Image, manifest: Digest, names: Sequence[Reference]) -> dict[str, str]:
+    """Return an image's package URLs with its manifest's digest, as subjects of statements."""
+    platform = quote(str(image.spec.platform), safe="")
+    called = [f"{_format_purl(name)}?platform={platform}" for name in names] or ["_"]
+    return dict.fromkeys(called, encoded(manifest))
+
+
+def make_provenance(
+    facts: BuildFacts, *, reference: str, digests: Mapping[str, str]
+) -> tuple[str, dict[str, object]]:
+    """Return the predicate's type and the predicate.
+
+    `digests` are those of the base images, by name, as registries know them.
+    """
+    whole = facts.attested.provenance == "max"
+    args = {
+        name: hide_credentials(value)
+        for name, value in facts.attributes.items()
+        if not name.startswith("attest:") and (whole or not name.startswith(_SECRETIVE))
+    }
+    metadata: dict[str, object] = {
+        "invocationId": reference,
+        "startedOn": gotime.format_ns(facts.begun_ns),
+        "finishedOn": gotime.format_ns(gotime.now_ns()),
+        "buildkit_completeness": {"request": whole, "resolvedDependencies": False},
+    }
+    if whole:
+        source = {
+            "filename": facts.filename,
+            "language": "Dockerfile",
+            "data": facts.text.encode("utf-8", "surrogateescape"),
+        }
+        metadata["buildkit_metadata"] = {"source": {"infos": [source]}}
+    if facts.attested.is_reproducible:
+        metadata["buildkit_reproducible"] = True
+    locals_ = [{"name": name} for name in ("context", "dockerfile")]
+    request = {"frontend": "dockerfile.v0", "args": args, "locals": locals_}
+    dependencies = [
+        _describe_base(name, image, digests.get(name, "")) for name, image in facts.bases.items()
+    ]
+    builder, platform = {"id": facts.attested.builder_id}, str(host_platform())
+    kind = f"{_PROVENANCE_TYPE}{facts.attested.version}"
+    if facts.attested.version == "v0.2":
+        return kind, {
+            "builder": builder,
+            "buildType": _OLD_BUILD_TYPE,
+            "invocation": {
+                "configSource": {"entryPoint": facts.filename},
+                "parameters": request,
+                "environment": {"platform": platform},
+            },
+            "materials": dependencies,
+            "metadata": _convert_to_v02(metadata),
+        }
+    return kind, {
+        "buildDefinition": {
+            "buildType": _BUILD_TYPE,
+            "externalParameters": {"configSource": {"path": facts.filename}, "request": request},
+            "internalParameters": {"builderPlatform": platform},
+            "resolvedDependencies": dependencies,
+        },
+        "runDetails": {"builder": builder, "metadata": metadata},
+    }
+
+
+def _convert_to_v02(metadata: Mapping[str, Any]) -> dict[str, object]:
+    """Convert the metadata of provenance version 1 to version 0.2."""
+    complete = metadata["buildkit_completeness"]
+    return {
+        "buildInvocationID": metadata["invocationId"],
+        "buildStartedOn": metadata["startedOn"],
+        "buildFinishedOn": metadata["finishedOn"],
+        "completeness": {
+            "parameters": complete["request"],
+            "environment": True,
+            "materials": complete["resolvedDependencies"],
+        },
+        "reproducible": metadata.get("buildkit_reproducible", False),
+        f"{_OLD_BUILD_TYPE}#metadata": metadata.get("buildkit_metadata", {}),
+    }
+
+
+def _describe_base(name: str, image: Image, digest: str) -> dict[str, object]:
+    platform = quote(str(image.spec.platform), safe="")
+    found = Digest(digest) if digest else image.id
+    try:
+        called = _format_purl(parse_reference(name).with_default_tag())
+    except InvalidArgument:  # FROM and an id
+        called = f"pkg:docker/{encoded(image.id)}"
+    return {"uri": f"{called}?platform={platform}", "digest": {"sha256": encoded(found)}}
+
+
+def _format_purl(name: Reference) -> str:
+    familiar = quote(name.familiar_name, safe="/")
+    return f"pkg:docker/{familiar}@{name.tag or name.digest or 'latest'}"

@@ -1,0 +1,114 @@
+"""The attributes of exporters: each has its effect, or is refused by its name.
+
+An attribute that would change what is written and can't is an error before anything is built: a
+pushed image without the annotations or the compression that were asked for is found out too late.
+So is a name that nobody knows: it may be misspelt. Annotations are annotations.py's.
+"""
+
+from collections.abc import Mapping
+
+from sampan.engine.builds.buildkit.export.annotations import is_annotation
+from sampan.engine.builds.layer_form import COMPRESSIONS, parse_form
+from sampan.errors import Unsupported
+from sampan.lib.go.gobool import BOOLEANS
+from sampan.store.trees.compress import Form
+from sampan.wire.buildkit.control import Exporter
+
+TO_STORE = frozenset({"moby", "image"})
+ARCHIVES = frozenset({"docker", "oci"})
+FILES = frozenset({"local", "tar"})
+_FALSE = frozenset(word for word, on in BOOLEANS.items() if not on)
+_TRUE = frozenset({"", *BOOLEANS}) - _FALSE  # a switch without a value is on
+_SWITCH = _TRUE | _FALSE
+
+_NONE: frozenset[str] = frozenset()
+
+# How the image is written; see form_of.
+_FORMS: Mapping[str, frozenset[str] | None] = {
+    "oci-mediatypes": _SWITCH,
+    "compression": frozenset(COMPRESSIONS),
+    "compression-level": None,
+    "force-compression": _SWITCH,
+}
+
+# For each attribute the values that say what is done here; None: any.
+_ALLOWED: Mapping[frozenset[str], Mapping[str, frozenset[str] | None]] = {
+    TO_STORE: {
+        "name": None,
+        "load": _SWITCH,  # the engine has the image anyway
+        "push": _SWITCH,
+        "push-by-digest": _SWITCH,
+        "name-canonical": _SWITCH,
+        "unpack": _SWITCH,  # the result is unpacked as it is built
+        "store": _SWITCH,
+        **_FORMS,
+        "dangling-name-prefix": None,
+        "danging-name-empty-only": _SWITCH,  # BuildKit's own spelling
+        "oci-artifact": _SWITCH,
+        "attestation-inline": _SWITCH,
+        "prefer-image-digest": _SWITCH,  # for the client itself: which digest it shows as the id
+        "prefer-nondist-layers": _FALSE,
+        "rewrite-timestamp": _SWITCH,  # builds with an epoch always do
+        "registry.insecure": _SWITCH,
+    },
+    ARCHIVES: {
+        "name": None,
+        "tar": _SWITCH,
+        **_FORMS,
+        "oci-artifact": _SWITCH,
+        "attestation-inline": _FALSE,
+        "prefer-nondist-layers": _FALSE,
+        "rewrite-timestamp": _SWITCH,
+    },
+    FILES: {
+        "name": None,
+        "platform-split": _SWITCH,
+        "attestation-prefix": None,
+        "mode": frozenset({"", "copy", "delete"}),
+    },
+}
+
+
+class AttributeUnsupported(Unsupported):
+    def __init__(self, exporter: Exporter, name: str) -> None:
+        value = exporter.Attrs[name]
+        shown = f"{name}={value}" if value else name
+        super().__init__(f"{shown} of exporter {exporter.Type} is not supported")
+
+
+def check_attributes(exporter: Exporter) -> None:
+    """Check that the exporter's type supports each attribute and value. Raises
+    AttributeUnsupported.
+    """
+    allowed = next(known for kinds, known in _ALLOWED.items() if exporter.Type in kinds)
+    for name, value in exporter.Attrs.items():
+        if is_annotation(name) and exporter.Type not in FILES:
+            continue
+        values = allowed.get(name, _NONE)
+        if values is not None and value not in values:
+            raise AttributeUnsupported(exporter, name)
+    if exporter.Type not in FILES:
+        parse_exporter_form(exporter)
+
+
+def parse_exporter_form(exporter: Exporter) -> Form:
+    """Return the requested compression and media types. Raises BadForm for values that don't go
+    together.
+    """
+    is_oci = "oci-mediatypes" not in exporter.Attrs or is_on(exporter, "oci-mediatypes")
+    return parse_form(exporter.Attrs, is_oci=is_oci)
+
+
+def has_form(exporter: Exporter) -> bool:
+    """Return whether the client asks for a compression or for media types."""
+    return any(name in exporter.Attrs for name in _FORMS)
+
+
+def is_on(exporter: Exporter, name: str) -> bool:
+    """Return whether a switch is given and on; one without a value is on."""
+    return name in exporter.Attrs and exporter.Attrs[name] in _TRUE
+
+
+def is_off(exporter: Exporter, name: str) -> bool:
+    """Return whether a switch is given and off."""
+    return exporter.Attrs.get(name) in _FALSE

@@ -1,0 +1,144 @@
+"""Exports a built image to registries, archives and OCI layouts.
+
+push=true                  with the credentials of the client
+registry.insecure=true     a registry without TLS, or with a certificate that nobody vouches for
+type=docker|oci            one archive, as `docker save` writes it
+...,tar=false              its blobs, into a directory that the client lends; the client writes
+                           the index of that from what the build answers
+"""
+
+from base64 import b64encode
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from sampan.engine.builds.buildkit.export.attributes import is_off, is_on
+from sampan.engine.builds.buildkit.export.file_send import NoOutput, send_bytes
+from sampan.engine.builds.buildkit.export.manifests import StoredResult
+from sampan.engine.builds.buildkit.export.names import list_names
+from sampan.engine.builds.buildkit.session.attachables import SessionCredentials
+from sampan.engine.builds.buildkit.session.client_store import ClientStore
+from sampan.engine.builds.buildkit.session.sessions import ClientSessions
+from sampan.engine.builds.buildkit.vertices import VertexProgress
+from sampan.engine.builds.cache_store import copy_blob
+from sampan.engine.images.remote.push import Pusher
+from sampan.lib.concurrency.thread_streams import BlockingSink, stream_from_thread
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass, replace
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import Digest
+from sampan.oci.reference import Reference
+from sampan.store.content import ContentStore
+from sampan.store.images import ImageStore, NamedImage
+from sampan.store.layout.save import ImageSaver
+from sampan.store.layout.save_published import PublishedCopy, find_copy
+from sampan.wire.buildkit.content import EXPORT_STORE, WRITE
+from sampan.wire.buildkit.control import Exporter
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class Deliverer:
+    pusher: Pusher
+    sessions: ClientSessions
+    saver: ImageSaver
+    images: ImageStore
+    content: ContentStore
+    workers: Workers
+
+    async def push(
+        self,
+        found: NamedImage,
+        names: Sequence[Reference],
+        exporter: Exporter,
+        session: str,
+        vertex: VertexProgress,
+    ) -> dict[str, str]:
+        """Push the image under each name in turn; return the client's answers for the last."""
+        answer: dict[str, str] = {}
+        for name in names:
+            digest = await self._push(found, name, exporter, session, vertex)
+            if digest:
+                found = NamedImage(found.image, digest)
+                top = await self.workers.run(self.images.tops.descriptor, digest)
+                answer = make_answer(top) if top is not None else {"containerimage.digest": digest}
+        return answer
+
+    async def _push(
+        self,
+        found: NamedImage,
+        name: Reference,
+        exporter: Exporter,
+        session: str,
+        vertex: VertexProgress,
+    ) -> Digest | None:
+        """Push the image under one name, and return its digest in the registry."""
+        credentials = await SessionCredentials(partial(self.sessions.get, session)).for_domain(
+            name.domain
+        )
+        told: Mapping[str, Any] = {}
+        async for item in self.pusher.push_image(
+            found,
+            name,
+            credentials=credentials,
+            insecure=is_on(exporter, "registry.insecure"),
+            remembers=not is_off(exporter, "store"),
+        ):
+            told = item.get("aux") or told
+            _show_push(item, name, vertex)
+        vertex.status(f"pushing manifest for {name}", done=True)
+        return told.get("Digest")
+
+    async def send(
+        self, published: StoredResult, exporter: Exporter, number: int, session: str
+    ) -> dict[str, str]:
+        """Send the image to the client, as an archive or blob by blob; return the answers for
+        it.
+        """
+        caller = await self.sessions.get(session)
+        names = list_names(exporter)
+        copy = await self.workers.run(self._find_blobs, published, names)
+        if is_off(exporter, "tar"):
+            if not caller.supports(WRITE):
+                raise NoOutput
+            store = ClientStore(caller, EXPORT_STORE)
+            for digest in reversed(copy.blobs):  # what refers to others comes last
+                size = await self.workers.run(self.content.size, digest)
+                blob = Descriptor(mediaType="", digest=digest, size=size)
+                await copy_blob(store, blob, self.content, self.workers)
+        else:
+            write = partial(self._write_archive, copy)
+            await send_bytes(caller, number, stream_from_thread(write))
+        named = {"image.name": ",".join(map(str, names))} if names else {}
+        return {**make_answer(published.top), **named}
+
+    def _find_blobs(self, published: StoredResult, names: Sequence[Reference]) -> PublishedCopy:
+        copy = find_copy(self.images, self.content, published.found, names)
+        assert copy is not None  # all of it was written a moment ago, and is leased
+        return replace(copy, top=published.top)
+
+    def _write_archive(self, copy: PublishedCopy, out: BlockingSink) -> None:
+        self.saver.save([], out, [copy])
+
+
+def make_answer(top: Descriptor) -> dict[str, str]:
+    """Return the entries of the exporter's response that describe the top manifest."""
+    return {
+        "containerimage.digest": top.digest,
+        "containerimage.descriptor": b64encode(msgspec.json.encode(top)).decode(),
+    }
+
+
+def _show_push(item: Mapping[str, Any], name: Reference, vertex: VertexProgress) -> None:
+    """Show one progress object of a push as a layer's status line."""
+    detail = item.get("progressDetail") or {}
+    layer, text = str(item.get("id", "")), str(item.get("status", ""))
+    if not layer or text in {"Preparing", "Waiting"}:
+        return
+    vertex.status(
+        f"pushing layer {layer}",
+        current=int(detail.get("current") or 0),
+        total=int(detail.get("total") or 0),
+        done=text != "Pushing",
+    )

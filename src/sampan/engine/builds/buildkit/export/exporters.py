@@ -1,0 +1,166 @@
+"""Exports a build's result.
+
+    moby, image    names in the store (names.py); with push=true in their registries too
+    local, tar     its files, for the client (files.py)
+    docker, oci    the image, as an archive or a directory of the client's (delivery.py)
+
+Without an exporter the result stays in the build cache. The keys of the answer are BuildKit's;
+clients take the image's id from them. Files of builds with an epoch (builder/epoch.py) aren't
+younger than it.
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from sampan.engine.builds.buildkit.build_call import BuildResult
+from sampan.engine.builds.buildkit.export.annotations import select_image_annotations
+from sampan.engine.builds.buildkit.export.attester import Attester, make_attester
+from sampan.engine.builds.buildkit.export.attributes import (
+    FILES,
+    TO_STORE,
+    check_attributes,
+    has_form,
+    is_off,
+    is_on,
+)
+from sampan.engine.builds.buildkit.export.delivery import Deliverer, make_answer
+from sampan.engine.builds.buildkit.export.files import FilesExporter
+from sampan.engine.builds.buildkit.export.manifests import ManifestWriter, ResultWriter
+from sampan.engine.builds.buildkit.export.names import plan_naming
+from sampan.engine.builds.buildkit.vertices import VertexProgress, Vertices
+from sampan.engine.builds.builds import Builds
+from sampan.engine.images.tag import Tagger
+from sampan.errors import Unsupported
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
+from sampan.store.images import Image, NamedImage
+from sampan.wire.buildkit.control import Exporter, SolveRequest
+
+_TITLES = {
+    "local": "exporting to client directory",
+    "tar": "exporting to client tarball",
+    "docker": "exporting to docker image format",
+    "oci": "exporting to oci image format",
+}
+
+
+class ExporterUnsupported(Unsupported):
+    def __init__(self, kind: str) -> None:
+        super().__init__(f"exporter {kind!r} is not supported by this engine")
+
+
+def list_exporters(request: SolveRequest) -> list[Exporter]:
+    """Return the request's exporters, checked. Raises Unsupported, InvalidArgument."""
+    found = list(request.Exporters)
+    if not found and request.ExporterDeprecated:
+        found = [Exporter(request.ExporterDeprecated, request.ExporterAttrsDeprecated)]
+    for exporter in found:
+        if exporter.Type not in TO_STORE and exporter.Type not in _TITLES:
+            raise ExporterUnsupported(exporter.Type)
+        check_attributes(exporter)
+        if exporter.Type in TO_STORE:
+            plan_naming(exporter)
+    return found
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class ResultExporter:
+    """Runs the exporters of a build, and shows their progress."""
+
+    tagger: Tagger
+    builds: Builds
+    files: FilesExporter
+    deliverer: Deliverer
+    publisher: ResultWriter
+    manifests: ManifestWriter
+    workers: Workers
+
+    async def export(
+        self,
+        result: BuildResult,
+        exporters: Sequence[Exporter],
+        *,
+        session: str,
+        vertices: Vertices,
+    ) -> Mapping[str, str]:
+        """Run each exporter, and return the response for the client.
+
+        Raises the failures of the registry or the client.
+        """
+        evidence = await make_attester(
+            result.facts if result.attested else None,
+            result.images.values(),
+            reference=result.reference,
+            builds=self.builds,
+            workers=self.workers,
+        )
+        answer: dict[str, str] = {}
+        if exporters and not result.is_index:
+            identifier = str(result.image.id)
+            answer = dict.fromkeys(
+                ("containerimage.digest", "containerimage.config.digest"), identifier
+            )
+        for number, exporter in enumerate(exporters):
+            with vertices.begin(_TITLES.get(exporter.Type, "exporting to image")) as vertex:
+                if exporter.Type in FILES:
+                    await self.files.send(result, evidence, exporter, number, session)
+                elif exporter.Type in TO_STORE:
+                    answer |= await self._store(result, evidence, exporter, session, vertex)
+                else:
+                    answer |= await self._send_to_client(
+                        result, evidence, exporter, number, session
+                    )
+        return answer
+
+    async def _send_to_client(
+        self,
+        result: BuildResult,
+        evidence: Attester,
+        exporter: Exporter,
+        number: int,
+        session: str,
+    ) -> dict[str, str]:
+        """Send the image as an archive or a layout; it gets no name here."""
+        with self.builds.leases.hold() as lease:
+            write = partial(self.publisher.write, result, exporter, evidence, lease)
+            return await self.deliverer.send(
+                await self.workers.run(write), exporter, number, session
+            )
+
+    async def _store(
+        self,
+        result: BuildResult,
+        evidence: Attester,
+        exporter: Exporter,
+        session: str,
+        vertex: VertexProgress,
+    ) -> dict[str, str]:
+        """Give the image its names here, push it if that is asked for, and return the answers."""
+        vertex.status("exporting layers", done=True)
+        naming, answer = plan_naming(exporter), {}
+        for image in result.images.values():
+            self.builds.tell_of(image)
+            if not (naming.tags or is_off(exporter, "store")):
+                await self.builds.keep_result(image.id)
+        with self.builds.leases.hold() as lease:
+            if result.is_index or naming.goes_by_digest or (naming.tags and has_form(exporter)):
+                write = partial(self.publisher.write, result, exporter, evidence, lease, naming)
+                published = await self.workers.run(write)
+                kind = "manifest list" if result.is_index else "manifest"
+                vertex.status(f"exporting {kind} {published.top.digest}", done=True)
+                answer, found = make_answer(published.top), published.found
+            else:
+                vertex.status(f"writing image {result.image.id}", done=True)
+                found = NamedImage(await self._describe(result.image, exporter))
+            for name in naming.tags:
+                if found.top is None:
+                    await self.tagger.give_name(found.image, name)
+                else:
+                    self.builds.events.named("tag", found.image, name.familiar)
+                vertex.status(f"naming to {name}", done=True)
+            answer |= await self.deliverer.push(found, naming.pushes, exporter, session, vertex)
+        return answer | ({"image.name": naming.told} if naming.told else {})
+
+    async def _describe(self, image: Image, exporter: Exporter) -> Image:
+        describe = partial(self.manifests.describe, oci=is_on(exporter, "oci-mediatypes"))
+        return await self.workers.run(describe, image, select_image_annotations(exporter))

@@ -1,0 +1,104 @@
+"""Sends a result to the build's client: its files one by one, or one archive.
+
+`send_files` speaks fsutil's protocol (rpc/filesync.py), `send_bytes` a stream of chunks, which
+`write_tar` makes of files. The client keeps a place for each exporter of its request, by number.
+"""
+
+from collections.abc import AsyncIterator, Hashable, Iterator
+
+import msgspec
+
+from sampan.builder.files.trees import FileTree, PieceReader, walk
+from sampan.errors import Unsupported
+from sampan.lib.concurrency.thread_streams import BlockingSink
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.tar.file_entries import NANOS
+from sampan.lib.tar.reader import TarEntry, TarKind
+from sampan.lib.tar.writer import TarWriter
+from sampan.rpc.calls import GrpcCaller
+from sampan.rpc.filesync import SENDABLE, FileSender
+from sampan.wire.buildkit.common import BytesMessage
+from sampan.wire.buildkit.protobuf import encode
+from sampan.wire.buildkit.session import EXPORTER_HEADER, FILES_OUT, WHOLE_HEADER
+
+CHUNK_BYTES = 1 << 20  # clients refuse messages of more than 4 MiB
+
+
+class NoOutput(Unsupported):
+    def __init__(self) -> None:
+        super().__init__("the client's session takes no files")
+
+
+async def send_bytes(caller: GrpcCaller, number: int, chunks: AsyncIterator[bytes]) -> None:
+    """Send one stream to the client's exporter `number`. Raises CallFailed with the client's
+    reason, SessionLost.
+    """
+    if not caller.supports(FILES_OUT):
+        raise NoOutput
+    async with caller.call(FILES_OUT, [(EXPORTER_HEADER, str(number))]) as exchange:
+        async for chunk in chunks:
+            for start in range(0, len(chunk), CHUNK_BYTES):
+                await exchange.send(encode(BytesMessage(chunk[start : start + CHUNK_BYTES])))
+        await exchange.finish()
+        while await exchange.receive() is not None:
+            pass
+
+
+async def send_files(
+    caller: GrpcCaller,
+    number: int,
+    tree: FileTree,
+    workers: Workers,
+    *,
+    latest_ns: int | None = None,
+    is_whole: bool = False,
+) -> None:
+    """Send a tree to the client's exporter `number`; no file is younger than `latest_ns`.
+
+    `is_whole`: the client may remove other files. Raises CallFailed, SessionLost, SenderFailed with
+    the client's reason.
+    """
+    if not caller.supports(FILES_OUT):
+        raise NoOutput
+
+    async def piece(pieces: Iterator[bytes]) -> bytes:
+        return await workers.run(next, pieces, b"")
+
+    def content(entry: TarEntry) -> Iterator[bytes]:
+        return map(bytes, tree.data(entry))
+
+    entries = await workers.run(_list_entries, tree, latest_ns)
+    headers = [(EXPORTER_HEADER, str(number)), *([(WHOLE_HEADER, "1")] if is_whole else [])]
+    async with caller.call(FILES_OUT, headers) as exchange:
+        await FileSender(exchange, entries, content, piece).run()
+        await exchange.finish()
+        while await exchange.receive() is not None:
+            pass
+
+
+def write_tar(tree: FileTree, latest_ns: int | None, out: BlockingSink) -> None:
+    """Write a tree as a tar; equal trees give equal bytes. Blocks."""
+    writer = TarWriter(out)
+    for entry in _list_entries(tree, latest_ns):
+        in_seconds = entry.mtime_ns // NANOS * NANOS
+        data = PieceReader(tree.data(entry)) if entry.kind is TarKind.REGULAR else None
+        writer.add(msgspec.structs.replace(entry, mtime_ns=in_seconds), data)
+    writer.finish()
+
+
+def _list_entries(tree: FileTree, latest_ns: int | None) -> list[TarEntry]:
+    """Return the entries to send; further names of a file become hard links."""
+    found = []
+    firsts: dict[Hashable, str] = {}
+    for entry in walk(tree, ""):
+        if entry.kind not in SENDABLE:
+            continue
+        inode = tree.inode(entry) if entry.kind is TarKind.REGULAR else None
+        first = entry.name if inode is None else firsts.setdefault(inode, entry.name)
+        changes: dict[str, object] = {}
+        if first != entry.name:
+            changes = {"kind": TarKind.HARD_LINK, "link": first}
+        if latest_ns is not None:
+            changes["mtime_ns"] = min(entry.mtime_ns, latest_ns)
+        found.append(msgspec.structs.replace(entry, **changes) if changes else entry)
+    return found

@@ -1,0 +1,165 @@
+"""Gives a build's result the form in which it leaves: a manifest, or an index over several.
+
+What was asked for by platform is an index, and so is an image with attestations.
+"""
+
+from collections.abc import Sequence
+
+import msgspec
+
+from sampan.engine.builds.buildkit.build_call import BuildResult
+from sampan.engine.builds.buildkit.export.annotations import (
+    INDEX,
+    INDEX_ENTRY,
+    MANIFEST,
+    MANIFEST_ENTRY,
+    select_annotations,
+    select_image_annotations,
+)
+from sampan.engine.builds.buildkit.export.attester import Attester
+from sampan.engine.builds.buildkit.export.attributes import is_on, parse_exporter_form
+from sampan.engine.builds.buildkit.export.names import ImageNaming, list_names
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
+from sampan.oci import manifest as manifests
+from sampan.oci import mediatypes
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.manifest import Manifest
+from sampan.store.content import ContentStore
+from sampan.store.image_manifest import find_manifest
+from sampan.store.images import Image, ImageStore, NamedImage
+from sampan.store.index_writer import IndexPart, IndexWriter
+from sampan.store.leases import Lease, Leases
+from sampan.wire.buildkit.control import Exporter
+
+NO_NAMES = ImageNaming()
+
+
+class OnlyOci(InvalidArgument):
+    def __init__(self, what: str) -> None:
+        super().__init__(f'cannot export {what} with "oci-mediatypes=false"')
+
+
+@dataclass(frozen=True, slots=True)
+class StoredResult:
+    """`top` is the manifest or index, with the annotations of its entry in a layout; `found` is the
+    image in it for this machine.
+    """
+
+    top: Descriptor
+    found: NamedImage
+
+
+class ResultWriter:
+    """Writes manifests and indexes. Its methods block; `lease` keeps their blobs."""
+
+    def __init__(self, images: ImageStore, content: ContentStore) -> None:
+        self._images = images
+        self._content = content
+
+    def write(
+        self,
+        result: BuildResult,
+        exporter: Exporter,
+        evidence: Attester,
+        lease: Lease,
+        naming: ImageNaming = NO_NAMES,
+    ) -> StoredResult:
+        """Write the result's manifest or index, and give it its names: the commit point. Raises
+        OnlyOci.
+        """
+        writer = IndexWriter(self._images, self._content)
+        if result.is_index:
+            top, parts = self._write_index(writer, result, exporter, evidence, lease)
+            told = select_annotations(exporter, INDEX_ENTRY)
+        else:
+            image = result.image
+            top = writer.write_manifest(
+                image, lease, select_image_annotations(exporter), parse_exporter_form(exporter)
+            )
+            parts = [IndexPart(image, top)]
+            told = select_image_annotations(exporter, MANIFEST_ENTRY)
+        if told:
+            top = msgspec.structs.replace(top, annotations=told)
+        found = writer.publish(top, parts, tags=naming.tags, known_as=naming.known_as)
+        return StoredResult(top, NamedImage(found, top.digest))
+
+    def _write_index(
+        self,
+        writer: IndexWriter,
+        result: BuildResult,
+        exporter: Exporter,
+        evidence: Attester,
+        lease: Lease,
+    ) -> tuple[Descriptor, Sequence[IndexPart]]:
+        parts, form = [], parse_exporter_form(exporter)
+        if not form.is_oci:
+            _check_docker_types(result, exporter)
+        names = list_names(exporter)
+        for platform, image in result.images.items():
+            annotations = select_annotations(exporter, MANIFEST, platform)
+            manifest = writer.write_manifest(image, lease, annotations, form)
+            part = IndexPart(
+                image,
+                manifest,
+                evidence.attest(self._images, image, manifest.digest, names, platform),
+                platform=platform,
+                annotations=select_annotations(exporter, MANIFEST_ENTRY, platform),
+            )
+            parts.append(part)
+        top = writer.write_index(
+            parts,
+            lease,
+            select_annotations(exporter, INDEX),
+            is_oci=form.is_oci,
+            as_artifacts=is_on(exporter, "oci-artifact"),
+        )
+        return top, parts
+
+
+def _check_docker_types(result: BuildResult, exporter: Exporter) -> None:
+    """Raise OnlyOci for attestations and annotations, which Docker's index can't hold."""
+    if result.attested:
+        raise OnlyOci("attestations")
+    if any(select_annotations(exporter, level) for level in (INDEX, INDEX_ENTRY, MANIFEST_ENTRY)):
+        raise OnlyOci("annotations")
+
+
+class ManifestWriter:
+    """Writes the manifest of a built image that has annotations; others get one when pushed."""
+
+    def __init__(self, images: ImageStore, content: ContentStore, leases: Leases) -> None:
+        self._images = images
+        self._content = content
+        self._leases = leases
+
+    def describe(self, image: Image, annotations: dict[str, str], *, oci: bool = False) -> Image:
+        """Give the image exactly these annotations, whatever an equal build gave it before. Blocks.
+
+        With `oci` it gets an OCI manifest even without annotations.
+        """
+        known = find_manifest(self._content, image)
+        if known is None or not image.built_here:
+            if not annotations and not oci:
+                return image  # one that was pulled keeps its own
+        elif known.annotations == (annotations or msgspec.UNSET):
+            return image
+        config = self._content.read(image.id)
+        document = Manifest(
+            mediaType=mediatypes.OCI_MANIFEST,
+            config=Descriptor(mediaType=mediatypes.OCI_CONFIG, digest=image.id, size=len(config)),
+            layers=image.layers,
+            annotations=annotations or msgspec.UNSET,
+        )
+        data = manifests.encode(document)
+        with self._leases.hold():
+            blob = self._content.put(data)
+            return self._images.add(
+                config,
+                image.layers,
+                size_bytes=image.size_bytes,
+                manifest=Descriptor(
+                    mediaType=mediatypes.OCI_MANIFEST, digest=blob.digest, size=len(data)
+                ),
+                built_here=image.built_here,
+            )

@@ -1,0 +1,86 @@
+"""The names of a built image, here and in the registries that it is pushed to.
+
+    name=a,b                        names here, and in their registries with push=true
+    push=true,push-by-digest=true   no tag anywhere: the registry knows it by its digest, and so do
+                                    we. Images for one platform each are pushed so, and joined later
+    name-canonical=true             a@DIGEST means it, too
+    dangling-name-prefix=p          so does p@DIGEST; with danging-name-empty-only (BuildKit's own
+                                    spelling) if it has no other name
+    store=false                     no name here
+
+Pure.
+"""
+
+from sampan.engine.builds.buildkit.export.attributes import is_off, is_on
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
+from sampan.oci.reference import Reference, parse_reference
+from sampan.wire.buildkit.control import Exporter
+
+
+class NothingToName(InvalidArgument):
+    def __init__(self) -> None:
+        super().__init__("tag is needed when pushing to registry")
+
+
+class TagWithDigest(InvalidArgument):
+    def __init__(self, name: Reference) -> None:
+        super().__init__(f"can't push tagged ref {name} by digest")
+
+
+@dataclass(frozen=True, slots=True)
+class ImageNaming:
+    """`tags` are names here; in the repositories `known_as` the image is known by its digest. A
+    name in `pushes` without a tag is pushed by digest.
+    """
+
+    tags: tuple[Reference, ...] = ()
+    known_as: tuple[str, ...] = ()
+    pushes: tuple[Reference, ...] = ()
+
+    @property
+    def goes_by_digest(self) -> bool:
+        """Return whether the manifest's digest is needed before the image gets its names."""
+        return bool(self.known_as) or any(one not in self.tags for one in self.pushes)
+
+    @property
+    def told(self) -> str:
+        """The names for the client's response, with commas between them."""
+        return ",".join(map(str, self.tags or self.pushes))
+
+
+def list_names(exporter: Exporter) -> list[Reference]:
+    """Return the exporter's names; `latest` is added to those without a tag."""
+    return [name.with_default_tag() for name in _parse_names(exporter)]
+
+
+def plan_naming(exporter: Exporter) -> ImageNaming:
+    """Return the names that an image in the store gets and is pushed under. Raises NothingToName,
+    TagWithDigest.
+    """
+    given, is_pushed = _parse_names(exporter), is_on(exporter, "push")
+    if is_pushed and not given:
+        raise NothingToName
+    names = tuple(name.with_default_tag() for name in given)
+    tags = () if is_off(exporter, "store") else names
+    pushes = names if is_pushed else ()
+    if is_pushed and is_on(exporter, "push-by-digest"):
+        for name in given:
+            if name != name.without_tag():
+                raise TagWithDigest(name)
+        tags, pushes = (), tuple(given)
+    return ImageNaming(tags, tuple(_list_repositories(exporter, given)), pushes)
+
+
+def _parse_names(exporter: Exporter) -> list[Reference]:
+    return [parse_reference(name) for name in exporter.Attrs.get("name", "").split(",") if name]
+
+
+def _list_repositories(exporter: Exporter, given: list[Reference]) -> list[str]:
+    if is_off(exporter, "store"):
+        return []
+    found = [name.name for name in given] if is_on(exporter, "name-canonical") else []
+    prefix = exporter.Attrs.get("dangling-name-prefix", "")
+    if prefix and not (given and is_on(exporter, "danging-name-empty-only")):
+        found.append(parse_reference(prefix).name)
+    return list(dict.fromkeys(found))

@@ -1,0 +1,161 @@
+"""SBOMs by a generator of the user's: `--sbom generator=IMAGE`.
+
+The image's program gets the files of the result, read-only, and writes in-toto statements:
+
+    BUILDKIT_SCAN_SOURCE=/run/src/core/sbom      BUILDKIT_SCAN_DESTINATION=/run/out/
+    BUILDKIT_SCAN_NAME=value                     for all other options of the attestation
+
+The protocol is docs/attestations/sbom-protocol.md of BuildKit. Scans of the context and of other
+stages aren't asked for.
+"""
+
+import os
+from collections.abc import Iterable, Mapping
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
+from sampan.builder.executor import ExecStep
+from sampan.builder.lower.stage import DEFAULT_PATH
+from sampan.builder.ops.exec import RunFailed, make_mount_points
+from sampan.builder.ops.tools import StepTools
+from sampan.builder.results import ImageState
+from sampan.builder.step_mounts import PlannedMount
+from sampan.engine.builds.buildkit.build_call import BuildCall
+from sampan.engine.builds.buildkit.export.attestations import (
+    SBOM_TYPE,
+    AttestationOptions,
+    GeneratedSbom,
+)
+from sampan.engine.builds.buildkit.failures import make_failure
+from sampan.engine.builds.buildkit.jobs import BuildJobs
+from sampan.engine.builds.buildkit.vertices import VertexProgress
+from sampan.errors import InvalidArgument, SampanError
+from sampan.lib.ids import random_id
+from sampan.linux.beneath import open_regular_beneath
+from sampan.oci.digest import Digest
+from sampan.store.images import Image
+from sampan.wire.containers import HostSettings
+
+_SOURCE, _DESTINATION = "/run/src/core/sbom", "/run/out"
+_CORE = "sbom"  # the name of the scan of the result itself
+_ENDING = ".spdx.json"
+_LIMIT_BYTES = 40 << 20  # BuildKit's
+_MOUNTS = (
+    PlannedMount(RunMount(target=_SOURCE), source=1),
+    PlannedMount(RunMount(target=_DESTINATION, readonly=False)),
+    PlannedMount(RunMount(kind=MountKind.TMPFS, target="/tmp", readonly=False)),  # noqa: S108
+)
+
+
+class BadScan(InvalidArgument):
+    def __init__(self, generator: str, reason: str) -> None:
+        super().__init__(f"{generator} is no generator of SBOMs: {reason}")
+
+
+class _Statement(msgspec.Struct):
+    predicateType: str = ""
+    predicate: msgspec.Raw = msgspec.Raw(b"null")
+    subject: list[msgspec.Raw] | None = None
+
+
+async def run_generator(
+    jobs: BuildJobs,
+    attested: AttestationOptions,
+    images: Iterable[Image],
+    call: BuildCall,
+    host: HostSettings,
+) -> Mapping[Digest, tuple[GeneratedSbom, ...]]:
+    """Run the generator on each image; return the scans by image id. Raises CallFailed."""
+    found = {}
+    for image in images:
+        name = f"[{image.spec.platform}] generating sbom using {attested.generator}"
+        try:
+            with call.vertices.begin(name) as vertex:
+                async with jobs.open(call) as job:
+                    generator = await job.resolve_image(attested.generator)
+                    parts, _ = await job.open_steps(host)
+                    found[image.id] = await _run(parts, generator, image, attested, vertex)
+        except SampanError as error:
+            raise make_failure(error) from error
+    return found
+
+
+async def _run(
+    parts: StepTools,
+    generator: Image,
+    image: Image,
+    attested: AttestationOptions,
+    vertex: VertexProgress,
+) -> tuple[GeneratedSbom, ...]:
+    """Run the generator with the image's files mounted, and return the scans that it wrote."""
+    config = generator.spec.config
+    argv = (*(config.Entrypoint or ()), *(config.Cmd or ()))
+    if not argv:
+        raise BadScan(attested.generator, "it has no command")
+    inputs = (ImageState(generator), ImageState(image))
+    async with (
+        parts.step_mounts.prepared(_MOUNTS, inputs) as ready,
+        parts.workspaces.writable(ImageState(generator), runs=True) as work,
+    ):
+        await parts.workers.run(make_mount_points, work, ready.mounts)
+        step = ExecStep(
+            id=random_id(),
+            rootfs=work.path,
+            argv=argv,
+            env={
+                "PATH": DEFAULT_PATH,
+                **dict(one.partition("=")[::2] for one in config.Env or ()),
+                "BUILDKIT_SCAN_DESTINATION": f"{_DESTINATION}/",
+                "BUILDKIT_SCAN_SOURCE": _SOURCE,
+                **{f"BUILDKIT_SCAN_{name}": one for name, one in attested.parameters.items()},
+            },
+            cwd=config.WorkingDir or "/",
+            user=config.User,
+            mounts=tuple(ready.mounts),
+        )
+        code = await parts.session.run(step, partial(_show_output, vertex))
+        if code:
+            raise RunFailed(argv, code)
+        written = next(one.source for one in ready.mounts if one.target == _DESTINATION)
+        assert written is not None
+        return await parts.workers.run(_read_scans, written, attested.generator)
+
+
+async def _show_output(vertex: VertexProgress, data: bytes, is_stderr: bool) -> None:
+    vertex.output(data, is_stderr=is_stderr)
+
+
+def _read_scans(folder: Path, generator: str) -> tuple[GeneratedSbom, ...]:
+    """Read the scans in a folder, the one of the result itself first. Raises BadScan."""
+    names = [path.name for path in folder.iterdir()]
+    names.sort(key=lambda name: (name.partition(".")[0] != _CORE, name))
+    if not names:
+        raise BadScan(generator, "it wrote no scan")
+    return tuple(_read_scan(folder, name, generator) for name in names)
+
+
+def _read_scan(folder: Path, name: str, generator: str) -> GeneratedSbom:
+    """Read and check one scan. A stranger wrote it: no link is followed out of the folder."""
+    if not name.endswith(_ENDING):  # files of results get these names, beside provenance.json
+        raise BadScan(generator, f"{name} doesn't end with {_ENDING}")
+    try:
+        held = open_regular_beneath(folder, name)
+    except OSError as error:
+        raise BadScan(generator, f"{name} is not a regular file") from error
+    with os.fdopen(held, "rb") as file:
+        text = file.read(_LIMIT_BYTES + 1)
+    if len(text) > _LIMIT_BYTES:
+        raise BadScan(generator, f"{name} exceeds {_LIMIT_BYTES} bytes")
+    try:
+        statement = msgspec.json.decode(text, type=_Statement)
+        predicate = msgspec.json.decode(statement.predicate)
+    except msgspec.MsgspecError as error:
+        raise BadScan(generator, f"{name} is no in-toto statement: {error}") from error
+    if statement.predicateType != SBOM_TYPE:
+        raise BadScan(generator, f"{name} is of type {statement.predicateType!r}")
+    if statement.subject:
+        raise BadScan(generator, f"{name} has subjects of its own, which are not supported")
+    return GeneratedSbom(name, predicate)

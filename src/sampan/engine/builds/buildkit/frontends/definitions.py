@@ -1,0 +1,195 @@
+"""Solves the LLB definitions of clients and frontends, like the steps of a Dockerfile.
+
+    local://NAME    a directory of the client's        git://, https://    fetched by the engine
+
+See builder/llb/lower.py for what there is of the language.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from sampan.builder.exporters import reconfigure
+from sampan.builder.files.directory import DirectoryTree
+from sampan.builder.files.remote_sources import Downloaded, DownloadMismatch, digest_file
+from sampan.builder.files.trees import FileTree
+from sampan.builder.files.virtual_trees import FlatTree
+from sampan.builder.git_url import GitUrl, check_git_url
+from sampan.builder.graph import Vertex
+from sampan.builder.llb.lower import LlbLowering
+from sampan.builder.ops.source import BuildContext
+from sampan.builder.results import ImageState, require_state
+from sampan.builder.solver import solve_side_by_side
+from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
+from sampan.engine.builds.buildkit.failures import list_source_details, make_failure, word_failure
+from sampan.engine.builds.buildkit.jobs import BuildJob, BuildJobs
+from sampan.engine.builds.buildkit.running import RunningBuild
+from sampan.engine.builds.buildkit.session.client_files import ClientFiles
+from sampan.errors import InvalidArgument, SampanError, Unsupported
+from sampan.lib.dataclass import dataclass, replace
+from sampan.lib.tar.reader import TarEntry
+from sampan.oci import image_config
+from sampan.store.images import ImageStore
+from sampan.wire.buildkit.common import Definition, SourceOp
+from sampan.wire.buildkit.llb import LlbOp
+from sampan.wire.buildkit.protobuf import decode
+from sampan.wire.buildkit.session import UPLOAD_URL
+
+_IMAGE, _LOCAL, _GIT = "docker-image://", "local://", "git://"
+_SESSION = "local.session"
+
+
+async def solve_definition(
+    jobs: BuildJobs, definition: Definition, call: BuildCall
+) -> FrontendResult:
+    """Run the operations of a definition, and return its result as an image. Raises CallFailed."""
+    failed: list[Vertex] = []
+    try:
+        async with jobs.open(call) as job:
+            contexts = partial(_make_context, _make_files(job, definition))
+            parts, solver = await job.open_steps(call.host, await job.import_caches(call.imports))
+            images = job.make_builder().base_images
+            lowering = LlbLowering(parts=parts, images=images, contexts=contexts)
+            last = lowering.lower(definition)
+            result = await solve_side_by_side(solver, last, call.vertices, failed)
+            state = await parts.workers.run(lowering.as_image, require_state(result))
+            return FrontendResult(state, steps=tuple(solver.steps), is_llb=True)
+    except SampanError as error:
+        call.vertices.fail(word_failure(error))
+        label = failed[0].label if failed else None
+        details = list_source_details(definition, label.digest) if label is not None else []
+        raise make_failure(error, details) from error
+
+
+async def fetch_source(
+    jobs: BuildJobs, definition: Definition, build: RunningBuild
+) -> FileTree | None:
+    """Fetch the files of a definition that is one source and no image; return None for others.
+
+    They stay until the build ends. A client gets the content of a remote archive, and no policy is
+    asked: buildx looks for the policy itself this way.
+    """
+    ops = [decode(LlbOp, data) for data in definition.ops[:2]]
+    source, call = ops[0].source, build.call({})
+    if len(definition.ops) > len(ops) or source is None:
+        return None
+    if source.identifier.startswith(_IMAGE):
+        return None
+    if build.is_frontend or source.identifier.startswith((_LOCAL, UPLOAD_URL)):
+        job = await build.stack.enter_async_context(jobs.open(call))
+        return await _make_context(_make_files(job, definition), source).tree(whole=True)
+    address = _parse_address(source)
+    job = await build.stack.enter_async_context(jobs.open(replace(call, policy="")))
+    if isinstance(address, GitUrl):
+        path = await job.downloader.clone(address, keep_git_dir=False, checksum="")
+    else:
+        path = await job.downloader.context(address)
+    return (await job.open_context(path))[0]
+
+
+def configure(images: ImageStore, state: ImageState, config: bytes) -> ImageState:
+    """Store an image with the files of `state` and the client's configuration. Blocks."""
+    image = state.image
+    if image is None:
+        raise InvalidArgument("an empty image has no configuration")
+    spec = image_config.decode(config)
+    whole = msgspec.structs.replace(
+        spec,
+        os=spec.os or image.spec.os,
+        architecture=spec.architecture or image.spec.architecture,
+        rootfs=image.spec.rootfs,
+        history=image.spec.history,
+    )
+    return reconfigure(images, image, image_config.encode(whole))
+
+
+def _make_files(job: BuildJob, definition: Definition) -> ClientFiles:
+    """Return the client's files; a source may name another session than the build's."""
+    sources = (decode(LlbOp, data).source for data in definition.ops)
+    sessions = {
+        source.identifier.removeprefix(_LOCAL): source.attrs.get(_SESSION, "")
+        for source in sources
+        if source is not None and source.identifier.startswith(_LOCAL)
+    }
+    return ClientFiles(job, sessions)
+
+
+def _parse_address(source: SourceOp) -> GitUrl | str:
+    """Return the repository or the URL of a source. Raises Unsupported, BadGitUrl."""
+    if source.identifier.startswith(("http://", "https://")):
+        return source.identifier
+    if not source.identifier.startswith(_GIT):
+        raise Unsupported("this source of LLB is not supported")
+    bare, _, fragment = source.identifier.partition("#")
+    remote = source.attrs.get("git.fullurl", "") or f"https://{bare.removeprefix(_GIT)}"
+    ref, _, subdir = fragment.partition(":")
+    return check_git_url(GitUrl(remote, ref, subdir))
+
+
+def _make_context(files: ClientFiles, source: SourceOp) -> BuildContext:
+    if source.identifier.startswith(_LOCAL):
+        return _Local(files, source)
+    return _Remote(_parse_address(source), source.attrs, files.job)
+
+
+class _Local:
+    """See ops.source.BuildContext."""
+
+    def __init__(self, files: ClientFiles, source: SourceOp) -> None:
+        self._files = files
+        self._source = source
+
+    async def tree(self, *, whole: bool) -> FileTree:
+        name = self._source.identifier.removeprefix(_LOCAL)
+        return await self._files.directory(
+            f"[internal] load {name}",
+            name,
+            only=self._parse_list("local.followpaths"),
+            without=self._parse_list("local.excludepatterns"),
+            within=self._parse_list("local.includepattern"),
+        )
+
+    def _parse_list(self, attribute: str) -> list[str]:
+        text = self._source.attrs.get(attribute, "")
+        try:
+            return msgspec.json.decode(text, type=list[str] | None) or [] if text else []
+        except msgspec.MsgspecError as error:
+            raise InvalidArgument(f"invalid {attribute}: {error}") from error
+
+
+@dataclass(frozen=True, slots=True)
+class _Remote:
+    """See ops.source.BuildContext. A repository, or one downloaded or uploaded file."""
+
+    address: GitUrl | str
+    attributes: Mapping[str, str]
+    job: BuildJob
+
+    async def tree(self, *, whole: bool) -> FileTree:
+        address, job = self.address, self.job
+        if isinstance(address, GitUrl):
+            keep = self.attributes.get("git.keepgitdir") == "true"
+            checksum = self.attributes.get("git.checksum", "")
+            path = await job.downloader.clone(address, keep_git_dir=keep, checksum=checksum)
+            return DirectoryTree(path)
+        if address.startswith(UPLOAD_URL) and job.call.uploads is not None:
+            path = await job.call.uploads.take(address)
+            size_bytes = (await job.builds.workers.run(path.stat)).st_size
+            return self._make_tree(Downloaded(path, "download", size_bytes, 0))
+        found = await job.downloader.download(address)
+        if wanted := self.attributes.get("http.checksum", ""):
+            digest = await job.builds.workers.run(digest_file, found.path)
+            if digest != wanted:
+                raise DownloadMismatch(address, expected=wanted, found=digest)
+        return self._make_tree(found)
+
+    def _make_tree(self, file: Downloaded) -> FileTree:
+        name = Path(self.attributes.get("http.filename", "") or file.name).name
+        mode = 0o600
+        with suppress(ValueError):
+            mode = int(self.attributes.get("http.perm", "") or "0600", 8)
+        entry = TarEntry(name=name, mode=mode, size_bytes=file.size_bytes, mtime_ns=file.mtime_ns)
+        return FlatTree([(entry, file.path)])

@@ -1,0 +1,268 @@
+"""The dockerfile.v0 frontend: from a client's request to built images and their caches.
+
+    attributes -> Dockerfile, .dockerignore -> Builder (fetches the context when needed) -> State
+
+Failures carry the lines of the Dockerfile that they are about.
+"""
+
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+
+from sampan.builder.build_spec import BuildSpec, parse_epoch_ns
+from sampan.builder.cache.records import SolvedStep
+from sampan.builder.cache.space import get_cache_space
+from sampan.builder.dockerfile.ignore import IgnoreRules
+from sampan.builder.dockerfile.source import SourceRange
+from sampan.builder.dockerfile.stages import Dockerfile, parse_dockerfile
+from sampan.builder.dockerfile.syntax import find_syntax
+from sampan.builder.files.context import ContextTree, read_ignore_rules
+from sampan.builder.lower.scope import list_unused_arguments
+from sampan.builder.lower.stage import parse_environment
+from sampan.builder.named_contexts import Named, NamedFiles
+from sampan.builder.ops.source import BuildContext, GivenContext
+from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult, OtherFrontend
+from sampan.engine.builds.buildkit.export.attestations import BuildFacts
+from sampan.engine.builds.buildkit.failures import make_failure, make_source_detail, word_failure
+from sampan.engine.builds.buildkit.frontends.images import is_built_in
+from sampan.engine.builds.buildkit.frontends.lint import describe_lint
+from sampan.engine.builds.buildkit.frontends.named_contexts import get_input, resolve_named
+from sampan.engine.builds.buildkit.frontends.options import FrontendOptions, parse_options
+from sampan.engine.builds.buildkit.frontends.outline import (
+    OUTLINE_REQUEST,
+    TARGETS_REQUEST,
+    describe_outline,
+    describe_targets,
+)
+from sampan.engine.builds.buildkit.frontends.platforms import FOR_PLATFORM, split_by_platform
+from sampan.engine.builds.buildkit.jobs import BuildJob, BuildJobs
+from sampan.engine.builds.buildkit.session.client_files import (
+    ClientFiles,
+    DockerfileText,
+    FetchedContext,
+    list_named_paths,
+)
+from sampan.engine.builds.buildkit.session.uploads import POSTED_URL, PostedUploads
+from sampan.engine.builds.buildkit.vertices import Vertices
+from sampan.engine.builds.builds import EmptyDockerfile
+from sampan.engine.builds.caches import INLINE
+from sampan.errors import InvalidArgument, NotFound, SampanError
+from sampan.lib.dataclass import replace
+from sampan.lib.go import gotime
+from sampan.oci.platform import Platform
+from sampan.store.images import Image
+from sampan.wire.buildkit.common import SourceInfo
+from sampan.wire.buildkit.session import UPLOAD_URL
+
+_TOLD_SYNTAX = "cmdline"  # set by a frontend, which has read the `# syntax=` line already
+
+
+async def build_dockerfile(
+    jobs: BuildJobs,
+    posted: PostedUploads,
+    frontend: str,
+    attributes: Mapping[str, str],
+    call: BuildCall,
+) -> FrontendResult:
+    """Build the requested Dockerfile, answer a question about it, or name its own frontend.
+
+    Raises CallFailed with the words and details that BuildKit's clients show.
+    """
+    try:
+        options = parse_options(frontend, attributes)
+        call.vertices.explain = options.explain
+        for name in options.unknown:
+            call.vertices.warn(f"[Warning] the frontend attribute {name} has no effect here")
+        async with jobs.open(replace(call, space=get_cache_space(options.build_args))) as job:
+            files, run = (
+                ClientFiles(job, options.sessions, options.shared_keys),
+                job.builds.workers.run,
+            )
+            named = await run(resolve_named, {} if options.question else options.named, files)
+            tree, source = await _read_dockerfile(files, options, posted)
+            syntax = None if _TOLD_SYNTAX in attributes else find_syntax(source.text)
+            if syntax is not None and not is_built_in(syntax[0]):
+                return FrontendResult(other=OtherFrontend(*syntax))
+            ignore = source.ignore
+            if ignore is None and tree is not None:
+                rules = await run(read_ignore_rules, tree, source.name)
+            else:
+                if ignore is None:
+                    ignore = await files.ignore_rules(options.context_directory)
+                rules = IgnoreRules(ignore)
+            if options.question:
+                return await run(_answer_question, job, options, source, rules)
+            dockerfile = await run(_parse, source, options.target, call.vertices)
+            if tree is None:
+                only = list_named_paths(dockerfile)
+                context: BuildContext = FetchedContext(
+                    files, options.context_directory, ignore=ignore, only=only
+                )
+            else:
+                context = GivenContext(tree.without(rules.excluded) if rules else tree)
+            spec = _make_spec(job, options, dockerfile, named, rules)
+            return await _build_platforms(job, options, source, spec, context)
+    except SampanError as error:
+        raise make_failure(error) from error
+
+
+async def _read_dockerfile(
+    files: ClientFiles, options: FrontendOptions, posted: PostedUploads
+) -> tuple[ContextTree | None, DockerfileText]:
+    """Return the context, unless it is a directory of the client, and the Dockerfile."""
+    job, tree = files.job, None
+    if (path := await _fetch_context(job, options, posted)) is not None:
+        tree, name = await job.open_context(path, options.filename)
+        inputs = job.call.inputs
+        is_apart = (
+            options.context_directory in inputs and options.dockerfile_directory not in inputs
+        )
+        if not (options.has_own_dockerfile or is_apart):
+            text = await job.builds.workers.run(tree.read_text, name)
+            return tree, DockerfileText(name, text, None)
+    elif job.policy is not None:
+        for directory in (options.dockerfile_directory, options.context_directory):
+            await job.policy.check_directory(directory)
+    return tree, await files.dockerfile(options.dockerfile_directory, options.filename)
+
+
+async def _fetch_context(
+    job: BuildJob, options: FrontendOptions, posted: PostedUploads
+) -> Path | None:
+    """Return the path of a context that is another build's result, an upload or a URL."""
+    url = options.remote
+    if options.context_directory in job.call.inputs:
+        state = await job.builds.workers.run(get_input, job, options.context_directory)
+        return (await job.stack.enter_async_context(job.builds.files_of(state))).root
+    if url.startswith(POSTED_URL):
+        await posted.take(url, job.scratch / "upload")
+        return job.scratch / "upload"
+    if url.startswith(UPLOAD_URL):
+        assert job.call.uploads is not None
+        return await job.call.uploads.take(url)
+    return await job.downloader.context(url, keep_git_dir=options.keeps_git_dir) if url else None
+
+
+def _answer_question(
+    job: BuildJob, options: FrontendOptions, source: DockerfileText, rules: IgnoreRules
+) -> FrontendResult:
+    """Answer `--check` or `--call`. Only a check reports a broken file instead of raising."""
+
+    def find_environment(name: str) -> Mapping[str, str] | None:
+        try:
+            return parse_environment(job.builds.images.resolve(name).spec.config)
+        except (NotFound, InvalidArgument):
+            return None
+
+    text, given = source.text, options.build_args
+    if options.question == TARGETS_REQUEST:
+        found = describe_targets(parse_dockerfile(text), text)
+    elif options.question == OUTLINE_REQUEST:
+        found = describe_outline(parse_dockerfile(text), text, given, options.target)
+    else:
+        found = describe_lint(
+            source.name, text, given, excluded=rules.certain, environment_of=find_environment
+        )
+    return FrontendResult(metadata=found)
+
+
+def _parse(source: DockerfileText, target: str, vertices: Vertices) -> Dockerfile:
+    """Parse the file, check that it has the target, and give its text to `vertices`."""
+    try:
+        if not source.text:
+            raise EmptyDockerfile(source.name)
+        dockerfile = parse_dockerfile(source.text)
+        dockerfile.up_to(target)
+    except SampanError as error:
+        raise _add_lines(error, source) from error
+    text = source.text.encode("utf-8", "surrogateescape")
+    vertices.source = SourceInfo(source.name, text, "Dockerfile")
+    return dockerfile
+
+
+def _make_spec(
+    job: BuildJob,
+    options: FrontendOptions,
+    dockerfile: Dockerfile,
+    named: Mapping[str, Named],
+    rules: IgnoreRules,
+) -> BuildSpec:
+    """Return the build's spec; narrow named directories to the paths that the file uses."""
+    for name, one in named.items():
+        if isinstance(one, NamedFiles) and isinstance(one.context, FetchedContext):
+            one.context.narrow(list_named_paths(dockerfile, name.partition(FOR_PLATFORM)[0]))
+    return BuildSpec(
+        dockerfile=dockerfile,
+        target=options.target,
+        build_args=options.build_args,
+        labels=options.labels,
+        use_cache=options.use_cache,
+        no_cache_stages=options.no_cache_stages,
+        pull=options.pull,
+        squash=options.squash,
+        platform=options.platform,
+        host=options.host,
+        named=named,
+        lent=job.lent,
+        entitlements=job.call.entitlements,
+        excluded=rules.certain,
+        inline_cache=any(one.kind == INLINE for one in job.call.exports),
+        hostname=options.hostname,
+        name=job.call.name,
+        keep=job.call.keep,
+        filename=options.filename,
+    )
+
+
+async def _build_platforms(
+    job: BuildJob,
+    options: FrontendOptions,
+    source: DockerfileText,
+    spec: BuildSpec,
+    context: BuildContext,
+) -> FrontendResult:
+    """Build an image for each platform, one after the other, then export the caches."""
+    vertices, begun_ns, states = job.call.vertices, gotime.now_ns(), []
+    bases: dict[str, Image] = {}  # of the platform that is being built
+    own_bases: dict[Platform, dict[str, Image]] = {}
+    steps: list[SolvedStep] = []
+    builder = job.make_builder(await job.import_caches(job.call.imports or options.imports), bases)
+    build = partial(builder.build, downloader=job.downloader, emit=vertices, steps=steps)
+    try:
+        for part, folder in split_by_platform(spec, options.platforms, job.scratch):
+            vertices.platform = str(part.platform) if options.platforms else ""
+            bases.clear()
+            states.append(await build(part, context, scratch=folder))
+            if part.platform is not None:
+                own_bases[part.platform] = dict(bases)
+    except SampanError as error:
+        vertices.fail(word_failure(error))
+        raise _add_lines(error, source, vertices.where) from error
+    if names := list_unused_arguments(spec.dockerfile, options.build_args):
+        vertices.warn(f"[Warning] One or more build-args [{' '.join(names)}] were not consumed")
+    return FrontendResult(
+        states[0],
+        epoch_ns=parse_epoch_ns(options.build_args),
+        answers=await job.export_caches(steps, states),
+        platforms=dict(zip(options.platforms, states, strict=False)),
+        facts=BuildFacts(
+            attested=options.attested,
+            bases=bases,
+            own_bases=own_bases,
+            filename=source.name,
+            text=source.text,
+            attributes=options.attributes,
+            begun_ns=begun_ns,
+        ),
+    )
+
+
+def _add_lines(
+    error: SampanError, source: DockerfileText, where: SourceRange | None = None
+) -> SampanError:
+    """Return the failure with the lines that it names itself, or else with those of `where`."""
+    where = getattr(error, "where", None) or where
+    detail = where and make_source_detail(
+        source.name, source.text, where.first_line, where.last_line
+    )
+    return make_failure(error, [detail] if detail else [])

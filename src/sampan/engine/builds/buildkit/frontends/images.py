@@ -1,0 +1,226 @@
+"""Frontends that come as images: `# syntax=some/frontend:1` in a Dockerfile, or `gateway.v0`.
+
+The image's program runs in a container, with HTTP/2 on its standard input and output: it calls the
+bridge (bridge.py) for files, for images' configurations and to solve definitions, and returns a
+result at the end. What it has to say goes to standard error. `docker/dockerfile`, of whatever
+registry and version, is built in and never fetched.
+
+A program that ends, or says something else than HTTP/2, without a result is no frontend. One that
+is silent while nothing runs for it is ended after a while.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Coroutine, Mapping
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from sampan.builder.executor import ExecStep
+from sampan.builder.lower.stage import DEFAULT_PATH
+from sampan.builder.results import ImageState
+from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
+from sampan.engine.builds.buildkit.frontends.options import ATTEST
+from sampan.engine.builds.buildkit.jobs import BuildJob
+from sampan.errors import InvalidArgument, SampanError, Unsupported
+from sampan.lib.go.gobool import BOOLEANS
+from sampan.lib.ids import random_id
+from sampan.oci.reference import parse_reference
+from sampan.rpc.connection import GrpcConnection, Handler
+from sampan.rpc.nested import Piped
+from sampan.rpc.streams import GrpcStream
+from sampan.store.images import Image
+from sampan.wire.buildkit.common import WorkerRecord
+from sampan.wire.containers import HostSettings
+
+BUILT_IN = "docker/dockerfile"
+_DEFAULT_PROGRAM = "/run"
+_CAPABILITIES = "moby.buildkit.frontend.caps"
+_NO_NETWORK = "moby.buildkit.frontend.network.none"
+_INPUTS = "moby.buildkit.frontend.inputs"
+_IDLE_S = 300.0
+_MEMORY_BYTES = 2 << 30
+_GRACE_S = 10.0
+_SAID_LINES = 10
+
+
+class NoFrontend(InvalidArgument):
+    def __init__(self, name: str, reason: str) -> None:
+        super().__init__(f"{name} is no frontend for builds: {reason}")
+
+
+class MissingCapability(Unsupported):
+    def __init__(self, name: str, capability: str) -> None:
+        super().__init__(f"unsupported frontend capability {capability} of {name}")
+
+
+def is_built_in(name: str) -> bool:
+    """Return whether the image is docker/dockerfile, which the built-in frontend replaces."""
+    try:
+        reference = parse_reference(name)
+    except InvalidArgument:
+        return False
+    return reference.path in {BUILT_IN, f"{BUILT_IN}-upstream"}
+
+
+async def run_frontend_image(
+    job: BuildJob,
+    talking: "FrontendConnection",
+    attributes: Mapping[str, str],
+    worker: WorkerRecord,
+) -> None:
+    """Run a frontend's image until it has returned a result, or ends.
+
+    Raises NoFrontend, MissingCapability, and what pulling the image raises.
+    """
+    attributes = {name: one for name, one in attributes.items() if not name.startswith(ATTEST)}
+    image = await job.resolve_image(talking.name)
+    _check_capabilities(talking.name, image, attributes, job.call)
+    parts, _ = await job.open_steps(HostSettings(Memory=_MEMORY_BYTES))
+    async with parts.workspaces.writable(ImageState(image), runs=True) as work:
+        step = ExecStep(
+            id=random_id(),
+            rootfs=work.path,
+            argv=tuple(image.spec.config.Entrypoint or (_DEFAULT_PROGRAM,)),
+            env=_make_environment(image, attributes, job.call.session, worker),
+            cwd=image.spec.config.WorkingDir or "/",
+            user="",
+            network=_choose_network(image),
+            talk=talking.talk,
+        )
+        await talking.run(parts.session.run(step, talking.note))
+
+
+class FrontendConnection:
+    """The connection to a frontend's program, on its standard input and output."""
+
+    def __init__(
+        self,
+        name: str,
+        methods: Mapping[str, Handler],
+        returned: asyncio.Future[FrontendResult | None],
+    ) -> None:
+        self.name = name
+        self._methods = {path: self._count_calls(method) for path, method in methods.items()}
+        self._returned = returned
+        self._said: deque[str] = deque(maxlen=_SAID_LINES)
+        self._open_calls = 0
+        self._calls = 0
+        self._hung_up = asyncio.Event()
+
+    async def note(self, data: bytes, _is_stderr: bool) -> None:
+        """Keep the last lines of standard error, to be shown if the program returns nothing."""
+        self._said += data.decode("utf-8", "replace").splitlines()
+
+    async def talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Serve the program's calls until it hangs up."""
+        pipes = Piped(reader, writer)
+        connection = GrpcConnection(pipes, calls_out=False, methods=self._methods)
+        moving = asyncio.ensure_future(pipes.run())
+        try:
+            await connection.run()
+        finally:
+            self._hung_up.set()
+            moving.cancel()
+            await asyncio.wait([moving])
+
+    async def run(self, program: Coroutine[Any, Any, int]) -> None:
+        """Run the program until it ends, or is ended for silence. Raises NoFrontend without a
+        result.
+        """
+        running = asyncio.ensure_future(program)
+        watching = asyncio.ensure_future(self._watch())
+        try:
+            await asyncio.wait([running, watching], return_when=asyncio.FIRST_COMPLETED)
+            if running.done():
+                reason = await self._explain_end(running)
+            else:
+                reason = watching.result()
+        finally:
+            for task in (running, watching):
+                task.cancel()
+            await asyncio.wait([running, watching])
+        if not self._returned.done():
+            raise NoFrontend(self.name, "; ".join([reason, *self._said]))
+
+    async def _explain_end(self, running: asyncio.Future[int]) -> str:
+        try:
+            return f"it ended with exit code {await running} and without a result"
+        except SampanError as error:  # it couldn't be started
+            return error.message
+
+    async def _watch(self) -> str:
+        """Wait until the program has hung up or been idle for too long, and return the reason."""
+        while not self._hung_up.is_set():
+            calls = self._calls
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_IDLE_S):
+                    await self._hung_up.wait()
+            if not self._hung_up.is_set() and not self._open_calls and calls == self._calls:
+                return f"it has asked for nothing for {_IDLE_S:.0f} seconds"
+        await asyncio.sleep(_GRACE_S)
+        return "it doesn't speak the protocol of frontends"
+
+    def _count_calls(self, method: Handler) -> Handler:
+        """Wrap a handler so that its calls count as activity."""
+
+        async def handle(stream: GrpcStream) -> None:
+            self._calls += 1
+            self._open_calls += 1
+            try:
+                await method(stream)
+            finally:
+                self._open_calls -= 1
+
+        return handle
+
+
+def _check_capabilities(
+    name: str, image: Image, attributes: Mapping[str, str], call: BuildCall
+) -> None:
+    """Raise MissingCapability if the client needs a capability that the image's label lacks."""
+    wanted = _parse_capabilities(attributes.get("frontend.caps", ""))
+    if call.inputs:
+        wanted.add(_INPUTS)
+    labels = image.spec.config.Labels or {}
+    for missing in sorted(wanted - _parse_capabilities(labels.get(_CAPABILITIES, ""))):
+        raise MissingCapability(name, missing)
+
+
+def _parse_capabilities(text: str) -> set[str]:
+    """Return the names in `name+detail,name`, without details."""
+    return {one.partition("+")[0] for one in text.split(",") if one}
+
+
+def _choose_network(image: Image) -> str:
+    wanted = (image.spec.config.Labels or {}).get(_NO_NETWORK, "")
+    return "none" if BOOLEANS.get(wanted) else ""
+
+
+def _make_environment(
+    image: Image, attributes: Mapping[str, str], session: str, worker: WorkerRecord
+) -> dict[str, str]:
+    """Return the variables from which BuildKit's frontends read their options."""
+    workers = [
+        {
+            "id": worker.ID,
+            "labels": worker.Labels,
+            "platforms": [
+                {"os": one.OS, "architecture": one.Architecture} for one in worker.platforms
+            ],
+        }
+    ]
+    own = dict(one.partition("=")[::2] for one in image.spec.config.Env or ())
+    options = {
+        f"BUILDKIT_FRONTEND_OPT_{number}": f"{name}={value}"
+        for number, (name, value) in enumerate(attributes.items())
+    }
+    return {
+        "PATH": DEFAULT_PATH,
+        **own,
+        **options,
+        "BUILDKIT_SESSION_ID": session,
+        "BUILDKIT_WORKERS": msgspec.json.encode(workers).decode(),
+        "BUILDKIT_EXPORTEDPRODUCT": "sampan",
+    }

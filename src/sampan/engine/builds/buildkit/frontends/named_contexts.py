@@ -1,0 +1,115 @@
+"""Named contexts of a request, and one build's result as the input of another.
+
+    context:NAME = docker-image://alpine:3    an image
+    context:NAME = local:NAME                 a directory of the client's
+    context:NAME = input:KEY                  another build's result, in the request's inputs
+    context:NAME = https://..., git@...       a repository or an archive, fetched when needed
+
+Results travel through the client as an LLB definition, which it passes on without looking inside;
+ours has one source operation that names the image by its id.
+"""
+
+import asyncio
+from collections.abc import Mapping
+
+from sampan.builder.files.trees import FileTree
+from sampan.builder.git_url import parse_git_url
+from sampan.builder.llb.lower import RESULT
+from sampan.builder.named_contexts import ContextImage, Named, NamedFiles, NamedState
+from sampan.builder.results import ImageState
+from sampan.engine.builds.buildkit.jobs import BuildJob
+from sampan.engine.builds.buildkit.session.client_files import ClientFiles, FetchedContext
+from sampan.errors import InvalidArgument, Unsupported
+from sampan.lib.dataclass import dataclass, field
+from sampan.lib.web.url_secrets import hide_credentials
+from sampan.oci.digest import Digest, sha256_of
+from sampan.wire.buildkit.common import Definition, Op, OpInput, OpMetadata, SourceOp
+from sampan.wire.buildkit.protobuf import decode, encode
+
+_IMAGE, _LOCAL, _INPUT = "docker-image://", "local:", "input:"
+
+_RESULT = f"{_IMAGE}{RESULT}"
+_FAILED = f"{_IMAGE}build-result.invalid/failed@"
+
+
+class UnknownInput(InvalidArgument):
+    def __init__(self, name: str) -> None:
+        super().__init__(f"the input {name} is not a result of this engine")
+
+
+def define_state(state: ImageState) -> Definition | None:
+    """Return a definition that names a result by its image's id; None for the empty state."""
+    return None if state.image is None else _define(f"{_RESULT}{state.image.id}")
+
+
+def define_failure(name: str) -> Definition:
+    """Return a definition that stands for the deferred failure `name`."""
+    return _define(f"{_FAILED}{name}")
+
+
+def _define(identifier: str) -> Definition:
+    source = encode(Op(source=SourceOp(identifier)))
+    digest = sha256_of(source)
+    return Definition([source, encode(Op(inputs=[OpInput(digest)]))], {digest: OpMetadata()})
+
+
+def find_failed(definition: Definition) -> str:
+    """Return the name of the failure that a definition stands for, or ""."""
+    sources = [decode(Op, op).source for op in definition.ops]
+    named = (one.identifier for one in sources if one is not None)
+    return next((one.removeprefix(_FAILED) for one in named if one.startswith(_FAILED)), "")
+
+
+def is_result(definition: Definition) -> bool:
+    """Return whether the definition only names an image that was built here."""
+    sources = [decode(Op, op).source for op in definition.ops[:2]]
+    named = [one for one in sources if one is not None and one.identifier.startswith(_RESULT)]
+    return len(named) == 1 and len(definition.ops) == len(sources)
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class RemoteContext:
+    """See ops.source.BuildContext. A repository or an archive, which lives as long as the job."""
+
+    url: str
+    job: BuildJob
+    _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _tree: FileTree | None = None
+
+    async def tree(self, *, whole: bool) -> FileTree:
+        async with self._lock:
+            if self._tree is None:
+                self._tree, _ = await self.job.open_context(
+                    await self.job.downloader.context(self.url)
+                )
+            return self._tree
+
+
+def resolve_named(named: Mapping[str, str], files: ClientFiles) -> dict[str, Named]:
+    """Return the meaning of each `context:NAME`. Blocks. Raises Unsupported, UnknownInput."""
+    found: dict[str, Named] = {}
+    for name, value in named.items():
+        if value.startswith(_IMAGE):
+            found[name] = ContextImage(value.removeprefix(_IMAGE))
+        elif value.startswith(_LOCAL):
+            directory = value.removeprefix(_LOCAL)
+            found[name] = NamedFiles(FetchedContext(files, directory, ignore=None, only=None))
+        elif value.startswith(_INPUT):
+            found[name] = NamedState(get_input(files.job, value.removeprefix(_INPUT)))
+        elif parse_git_url(value) is not None or value.startswith(("http://", "https://")):
+            found[name] = NamedFiles(RemoteContext(value, files.job))
+        else:
+            shown = hide_credentials(value)
+            raise Unsupported(f"the named context {name}={shown} is not supported by this engine")
+    return found
+
+
+def get_input(job: BuildJob, key: str) -> ImageState:
+    """Return another build's result, which came with the request. Blocks. Raises UnknownInput."""
+    for op in job.call.inputs.get(key, Definition()).ops:
+        source = decode(Op, op).source
+        if source is not None and source.identifier.startswith(_RESULT):
+            return ImageState(
+                job.builds.images.get(Digest(source.identifier.removeprefix(_RESULT)))
+            )
+    raise UnknownInput(key)

@@ -1,0 +1,242 @@
+"""The checked attributes of a frontend request.
+
+    filename, target, platform, no-cache, image-resolve-mode, build-arg:NAME, label:NAME
+    requestid                                          a question about the Dockerfile
+    contextkey, dockerfilekey, local-sessionid:NAME    where files come from
+    sharedkey:localdir:NAME                            tells directories of one name apart
+    context                                            a URL, instead of the client's files
+    context:NAME                                       what a FROM or --from of that name means
+    force-network-mode, add-hosts, shm-size, ulimit, cgroup-parent    how RUN steps run
+    memory, memswap, cpushares, cpuperiod, cpuquota, cpusetcpus, cpusetmems    what each may use
+    hostname                                           that of RUN steps
+    squash                                             one layer of all steps
+    cache-imports, cache-from                          for clients that don't send them with Solve
+
+Names and formats are those of BuildKit's dockerfile.v0 frontend (frontend/dockerui). No attribute
+is taken and then ignored: what can't be done is refused by its name, what only tells something
+(where the sources lie, what the client can do) is in `_TOLD`, and of any other the user is warned.
+"""
+
+from collections.abc import Mapping
+
+import msgspec
+
+from sampan.engine.builds.buildkit.export.attestations import AttestationOptions, parse_attested
+from sampan.engine.builds.buildkit.frontends.outline import QUESTIONS
+from sampan.engine.builds.caches import REGISTRY, CacheOption
+from sampan.engine.builds.request import KEEP_GIT_ARGUMENT, is_true
+from sampan.errors import InvalidArgument, Unsupported
+from sampan.lib.dataclass import dataclass
+from sampan.oci.platform import Platform, host_platform, parse_platform
+from sampan.wire.containers import HostSettings, Ulimit
+
+DEFAULT_DOCKERFILE = "Dockerfile"
+DOCKERFILE_FRONTEND = "dockerfile.v0"
+NETWORK_MODE = "force-network-mode"
+GATEWAY_FRONTEND = "gateway.v0"
+DEFAULT_HOSTNAME = "buildkitsandbox"
+
+BUILD_ARG, _LABEL, _CONTEXT, _SESSION = "build-arg:", "label:", "context:", "local-sessionid:"
+ATTEST, _SHARED_KEY = "attest:", "sharedkey:localdir:"
+EXPLAIN_ARGUMENT = "SAMPAN_EXPLAIN"
+_MULTI_PLATFORM = "BUILDKIT_MULTI_PLATFORM"
+_PREFIXES = (BUILD_ARG, _LABEL, _CONTEXT, _SESSION, ATTEST, _SHARED_KEY)
+LIMITS = (  # of what steps may use
+    *("cgroup-parent", "shm-size", "ulimit", "memory", "memswap", "cpushares", "cpuperiod"),
+    *("cpuquota", "cpusetcpus", "cpusetmems"),
+)
+_USED = frozenset(
+    {
+        *("add-hosts", "cache-from", "cache-imports", "context", "contextkey", "dockerfilekey"),
+        *("filename", "force-network-mode", "hostname", "image-resolve-mode", "multi-platform"),
+        *("no-cache", "platform", "requestid", "source", "squash", "target", *LIMITS),
+    }
+)
+_TOLD = ("cmdline", "frontend.caps", "input-metadata:", "vcs:")
+_REFUSED = ("contextsubdir", "override-copy-image")
+_RESOLVE_MODES = frozenset({"", "default", "pull", "local"})
+_NETWORKS = {"": "", "default": "", "host": "host", "none": "none"}
+
+
+class BadAttribute(InvalidArgument):
+    def __init__(self, name: str, value: str) -> None:
+        super().__init__(f"invalid value {value!r} for {name}")
+
+
+class UnsupportedFrontend(Unsupported):
+    def __init__(self, name: str) -> None:
+        super().__init__(f'frontend "{name}" is not supported: this engine builds Dockerfiles only')
+
+
+class _CacheEntry(msgspec.Struct, frozen=True, rename={"type": "Type", "attrs": "Attrs"}):
+    type: str = ""
+    attrs: dict[str, str] | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FrontendOptions:
+    """`sessions` names the session of each directory that the build's own doesn't serve."""
+
+    filename: str
+    target: str
+    build_args: Mapping[str, str | None]
+    labels: Mapping[str, str]
+    use_cache: bool
+    no_cache_stages: frozenset[str]
+    pull: bool
+    platform: Platform | None
+    platforms: tuple[Platform, ...]  # an image for several (platforms.py)
+    host: HostSettings
+    context_directory: str
+    dockerfile_directory: str
+    has_own_dockerfile: bool  # the client's, whatever the context is
+    remote: str
+    keeps_git_dir: bool
+    sessions: Mapping[str, str]
+    shared_keys: Mapping[str, str]  # of directories: equal ones are the same on the client
+    named: Mapping[str, str]
+    hostname: str
+    squash: bool
+    explain: bool  # say of each step why it isn't cached
+    question: str  # about the Dockerfile; nothing is built then
+    imports: tuple[CacheOption, ...]
+    attested: AttestationOptions
+    attributes: Mapping[str, str]  # all of them
+    unknown: tuple[str, ...]  # names of attributes that mean nothing here
+
+
+def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptions:
+    """Parse and check a frontend's attributes. Raises UnsupportedFrontend, Unsupported,
+    InvalidArgument.
+    """
+    if frontend not in {DOCKERFILE_FRONTEND, GATEWAY_FRONTEND}:
+        raise UnsupportedFrontend(frontend)
+    _refuse(attributes)
+    platforms = tuple(
+        dict.fromkeys(map(parse_platform, filter(None, attributes.get("platform", "").split(","))))
+    )
+    several = (attributes.get(BUILD_ARG + _MULTI_PLATFORM), attributes.get("multi-platform"))
+    is_index = len(platforms) > 1 or any(is_true(text) for text in several)
+    return FrontendOptions(
+        filename=attributes.get("filename", "") or DEFAULT_DOCKERFILE,
+        target=attributes.get("target", ""),
+        build_args={
+            name: value
+            for name, value in strip_prefix(attributes, BUILD_ARG).items()
+            if name != EXPLAIN_ARGUMENT
+        },
+        labels=strip_prefix(attributes, _LABEL),
+        use_cache=attributes.get("no-cache") != "",
+        no_cache_stages=frozenset(
+            name.strip().lower() for name in attributes.get("no-cache", "").split(",") if name
+        ),
+        pull=attributes.get("image-resolve-mode", "") == "pull",
+        platform=platforms[0] if platforms else None,
+        platforms=(platforms or (host_platform(),)) if is_index else (),
+        host=parse_host_settings(attributes),
+        context_directory=attributes.get("contextkey", "") or "context",
+        dockerfile_directory=attributes.get("dockerfilekey", "") or "dockerfile",
+        has_own_dockerfile="dockerfilekey" in attributes,
+        remote=attributes.get("context", ""),
+        keeps_git_dir=is_true(attributes.get(BUILD_ARG + KEEP_GIT_ARGUMENT, "")),
+        sessions=strip_prefix(attributes, _SESSION),
+        shared_keys=strip_prefix(attributes, _SHARED_KEY),
+        named=strip_prefix(attributes, _CONTEXT),
+        hostname=attributes.get("hostname", "") or DEFAULT_HOSTNAME,
+        squash=is_true(attributes.get("squash", "")),
+        explain=attributes.get(BUILD_ARG + EXPLAIN_ARGUMENT, "") not in {"", "0", "false"},
+        question=attributes.get("requestid", ""),
+        imports=_parse_imports(attributes),
+        attested=parse_attested(strip_prefix(attributes, ATTEST)),
+        attributes=attributes,
+        unknown=tuple(name for name in attributes if not _is_known(name)),
+    )
+
+
+def _refuse(attributes: Mapping[str, str]) -> None:
+    """Raise for attributes that this engine doesn't support."""
+    request = attributes.get("requestid", "")
+    if request and request not in QUESTIONS:
+        raise Unsupported(f"the frontend request {request} is not supported by this engine")
+    for name in _REFUSED:
+        if attributes.get(name):
+            raise Unsupported(f"the frontend attribute {name} is not supported by this engine")
+    mode = attributes.get("image-resolve-mode", "")
+    if mode not in _RESOLVE_MODES:
+        raise BadAttribute("image-resolve-mode", mode)
+
+
+def _is_known(name: str) -> bool:
+    return name in _USED or name.startswith((*_PREFIXES, *_TOLD))
+
+
+def _parse_imports(attributes: Mapping[str, str]) -> tuple[CacheOption, ...]:
+    names = filter(None, attributes.get("cache-from", "").split(","))
+    found = [CacheOption(REGISTRY, {"ref": name}) for name in names]
+    text = attributes.get("cache-imports", "")
+    try:
+        listed = msgspec.json.decode(text, type=list[_CacheEntry] | None) if text else None
+    except msgspec.MsgspecError as error:
+        raise BadAttribute("cache-imports", text) from error
+    if listed:  # the newer form of the same list
+        found = [CacheOption(one.type, one.attrs or {}) for one in listed]
+    return tuple(found)
+
+
+def strip_prefix(attributes: Mapping[str, str], prefix: str) -> dict[str, str]:
+    """Return the attributes whose names begin with `prefix`, without it."""
+    return {
+        name.removeprefix(prefix): value
+        for name, value in attributes.items()
+        if name.startswith(prefix)
+    }
+
+
+def parse_host_settings(attributes: Mapping[str, str]) -> HostSettings:
+    """Return the network and the limits of RUN steps. Raises BadAttribute."""
+    network = attributes.get(NETWORK_MODE, "")
+    if network not in _NETWORKS:
+        raise BadAttribute(NETWORK_MODE, network)
+    return HostSettings(
+        NetworkMode=_NETWORKS[network],
+        ExtraHosts=_parse_extra_hosts(attributes.get("add-hosts", "")) or None,
+        ShmSize=_parse_number("shm-size", attributes.get("shm-size", "")),
+        Ulimits=_parse_ulimits(attributes.get("ulimit", "")) or None,
+        CgroupParent=attributes.get("cgroup-parent", ""),
+        Memory=_parse_number("memory", attributes.get("memory", "")),
+        MemorySwap=_parse_number("memswap", attributes.get("memswap", "")),
+        CpuShares=_parse_number("cpushares", attributes.get("cpushares", "")),
+        CpuPeriod=_parse_number("cpuperiod", attributes.get("cpuperiod", "")),
+        CpuQuota=_parse_number("cpuquota", attributes.get("cpuquota", "")),
+        CpusetCpus=attributes.get("cpusetcpus", ""),
+        CpusetMems=attributes.get("cpusetmems", ""),
+    )
+
+
+def _parse_extra_hosts(text: str) -> list[str]:
+    """Convert `name=address,...` to Docker's `name:address`."""
+    found = []
+    for entry in filter(None, text.split(",")):
+        name, equals, address = entry.partition("=")
+        if not equals:
+            raise BadAttribute("add-hosts", entry)
+        found.append(f"{name}:{address}")
+    return found
+
+
+def _parse_ulimits(text: str) -> list[Ulimit]:
+    """Parse `name=soft:hard,...`."""
+    found = []
+    for entry in filter(None, text.split(",")):
+        name, _, limits = entry.partition("=")
+        soft, _, hard = limits.partition(":")
+        number = _parse_number("ulimit", soft)
+        found.append(Ulimit(Name=name, Soft=number, Hard=_parse_number("ulimit", hard or soft)))
+    return found
+
+
+def _parse_number(name: str, text: str) -> int:
+    try:
+        return int(text or "0")
+    except ValueError:
+        raise BadAttribute(name, text) from None

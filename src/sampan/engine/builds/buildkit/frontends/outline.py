@@ -1,0 +1,238 @@
+"""The frontend requests frontend.targets and frontend.outline, which describe a Dockerfile.
+
+    docker build --call=targets .     its stages
+    docker build --call=outline .     arguments, secrets and agents that a target takes
+
+Nothing is built. The answer is metadata, as BuildKit's subrequests/targets and subrequests/outline
+have it: `result.json`, and `result.txt` for people. A comment right above a stage or an ARG that
+begins with its name describes it. Pure.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+import msgspec
+
+from sampan.builder.dockerfile import instructions as kinds
+from sampan.builder.dockerfile.expand import expand
+from sampan.builder.dockerfile.run_mounts import Expand, MountKind, RunMount, resolve_mount
+from sampan.builder.dockerfile.source import SourceRange
+from sampan.builder.dockerfile.stages import Dockerfile, DockerfileStage
+from sampan.engine.builds.buildkit.frontends.lint import (
+    LINT_REQUEST,
+    VERSION,
+    LintPosition,
+    LintSpan,
+)
+
+TARGETS_REQUEST, OUTLINE_REQUEST = "frontend.targets", "frontend.outline"
+
+
+QUESTIONS = frozenset({LINT_REQUEST, OUTLINE_REQUEST, TARGETS_REQUEST})
+
+
+class _Location(msgspec.Struct, frozen=True):
+    ranges: list[LintSpan]
+
+
+class _Target(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    name: str = ""
+    default: bool = False
+    description: str = ""
+    base: str = ""
+    platform: str = ""
+    location: _Location | None = None
+
+
+class _Targets(msgspec.Struct, frozen=True):
+    targets: list[_Target]
+    sources: list[bytes]
+
+
+class _Arg(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    name: str
+    description: str = ""
+    value: str = ""
+    location: _Location | None = None
+
+
+class _Lent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A secret or an ssh agent."""
+
+    name: str
+    required: bool = False
+    location: _Location | None = None
+
+
+class _Outline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    name: str = ""
+    description: str = ""
+    args: list[_Arg] = []
+    secrets: list[_Lent] = []
+    ssh: list[_Lent] = []
+    sources: list[bytes] = []
+
+
+def describe_targets(file: Dockerfile, text: str) -> Mapping[str, bytes]:
+    """Return the answer that lists the file's stages."""
+    found = [
+        _Target(
+            name=stage.name,
+            default=stage is file.stages[-1],
+            description=_find_description(file, stage.base.where, stage.name),
+            base=stage.base.base,
+            platform=stage.base.platform,
+            location=_locate(stage.base.where),
+        )
+        for stage in file.stages
+    ]
+    rows = [("TARGET", "DESCRIPTION")]
+    for one in found:
+        name = f"{one.name} (default)" if one.default and one.name else one.name or "(default)"
+        rows.append((name if one.name or one.default else "", one.description))
+    return _make_metadata(_Targets(found, [_encode_text(text)]), _render_table(rows))
+
+
+def describe_outline(
+    file: Dockerfile, text: str, given: Mapping[str, str | None], target: str
+) -> Mapping[str, bytes]:
+    """Return the answer that lists a target's arguments, secrets and agents. Raises
+    TargetNotFound.
+    """
+    index = file.up_to(target)
+    bases = [stage.base.base for stage in file.stages]
+    stages = file.needed(index, bases)
+    args = _Arguments(file, given)
+    for stage in stages:
+        args.use(stage)
+    values = {name: arg.value for name, arg in args.found.items()}
+    mounts = [
+        pair
+        for one in stages
+        for pair in _list_mounts(one, lambda word: expand(word, values, file.escape))
+    ]
+    stage = file.stages[index]
+    outline = _Outline(
+        name=stage.name,
+        description=_find_description(file, stage.base.where, stage.name),
+        args=sorted(args.found.values(), key=_get_line),
+        secrets=_list_lent(mounts, MountKind.SECRET),
+        ssh=_list_lent(mounts, MountKind.SSH),
+        sources=[_encode_text(text)],
+    )
+    return _make_metadata(outline, _render_outline(outline))
+
+
+class _Arguments:
+    """Collects the arguments that stages use in `found`, by name."""
+
+    def __init__(self, file: Dockerfile, given: Mapping[str, str | None]) -> None:
+        self.found: dict[str, _Arg] = {}
+        self._file = file
+        self._given = given
+        self._global: dict[str, _Arg] = {}
+        values: dict[str, str] = {}
+        for instruction in file.global_args:
+            for name, default in instruction.names:
+                arg = self._global[name] = self._describe_arg(instruction, name, default, values)
+                values[name] = arg.value
+
+    def use(self, stage: DockerfileStage) -> None:
+        """Add the arguments that a stage declares, or that its FROM line names."""
+        for name, arg in self._global.items():
+            if f"${name}" in stage.base.text or f"${{{name}" in stage.base.text:
+                self.found[name] = arg
+        values: dict[str, str] = {}
+        for instruction in stage.instructions:
+            if not isinstance(instruction, kinds.Arg):
+                continue
+            for name, default in instruction.names:
+                arg = self._describe_arg(instruction, name, default, values)
+                if default is None:
+                    arg = self._global.get(name, arg)
+                values[name] = arg.value
+                self.found.setdefault(name, arg)
+
+    def _describe_arg(
+        self, instruction: kinds.Arg, name: str, default: str | None, values: Mapping[str, str]
+    ) -> _Arg:
+        value = self._given.get(name)
+        if value is None:
+            value = expand(default or "", values, self._file.escape)
+        return _Arg(
+            name=name,
+            description=_find_description(self._file, instruction.where, name),
+            value=value,
+            location=_locate(instruction.where),
+        )
+
+
+def _list_mounts(
+    stage: DockerfileStage, expanded: Expand
+) -> Iterator[tuple[RunMount, SourceRange]]:
+    for instruction in stage.instructions:
+        if isinstance(instruction, kinds.RunInstruction):
+            for fields in instruction.mounts:
+                yield resolve_mount(fields, expanded), instruction.where
+
+
+def _list_lent(mounts: list[tuple[RunMount, SourceRange]], kind: MountKind) -> list[_Lent]:
+    found: dict[str, _Lent] = {}
+    for mount, where in mounts:
+        if mount.kind is kind:
+            name = mount.id or ("default" if kind is MountKind.SSH else mount.target.split("/")[-1])
+            lent = _Lent(name=name, required=mount.required, location=_locate(where))
+            found.setdefault(name, lent)
+    return list(found.values())
+
+
+def _find_description(file: Dockerfile, where: SourceRange, name: str) -> str:
+    """Return the comment above an instruction that begins with `name`, without the name."""
+    comment = next((node.comment for node in file.nodes if node.where == where), "")
+    if not name:
+        return ""
+    lines = (line for line in comment.split("\n") if line.startswith(f"{name} "))
+    return next(lines, "").removeprefix(f"{name} ")
+
+
+def _get_line(arg: _Arg) -> int:
+    return arg.location.ranges[0].start.line if arg.location is not None else 0
+
+
+def _locate(where: SourceRange) -> _Location:
+    return _Location([LintSpan(LintPosition(where.first_line), LintPosition(where.last_line))])
+
+
+def _encode_text(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")
+
+
+def _make_metadata(result: object, text: str) -> Mapping[str, bytes]:
+    return {
+        "result.json": msgspec.json.format(msgspec.json.encode(result)),
+        "result.txt": text.encode("utf-8", "replace"),
+        "version": VERSION,
+    }
+
+
+def _render_outline(outline: _Outline) -> str:
+    parts = []
+    if outline.name or outline.description:
+        rows = [("TARGET:", outline.name or "(default)")]
+        rows += [("DESCRIPTION:", outline.description)] if outline.description else []
+        parts.append(_render_table(rows))
+    if outline.args:
+        args = [(one.name, one.value, one.description) for one in outline.args]
+        parts.append(_render_table([("BUILD ARG", "VALUE", "DESCRIPTION"), *args]))
+    for title, lent in (("SECRET", outline.secrets), ("SSH", outline.ssh)):
+        if lent:
+            needed = [(one.name, "true" if one.required else "") for one in lent]
+            parts.append(_render_table([(title, "REQUIRED"), *needed]))
+    return "\n".join(parts)
+
+
+def _render_table(rows: Sequence[Sequence[str]]) -> str:
+    widths = [max(map(len, column)) + 3 for column in zip(*rows, strict=True)]
+    cells = (
+        "".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)) for row in rows
+    )
+    return "".join(f"{line.rstrip()}\n" for line in cells)

@@ -1,0 +1,77 @@
+"""Builds for several platforms: `platform=linux/amd64,linux/arm64`.
+
+One after the other, with one context: steps that don't depend on the platform (a compiler that runs
+on this machine, `FROM --platform=$BUILDPLATFORM`) are found in the cache the second time. The
+result has a reference for each platform, and what is exported is an index (manifests.py).
+
+    context:NAME::linux/arm64      what a name means for that platform alone
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+
+from sampan.builder.build_spec import BuildSpec
+from sampan.builder.named_contexts import Named
+from sampan.builder.results import ImageState
+from sampan.engine.builds.buildkit.frontends.named_contexts import define_state
+from sampan.lib.dataclass import replace
+from sampan.oci import image_config
+from sampan.oci.platform import Platform
+from sampan.wire.buildkit.gateway import Ref, RefMap, Result
+
+States = Mapping[Platform, ImageState]
+
+FOR_PLATFORM = "::"
+
+
+def split_by_platform(
+    spec: BuildSpec, platforms: Sequence[Platform], scratch: Path
+) -> Iterator[tuple[BuildSpec, Path]]:
+    """Yield a spec and a new empty directory for each platform; without any, the given ones."""
+    if not platforms:
+        yield spec, scratch
+    for number, platform in enumerate(platforms):
+        folder = scratch / f"platform-{number}"
+        folder.mkdir()
+        named = _select_named(spec.named, platform)
+        yield replace(spec, platform=platform, named=named, name=f"{spec.name} {platform}"), folder
+
+
+def _select_named(named: Mapping[str, Named], platform: Platform) -> dict[str, Named]:
+    """Return the named contexts as one platform sees them."""
+    found = {name: one for name, one in named.items() if FOR_PLATFORM not in name}
+    for name, one in named.items():
+        plain, separator, wanted = name.partition(FOR_PLATFORM)
+        if separator and wanted == str(platform):
+            found[plain] = one
+    return found
+
+
+def make_result(states: States, identifier: str) -> Result:
+    """Return the gateway's result, with a reference and a configuration for each platform."""
+    refs = {
+        str(platform): Ref(make_platform_reference(identifier, platform), define_state(state))
+        for platform, state in states.items()
+    }
+    listed = [
+        {"ID": str(platform), "Platform": msgspec.to_builtins(platform)} for platform in states
+    ]
+    metadata = {"refs.platforms": msgspec.json.encode({"Platforms": listed})}
+    for platform, state in states.items():
+        if state.image is not None:
+            config = image_config.encode(state.image.spec)
+            metadata[f"containerimage.config/{platform}"] = config
+    return Result(refs=RefMap(refs), metadata=metadata)
+
+
+def find_state(states: States, reference: str, otherwise: ImageState) -> ImageState:
+    """Return the state of the platform that `reference` ends with, or `otherwise`."""
+    return next(
+        (state for one, state in states.items() if reference.endswith(f"-{one}")), otherwise
+    )
+
+
+def make_platform_reference(identifier: str, platform: Platform) -> str:
+    return f"{identifier}-{platform}"

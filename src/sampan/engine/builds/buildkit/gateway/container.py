@@ -1,0 +1,77 @@
+"""A container of a debugging client or a frontend, and the programs in it. See containers.py."""
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+
+from sampan.builder.entitlements import check_step
+from sampan.builder.executor import ExecStep, HeldContainer, HeldProgram, OwnSettings
+from sampan.builder.llb.programs import is_insecure
+from sampan.builder.lower.stage import DEFAULT_PATH
+from sampan.builder.secrets import ClientSecrets
+from sampan.builder.step_mounts import SecretMissing
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass, replace
+from sampan.wire.buildkit.processes import InitMessage
+from sampan.wire.buildkit.protobuf import unpack_integers
+
+
+class NoSuchMount(InvalidArgument):
+    def __init__(self, index: int, count: int) -> None:
+        super().__init__(f"mount index {index} is out of bounds ({count} available)")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClientContainer:
+    """`step` has the settings that its programs share; `roots` are the paths of its mounts in the
+    client's order, None for a tmpfs.
+    """
+
+    container: HeldContainer
+    step: ExecStep
+    roots: Sequence[Path | None]
+    lent: ClientSecrets
+    entitlements: frozenset[str]
+
+    def root(self, index: int) -> Path:
+        """Return the path of the mount with that index. Raises NoSuchMount, InvalidArgument."""
+        if not 0 <= index < len(self.roots):
+            raise NoSuchMount(index, len(self.roots))
+        found = self.roots[index]
+        if found is None:
+            raise InvalidArgument(f"mountable {index} not found")
+        return found
+
+    async def start(self, wanted: InitMessage) -> HeldProgram:
+        """Start a program in the container. Raises NotEntitled, SecretMissing, LaunchFailed."""
+        meta = wanted.Meta
+        if meta is None or not meta.args:
+            raise InvalidArgument("no command specified")
+        insecure = is_insecure(wanted.Security)
+        check_step(self.entitlements, host_network=False, insecure=insecure)
+        env = dict(one.partition("=")[::2] for one in meta.env)
+        for secret in wanted.secretenv:
+            value = await self.lent.secrets.get(secret.ID)
+            if value is None and not secret.optional:
+                raise SecretMissing(secret.ID)
+            env[secret.name] = (value or b"").decode("utf-8", "surrogateescape")
+        defaults = {"PATH": DEFAULT_PATH, **({"TERM": "xterm"} if wanted.Tty else {})}
+        step = replace(
+            self.step,
+            argv=tuple(meta.args),
+            env={**defaults, **self.step.env, **env},
+            cwd=meta.cwd or "/",
+            user=meta.user,
+            own=replace(self.step.own or OwnSettings(), privileged=insecure),
+            terminal=wanted.Tty,
+        )
+        return await self.container.start(step, stdin=0 in unpack_integers(wanted.Fds))
+
+
+class ContainerSlot:
+    """The place of a container, from its request to its removal."""
+
+    def __init__(self) -> None:
+        self.made: asyncio.Future[ClientContainer] = asyncio.get_running_loop().create_future()
+        self.released = asyncio.Event()
+        self.holding: asyncio.Future[None] | None = None  # done when nothing of it is left

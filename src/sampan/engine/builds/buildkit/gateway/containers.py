@@ -1,0 +1,183 @@
+"""Containers of a client that debugs a build, or of a frontend.
+
+    create      results are mounted, writable; what is written there is thrown away at the end
+    find        to run programs in it, or to look into its files
+    release     everything in it is killed
+
+They have what RUN steps get: the build's network, limits and rights. A container ends with its
+build at the latest: one task of the build holds all that it is made of.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+from sampan.builder.entitlements import check_step
+from sampan.builder.executor import ExecStep, OwnSettings
+from sampan.builder.llb.programs import find_root, name_network, plan_mount, resolve_target
+from sampan.builder.ops.exec import make_mount_points
+from sampan.builder.ops.tools import StepTools
+from sampan.builder.results import ImageState, VertexResult, require_state
+from sampan.builder.secrets import ClientSecrets
+from sampan.engine.builds.buildkit.frontends.options import DEFAULT_HOSTNAME, parse_host_settings
+from sampan.engine.builds.buildkit.gateway.container import ClientContainer, ContainerSlot
+from sampan.engine.builds.buildkit.gateway.failed_steps import LeftSteps
+from sampan.engine.builds.buildkit.jobs import BuildJobs
+from sampan.engine.builds.buildkit.running import RunningBuild
+from sampan.errors import AlreadyExists, Conflict, NotFound
+from sampan.lib.dataclass import dataclass, replace
+from sampan.lib.ids import random_id
+from sampan.wire.buildkit.processes import NewContainerRequest
+
+_LIMIT = 64  # of one build
+
+log = logging.getLogger(__name__)
+
+FindResult = Callable[[str], Awaitable[VertexResult]]  # by the identifier that the client has
+
+
+class NoBuildContainer(NotFound):
+    def __init__(self, identifier: str) -> None:
+        super().__init__(f'container "{identifier}" previously released or not created')
+
+
+class ContainerExists(AlreadyExists):
+    def __init__(self, identifier: str) -> None:
+        super().__init__(f"Container {identifier} already exists")
+
+
+class TooManyContainers(Conflict):
+    def __init__(self) -> None:
+        super().__init__(f"a build can have {_LIMIT} containers at once")
+
+
+def _note_end(holding: "asyncio.Future[None]") -> None:
+    """Log a container's failure, since nobody may be waiting for it once the build has ended."""
+    if not holding.cancelled() and (error := holding.exception()) is not None:
+        log.debug("a client's container ended: %s", error)
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class ClientContainers:
+    jobs: BuildJobs
+
+    def keep_failures(self, build: RunningBuild) -> None:
+        """Keep the snapshots of the build's failed steps from now on, so that they can be
+        mounted.
+        """
+        if build.left is None:
+            build.stack.enter_context(self.jobs.builds.leases.hold())
+            build.left = LeftSteps(self.jobs.builds.snapshots, self.jobs.builds.workers)
+            build.stack.push_async_callback(build.left.aclose)
+
+    async def create(
+        self, build: RunningBuild, request: NewContainerRequest, find: FindResult
+    ) -> None:
+        """Make a container with the requested mounts; it runs nothing yet.
+
+        Raises ContainerExists, TooManyContainers, NotEntitled, what mounts lack, and CallFailed
+        when the build has ended.
+        """
+        identifier, containers = request.ContainerID, build.containers
+        if identifier in containers:
+            raise ContainerExists(identifier)
+        if len(containers) >= _LIMIT:
+            raise TooManyContainers
+        slot = containers[identifier] = ContainerSlot()
+        hold = build.within(self._hold, build, request, find, slot)
+        slot.holding = asyncio.ensure_future(hold)
+        slot.holding.add_done_callback(_note_end)
+        try:
+            waited: set[asyncio.Future[Any]] = {slot.holding, slot.made}  # either is enough
+            await asyncio.wait(waited, return_when=asyncio.FIRST_COMPLETED)
+            if not slot.made.done():
+                await slot.holding
+        finally:
+            if not slot.made.done():  # it failed, or nobody waits for it any more
+                del containers[identifier]
+                slot.holding.cancel()
+
+    def find(self, build: RunningBuild, identifier: str) -> ClientContainer:
+        """Return the build's container with that id. Raises NoContainer."""
+        slot = build.containers.get(identifier)
+        if slot is None or not slot.made.done():
+            raise NoBuildContainer(identifier)
+        return slot.made.result()
+
+    async def release(self, build: RunningBuild, identifier: str) -> None:
+        """Kill a container's programs and remove it; return when nothing is left. Raises
+        NoContainer.
+        """
+        slot = build.containers.pop(identifier, None)
+        if slot is None or slot.holding is None:
+            raise NoBuildContainer(identifier)
+        slot.released.set()
+        await asyncio.wait([slot.holding])
+
+    async def _hold(
+        self,
+        build: RunningBuild,
+        request: NewContainerRequest,
+        find: FindResult,
+        slot: ContainerSlot,
+    ) -> None:
+        """Make the container, and keep it until it is released."""
+        async with self.jobs.open(build.call({})) as job:
+            parts, _ = await job.open_steps(parse_host_settings(build.attributes))
+            await self._fill(parts, request, find, slot, job.lent)
+
+    async def _fill(
+        self,
+        parts: StepTools,
+        request: NewContainerRequest,
+        find: FindResult,
+        slot: ContainerSlot,
+        lent: ClientSecrets,
+    ) -> None:
+        """Prepare the mounts, hand the container to `slot`, and wait until it is released."""
+        network = name_network(request.Network)
+        check_step(parts.entitlements, host_network=network == "host", insecure=False)
+        root = find_root(request.Mounts)
+        others = [mount for mount in request.Mounts if mount is not root]
+        planned = [
+            plan_mount(replace(mount, input=place, output=-1), "/", frozenset())
+            for place, mount in enumerate(others)
+        ]
+        base = require_state(await find(root.resultID)) if root.resultID else ImageState()
+        inputs = [await find(one.resultID) if one.resultID else ImageState() for one in others]
+        async with (
+            parts.step_mounts.prepared(planned, (base, *inputs)) as ready,
+            parts.workspaces.writable(base, runs=True) as work,
+        ):
+            await parts.workers.run(make_mount_points, work, ready.mounts)
+            hosts = tuple(f"{one.Host}:{one.IP}" for one in request.extraHosts)
+            step = ExecStep(
+                id=random_id(),
+                rootfs=work.path,
+                argv=(),
+                env=ready.env,
+                cwd="/",
+                user="",
+                mounts=tuple(ready.mounts),
+                network=network,
+                hostname=request.hostname or DEFAULT_HOSTNAME,
+                own=OwnSettings(extra_hosts=hosts, readonly_root=root.readonly),
+            )
+            sources = {mount.target: mount.source for mount in ready.mounts}
+            roots: list[Path | None] = [
+                work.path if mount is root else sources.get(resolve_target(mount))
+                for mount in request.Mounts
+            ]
+            async with parts.session.hold(step) as container:
+                slot.made.set_result(
+                    ClientContainer(
+                        container=container,
+                        step=step,
+                        roots=roots,
+                        lent=lent,
+                        entitlements=parts.entitlements,
+                    )
+                )
+                await slot.released.wait()

@@ -1,0 +1,55 @@
+"""Failures of steps that are reported when the result is used, as BuildKit's are.
+
+Clients that debug a build need a result that they can ask about, and the failure's details. So a
+program's failure gets a name in the place of a result, and whoever uses that is told. Results go
+from one build of a client to another as definitions: a failed one fails there with the same words.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterable
+
+from sampan.engine.builds.buildkit.frontends.named_contexts import define_failure, find_failed
+from sampan.engine.builds.buildkit.gateway.failed_steps import DETAIL, find_left
+from sampan.engine.builds.buildkit.running import RunningBuild
+from sampan.lib.ids import random_id
+from sampan.rpc.calls import CallFailed
+from sampan.wire.buildkit.common import Definition, Status
+from sampan.wire.buildkit.gateway import Ref, Result
+
+_REMEMBERED = 64
+_DETAIL_BYTES = 256 << 10  # it travels in a header
+
+
+class DeferredFailures:
+    """The latest deferred failures of all builds, in memory."""
+
+    def __init__(self) -> None:
+        self._known: OrderedDict[str, Status] = OrderedDict()
+
+    def defer(self, build: RunningBuild, error: CallFailed, *, at_once: bool) -> Result:
+        """Remember a program's failure, and return a result that stands for it.
+
+        Raises `error` if it isn't a program's, or is wanted `at_once`.
+        """
+        details = error.status.details
+        if all(one.type_url != DETAIL for one in details):  # else it comes from another build
+            step = find_left(error)
+            if step is None or build.left is None:
+                raise error
+            detail = build.left.describe(step)
+            if len(detail.value) > _DETAIL_BYTES:
+                raise error
+            details.append(detail)
+        if at_once:
+            raise error
+        name = random_id()[:24]
+        build.failures[name] = self._known[name] = error.status  # the error holds the whole build
+        while len(self._known) > _REMEMBERED:
+            self._known.popitem(last=False)
+        return Result(ref=Ref(name, define_failure(name)))
+
+    def check(self, definitions: Iterable[Definition]) -> None:
+        """Raise the failure that one of the definitions stands for, if any does."""
+        for definition in definitions:
+            if (name := find_failed(definition)) in self._known:
+                raise CallFailed(self._known[name])

@@ -1,0 +1,167 @@
+"""Snapshots that failed steps have left, for the containers of a debugger.
+
+    keep(key)         a snapshot that a step leaves; it goes at the end of the build
+    describe(step)    the detail that clients know: the program, with a name for each mount
+    find(name)        what is in it, to be mounted
+
+Nothing is copied or synced for a failure: a snapshot becomes a layer when somebody asks for it.
+"""
+
+import asyncio
+
+import msgspec
+
+from sampan.builder.dockerfile.run_mounts import MountKind, RunMount, Sharing
+from sampan.builder.ops.exec import FailedStep, Program, RunFailed
+from sampan.builder.results import ImageState, LeftState, require_state
+from sampan.engine.builds.builds import LEFT_LAYERS
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
+from sampan.lib.ids import random_id
+from sampan.oci.digest import ChainId
+from sampan.store.snapshots import SnapshotKey, Snapshotter
+from sampan.wire.buildkit.common import AnyValue
+from sampan.wire.buildkit.llb import MountType
+
+DETAIL = "github.com/moby/buildkit/errdefs.Solve+json"
+_NETWORKS = {"host": 1, "none": 2}
+_SHARING = (Sharing.SHARED, Sharing.PRIVATE, Sharing.LOCKED)
+
+
+def find_left(error: BaseException) -> FailedStep | None:
+    """Return the failed step among the error's causes, or None."""
+    seen: set[int] = set()
+    pending: list[BaseException | None] = [error]
+    while pending:
+        one = pending.pop()
+        if isinstance(one, RunFailed):
+            return one.left
+        if one is not None and id(one) not in seen:
+            seen.add(id(one))
+            # raised again "from" itself it has lost its cause, in another's handler its context
+            pending += [one.__context__, one.__cause__]
+    return None
+
+
+class LeftSteps:
+    def __init__(self, snapshots: Snapshotter, workers: Workers) -> None:
+        self._snapshots = snapshots
+        self._workers = workers
+        self._keys: list[SnapshotKey] = []
+        self._named: dict[str, ImageState | _Left] = {}
+        self._lock = asyncio.Lock()
+
+    def keep(self, key: SnapshotKey) -> None:
+        """Take over a snapshot, which is removed when the build ends."""
+        self._keys.append(key)
+
+    def describe(self, step: FailedStep) -> AnyValue:
+        """Return BuildKit's detail about a failed program, and name its mounts for `find`.
+
+        `inputIDs` name the mounts before the program ran, `mountIDs` after it.
+        """
+        root = require_state(step.inputs[0])
+        mounts: list[dict[str, object]] = [{"dest": "/"}]
+        before, after = [], []
+        for place, planned in enumerate(step.program.mounts):
+            if planned.mount.target:  # else a secret that is only a variable
+                mounts.append(_encode_mount(planned.mount, in_files=place in step.files))
+                before.append(self._register(self._get_source(step, place)))
+                after.append(before[-1])
+                if place in step.written:
+                    after[-1] = self._register(_Left(*step.written[place]))
+        solve = {
+            "inputIDs": [self._register(root), *before],
+            "mountIDs": [self._register(_Left(root, step.root)), *after],
+            "op": {"exec": {**_encode_program(step.program), "mounts": mounts}},
+        }
+        return AnyValue(DETAIL, msgspec.json.encode(solve))
+
+    def _get_source(self, step: FailedStep, place: int) -> "ImageState | _Left":
+        if place in step.files:
+            return _Left(ImageState(), step.files[place])
+        number = step.program.mounts[place].source
+        return require_state(step.inputs[number]) if number else ImageState()
+
+    def _register(self, one: "ImageState | _Left") -> str:
+        """Return a new name for a state; "" for the empty one."""
+        if one == ImageState():
+            return ""
+        name = f"left-{random_id()[:24]}"
+        self._named[name] = one
+        return name
+
+    async def find(self, name: str) -> ImageState | None:
+        """Return the state with a name from `describe`; a snapshot becomes a layer for that."""
+        one = self._named.get(name)
+        if not isinstance(one, _Left):
+            return one
+        async with self._lock:
+            return await self._workers.run(self._commit_layer, one)
+
+    def _commit_layer(self, one: "_Left") -> ImageState:
+        layer = ChainId(f"{LEFT_LAYERS}{one.key}")
+        if not self._snapshots.exists(layer):
+            self._keys.append(SnapshotKey(layer))
+            self._snapshots.commit(one.key, layer)
+        return LeftState(one.base.image, layer)
+
+    async def aclose(self) -> None:
+        """Remove all snapshots. Nothing may have them mounted any more."""
+        keys, self._keys = self._keys, []
+        self._named.clear()
+        for key in reversed(keys):
+            await self._workers.run(self._snapshots.remove, key)
+
+
+@dataclass(frozen=True, slots=True)
+class _Left:
+    """An active snapshot over `base`."""
+
+    base: ImageState
+    key: SnapshotKey
+
+
+# --- the program in protobuf's JSON: fields have the names of solver/pb/ops.proto ---------------
+
+
+def _encode_program(program: Program) -> dict[str, object]:
+    return {
+        "meta": {
+            "args": program.argv,
+            "env": [f"{name}={value}" for name, value in program.env.items()],
+            "cwd": program.cwd,
+            "user": program.user,
+        },
+        "network": _NETWORKS.get(program.network, 0),
+        "security": int(program.own is not None and program.own.privileged),
+    }
+
+
+def _encode_mount(mount: RunMount, *, in_files: bool) -> dict[str, object]:
+    found: dict[str, object] = {
+        "dest": mount.target,
+        "readonly": mount.readonly,
+        "selector": "files" if in_files else mount.source,
+    }
+    lent = {
+        "ID": mount.id,
+        "uid": mount.uid or 0,
+        "gid": mount.gid or 0,
+        "mode": mount.mode or 0,
+        "optional": not mount.required,
+    }
+    match mount.kind:
+        case MountKind.BIND:
+            return found
+        case MountKind.CACHE:
+            sharing = _SHARING.index(mount.sharing)
+            options = {"ID": mount.id, "sharing": sharing}
+            return {**found, "mountType": MountType.CACHE, "cacheOpt": options}
+        case MountKind.TMPFS:
+            options = {"size": mount.size_bytes}
+            return {**found, "mountType": MountType.TMPFS, "TmpfsOpt": options}
+        case MountKind.SECRET:
+            return {**found, "mountType": MountType.SECRET, "secretOpt": lent}
+        case MountKind.SSH:
+            return {**found, "mountType": MountType.SSH, "SSHOpt": lent}

@@ -1,0 +1,139 @@
+"""Stat, read and list the files of a build's results and of its containers. All functions block.
+
+A tree lies still. In a container, programs may put links anywhere meanwhile, so each path is opened
+beneath the mount's root and nothing is looked up by name afterwards.
+"""
+
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import msgspec
+
+from sampan.builder.dockerfile.glob import make_matcher
+from sampan.builder.files.trees import FileTree, ResolvedEntry, resolve
+from sampan.errors import InvalidArgument, NotFound
+from sampan.lib.tar.file_entries import find_kind, make_entry
+from sampan.lib.tar.reader import TarEntry, TarKind
+from sampan.linux.beneath import open_beneath, open_regular_beneath
+from sampan.wire.buildkit.gateway import FileRange
+
+READ_LIMIT = 16 << 20
+
+
+class NothingThere(NotFound):
+    def __init__(self, path: str) -> None:
+        super().__init__(f"lstat {path}: no such file or directory")
+
+
+def list_tree(tree: FileTree, path: str, pattern: str) -> list[TarEntry]:
+    """Return a folder's entries whose names match `pattern` ("": all). Raises NothingThere."""
+    folder = _resolve(tree, path)
+    if folder.entry.kind is not TarKind.DIRECTORY:
+        raise InvalidArgument(f"readdir {path}: not a directory")
+    matches = make_matcher(pattern) if pattern else None
+    found = []
+    for name in tree.names(folder.path):
+        if matches is not None and not matches(name):
+            continue
+        inside = f"{folder.path}/{name}" if folder.path else name
+        entry = tree.find(inside)
+        found += [_shorten(entry)] if entry is not None else []
+    return found
+
+
+def stat_tree(tree: FileTree, path: str) -> TarEntry:
+    """Return the entry at `path`, links followed, under its last name. Raises NothingThere."""
+    return _shorten(_resolve(tree, path).entry)
+
+
+def _shorten(entry: TarEntry) -> TarEntry:
+    return msgspec.structs.replace(entry, name=entry.name.rpartition("/")[2])
+
+
+def _resolve(tree: FileTree, path: str) -> ResolvedEntry:
+    found = resolve(tree, path.strip("/"))
+    if found is None:
+        raise NothingThere(path)
+    return found
+
+
+def read_tree(tree: FileTree, path: str, span: FileRange) -> bytes:
+    """Return a range of a file; length 0 is all of it. Raises NothingThere, InvalidArgument."""
+    entry = _resolve(tree, path).entry
+    if entry.kind is not TarKind.REGULAR:
+        raise InvalidArgument(f"read {path}: is not a file")
+    if entry.size_bytes > READ_LIMIT:
+        raise InvalidArgument(f"read {path}: is too large")
+    offset, length = span.Offset, span.Length
+    data = b"".join(tree.data(entry))[offset:]
+    return data[:length] if length else data
+
+
+def stat_file(root: Path, path: str) -> TarEntry:
+    """Return the entry at `path` below `root`; links are followed inside it. Raises
+    NothingThere.
+    """
+    with _open_inside(root, path, os.O_PATH) as held:
+        return _make_entry(path.rstrip("/").rpartition("/")[2], os.fstat(held))
+
+
+def read_file(root: Path, path: str, span: FileRange) -> bytes:
+    """Return a range of a file below `root`; length 0 is all of it. Raises NothingThere,
+    InvalidArgument.
+    """
+    offset, length = span.Offset, span.Length
+    if min(offset, length) < 0:
+        raise InvalidArgument(f"read {path}: invalid range")
+    try:
+        held = open_regular_beneath(root, path)
+    except FileNotFoundError:
+        raise NothingThere(path) from None
+    except OSError as error:
+        raise InvalidArgument(f"read {path}: {error.strerror}") from error
+    with os.fdopen(held, "rb") as file:
+        file.seek(offset)
+        data = file.read(length or READ_LIMIT + 1)
+    if len(data) > READ_LIMIT:
+        raise InvalidArgument(f"read {path}: is too large")
+    return data
+
+
+def list_folder(root: Path, path: str, pattern: str) -> list[TarEntry]:
+    """Return the entries below `root` of a folder, by `pattern` ("": all). Raises NothingThere,
+    InvalidArgument.
+    """
+    matches = make_matcher(pattern) if pattern else None
+    found = []
+    with _open_inside(root, path, os.O_RDONLY | os.O_DIRECTORY) as folder:
+        for name in sorted(os.listdir(folder)):  # noqa: PTH208 - of a descriptor
+            if matches is not None and not matches(name):
+                continue
+            with suppress(FileNotFoundError):  # gone meanwhile
+                facts = os.stat(name, dir_fd=folder, follow_symlinks=False)
+                link = os.readlink(name, dir_fd=folder) if stat.S_ISLNK(facts.st_mode) else ""
+                found.append(_make_entry(name, facts, link))
+    return found
+
+
+@contextmanager
+def _open_inside(root: Path, path: str, flags: int) -> Iterator[int]:
+    try:
+        held = open_beneath(root, path, flags)
+    except NotADirectoryError:
+        raise InvalidArgument(f"readdir {path}: not a directory") from None
+    except OSError as error:
+        raise NothingThere(path) from error
+    try:
+        yield held
+    finally:
+        os.close(held)
+
+
+def _make_entry(name: str, facts: os.stat_result, link: str = "") -> TarEntry:
+    kind = find_kind(facts)
+    if kind is None:
+        raise InvalidArgument(f"{name} is a socket")
+    return make_entry(name, facts, kind, link=link)

@@ -1,0 +1,301 @@
+"""The methods of moby.buildkit.v1.frontend.LLBBridge, for clients and frontends in containers.
+
+    Solve                          run a frontend or a definition; a lone source is only fetched
+    StatFile, ReadFile, ReadDir    look into a result, as buildx does for policies and bake files
+    NewContainer, ExecProcess      run programs in results (containers.py)
+    Return                         end with a result: the one to export, or the frontend's
+
+Clients name their build in a header of each call. A frontend has a connection for its build alone.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from sampan.builder.executor import HeldProgram
+from sampan.builder.files.trees import FileTree
+from sampan.builder.llb.lower import parse_llb_platform
+from sampan.builder.progress import StepResult, StepStarted
+from sampan.engine.builds.buildkit.bridge import Bridge
+from sampan.engine.builds.buildkit.build_call import FrontendResult
+from sampan.engine.builds.buildkit.frontends.definitions import configure, fetch_source
+from sampan.engine.builds.buildkit.frontends.named_contexts import define_state
+from sampan.engine.builds.buildkit.frontends.platforms import make_platform_reference, make_result
+from sampan.engine.builds.buildkit.gateway.containers import ClientContainers
+from sampan.engine.builds.buildkit.gateway.files import (
+    list_folder,
+    list_tree,
+    read_file,
+    read_tree,
+    stat_file,
+    stat_tree,
+)
+from sampan.engine.builds.buildkit.gateway.processes import ExecProcesses
+from sampan.engine.builds.buildkit.gateway.results import (
+    CONFIG,
+    join_results,
+    list_references,
+    select_answers,
+)
+from sampan.engine.builds.buildkit.running import RunningBuild
+from sampan.engine.builds.buildkit.worker import (
+    FRONTEND_CAPABILITIES,
+    LLB_CAPABILITIES,
+    WorkerFacts,
+)
+from sampan.errors import InvalidArgument, SampanError
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
+from sampan.lib.ids import random_id
+from sampan.oci import image_config
+from sampan.rpc.calls import CallFailed
+from sampan.rpc.connection import Handler
+from sampan.rpc.filesync import make_stat
+from sampan.rpc.methods import read
+from sampan.rpc.streams import GrpcStream
+from sampan.store.images import Image
+from sampan.wire.buildkit.common import CapabilityRecord, Code, Definition, Empty
+from sampan.wire.buildkit.control import CacheEntry, VertexWarning
+from sampan.wire.buildkit.gateway import (
+    EvaluateRequest,
+    FileRange,
+    FrontendRequest,
+    FrontendResponse,
+    ImageConfigRequest,
+    ImageConfigResponse,
+    InputsResponse,
+    PongResponse,
+    ReadDirRequest,
+    ReadDirResponse,
+    ReadFileRequest,
+    ReadFileResponse,
+    Ref,
+    Result,
+    ReturnRequest,
+    StatFileRequest,
+    StatFileResponse,
+)
+from sampan.wire.buildkit.processes import InitMessage, NewContainerRequest, ReleaseContainerRequest
+from sampan.wire.buildkit.protobuf import Message, encode
+
+SERVICE = "/moby.buildkit.v1.frontend.LLBBridge/"
+_BUILD_HEADER = "buildkit-controlapi-buildid"
+
+Request = TypeVar("Request", bound=Message)
+
+
+def make_methods(bridge: Bridge, worker: WorkerFacts, reference: str = "") -> Mapping[str, Handler]:
+    """Return the handlers by path, for the build `reference` or the one that each call names."""
+
+    async def get_calls(stream: GrpcStream) -> _BuildCalls:
+        build = await bridge.running.get(reference or stream.headers.get(_BUILD_HEADER, ""))
+        return _BuildCalls(bridge, ClientContainers(jobs=bridge.jobs), build)
+
+    def method(
+        kind: type[Request], answer: Callable[[_BuildCalls, Request], Awaitable[Message | None]]
+    ) -> Handler:
+        async def handle(stream: GrpcStream) -> None:
+            request = await read(stream, kind)
+            await stream.send(encode(await answer(await get_calls(stream), request) or Empty()))
+
+        return handle
+
+    async def ping(stream: GrpcStream) -> None:
+        await read(stream, Empty)
+        capabilities = [CapabilityRecord(name, Enabled=True) for name in FRONTEND_CAPABILITIES]
+        llb = [CapabilityRecord(name, Enabled=True) for name in LLB_CAPABILITIES]
+        await stream.send(encode(PongResponse(capabilities, llb, [worker.record()])))
+
+    async def run_programs(stream: GrpcStream) -> None:
+        await ExecProcesses(stream, (await get_calls(stream)).start_program).run()
+
+    found = {
+        "Ping": ping,
+        "Solve": method(FrontendRequest, _BuildCalls.solve),
+        "ResolveImageConfig": method(ImageConfigRequest, _BuildCalls.resolve_image),
+        "StatFile": method(StatFileRequest, _BuildCalls.stat),
+        "ReadFile": method(ReadFileRequest, _BuildCalls.read),
+        "ReadDir": method(ReadDirRequest, _BuildCalls.list),
+        "Inputs": method(Empty, _BuildCalls.list_inputs),
+        "Evaluate": method(EvaluateRequest, _BuildCalls.evaluate),
+        "Warn": method(VertexWarning, _BuildCalls.warn),
+        "Return": method(ReturnRequest, _BuildCalls.finish),
+        "NewContainer": method(NewContainerRequest, _BuildCalls.create_container),
+        "ReleaseContainer": method(ReleaseContainerRequest, _BuildCalls.release_container),
+        "StatFileContainer": method(StatFileRequest, _BuildCalls.stat_in_container),
+        "ReadFileContainer": method(ReadFileRequest, _BuildCalls.read_in_container),
+        "ReadDirContainer": method(ReadDirRequest, _BuildCalls.list_in_container),
+        "ExecProcess": run_programs,
+    }
+    return {f"{SERVICE}{name}": handler for name, handler in found.items()}
+
+
+@dataclass(frozen=True, slots=True)
+class _BuildCalls:
+    """The answers to calls about one build."""
+
+    bridge: Bridge
+    containers: ClientContainers
+    build: RunningBuild
+
+    @property
+    def _workers(self) -> Workers:
+        return self.bridge.jobs.builds.workers
+
+    async def solve(self, request: FrontendRequest) -> Message:
+        """Run a frontend or a definition, and return a reference to the result.
+
+        A program's failure is reported when the result is used, unless `Evaluate` is set.
+        """
+        self.containers.keep_failures(self.build)
+        try:
+            if request.Frontend:
+                result = await self._run_frontend(request)
+            elif request.definition is not None and request.definition.ops:
+                result = await self._run_definition(request.definition, request.CacheImports)
+            else:
+                result = Result(ref=Ref())
+        except CallFailed as error:
+            result = self.bridge.deferred.defer(self.build, error, at_once=request.Evaluate)
+        return FrontendResponse(result=result)
+
+    async def _run_frontend(self, request: FrontendRequest) -> Result:
+        build, options, inputs = self.build, request.FrontendOpt, request.FrontendInputs
+        result = await self.bridge.run_frontend(build, request.Frontend, options, inputs)
+        # An answer about the Dockerfile has no files that a client could go on with.
+        is_answer = result.state.image is None and bool(result.metadata)
+        identifier = "" if is_answer else random_id()[:24]
+        if result.platforms:
+            for platform in result.platforms:
+                build.results[make_platform_reference(identifier, platform)] = result
+            return make_result(result.platforms, identifier)
+        build.results[identifier] = result
+        state, metadata = result.state, dict(result.metadata)
+        if state.image is not None:
+            metadata[CONFIG] = image_config.encode(state.image.spec)
+        return Result(ref=Ref(identifier, define_state(state)), metadata=metadata)
+
+    async def _run_definition(
+        self, definition: Definition, imports: Sequence[CacheEntry]
+    ) -> Result:
+        build, identifier = self.build, random_id()[:24]
+        tree = await build.within(fetch_source, self.bridge.jobs, definition, build)
+        if tree is not None:
+            build.trees[identifier], build.sources[identifier] = tree, definition
+            return Result(ref=Ref(identifier, definition))
+        result = await self.bridge.run_definition(build, definition, imports)
+        build.results[identifier] = result
+        return Result(ref=Ref(identifier, define_state(result.state)))
+
+    async def resolve_image(self, request: ImageConfigRequest) -> Message:
+        """Return an image's configuration, without a digest: later calls find it by its name."""
+        platform, pull = parse_llb_platform(request.Platform), request.ResolveMode == "pull"
+        emit = self.build.vertices.stage(0)
+
+        async def resolve() -> Image:
+            async with self.bridge.jobs.open(self.build.call({})) as job:
+                bases = job.make_builder().base_images
+                return await bases.resolve(request.Ref, platform=platform, pull=pull, emit=emit)
+
+        emit(StepStarted(1, 1, f"load metadata for {request.Ref}", "[internal]"))
+        try:
+            image = await self.build.within(resolve)
+        except SampanError as error:
+            emit.fail(error.message)
+            raise
+        emit(StepResult(image.id))
+        return ImageConfigResponse(Config=image_config.encode(image.spec), Ref=request.Ref)
+
+    # --- files of results -------------------------------------------------------------------
+
+    async def stat(self, request: StatFileRequest) -> Message:
+        tree = await self._open_tree(request.Ref)
+        return StatFileResponse(make_stat(await self._workers.run(stat_tree, tree, request.Path)))
+
+    async def read(self, request: ReadFileRequest) -> Message:
+        tree, span = await self._open_tree(request.Ref), request.Range or FileRange()
+        return ReadFileResponse(await self._workers.run(read_tree, tree, request.FilePath, span))
+
+    async def list(self, request: ReadDirRequest) -> Message:
+        tree = await self._open_tree(request.Ref)
+        found = await self._workers.run(list_tree, tree, request.DirPath, request.IncludePattern)
+        return ReadDirResponse([make_stat(one) for one in found])
+
+    async def _open_tree(self, identifier: str) -> FileTree:
+        build = self.build
+        if identifier not in build.trees:
+            files = self.bridge.jobs.builds.files_of(await self.bridge.get_state(build, identifier))
+            build.trees[identifier] = await build.stack.enter_async_context(files)
+        return build.trees[identifier]
+
+    # --- containers -------------------------------------------------------------------------
+
+    async def create_container(self, request: NewContainerRequest) -> None:
+        await self.containers.create(
+            self.build, request, partial(self.bridge.get_state, self.build)
+        )
+
+    async def release_container(self, request: ReleaseContainerRequest) -> None:
+        await self.containers.release(self.build, request.ContainerID)
+
+    async def start_program(self, wanted: InitMessage) -> HeldProgram:
+        return await self.containers.find(self.build, wanted.ContainerID).start(wanted)
+
+    async def stat_in_container(self, request: StatFileRequest) -> Message:
+        entry = await self._workers.run(stat_file, self._get_root(request), request.Path)
+        return StatFileResponse(make_stat(entry))
+
+    async def read_in_container(self, request: ReadFileRequest) -> Message:
+        root, span = self._get_root(request), request.Range or FileRange()
+        return ReadFileResponse(await self._workers.run(read_file, root, request.FilePath, span))
+
+    async def list_in_container(self, request: ReadDirRequest) -> Message:
+        root = self._get_root(request)
+        found = await self._workers.run(list_folder, root, request.DirPath, request.IncludePattern)
+        return ReadDirResponse([make_stat(one) for one in found])
+
+    def _get_root(self, request: StatFileRequest | ReadFileRequest | ReadDirRequest) -> Path:
+        return self.containers.find(self.build, request.Ref).root(request.MountIndex)
+
+    # --- the rest ---------------------------------------------------------------------------
+
+    async def list_inputs(self, _: Empty) -> Message:
+        return InputsResponse(dict(self.build.inputs))
+
+    async def evaluate(self, request: EvaluateRequest) -> None:
+        self.build.check_result(request.Ref)
+
+    async def warn(self, warning: VertexWarning) -> None:
+        self.build.vertices.add_warning(warning)
+
+    async def finish(self, request: ReturnRequest) -> None:
+        """End the build with a result or a failure. Raises InvalidArgument the second time."""
+        returned = self.build.returned
+        if returned.done():
+            raise InvalidArgument("the build has a result already")
+        if request.error is not None and request.error.code != Code.OK:
+            returned.set_exception(CallFailed(request.error))
+        else:
+            try:
+                returned.set_result(await self._collect(request.result or Result()))
+            except CallFailed as error:  # a deferred one
+                returned.set_exception(error)
+        returned.exception()  # Solve reports it, but may have gone
+
+    async def _collect(self, result: Result) -> FrontendResult | None:
+        """Join the results that a returned message refers to; None if there is nothing."""
+        build, run, found = self.build, self.bridge.run_definition, {}
+        for key, identifier in list_references(result).items():
+            build.check_result(identifier)
+            if identifier in build.sources:
+                found[key] = await run(build, build.sources[identifier])
+            elif identifier in build.results:
+                found[key] = build.results[identifier]
+            elif not identifier and (f"{CONFIG}/{key}" if key else CONFIG) in result.metadata:
+                found[key] = await run(build, Definition())  # an image, but empty
+        if not found:
+            metadata = dict(result.metadata) if build.is_frontend else select_answers(result)
+            return FrontendResult(metadata=metadata) if metadata else None
+        add_config = partial(configure, self.bridge.jobs.builds.images)
+        return await self._workers.run(join_results, found, result, add_config)

@@ -1,0 +1,181 @@
+"""ExecProcess: one call for all programs that a client runs in the containers of a build.
+
+    -> Init            the program begins                     <- Started
+    -> File            its standard input, or that one's end  <- File: output, or its end
+    -> Resize, Signal                                         <- Exit, Done
+
+Each program has tasks of its own, so that one that doesn't read its input holds up no signal. A
+program that can't be started ends with an error in place of an exit code. What still runs when the
+call ends is killed.
+"""
+
+import asyncio
+import logging
+import signal
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+from sampan.builder.executor import HeldProgram
+from sampan.errors import AlreadyExists, InvalidArgument, NotFound, SampanError
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.rpc.streams import GrpcStream
+from sampan.runtime.signals import parse_signal
+from sampan.wire.buildkit.common import Code, Empty, Status
+from sampan.wire.buildkit.processes import (
+    UNKNOWN_EXIT,
+    ExecMessage,
+    ExitMessage,
+    FdMessage,
+    InitMessage,
+)
+from sampan.wire.buildkit.protobuf import decode, encode, unpack_integers
+
+_WAITING = 16  # messages of input that a program hasn't read
+
+log = logging.getLogger(__name__)
+
+Start = Callable[[InitMessage], Awaitable[HeldProgram]]
+
+
+class ExecProcesses:
+    """The programs of one call, by the names that the client gave them."""
+
+    def __init__(self, stream: GrpcStream, start: Start) -> None:
+        self._stream = stream
+        self._start = start
+        self._known: dict[str, _Process] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._sending = asyncio.Lock()  # a long message goes out in pieces
+
+    async def run(self) -> None:
+        """Handle the client's messages until it has finished and all programs have ended.
+
+        Raises InvalidArgument, NotFound, AlreadyExists for messages that make no sense.
+        """
+        try:
+            while (data := await self._stream.receive()) is not None:
+                await self._take(decode(ExecMessage, data))
+            if self._tasks:
+                await asyncio.wait(self._tasks)
+        finally:
+            for task in self._tasks:
+                task.cancel()
+            if self._tasks:
+                await asyncio.wait(self._tasks)
+
+    async def _take(self, message: ExecMessage) -> None:
+        name = message.ProcessID
+        if not name:
+            raise InvalidArgument("ProcessID required")
+        process = self._known.get(name)
+        if message.Init is not None:
+            if process is not None:
+                raise AlreadyExists(f"Process {name} already exists")
+            process = self._known[name] = _Process(name, self._send)
+            task = asyncio.ensure_future(process.run(self._start(message.Init), message.Init))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+        elif process is None:
+            raise NotFound(f'IO for process "{name}" not found')
+        else:
+            await process.take(message)
+
+    async def _send(self, message: ExecMessage) -> None:
+        async with self._sending:
+            await self._stream.send(encode(message))
+
+
+class _Process:
+    def __init__(self, name: str, send: Callable[[ExecMessage], Awaitable[None]]) -> None:
+        self._name = name
+        self._send = send
+        self._input: asyncio.Queue[FdMessage] = asyncio.Queue(_WAITING)
+        self._orders: asyncio.Queue[ExecMessage] = asyncio.Queue()
+        self._over = False
+
+    async def take(self, message: ExecMessage) -> None:
+        """Queue input, a signal or a size for the program; wait while it doesn't read its input."""
+        if self._over:
+            return
+        if message.File is None:
+            if message.Signal is not None:
+                parse_signal(message.Signal.Name)
+            self._orders.put_nowait(message)
+        elif message.File.Fd != 0:
+            raise InvalidArgument(f"fd {message.File.Fd} unavailable to write")
+        else:
+            await self._input.put(message.File)
+
+    async def run(self, starting: Awaitable[HeldProgram], wanted: InitMessage) -> None:
+        """Start the program, pass its output on, and report its end."""
+        open_fds = {1, 2} & set(unpack_integers(wanted.Fds))
+        ended = ExitMessage()
+        try:
+            # At once: clients that join two programs by a pipe begin the second one before they
+            # read what the first one says, and hear nothing more until they read it.
+            await self._send(ExecMessage(self._name, Started=Empty()))
+            code = await self._follow(await starting, open_fds)
+            ended = _make_exit(code, f"exit code: {code}") if code else ended
+        except SampanError as error:
+            ended = _make_exit(UNKNOWN_EXIT, error.message)
+        except Exception as error:  # the client waits for an end, whatever has happened
+            log.exception("a client's program failed")
+            ended = _make_exit(UNKNOWN_EXIT, f"{type(error).__name__}: {error}")
+        finally:
+            self._over = True
+            while not self._input.empty():  # whoever waits to put more
+                self._input.get_nowait()
+        for number in sorted(open_fds):
+            await self._send(ExecMessage(self._name, File=FdMessage(number, EOF=True)))
+        await self._send(ExecMessage(self._name, Exit=ended))
+        await self._send(ExecMessage(self._name, Done=Empty()))
+
+    async def _follow(self, program: HeldProgram, open_fds: set[int]) -> int:
+        """Pass input, signals and output until the program ends; kill it when cancelled."""
+        helpers = [
+            asyncio.ensure_future(self._feed(program)),
+            asyncio.ensure_future(self._apply_orders(program)),
+        ]
+        code = None
+        try:
+            async for data, is_stderr in program.output():
+                number = 2 if is_stderr else 1
+                if number in open_fds:
+                    await self._send(ExecMessage(self._name, File=FdMessage(number, Data=data)))
+            code = await program.wait()
+        finally:
+            for helper in helpers:
+                helper.cancel()
+            await asyncio.wait(helpers)
+            if code is None:
+                await run_shielded(lambda: _kill(program), what="a program whose client has gone")
+        return code
+
+    async def _feed(self, program: HeldProgram) -> None:
+        while True:
+            message = await self._input.get()
+            if message.Data:
+                await program.write(message.Data)
+            if message.EOF:
+                program.close_input()
+                return
+
+    async def _apply_orders(self, program: HeldProgram) -> None:
+        while True:
+            order = await self._orders.get()
+            try:
+                if order.Resize is not None:
+                    await program.resize(order.Resize.Rows, order.Resize.Cols)
+                elif order.Signal is not None:
+                    await program.kill(parse_signal(order.Signal.Name))
+            except SampanError as error:  # it has just ended
+                log.debug("order for a program of a client: %s", error)
+
+
+async def _kill(program: HeldProgram) -> None:
+    with suppress(SampanError):  # it has just ended
+        await program.kill(signal.SIGKILL)
+
+
+def _make_exit(code: int, text: str) -> ExitMessage:
+    return ExitMessage(code, Status(Code.UNKNOWN, text))

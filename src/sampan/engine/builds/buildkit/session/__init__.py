@@ -1,0 +1,1 @@
+"""Calls to a client's session: files, secrets, agents, credentials and policies."""

@@ -1,0 +1,239 @@
+"""The files of a build, fetched from its client: Dockerfile, ignore file, context.
+
+The Dockerfile and the ignore file come first. The context comes when a step first needs it, and
+only the paths that the Dockerfile's COPY and ADD name; triggers of base images and sources with
+variables in them need all of it. What an ignore file excludes is never sent.
+"""
+
+from collections.abc import Mapping, Sequence
+
+from sampan.builder.dockerfile import instructions as kinds
+from sampan.builder.dockerfile.ignore import IgnoreRules
+from sampan.builder.dockerfile.run_mounts import MountKind
+from sampan.builder.dockerfile.stages import Dockerfile
+from sampan.builder.files.context import (
+    ContextFileMissing,
+    ContextPathForbidden,
+    ContextTree,
+    NotAFile,
+)
+from sampan.builder.files.context_copies import ContextCopy
+from sampan.builder.files.trees import FileTree
+from sampan.builder.files.virtual_trees import FlatTree
+from sampan.builder.named_contexts import is_same_name
+from sampan.engine.builds.buildkit.jobs import BuildJob
+from sampan.engine.builds.buildkit.session.filesync import fetch
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass, field
+
+IGNORE_FILE = ".dockerignore"
+
+
+class DockerfileMissing(InvalidArgument):
+    def __init__(self, name: str) -> None:
+        super().__init__(f"failed to read dockerfile: open {name}: no such file or directory")
+
+
+@dataclass(frozen=True, slots=True)
+class DockerfileText:
+    """`ignore` is the text of `<name>.dockerignore`, None when there is no such file."""
+
+    name: str
+    text: str
+    ignore: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class ClientFiles:
+    """Fetches files from the client for one job; they are removed when the job ends."""
+
+    job: BuildJob
+    sessions: Mapping[str, str]  # of directories that another session than the build's has
+    shared_keys: Mapping[str, str] = field(default_factory=dict)  # tell equal names apart
+
+    def _get_session(self, directory: str) -> str:
+        return self.sessions.get(directory) or self.job.call.session
+
+    async def _open_copy(self, directory: str) -> ContextCopy | None:
+        """Open the last copy of a directory; None if the client doesn't say whose it is."""
+        job, session = self.job, self._get_session(directory)
+        await job.sessions.get(session)
+        if not (shared_key := job.sessions.shared_key(session)):
+            return None
+        owner = (job.call.space, self.shared_keys.get(directory, ""), shared_key, directory)
+        copy = await job.builds.context_copies.open(owner, directory)
+        job.stack.callback(copy.close)
+        return copy
+
+    async def dockerfile(self, directory: str, name: str) -> DockerfileText:
+        """Fetch the Dockerfile and its own ignore file from a directory. Raises
+        DockerfileMissing.
+        """
+        own_ignore = f"{name}{IGNORE_FILE}"
+        lower = name.lower()
+        tree = await self._fetch(
+            f"[internal] load build definition from {name}",
+            "transferring dockerfile:",
+            directory,
+            only=list(dict.fromkeys((name, own_ignore, lower))),
+        )
+        for wanted in dict.fromkeys((name, lower)):
+            text = _find_text(tree, wanted)
+            if text is not None:
+                return DockerfileText(wanted, text, _find_text(tree, own_ignore))
+        raise DockerfileMissing(name)
+
+    async def ignore_rules(self, directory: str) -> str:
+        """Fetch the text of `.dockerignore`; return "" if there is none."""
+        tree = await self._fetch(
+            f"[internal] load {IGNORE_FILE}", "transferring context:", directory, only=[IGNORE_FILE]
+        )
+        return _find_text(tree, IGNORE_FILE) or ""
+
+    async def directory(
+        self,
+        title: str,
+        directory: str,
+        *,
+        only: Sequence[str] = (),
+        without: Sequence[str] = (),
+        within: Sequence[str] = (),
+    ) -> ContextTree:
+        """Fetch a directory, reusing its last copy; see transfer.fetch for the patterns."""
+        copy = await self._open_copy(directory)
+        return await self._fetch(
+            title, "transferring context:", directory, only, without, within=within, copy=copy
+        )
+
+    async def _fetch(
+        self,
+        title: str,
+        label: str,
+        directory: str,
+        only: Sequence[str] = (),
+        without: Sequence[str] = (),
+        *,
+        within: Sequence[str] = (),
+        copy: ContextCopy | None = None,
+    ) -> ContextTree:
+        vertex = self.job.call.vertices.begin(title)
+        size_bytes = 0
+
+        def on_progress(current: int) -> None:
+            nonlocal size_bytes
+            size_bytes = current
+            vertex.status(label, current=current, name="transferring")
+
+        with vertex:
+            caller = await self.job.sessions.get(self._get_session(directory))
+            tree = await fetch(
+                caller,
+                directory,
+                scratch=self.job.scratch,
+                on_progress=on_progress,
+                only=only,
+                without=without,
+                within=within,
+                copy=copy,
+            )
+            vertex.status(label, current=size_bytes, done=True, name="transferring")
+        return self.job.stack.enter_context(tree)
+
+
+class FetchedContext:
+    """A client's directory, fetched when a step first needs it (ops.source.BuildContext).
+
+    `only` are the paths that the Dockerfile names, None for all; `ignore` is None if the ignore
+    file has still to be fetched.
+    """
+
+    def __init__(
+        self, files: ClientFiles, directory: str, *, ignore: str | None, only: Sequence[str] | None
+    ) -> None:
+        self._files = files
+        self._directory = directory
+        self._ignore = ignore
+        self._only = only
+        self._trees: dict[bool, ContextTree] = {}
+
+    def narrow(self, only: Sequence[str] | None) -> None:
+        """Fetch only these paths, or all with None. Call it before the first fetch."""
+        self._only = only
+
+    async def tree(self, *, whole: bool) -> FileTree:
+        whole = whole or self._only is None
+        if not whole and not self._only:
+            return FlatTree()  # nothing is named, and no path at all would mean everything
+        if whole not in self._trees:
+            if self._ignore is None:
+                self._ignore = await self._files.ignore_rules(self._directory)
+            rules = IgnoreRules(self._ignore)
+            tree = await self._files.directory(
+                "[internal] load build context",
+                self._directory,
+                only=[] if whole else self._only or [],
+                without=list_ignore_patterns(self._ignore),
+            )
+            if rules and self._ignore not in tree.known:
+                # Links that lead to an excluded path bring it along.
+                tree.known[self._ignore] = tree.without(rules.excluded)
+            self._trees[whole] = tree.known[self._ignore] if rules else tree
+        return self._trees[whole]
+
+
+def list_ignore_patterns(text: str) -> list[str]:
+    """Return the lines of an ignore file without comments and blank lines."""
+    lines = (line.strip() for line in text.removeprefix("\ufeff").splitlines())
+    return [line for line in lines if line and not line.startswith("#")]
+
+
+def list_named_paths(file: Dockerfile, name: str = "") -> list[str] | None:
+    """Return the paths that instructions read from the context, or from the context `name`.
+
+    Return None if all of it is needed, or if variables hide the paths.
+    """
+    found: dict[str, None] = {}
+    for stage in file.stages:
+        for step in stage.instructions:
+            for source in _list_sources(step, name):
+                path = source.lstrip("/")
+                path = _cut_at_any_depth(path.removeprefix("./").replace("/./", "/"))
+                if "$" in path or path.strip("./") == "" or ".." in path.split("/"):
+                    return None
+                found[path] = None
+    return list(found)
+
+
+def _cut_at_any_depth(path: str) -> str:
+    """Return the path up to its first `**`, which clients would take for one folder's name."""
+    parts = path.split("/")
+    found = next((at for at, part in enumerate(parts) if "**" in part), len(parts))
+    return "/".join(parts[:found])
+
+
+def _is_from(source_name: str, name: str) -> bool:
+    """Return whether `--from=source_name` means the context `name`; "" is the main one."""
+    return is_same_name(source_name, name) if name and source_name else source_name == name
+
+
+def _list_sources(step: kinds.Instruction, name: str) -> list[str]:
+    """Return the paths, as written, that an instruction reads from the context `name`."""
+    if isinstance(step, kinds.CopyInstruction) and _is_from(step.from_stage, name):
+        inline = {heredoc.word for heredoc in step.heredocs}
+        return [one for one in step.sources if one not in inline and "://" not in one]
+    if isinstance(step, kinds.RunInstruction):
+        return [
+            mount.source
+            for mount in step.mounts
+            if _is_from(mount.source_name, name)
+            and (mount.kind in {MountKind.BIND, MountKind.CACHE} or "$" in mount.kind)
+            and (mount.source_name or mount.kind != MountKind.CACHE)
+        ]
+    return []
+
+
+def _find_text(tree: ContextTree, name: str) -> str | None:
+    try:
+        return tree.read_text(name)
+    except (ContextFileMissing, ContextPathForbidden, NotAFile):
+        return None

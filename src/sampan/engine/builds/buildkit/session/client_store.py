@@ -1,0 +1,102 @@
+"""Blobs in a directory of a build's client, which its session lends as a content store.
+
+Clients keep build caches (`type=local`) and OCI layouts so: we hand blobs over, and they write the
+index of the directory themselves, from what the build answers.
+"""
+
+from collections.abc import AsyncIterator
+from contextlib import suppress
+
+from sampan.engine.builds.buildkit.session.sessions import ClientSessions
+from sampan.engine.builds.cache_store import BlobStore, StoreOf
+from sampan.errors import DataLoss, Unsupported
+from sampan.oci.digest import Digest
+from sampan.rpc.calls import CallFailed, GrpcCaller
+from sampan.wire.buildkit.common import Code
+from sampan.wire.buildkit.content import (
+    CACHE_STORE,
+    READ,
+    STORE_HEADER,
+    WRITE,
+    ReadContentRequest,
+    ReadContentResponse,
+    WriteAction,
+    WriteContentRequest,
+)
+from sampan.wire.buildkit.protobuf import decode, encode
+
+CHUNK_BYTES = 1 << 20
+
+
+class ClientStore:
+    """See cache_store.BlobStore."""
+
+    def __init__(self, caller: GrpcCaller, name: str) -> None:
+        self._caller = caller
+        self._headers = [(STORE_HEADER, name)]
+
+    async def pieces(self, digest: Digest) -> AsyncIterator[bytes]:
+        """Yield a blob's content. Raises CallFailed with the client's words."""
+        async with self._caller.call(READ, self._headers) as exchange:
+            await exchange.send(encode(ReadContentRequest(digest)))
+            await exchange.finish()
+            while (message := await exchange.receive()) is not None:
+                yield decode(ReadContentResponse, message).data
+
+    async def write(self, digest: Digest, size_bytes: int, data: AsyncIterator[bytes]) -> None:
+        """Send a blob, unless the client has it already. Raises CallFailed, DataLoss."""
+        with suppress(_Exists):
+            await self._write(digest, size_bytes, data)
+
+    async def _write(self, digest: Digest, size_bytes: int, data: AsyncIterator[bytes]) -> None:
+        offset = 0
+        try:
+            async with self._caller.call(WRITE, self._headers) as exchange:
+                async for piece in data:
+                    for start in range(0, len(piece), CHUNK_BYTES):
+                        part = piece[start : start + CHUNK_BYTES]
+                        request = WriteContentRequest(
+                            action=WriteAction.WRITE,
+                            ref=digest,
+                            total=size_bytes,
+                            expected=digest,
+                            offset=offset,
+                            data=part,
+                        )
+                        await exchange.send(encode(request))
+                        await exchange.receive()
+                        offset += len(part)
+                end = WriteContentRequest(
+                    action=WriteAction.COMMIT,
+                    ref=digest,
+                    total=size_bytes,
+                    expected=digest,
+                    offset=offset,
+                )
+                await exchange.send(encode(end))
+                await exchange.finish()
+                while await exchange.receive() is not None:
+                    pass
+        except CallFailed as error:
+            if error.status.code == Code.ALREADY_EXISTS:
+                raise _Exists from error
+            raise
+        if offset != size_bytes:
+            raise DataLoss(f"{digest} has {offset} bytes instead of {size_bytes}")
+
+
+class _Exists(Exception):
+    pass
+
+
+def make_store_finder(sessions: ClientSessions, session: str) -> StoreOf:
+    """Return a function that opens the client's cache directories, or raises Unsupported."""
+
+    async def find(path: str) -> BlobStore:
+        caller = await sessions.get(session) if session else None
+        if caller is None or not caller.supports(WRITE):
+            text = "build caches of type local need a client that lends the directory"
+            raise Unsupported(text, hint="upgrade the client")
+        return ClientStore(caller, f"{CACHE_STORE}{path}")
+
+    return find

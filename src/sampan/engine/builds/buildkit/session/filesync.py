@@ -1,0 +1,78 @@
+"""Fetching files from a build's client: FileSync/DiffCopy of its session.
+
+What to send is said in the call's headers: the directory's name, patterns to leave out, and paths
+(links in them are followed by the client) or patterns to which the transfer is narrowed. See
+rpc/filesync.py for what goes over the call. Owners are not taken: a context's files are root's.
+"""
+
+from collections.abc import Sequence
+from pathlib import Path
+from urllib.parse import quote_plus
+
+import msgspec
+
+from sampan.builder.files.context import ContextTree
+from sampan.builder.files.context_copies import ContextCopy
+from sampan.builder.files.incoming import IncomingContext
+from sampan.errors import Unsupported
+from sampan.rpc.calls import GrpcCaller, Metadata
+from sampan.rpc.filesync import FileReceiver, OnProgress
+from sampan.wire.buildkit.session import (
+    DIRECTORY_HEADER,
+    EXCLUDE_HEADER,
+    FILES_IN,
+    FOLLOW_HEADER,
+    INCLUDE_HEADER,
+)
+
+
+async def fetch(
+    caller: GrpcCaller,
+    directory: str,
+    *,
+    scratch: Path,
+    on_progress: OnProgress,
+    only: Sequence[str] = (),
+    without: Sequence[str] = (),
+    within: Sequence[str] = (),
+    copy: ContextCopy | None = None,
+) -> ContextTree:
+    """Fetch the client's directory of that name; contents that `copy` has aren't sent again.
+
+    `only` are paths, `within` and `without` patterns. Raises CallFailed, SenderFailed.
+    """
+    if not caller.supports(FILES_IN):
+        raise Unsupported("the client's session doesn't offer its files")
+    headers = [
+        (DIRECTORY_HEADER, directory),
+        *_make_headers(EXCLUDE_HEADER, without),
+        *_make_headers(FOLLOW_HEADER, only),
+        *_make_headers(INCLUDE_HEADER, within),
+    ]
+    arrivals = IncomingContext(scratch, copy)
+    try:
+        async with caller.call(FILES_IN, headers) as exchange:
+            await FileReceiver(exchange, arrivals, on_progress).run()
+            await exchange.finish()
+            while await exchange.receive() is not None:
+                pass
+        if copy is None:
+            return arrivals.tree()
+        selection = msgspec.json.encode((sorted(only), list(without), list(within))).decode()
+        await copy.keep(selection, arrivals.found)
+        tree = copy.trees.get(selection)
+        if tree is None:
+            tree = arrivals.tree()
+            if None not in arrivals.found.values():
+                copy.trees[selection] = tree
+        return tree
+    except BaseException:
+        arrivals.close()
+        raise
+
+
+def _make_headers(name: str, values: Sequence[str]) -> Metadata:
+    """Return a header for each value; all are escaped if one isn't ASCII."""
+    if all(value.isascii() for value in values):
+        return [(name, value) for value in values]
+    return [(name, quote_plus(value)) for value in values] + [(f"{name}-encoded", "1")]

@@ -1,0 +1,131 @@
+"""The client's policy about sources, asked over its session; see source_policy.SourcePolicy.
+
+we: the source                        it: allowed | denied, because ... | take this one instead
+                                          | what is its digest?
+we: the source with its digest        it: ...
+"""
+
+from collections.abc import Awaitable, Callable
+
+from sampan.builder.git_url import GitUrl
+from sampan.engine.builds.source_policy import ImageFacts, SourceDenied
+from sampan.errors import Unsupported
+from sampan.lib.dataclass import replace
+from sampan.oci.platform import Platform, host_platform
+from sampan.oci.reference import Reference, parse_reference
+from sampan.rpc.calls import GrpcCaller, ask
+from sampan.wire.buildkit.common import PlatformMessage, SourceOp
+from sampan.wire.buildkit.policy import (
+    CHECK,
+    GitMeta,
+    HttpMeta,
+    ImageMeta,
+    MetaWish,
+    PolicyAction,
+    PolicyReply,
+    PolicyRequest,
+    SourceMeta,
+)
+from sampan.wire.buildkit.protobuf import decode, encode
+
+_IMAGE = "docker-image://"
+_FULL_URL = "git.fullurl"
+_MOST_QUESTIONS = 10  # as BuildKit: a policy that goes on asking has gone wrong
+
+Learn = Callable[[], Awaitable[SourceMeta]]
+
+
+class PolicyWantsMore(Unsupported):
+    def __init__(self, source: str, what: str) -> None:
+        super().__init__(
+            f"the policy asks for {what} of {source}, which this engine can't give",
+            hint="--policy disabled=true builds without policies",
+        )
+
+
+class SessionPolicy:
+    def __init__(self, caller: Callable[[], Awaitable[GrpcCaller]]) -> None:
+        self._caller = caller
+
+    async def check_image(
+        self,
+        name: Reference,
+        platform: Platform | None,
+        learn: Callable[[], Awaitable[ImageFacts]],
+    ) -> Reference:
+        wanted = platform or host_platform()
+        told = PlatformMessage(wanted.architecture, wanted.os, wanted.variant)
+
+        async def find() -> SourceMeta:
+            facts = await learn()
+            return SourceMeta(Image=ImageMeta(facts.digest, facts.config))
+
+        source = SourceOp(f"{_IMAGE}{name}")
+        other = await self._check(source, told, find)
+        if other is None:
+            return name
+        if not other.identifier.startswith(_IMAGE):
+            raise PolicyWantsMore(source.identifier, f"{other.identifier} instead")
+        return parse_reference(other.identifier.removeprefix(_IMAGE))
+
+    async def check_directory(self, name: str) -> None:
+        """Ask the policy about one of the client's directories. Raises SourceDenied."""
+
+        async def find() -> SourceMeta:
+            return SourceMeta()
+
+        await self._check_fixed(SourceOp(f"local://{name}"), find)
+
+    async def check_file(self, url: str, learn: Callable[[], Awaitable[str]]) -> None:
+        async def find() -> SourceMeta:
+            return SourceMeta(HTTP=HttpMeta(await learn()))
+
+        await self._check_fixed(SourceOp(url), find)
+
+    async def check_repository(self, url: GitUrl, learn: Callable[[], Awaitable[str]]) -> None:
+        async def find() -> SourceMeta:
+            return SourceMeta(Git=GitMeta(await learn(), url.ref))
+
+        place = url.remote.rpartition("://")[2]
+        fragment = f"{url.ref}:{url.subdir}" if url.subdir else url.ref
+        identifier = f"git://{place}#{fragment}" if fragment else f"git://{place}"
+        await self._check_fixed(SourceOp(identifier, {_FULL_URL: url.remote}), find)
+
+    async def _check_fixed(self, source: SourceOp, learn: Learn) -> None:
+        """Ask the policy about a source that it can't replace by another."""
+        other = await self._check(source, None, learn)
+        if other is not None and other.identifier != source.identifier:
+            raise PolicyWantsMore(source.identifier, f"{other.identifier} instead")
+
+    async def _check(
+        self, source: SourceOp, platform: PlatformMessage | None, learn: Learn
+    ) -> SourceOp | None:
+        """Ask the policy until it decides; return the source to take instead, or None."""
+        caller = await self._caller()
+        meta = SourceMeta(Source=source)
+        for _ in range(_MOST_QUESTIONS):
+            answer = await ask(caller, CHECK, encode(PolicyRequest(platform, meta)))
+            reply = decode(PolicyReply, answer)
+            if reply.request is None:
+                break
+            _check_wish(source.identifier, reply.request)
+            meta = replace(await learn(), Source=source)
+        else:
+            raise PolicyWantsMore(source.identifier, "more and more")
+        decision = reply.decision
+        if decision is not None and decision.action == PolicyAction.CONVERT:
+            return decision.update
+        if decision is None or decision.action != PolicyAction.ALLOW:
+            reasons = [one.message for one in decision.denyMessages] if decision else []
+            raise SourceDenied(source.identifier, reasons)
+        return None
+
+
+def _check_wish(source: str, wish: MetaWish) -> None:
+    """Raise PolicyWantsMore if the policy asks for facts that this engine can't find."""
+    if wish.Image is not None and (wish.Image.AttestationChain or wish.Image.ResolveAttestations):
+        raise PolicyWantsMore(source, "signatures and attestations")
+    if wish.Git is not None and wish.Git.ReturnObject:
+        raise PolicyWantsMore(source, "signed commits")
+    if wish.HTTP is not None and wish.HTTP.ChecksumRequest is not None:
+        raise PolicyWantsMore(source, "a signature")

@@ -1,0 +1,71 @@
+"""The sessions of building clients, by id.
+
+The client opens POST /session and becomes the gRPC server of that connection; a build names the
+session and the engine calls back. The two arrive on different connections, in any order, so that
+`get` waits a little. Sessions live as long as their connections.
+"""
+
+import asyncio
+
+from sampan.errors import InvalidArgument, NotFound
+from sampan.rpc.calls import GrpcCaller
+
+WAIT_S = 10.0
+
+
+class NoSession(NotFound):
+    def __init__(self, identifier: str) -> None:
+        super().__init__(f"no active session for {identifier}")
+
+
+class SessionTaken(InvalidArgument):
+    def __init__(self, identifier: str) -> None:
+        super().__init__(f"session {identifier} already exists")
+
+
+class ClientSessions:
+    """The open sessions, in memory."""
+
+    def __init__(self) -> None:
+        self._callers: dict[str, GrpcCaller] = {}
+        self._shared_keys: dict[str, str] = {}
+        self._changed = asyncio.Condition()
+
+    def check_free(self, identifier: str) -> None:
+        """Check that a new session can have this id. Raises InvalidArgument, SessionTaken."""
+        if not identifier:
+            raise InvalidArgument("a session needs an id")
+        if identifier in self._callers:
+            raise SessionTaken(identifier)
+
+    async def add(self, identifier: str, caller: GrpcCaller, shared_key: str = "") -> None:
+        """Register a session. Clients give equal `shared_key`s to sessions with the same
+        directories.
+        """
+        self.check_free(identifier)
+        async with self._changed:
+            self._shared_keys[identifier] = shared_key
+            self._callers[identifier] = caller
+            self._changed.notify_all()
+
+    def remove(self, identifier: str) -> None:
+        self._callers.pop(identifier, None)
+        self._shared_keys.pop(identifier, None)
+
+    def shared_key(self, identifier: str) -> str:
+        return self._shared_keys.get(_strip_prefix(identifier), "")
+
+    async def get(self, identifier: str) -> GrpcCaller:
+        """Return a session; wait a moment for one that is about to come. Raises NoSession."""
+        identifier = _strip_prefix(identifier)
+        try:
+            async with asyncio.timeout(WAIT_S), self._changed:
+                await self._changed.wait_for(lambda: identifier in self._callers)
+        except TimeoutError:
+            raise NoSession(identifier) from None
+        return self._callers[identifier]
+
+
+def _strip_prefix(identifier: str) -> str:
+    """Remove the prefix by which clients tell the uses of one session apart."""
+    return identifier.rpartition(":")[2]

@@ -1,0 +1,46 @@
+"""Device nodes of privileged build steps: those that BuildKit gives them, not all of the machine.
+
+They are made whether the machine has nodes of that name or not: loop devices appear when somebody
+asks loop-control for one.
+"""
+
+import fcntl
+import os
+from contextlib import suppress
+
+from sampan.runtime.spec.devices import Device
+
+_MISC = (
+    ("/dev/kmsg", 1, 11),
+    ("/dev/cuse", 10, 203),
+    ("/dev/fuse", 10, 229),
+    ("/dev/kvm", 10, 232),
+    ("/dev/net/tun", 10, 200),
+    ("/dev/loop-control", 10, 237),
+)
+_LOOP_MAJOR = 7
+_SPARE_LOOPS = 8  # from the first free one on
+_LOOP_CTL_GET_FREE = 0x4C82  # linux/loop.h
+
+
+def list_insecure_devices() -> tuple[Device, ...]:
+    """Return the nodes for a privileged step, with loop devices up to a few free ones."""
+    loops = range(_find_free_loop() + _SPARE_LOOPS)
+    return (
+        *(_make_node(path, "c", major, minor) for path, major, minor in _MISC),
+        *(_make_node(f"/dev/loop{number}", "b", _LOOP_MAJOR, number) for number in loops),
+    )
+
+
+def _make_node(path: str, kind: str, major: int, minor: int) -> Device:
+    return Device(path=path, kind=kind, major=major, minor=minor, mode=0o666, uid=0, gid=0)
+
+
+def _find_free_loop() -> int:
+    with suppress(OSError):  # no loop devices here
+        control = os.open("/dev/loop-control", os.O_RDWR | os.O_CLOEXEC)
+        try:
+            return fcntl.ioctl(control, _LOOP_CTL_GET_FREE)
+        finally:
+            os.close(control)
+    return 0

@@ -1,0 +1,222 @@
+"""Containers for several programs, each with its own streams (executor.HeldContainer).
+
+    <exec root>/build/tasks/<id>/    the folder of its monitor, see runtime/monitor/main.py
+
+The first program is a task, as in ordinary containers, so that terminals, streams and exit codes
+are a monitor's business; the others are execs in it. The monitor outlives a killed daemon:
+`end_left` ends what it holds at the next start.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from typing import Any, Protocol
+
+from sampan.builder.executor import ExecStep, HeldProgram
+from sampan.errors import Cancelled, Conflict
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass, replace
+from sampan.lib.ids import random_id
+from sampan.runtime.exec_task import LARGEST_EXTENT
+from sampan.runtime.monitor.control import MonitorGone
+from sampan.runtime.runtimes import OciRuntime
+from sampan.runtime.streams import TaskStream
+from sampan.runtime.task import ContainerTask
+from sampan.runtime.task_spec import ContainerTaskSpec, ExecSpec
+from sampan.runtime.tasks import TaskService
+from sampan.wire.stdcopy import Demultiplexer, Stream
+
+_CANCELLED = "context canceled"  # BuildKit's word for what is released
+
+
+class ContainerEnded(Conflict):
+    def __init__(self) -> None:
+        super().__init__("the container's first program has ended")
+
+
+class StepBundleWriter(Protocol):
+    """Writes the runtime's files for a container. Both methods block."""
+
+    def write(self, step: ExecStep) -> Path:
+        """Write the bundle anew, and return its folder."""
+        ...
+
+    def describe_process(self, step: ExecStep) -> dict[str, Any]:
+        """Return OCI's process object for one more program."""
+        ...
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class HeldTasks:
+    """`root` is <exec root>/build/tasks."""
+
+    tasks: TaskService
+    runtime: OciRuntime
+    workers: Workers
+    root: Path
+
+    def spec(self, identifier: str, bundle: Path, **more: Any) -> ContainerTaskSpec:
+        """Return a task's spec; `more` are further fields of it."""
+        return ContainerTaskSpec(
+            id=identifier,
+            bundle=bundle,
+            state_dir=self.root / identifier,
+            runtime_path=self.runtime.path,
+            runtime_args=self.runtime.args,
+            **more,
+        )
+
+    async def end_left(self) -> None:
+        """End the containers that a dead daemon left. Call it at start."""
+        for folder in list(self.root.iterdir()) if self.root.exists() else ():
+            spec = self.spec(folder.name, folder / "bundle")
+            found = await self.tasks.adopt(folder.name, spec)
+            if isinstance(found, ContainerTask):
+                await found.end()
+            else:
+                await self.tasks.discard(spec)
+
+
+class MonitoredContainer:
+    """See executor.HeldContainer. `step` has the settings that its programs share."""
+
+    def __init__(
+        self, held: HeldTasks, bundles: StepBundleWriter, step: ExecStep, cgroup: str
+    ) -> None:
+        self._held = held
+        self._bundles = bundles
+        self._step = step
+        self._cgroup = cgroup
+        self._task: ContainerTask | None = None
+        self._ended = self._closed = False
+        self._lock = asyncio.Lock()
+
+    async def start(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
+        step = replace(
+            self._step,
+            argv=step.argv,
+            env=step.env,
+            cwd=step.cwd,
+            user=step.user,
+            own=step.own,
+            terminal=step.terminal,
+        )
+        async with self._lock:
+            if self._closed:
+                raise Cancelled(_CANCELLED)
+            if self._ended:
+                raise ContainerEnded
+            if self._task is None:
+                return await self._begin(step, stdin=stdin)
+        return await self._join(self._task, step, stdin=stdin)
+
+    async def _begin(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
+        """Start the container's first program, as a task."""
+        bundle = await self._held.workers.run(self._bundles.write, step)
+        spec = self._held.spec(
+            step.id,
+            bundle,
+            terminal=step.terminal,
+            open_stdin=stdin,
+            stdin_once=True,
+            cgroup_path=self._cgroup,
+        )
+        task = await self._held.tasks.create(spec)
+        try:
+            stream = await task.attach(stdin=stdin, stdout=True, stderr=True)
+            await task.launch()
+        except BaseException:
+            await run_shielded(task.end, what="a container that didn't start")
+            raise
+        self._task = task
+
+        async def wait() -> int:
+            code = (await task.wait()).code
+            self._ended = True
+            return code
+
+        return _Program(stream, task, self._guard_wait(wait), terminal=step.terminal)
+
+    def _guard_wait(self, wait: Callable[[], Awaitable[int]]) -> Callable[[], Awaitable[int]]:
+        """Wrap `wait` so that it raises Cancelled if the container was closed meanwhile."""
+
+        async def wait_for_it() -> int:
+            code = await wait()
+            if self._closed:
+                raise Cancelled(_CANCELLED)
+            return code
+
+        return wait_for_it
+
+    async def _join(self, task: ContainerTask, step: ExecStep, *, stdin: bool) -> HeldProgram:
+        """Start a further program, as an exec."""
+        process = await self._held.workers.run(self._bundles.describe_process, step)
+        spec = ExecSpec(
+            id=random_id(),
+            process=process,
+            terminal=step.terminal,
+            stdin=stdin,
+            terminal_owner=process["user"]["uid"] if step.terminal else None,
+        )
+        try:
+            exec_task = await task.exec(spec)
+        except (MonitorGone, FileNotFoundError):
+            raise ContainerEnded from None
+        wait = self._guard_wait(exec_task.wait)
+        return _Program(exec_task.stream, exec_task, wait, terminal=step.terminal)
+
+    async def close(self) -> None:
+        self._ended = self._closed = True
+        async with self._lock:  # a program may be about to begin
+            task, self._task = self._task, None
+            if task is not None:
+                await task.end()
+
+
+class _Handle(Protocol):
+    """The common part of a task and an exec."""
+
+    async def resize(self, rows: int, columns: int) -> None: ...
+    async def kill(self, number: int) -> None: ...
+
+
+class _Program:
+    """See executor.HeldProgram."""
+
+    def __init__(
+        self,
+        stream: TaskStream,
+        handle: _Handle,
+        wait: Callable[[], Awaitable[int]],
+        *,
+        terminal: bool,
+    ) -> None:
+        self._stream = stream
+        self._handle = handle
+        self._wait = wait
+        self._frames = None if terminal else Demultiplexer()
+
+    async def output(self) -> AsyncIterator[tuple[bytes, bool]]:
+        while data := await self._stream.read():
+            if self._frames is None:
+                yield data, False
+                continue
+            for stream, payload in self._frames.feed(data):
+                yield payload, stream is Stream.STDERR
+        await self._stream.aclose()
+
+    async def write(self, data: bytes) -> None:
+        await self._stream.write(data)
+
+    def close_input(self) -> None:
+        self._stream.close_stdin()
+
+    async def resize(self, rows: int, columns: int) -> None:
+        await self._handle.resize(min(rows, LARGEST_EXTENT), min(columns, LARGEST_EXTENT))
+
+    async def kill(self, number: int) -> None:
+        await self._handle.kill(number)
+
+    async def wait(self) -> int:
+        return await self._wait()

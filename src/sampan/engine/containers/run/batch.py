@@ -1,0 +1,177 @@
+"""Several containers made and started at one request, as a project has them.
+
+    plan all -> make them, some together -> start each once those it comes after have started
+
+Nothing is made before every one of them could be planned: what can be known wrong is refused as a
+whole. Then making and starting overlap. Containers that are made together share what waits for a
+disk; when that fails, each is made alone and has its own failure. What is left after a failure is
+what a client would leave that makes all and then starts all: nothing more is started, and if it was
+a start that failed, the others are still made.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
+
+from sampan.engine.containers.create.create import (
+    CreatedContainer,
+    Creator,
+    FoundImages,
+    PlannedContainer,
+)
+from sampan.engine.containers.registry import ContainerNameTaken, ContainerRegistry
+from sampan.engine.containers.run.start import ContainerStarter
+from sampan.errors import InvalidArgument, NotModified
+from sampan.lib.concurrency.tasks import TaskGroup
+from sampan.lib.dataclass import dataclass, replace
+from sampan.lib.ids import ContainerId
+from sampan.wire.containers import CreateRequest
+
+MADE_TOGETHER = 16  # at most; the first ones are fewer, so that starts begin early
+STARTED_AT_ONCE = 64  # the network lets them through one by one in any case
+
+
+@dataclass(frozen=True, slots=True)
+class RequestedContainer:
+    """One container of a request; `after` names the others that must be started before it."""
+
+    name: str
+    request: CreateRequest
+    platform: str = ""
+    after: frozenset[str] = frozenset()
+    warnings: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class BringUpEvent:
+    """An event of the container `name`: it was made (`created`), failed, or else was started."""
+
+    name: str
+    created: CreatedContainer | None = None
+    failure: Exception | None = None
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class BatchStarter:
+    registry: ContainerRegistry
+    creator: Creator
+    starter: ContainerStarter
+
+    async def bring_up(
+        self, wanted: Sequence[RequestedContainer]
+    ) -> AsyncIterator[Sequence[BringUpEvent]]:
+        """Make and start the containers, yielding events as they happen.
+
+        Raises NameTaken and the errors of planning. If the reader leaves, the steps underway are
+        finished or undone.
+        """
+        _check_order(wanted)
+        images: FoundImages = {}
+        planned = [await self._plan(one, images) for one in wanted]
+        news: asyncio.Queue[BringUpEvent | None] = asyncio.Queue()
+        run = _Run(self.creator, self.starter, wanted, news)
+        work = asyncio.ensure_future(run.bring_up(planned))
+        work.add_done_callback(lambda _: news.put_nowait(None))
+        try:
+            ended = False
+            while not ended:
+                told = [await news.get()]
+                while not news.empty():
+                    told.append(news.get_nowait())
+                ended = None in told
+                if happened := [one for one in told if one is not None]:
+                    yield happened
+            await work
+        finally:
+            work.cancel()
+            await asyncio.gather(work, return_exceptions=True)
+
+    async def _plan(self, wanted: RequestedContainer, images: FoundImages) -> PlannedContainer:
+        holder = self.registry.find(wanted.name)
+        if holder is not None and holder.name == wanted.name:
+            raise ContainerNameTaken(wanted.name, holder.id)
+        return await self.creator.plan(
+            wanted.request, name=wanted.name, platform=wanted.platform or None, images=images
+        )
+
+
+class _Run:
+    """One request. `_started` has an event for each name: set when it runs, or never will."""
+
+    def __init__(
+        self,
+        creator: Creator,
+        starter: ContainerStarter,
+        wanted: Sequence[RequestedContainer],
+        news: "asyncio.Queue[BringUpEvent | None]",
+    ) -> None:
+        self._creator = creator
+        self._starter = starter
+        self._wanted = wanted
+        self._news = news
+        self._starting = asyncio.Semaphore(STARTED_AT_ONCE)
+        self._started = {one.name: asyncio.Event() for one in wanted}
+        self._makes = self._starts = True  # until something has failed
+
+    async def bring_up(self, planned: Sequence[PlannedContainer]) -> None:
+        made = 0
+        async with TaskGroup() as starts:
+            while made < len(planned) and self._makes:
+                end = made + min(max(made, 2), MADE_TOGETHER)
+                await self._make(self._wanted[made:end], planned[made:end], starts)
+                made = end
+
+    async def _make(
+        self,
+        wanted: Sequence[RequestedContainer],
+        planned: Sequence[PlannedContainer],
+        starts: TaskGroup,
+    ) -> None:
+        try:
+            created = await self._creator.make_all(planned)
+        except Exception as error:  # noqa: BLE001 - told to the client
+            if len(planned) > 1:  # whose is it?
+                for one, plan in zip(wanted, planned, strict=True):
+                    if self._makes:
+                        await self._make([one], [plan], starts)
+                return
+            self._makes = False
+            self._fail(wanted[0], error)
+            return
+        for one, new in zip(wanted, created, strict=True):
+            told = replace(new, warnings=[*new.warnings, *one.warnings])
+            self._news.put_nowait(BringUpEvent(one.name, created=told))
+            starts.create_task(self._follow(one, new.id))
+
+    def _fail(self, wanted: RequestedContainer, error: Exception) -> None:
+        """Report a failure and stop all further starts."""
+        self._starts = False
+        self._news.put_nowait(BringUpEvent(wanted.name, failure=error))
+        for started in self._started.values():
+            started.set()
+
+    async def _follow(self, wanted: RequestedContainer, identifier: ContainerId) -> None:
+        for name in wanted.after:
+            await self._started[name].wait()
+        async with self._starting:
+            if not self._starts:
+                return
+            try:
+                with suppress(NotModified):  # somebody else was quicker
+                    await self._starter.start(identifier)
+            except Exception as error:  # noqa: BLE001 - told to the client
+                self._fail(wanted, error)
+                return
+        self._news.put_nowait(BringUpEvent(wanted.name))
+        self._started[wanted.name].set()
+
+
+def _check_order(wanted: Sequence[RequestedContainer]) -> None:
+    """Refuse repeated names, and containers that wait for one that isn't listed before them."""
+    seen: set[str] = set()
+    for one in wanted:
+        if one.name in seen:
+            raise InvalidArgument(f"the container name {one.name} is there twice")
+        if missing := one.after - seen:
+            raise InvalidArgument(f"{one.name} comes after {min(missing)}, which isn't before it")
+        seen.add(one.name)

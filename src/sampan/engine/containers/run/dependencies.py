@@ -1,0 +1,90 @@
+"""Dependencies between containers: owners of shared namespaces, and targets of links. Pure.
+
+A name may belong to nobody yet, and two containers may need each other.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Sequence
+
+from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.record import Container
+from sampan.lib.ids import ContainerId
+from sampan.network.model import BRIDGE
+
+Find = Callable[[str], Container | None]
+_COMPOSE = "com.docker.compose."  # labels
+
+
+def list_owners(container: Container, find: Find) -> Iterator[Container]:
+    """Yield the existing containers whose namespaces this one shares or that it links to."""
+    host = container.host
+    names = [parse_container_mode(mode) for mode in (host.NetworkMode, host.IpcMode, host.PidMode)]
+    if BRIDGE in container.networks:
+        names += [link.container_id for link in container.links]
+    for name in names:
+        if name and (owner := find(name)) is not None:
+            yield owner
+
+
+def find_network_owner(container: Container, find: Find) -> Container | None:
+    """Return the container whose network this one has: itself, or the last of a chain of
+    `--network container:`. None if one of the chain doesn't exist."""
+    owner: Container | None = container
+    seen: set[ContainerId] = set()
+    while owner and owner.id not in seen and (name := parse_container_mode(owner.host.NetworkMode)):
+        seen.add(owner.id)
+        owner = find(name)
+    return owner
+
+
+def needs(container: Container, other: ContainerId, find: Find) -> bool:
+    """Return whether the container can't run without `other`, directly or through others."""
+    seen: set[ContainerId] = set()
+    pending = [container]
+    while pending:
+        for owner in list_owners(pending.pop(), find):
+            if owner.id == other:
+                return True
+            if owner.id not in seen:
+                seen.add(owner.id)
+                pending.append(owner)
+    return False
+
+
+def list_missing_owners(container: Container, find: Find) -> Collection[Container]:
+    """Return the containers that this one must wait for: stopped, and not dependent on it."""
+    found = {
+        owner.id: owner
+        for owner in list_owners(container, find)
+        if not owner.state.pid and owner.id != container.id and not needs(owner, container.id, find)
+    }
+    return found.values()
+
+
+def map_dependencies(
+    containers: Sequence[Container], find: Find
+) -> dict[ContainerId, set[ContainerId]]:
+    """Map each container to those that it uses, by namespaces, links or Compose's `depends_on`."""
+    services: defaultdict[tuple[str, str], set[ContainerId]] = defaultdict(set)
+    for one in containers:
+        if name := one.labels.get(f"{_COMPOSE}service"):
+            services[one.labels.get(f"{_COMPOSE}project", ""), name].add(one.id)
+    uses: dict[ContainerId, set[ContainerId]] = {}
+    for one in containers:
+        project = one.labels.get(f"{_COMPOSE}project", "")
+        entries = one.labels.get(f"{_COMPOSE}depends_on", "").split(",")
+        named = (services[project, entry.partition(":")[0]] for entry in entries)
+        uses[one.id] = {owner.id for owner in list_owners(one, find)}.union(*named) - {one.id}
+    return uses
+
+
+def group_to_stop(containers: Sequence[Container], find: Find) -> Iterator[Sequence[Container]]:
+    """Yield groups of containers, users before the containers they use; a cycle is one group."""
+    uses = map_dependencies(containers, find)
+    left = {one.id: one for one in containers}
+    while left:
+        used = set[ContainerId]().union(*(uses[identifier] for identifier in left))
+        group = [one for one in left.values() if one.id not in used] or list(left.values())
+        yield group
+        for one in group:
+            del left[one.id]

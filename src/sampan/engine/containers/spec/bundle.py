@@ -1,0 +1,238 @@
+"""Writes a run's files: the container's /etc files and the OCI runtime's config.json.
+
+The input of the pure spec builder is gathered here: the user in the container's own passwd,
+namespaces of other containers, links, devices, the seccomp profile. The bundle lies in the task's
+folder and is removed with it.
+"""
+
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from sampan.engine.containers.create import links, workdir
+from sampan.engine.containers.create.ports import list_exposed
+from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.paths import ContainerPaths
+from sampan.engine.containers.record import Container, Health
+from sampan.engine.containers.registry import ContainerRegistry
+from sampan.engine.containers.run.dependencies import find_network_owner
+from sampan.engine.containers.run.health_rules import make_probe
+from sampan.engine.containers.run.networking import Networking
+from sampan.engine.containers.run.run_resources import Acquired
+from sampan.engine.containers.spec import environment, etc_files
+from sampan.engine.containers.spec import mounts as spec_mounts
+from sampan.engine.containers.spec.etc_files import EtcFacts, EtcFiles, find_etc_paths
+from sampan.engine.containers.spec.flat_binds import with_mounts_below
+from sampan.engine.containers.spec.namespaces import Namespaces, RunNamespaces
+from sampan.engine.containers.spec.seccomp_choice import SeccompChoice
+from sampan.engine.containers.spec.shifted_volumes import ShiftedVolumes
+from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
+from sampan.errors import Conflict, NotFound
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass, replace
+from sampan.linux.file_owner import act_as
+from sampan.network.model import BRIDGE
+from sampan.runtime.monitor import files as smallfiles
+from sampan.runtime.placeholders import create_placeholders
+from sampan.runtime.spec import apparmor, devices, security_options
+from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.spec_builder import SpecInput, SpecMount, build_spec, list_capabilities
+from sampan.runtime.spec.users import resolve_user
+from sampan.wire.containers import ContainerConfig, Ulimit
+
+
+class LinkTargetNotRunning(Conflict):
+    def __init__(self, target: str, parent: str, alias: str) -> None:
+        super().__init__(f"Cannot link to a non running container: /{target} AS /{parent}/{alias}")
+
+
+@dataclass(frozen=True, slots=True)
+class WrittenBundle:
+    """A start's changes to the record; `held` keeps mount sources until the process exists."""
+
+    config: ContainerConfig
+    health: Health | None
+    held: ExitStack
+
+
+@dataclass(frozen=True, slots=True)
+class LinkFacts:
+    hosts: tuple[tuple[str, str], ...] = ()  # (names, address)
+    env: tuple[str, ...] = ()
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class BundleWriter:
+    """`init_path` is the host's tini; `default_ulimits` the daemon's."""
+
+    registry: ContainerRegistry
+    networking: Networking
+    files: EtcFiles
+    paths: ContainerPaths
+    facts: HostLimits
+    seccomp: SeccompChoice
+    workers: Workers
+    init_path: str = ""
+    default_ulimits: tuple[Ulimit, ...] = ()
+    remapping: Remapping = NO_REMAPPING
+    volumes: ShiftedVolumes | None = None
+
+    async def write(self, container: Container, acquired: Acquired) -> WrittenBundle:
+        """Write the /etc files and config.json of a run.
+
+        Raises UnknownUser, NoSuchDevice, Conflict (a container that it needs doesn't run).
+        """
+        config = self._resolve_config(container)
+        container = replace(container, config=config, networks=acquired.connected.networks)
+        link_facts = self._resolve_links(container)
+        resolver = Namespaces(registry=self.registry, paths=self.paths, remapping=self.remapping)
+        namespaces = resolver.resolve(container, acquired.connected.netns)
+        with ExitStack() as held:
+            await self.workers.run(self._write, container, acquired, link_facts, namespaces, held)
+            probe = make_probe(config.Healthcheck, config.Shell)
+            return WrittenBundle(config, Health() if probe else None, held.pop_all())
+
+    def _resolve_config(self, container: Container) -> ContainerConfig:
+        """Return the container's config, with the hostname of its network's owner."""
+        owner = find_network_owner(container, self.registry.find)
+        if owner is None:
+            return container.config
+        return msgspec.structs.replace(
+            container.config,
+            Hostname=owner.config.Hostname,
+            Domainname=owner.config.Domainname,
+        )
+
+    # --- links ------------------------------------------------------------------------------------
+
+    def _resolve_links(self, container: Container) -> LinkFacts:
+        if BRIDGE not in container.networks:
+            return LinkFacts()
+        hosts, env = [], []
+        for link in container.links:
+            target = self.registry.get(link.container_id)
+            owner = find_network_owner(target, self.registry.find)
+            address = links.find_bridge_address(owner) if owner else ""
+            if not target.state.pid or not address:
+                raise LinkTargetNotRunning(target.name, container.name, link.alias)
+            hosts.append((links.format_hosts_entry(target, link.alias), address))
+            env += links.make_link_environment(
+                container,
+                target,
+                link.alias,
+                address=address,
+                ports=list_exposed(target.config, target.host),
+            )
+        return LinkFacts(tuple(hosts), tuple(env))
+
+    async def refresh_hosts(self, container: Container) -> None:
+        """Write /etc/hosts of a running container again: its networks or links have changed."""
+        try:
+            link_facts = self._resolve_links(container)
+        except (Conflict, NotFound):  # one of its links is down or gone: the old line may stay
+            return
+        facts = self._gather_etc_facts(container, link_facts)
+        await self.workers.run(self.files.write_hosts, container, facts)
+
+    async def refresh_parents(self, started: Container) -> None:
+        """Rewrite /etc/hosts of the running containers that link to `started`."""
+        for parent in self.registry.linking():
+            if parent.state.pid and any(one.container_id == started.id for one in parent.links):
+                await self.refresh_hosts(parent)
+
+    def _gather_etc_facts(self, container: Container, link_facts: LinkFacts) -> EtcFacts:
+        endpoints = [one.endpoint for one in container.networks.values() if one.endpoint]
+        return EtcFacts(
+            addresses=etc_files.addresses(container),
+            links=link_facts.hosts,
+            embedded=etc_files.has_embedded_dns(container),
+            host_gateways=self.networking.service.host_gateways()
+            or tuple(endpoint.gateway for endpoint in endpoints if endpoint.gateway)[:1],
+        )
+
+    # --- files (in a worker) ----------------------------------------------------------------------
+
+    def _write(
+        self,
+        container: Container,
+        acquired: Acquired,
+        link_facts: LinkFacts,
+        namespaces: RunNamespaces,
+        held: ExitStack,
+    ) -> None:
+        root = namespaces.ids.root if namespaces.ids else None
+        if parse_container_mode(container.host.NetworkMode) is None:
+            self.files.write(container, self._gather_etc_facts(container, link_facts))
+            self.files.give(container, root or (0, 0))
+        rootfs, pins = acquired.rootfs, self.paths.rootfs_mounts
+        with act_as(root):
+            spec_mounts.make_sources(container.mounts)
+            create_placeholders(rootfs)
+            workdir.ensure(rootfs, container.config.WorkingDir or "/")
+        etc = find_etc_paths(container, self.registry, self.paths)
+        userns = self.remapping.of(container.host)
+        shown = self.volumes.shown(userns, held) if userns and self.volumes else lambda one: one
+        mounts = spec_mounts.build(container, rootfs, etc, pins, held, show=shown)
+        with act_as(root):
+            mounts = spec_mounts.with_modes(mounts, rootfs)
+        if namespaces.ids and container.host.Runtime in self.remapping.flat_binds:
+            mounts = with_mounts_below(mounts, self.paths.exec_root, namespaces.ids.root)
+        if namespaces.ids:
+            mounts = spec_mounts.with_locked_options(mounts)
+        spec = self._build_spec(container, acquired.rootfs, link_facts, namespaces, mounts)
+        bundle = self.paths.bundle(container.id)
+        bundle.mkdir(parents=True, exist_ok=True, mode=0o700)
+        smallfiles.write(f"{bundle}/config.json", msgspec.json.encode(spec))
+
+    def _build_spec(
+        self,
+        container: Container,
+        rootfs: Path,
+        link_facts: LinkFacts,
+        namespaces: RunNamespaces,
+        mounts: tuple[SpecMount, ...],
+    ) -> dict[str, Any]:
+        config, host = container.config, container.host
+        user = resolve_user(rootfs, config.User, host.GroupAdd or [])
+        rows, columns = host.ConsoleSize or (0, 0)
+        profile, annotations = self.seccomp.of(host, list_capabilities(host, self.facts))
+        return build_spec(
+            SpecInput(
+                host=host,
+                args=container.argv,
+                env=environment.build(config, links=link_facts.env, home=user.home),
+                rootfs=str(rootfs),
+                facts=self.facts,
+                cgroup_path=self.paths.cgroup(container.id, host.CgroupParent),
+                cwd=config.WorkingDir or "/",
+                uid=user.uid,
+                gid=user.gid,
+                additional_gids=user.additional_gids,
+                hostname=config.Hostname,
+                domainname=config.Domainname,
+                mounts=mounts,
+                namespaces=namespaces.spec,
+                terminal=config.Tty,
+                console_size=(rows, columns),
+                shm_path=namespaces.shm_path,
+                init_path=self.init_path if host.Init else "",
+                apparmor=apparmor.apply(
+                    security_options.find(host.SecurityOpt, "apparmor"),
+                    privileged=host.Privileged,
+                    supported=self.facts.apparmor,
+                ),
+                seccomp=profile,
+                devices=self._list_devices(container),
+                block_io=devices.build_block_io_limits(host),
+                default_ulimits=self.default_ulimits,
+                annotations=annotations,
+                ids=namespaces.ids,
+            )
+        )
+
+    def _list_devices(self, container: Container) -> tuple[devices.Device, ...]:
+        host = container.host
+        found = devices.list_host_devices() if host.Privileged else ()
+        return (*found, *devices.list_mapped_devices(host.Devices or ()))

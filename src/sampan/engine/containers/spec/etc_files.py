@@ -1,0 +1,186 @@
+"""hosts, hostname and resolv.conf of a container: written at each start, bound into it.
+
+They lie in the container's home. The inode is kept when they are written again, so that a running
+container sees changes (a network connected later, a linked container that came back). What the
+container wrote there itself stays, as with dockerd, when its networks change: lines come and go.
+"""
+
+import os
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from sampan.engine.containers.create.validate import resolve_extra_hosts
+from sampan.engine.containers.paths import ContainerPaths
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.registry import ContainerRegistry
+from sampan.engine.containers.run.dependencies import find_network_owner
+from sampan.lib.dataclass import dataclass
+from sampan.network.bridge.interface_settings import is_ipv6_disabled
+from sampan.network.model import HOST, NameSettings
+from sampan.network.names import files
+from sampan.network.names.host_resolver import HOST_RESOLV_CONF, read_host_resolv_conf
+
+HOST_HOSTS = Path("/etc/hosts")
+_KERNEL_IPV6 = Path("/proc/sys/net/ipv6")
+NO_NAMES = NameSettings()
+_MAX_BYTES = 1 << 20  # of a file that the container may have filled
+
+
+@dataclass(frozen=True, slots=True)
+class EtcPaths:
+    hosts: Path
+    hostname: Path
+    resolv_conf: Path
+
+    def __iter__(self) -> Iterator[tuple[Path, str]]:
+        """Yield each file's path on the host and in the container."""
+        yield self.resolv_conf, "/etc/resolv.conf"
+        yield self.hostname, "/etc/hostname"
+        yield self.hosts, "/etc/hosts"
+
+
+def find_etc_paths(
+    container: Container, registry: ContainerRegistry, paths: ContainerPaths
+) -> EtcPaths:
+    """Return the files of the container whose network it has. Raises NoSuchContainer."""
+    owner = find_network_owner(container, registry.get) or container
+    return EtcPaths(
+        hosts=paths.hosts(owner.id),
+        hostname=paths.hostname(owner.id),
+        resolv_conf=paths.resolv_conf(owner.id),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class EtcFacts:
+    """`links` are (names, address) pairs; `has_embedded_dns`: a user-defined network resolves
+    names.
+    """
+
+    addresses: Sequence[str] = ()
+    links: Sequence[tuple[str, str]] = ()
+    embedded: bool = False
+    host_gateways: tuple[str, ...] = ()
+
+
+class EtcFiles:
+    """Writes the three files; blocks. `names` are the daemon's DNS settings."""
+
+    def __init__(self, *, paths: ContainerPaths, names: NameSettings = NO_NAMES) -> None:
+        self._paths = paths
+        self._names = names
+
+    def write(self, container: Container, facts: EtcFacts) -> None:
+        """Write hostname, hosts and resolv.conf."""
+        hostname = files.render_hostname(container.config.Hostname)
+        _rewrite(self._paths.hostname(container.id), hostname)
+        self.write_hosts(container, facts)
+        _rewrite(self._paths.resolv_conf(container.id), self._render_resolv_conf(container, facts))
+
+    def give(self, container: Container, owner: tuple[int, int]) -> None:
+        """Change the owner of the three files to `owner`, the container's root."""
+        paths = self._paths
+        for path in (paths.hostname, paths.hosts, paths.resolv_conf):
+            os.chown(path(container.id), *owner)
+
+    def write_hosts(self, container: Container, facts: EtcFacts) -> None:
+        wanted = container.host.ExtraHosts or ()
+        extra = [*resolve_extra_hosts(wanted, lambda: facts.host_gateways), *facts.links]
+        if container.host.NetworkMode == HOST:
+            text = _read(HOST_HOSTS) + "".join(f"{address}\t{names}\n" for names, address in extra)
+        else:
+            text = files.render_hosts(
+                hostname=container.config.Hostname,
+                domainname=container.config.Domainname,
+                addresses=facts.addresses,
+                extra_hosts=extra,
+                ipv6=_KERNEL_IPV6.exists() and not is_ipv6_disabled(container.host.Sysctls or {}),
+            )
+        _rewrite(self._paths.hosts(container.id), text)
+
+    def networks_changed(self, before: Container, after: Container) -> None:
+        """Update a running container's own lines in hosts, and its name server if it has one
+        now.
+        """
+        hosts = _read_bounded(self._paths.hosts(after.id))
+        if hosts is not None:
+            old, new = _render_own_lines(before), _render_own_lines(after)
+            text = files.change_lines(
+                hosts,
+                add=[line for line in new if line not in old],
+                remove=[line for line in old if line not in new],
+            )
+            _rewrite(self._paths.hosts(after.id), text)
+        if has_embedded_dns(after) and not has_embedded_dns(before):
+            self._use_embedded_server(before)
+
+    def _use_embedded_server(self, before: Container) -> None:
+        """Point resolv.conf at our name server, unless the container has changed its servers."""
+        path = self._paths.resolv_conf(before.id)
+        present = _read_bounded(path)
+        usual = files.list_nameservers(self._render_resolv_conf(before, EtcFacts()))
+        if present is not None and files.list_nameservers(present) == usual:
+            _rewrite(path, files.render_resolv_conf(present, embedded=True))
+
+    def _render_resolv_conf(self, container: Container, facts: EtcFacts) -> str:
+        """Return the text of resolv.conf; in the host's network it keeps loopback servers."""
+        host, names = container.host, self._names
+        servers = tuple(host.Dns or names.servers)
+        search = tuple(host.DnsSearch or names.search)
+        options = tuple(host.DnsOptions or names.options)
+        shares_host = host.NetworkMode == HOST
+        host_text = _read(HOST_RESOLV_CONF) if shares_host else read_host_resolv_conf()
+        if shares_host and not (servers or search or options):
+            return host_text
+        return files.render_resolv_conf(
+            host_text,
+            servers=servers or (files.list_nameservers(host_text) if shares_host else ()),
+            search=search,
+            options=options,
+            embedded=facts.embedded,
+        )
+
+
+def has_embedded_dns(container: Container) -> bool:
+    """Return whether the container's sandbox has our name server."""
+    return any(one.endpoint and one.endpoint.dns_names for one in container.networks.values())
+
+
+def _render_own_lines(container: Container) -> list[str]:
+    config = container.config
+    return files.render_own_hosts(config.Hostname, config.Domainname, addresses(container))
+
+
+def addresses(container: Container) -> list[str]:
+    """Return the container's own addresses, in the order of its networks."""
+    endpoints = [one.endpoint for one in container.networks.values() if one.endpoint]
+    return [text for end in endpoints for text in (end.ipv4, end.ipv6) if text]
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace")
+    except OSError:
+        return ""
+
+
+def _read_bounded(path: Path) -> str | None:
+    """Read a file that the container can write; return None if it is unreadable or huge."""
+    try:
+        with path.open("rb") as file:
+            found = file.read(_MAX_BYTES + 1)
+    except OSError:
+        return None
+    return found.decode(errors="surrogateescape") if len(found) <= _MAX_BYTES else None
+
+
+def _rewrite(path: Path, text: str) -> None:
+    """Overwrite a file in place without emptying it: programs read it at any time."""
+    body = text.encode(errors="surrogateescape")
+    held = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
+    try:
+        os.fchmod(held, 0o644)
+        os.pwrite(held, body, 0)
+        os.ftruncate(held, len(body))
+    finally:
+        os.close(held)

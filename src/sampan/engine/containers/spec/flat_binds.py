@@ -1,0 +1,76 @@
+"""Binds for the mounts below a bind, which crun before 1.9 leaves out in a user namespace.
+
+Each of these mounts gets a bind of its own, right after the one that it lies in. The user's mounts
+below come later and cover it. That also avoids "rro", with which such a crun can't mount what the
+container's root can't read. Mounts that this root can't reach are left out.
+"""
+
+import re
+import stat
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from sampan.lib.dataclass import replace
+from sampan.linux.mounts import list_mounts_below
+from sampan.runtime.runtimes import Runtimes, read_version
+from sampan.runtime.spec.spec_builder import SpecMount
+
+_MENDED = (1, 9)
+
+
+def find_flat(runtimes: Runtimes) -> frozenset[str]:
+    """Return the runtime names ("" for the default) that mean a crun before 1.9. Blocks."""
+    found = {name for name, one in runtimes.list().items() if _is_flat(one.path)}
+    return frozenset({*found, ""} if runtimes.default in found else found)
+
+
+def _is_flat(program: str) -> bool:
+    found = (
+        re.match(r"(\d+)\.(\d+)", read_version(program)) if Path(program).name == "crun" else None
+    )
+    return found is not None and (int(found[1]), int(found[2])) < _MENDED
+
+
+def with_mounts_below(
+    mounts: Iterable[SpecMount], own: Path, root: tuple[int, int]
+) -> tuple[SpecMount, ...]:
+    """Add a bind for each mount below a recursive bind, except the engine's under `own`.
+
+    `root` is the uid and gid of the container's root on the host.
+    """
+    found: list[SpecMount] = []
+    for mount in mounts:
+        plain = tuple("ro" if word == "rro" else word for word in mount.options)
+        found.append(replace(mount, options=plain))
+        if "rbind" in mount.options and Path(mount.source).is_dir():
+            found += _bind_below(mount, own, root)
+    return tuple(found)
+
+
+def _bind_below(mount: SpecMount, own: Path, root: tuple[int, int]) -> Iterator[SpecMount]:
+    source = Path(mount.source).resolve()
+    options = tuple(_OWN_WORDS.get(word, word) for word in mount.options)
+    for point in dict.fromkeys(map(Path, list_mounts_below(source))):
+        if point == source or point.is_relative_to(own):
+            continue
+        way = (source / parent for parent in point.relative_to(source).parents)
+        if all(_can_enter(folder, root) for folder in way) and point.exists():
+            place = Path(mount.destination) / point.relative_to(source)
+            yield replace(mount, source=str(point), destination=str(place), options=options)
+
+
+def _can_enter(folder: Path, user: tuple[int, int]) -> bool:
+    try:
+        found = folder.stat()
+    except OSError:
+        return False
+    uid, gid = user
+    wanted = stat.S_IXOTH
+    if found.st_uid == uid:
+        wanted = stat.S_IXUSR
+    elif found.st_gid == gid:
+        wanted = stat.S_IXGRP
+    return bool(found.st_mode & wanted)
+
+
+_OWN_WORDS = {"rbind": "bind", "rro": "ro", "ro": "rw"}  # "ro" is for the uppermost alone

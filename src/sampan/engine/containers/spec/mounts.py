@@ -1,0 +1,212 @@
+"""A container's mounts in the words of the OCI runtime.
+
+Parents come before what lies below them. /etc/resolv.conf, /etc/hostname and /etc/hosts are bound
+in unless the user mounts something there.
+"""
+
+import errno
+import os
+import stat
+import tempfile
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import ExitStack
+from pathlib import Path, PurePath
+
+from sampan.engine.containers.create.mounts import (
+    NoBindSource,
+    has_recursive_attributes,
+    parse_tmpfs_options,
+)
+from sampan.engine.containers.record import Container, MountPoint
+from sampan.engine.containers.spec.etc_files import EtcPaths
+from sampan.engine.containers.spec.mount_destinations import MountDestinations
+from sampan.errors import InvalidArgument, NotFound
+from sampan.lib.dataclass import replace
+from sampan.linux.beneath import make_dirs_beneath, open_beneath, resolve_beneath
+from sampan.linux.mountinfo import find_mount
+from sampan.linux.mounts import bind, list_locked_options, unmount
+from sampan.runtime.spec.spec_builder import SpecMount
+
+_FOR_EVERYBODY = 0o1777
+
+# what lxcfs and its kind put in place of files of the kernel; everything else there stays as it is
+_IN_PROC = frozenset(
+    f"/proc/{name}"
+    for name in (
+        *("cpuinfo", "diskstats", "meminfo", "stat", "swaps", "uptime", "loadavg", "slabinfo"),
+        *("sys/kernel/ns_last_pid", "sys/crypto/fips_enabled"),
+    )
+)
+
+
+def build(
+    container: Container,
+    rootfs: Path,
+    etc: EtcPaths,
+    pins: Path,
+    held: ExitStack,
+    *,
+    show: Callable[[MountPoint], MountPoint] = lambda point: point,
+) -> tuple[SpecMount, ...]:
+    """Return the container's mounts for config.json, parents first. Blocks.
+
+    Subpaths of volumes are mounted below `pins` until `held` is closed. `show` may replace each
+    mount's source (see shifted_volumes.py).
+    """
+    mounts = [_mount(show(_pinned(point, pins, held))) for point in container.mounts]
+    mounts += [
+        SpecMount("tmpfs", "tmpfs", path, parse_tmpfs_options(options))
+        for path, options in (container.host.Tmpfs or {}).items()
+    ]
+    mounts.sort(key=lambda mount: mount.destination.count("/"))
+    places = MountDestinations(rootfs)
+    for mount in mounts:
+        source = mount.source if mount.type == "bind" else None
+        _check_not_in_proc(mount, places.add(mount.destination, source))
+    taken = {mount.destination for mount in mounts}
+    access = "ro" if container.host.ReadonlyRootfs else "rw"
+    files = [
+        SpecMount("bind", str(source), destination, ("rbind", "rprivate", access))
+        for source, destination in etc
+        if destination not in taken
+    ]
+    below_etc = [mount for mount in mounts if mount.destination == "/etc"]
+    rest = [mount for mount in mounts if mount.destination != "/etc"]
+    return (*below_etc, *files, *rest)
+
+
+def with_modes(mounts: Sequence[SpecMount], rootfs: Path) -> tuple[SpecMount, ...]:
+    """Give each tmpfs without a mode that of the directory it covers, made if missing.
+
+    runc does so and crun doesn't; sshd and others refuse a /root or /run that everybody may write
+    to.
+    """
+    places = {f"{mount.destination}/" for mount in mounts}
+    found = []
+    for mount in mounts:
+        chosen = any(word.startswith("mode=") for word in mount.options)
+        if mount.type == "tmpfs" and not chosen and _is_on_rootfs(mount.destination, places):
+            mode = f"mode={_read_covered_mode(rootfs, mount.destination):o}"
+            mount = replace(mount, options=(*mount.options, mode))
+        found.append(mount)
+    return tuple(found)
+
+
+def _is_on_rootfs(destination: str, places: Collection[str]) -> bool:
+    return not any(f"{parent}/" in places for parent in PurePath(destination).parents)
+
+
+def with_locked_options(mounts: Sequence[SpecMount]) -> tuple[SpecMount, ...]:
+    """Add the options that a user namespace can't drop to each bind; runc fails without."""
+    return tuple(
+        replace(mount, options=(*mount.options, *list_locked_options(mount.source)))
+        if mount.type == "bind"
+        else mount
+        for mount in mounts
+    )
+
+
+def _read_covered_mode(rootfs: Path, place: str) -> int:
+    """Return the mode of a directory in the root; make it for everybody if it is missing."""
+    covered = resolve_beneath(rootfs, place)
+    if not covered.exists():
+        make_dirs_beneath(rootfs, place)
+        covered.chmod(_FOR_EVERYBODY)
+    return stat.S_IMODE(covered.stat().st_mode)
+
+
+def _mount(point: MountPoint) -> SpecMount:
+    access = "rw" if point.rw else "ro"
+    if point.type == "tmpfs":
+        return SpecMount("tmpfs", "tmpfs", point.destination, (*point.options, access))
+    source = point.source
+    propagation = point.propagation or "rprivate"
+    _check_propagation(source, propagation)
+    if not point.recursive:
+        # crun takes the r of the propagation for one of the bind as well
+        return SpecMount(
+            "bind", source, point.destination, ("bind", propagation.removeprefix("r"), access)
+        )
+    # a volume or a file has no mounts below; crun locks a volume only when its own mounts in it are
+    # made, and can't do it to a file at all
+    all_the_way = point.type == "bind" and point.read_only_below and Path(source).is_dir()
+    if access == "ro" and all_the_way and has_recursive_attributes():
+        access = "rro"
+    return SpecMount("bind", source, point.destination, ("rbind", propagation, access))
+
+
+def _pinned(point: MountPoint, pins: Path, held: ExitStack) -> MountPoint:
+    """Bind a mount's subpath to a place of our own, so that nobody can swap it for a link."""
+    if not point.subpath:
+        return point
+    try:
+        found = open_beneath(Path(point.source), point.subpath, os.O_PATH, refuse_exits=True)
+    except OSError as error:
+        leads_out = error.errno == errno.EXDEV
+        reason = "it leads outside" if leads_out else (error.strerror or "").lower()
+        raise NotFound(f"cannot access path {point.source}/{point.subpath}: {reason}") from error
+    try:
+        pin = make_pin(pins, directory=stat.S_ISDIR(os.fstat(found).st_mode))
+        held.callback(drop_pin, pin)
+        bind(Path(f"/proc/self/fd/{found}"), pin, recursive=point.recursive, propagation="private")
+    finally:
+        os.close(found)
+    return replace(point, source=str(pin))
+
+
+def _check_not_in_proc(mount: SpecMount, place: str) -> None:
+    """Refuse a mount whose real `place` would hide the runtime's masks in /proc, as runc does."""
+    if place == "/proc":
+        if not Path(mount.source).is_mount() or not (Path(mount.source) / "self/stat").exists():
+            raise InvalidArgument('"/proc" cannot be mounted because it is not of type proc')
+    elif place.startswith("/proc/") and place not in _IN_PROC:
+        raise InvalidArgument(f'"{place}" cannot be mounted because it is inside /proc')
+
+
+def _check_propagation(source: str, propagation: str) -> None:
+    """Refuse shared or slave propagation from a source that isn't mounted so on the host."""
+    wanted = propagation.removeprefix("r")
+    if wanted == "private":
+        return
+    found = find_mount(Path(source))
+    if not (found.shared or (wanted == "slave" and found.slave)):
+        kind = "shared" if wanted == "shared" else "shared or slave"
+        raise InvalidArgument(
+            f"path {source} is mounted on {found.point} but it is not a {kind} mount"
+        )
+
+
+def make_sources(points: Iterable[MountPoint]) -> None:
+    """Make the missing host directories of `-v`; raise NoBindSource for others. Blocks."""
+    for point in points:
+        if point.type != "bind":
+            continue
+        source = Path(point.source)
+        if source.exists():
+            continue
+        if not point.create_source:
+            raise NoBindSource(point.source)
+        try:
+            source.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise InvalidArgument(
+                f"error while creating mount source path '{point.source}': {error}"
+            ) from error
+
+
+def make_pin(folder: Path, *, directory: bool) -> Path:
+    """Make a temporary directory or file to mount on; a daemon's start removes leftovers."""
+    if directory:
+        return Path(tempfile.mkdtemp(prefix="pin-", dir=folder))
+    descriptor, path = tempfile.mkstemp(prefix="pin-", dir=folder)
+    os.close(descriptor)
+    return Path(path)
+
+
+def drop_pin(pin: Path) -> None:
+    """Unmount and remove a temporary mount point, without touching the mounted files."""
+    unmount(pin, lazy=True)
+    if pin.is_dir():
+        pin.rmdir()
+    else:
+        pin.unlink()

@@ -1,0 +1,136 @@
+"""Chooses a run's namespaces: new ones, the host's, or those of another container.
+
+--pid   host | container:<x>            --uts  host
+--ipc   private | shareable | host | none | container:<x>    --cgroupns  host | private
+
+With `userns-remap` all containers but those with `--userns=host` have one user namespace, so that
+they can share the other namespaces, which belong to it.
+"""
+
+from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.paths import ContainerPaths
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.registry import ContainerRegistry
+from sampan.engine.containers.run.shm import SHAREABLE
+from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
+from sampan.errors import Conflict, Internal
+from sampan.lib.dataclass import dataclass
+from sampan.linux.idmap import IdMap
+from sampan.linux.userns import UserNamespace
+from sampan.runtime.spec.spec_builder import HOST, PRIVATE, SpecNamespaces
+from sampan.wire.containers import HostSettings
+
+HOST_SHM = "/dev/shm"  # noqa: S108 - the host's, on purpose
+NO_SHM = "none"
+
+
+class CannotJoin(Internal):
+    """Another container's namespace can't be joined; a 500 with dockerd's words."""
+
+    def __init__(self, kind: str, why: str) -> None:
+        super().__init__(f"failed to join {kind} namespace: {why}")
+
+
+class OtherUserNamespace(Conflict):
+    def __init__(self, target: Container) -> None:
+        super().__init__(
+            f"cannot share namespaces of container {target.name}: it has another user namespace",
+            hint=f"run both with --userns=host or none; if userns-remap was changed since"
+            f" {target.name} was started, restart that",
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class RunNamespaces:
+    """A run's namespaces, its /dev/shm and, with a user namespace, its id map."""
+
+    spec: SpecNamespaces
+    shm_path: str = ""
+    ids: IdMap | None = None
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class Namespaces:
+    registry: ContainerRegistry
+    paths: ContainerPaths
+    remapping: Remapping = NO_REMAPPING
+
+    def resolve(self, container: Container, netns: str) -> RunNamespaces:
+        """Choose the namespaces of a run; `netns` is the network's path, "" for the host's.
+
+        Raises CannotJoin and OtherUserNamespace.
+        """
+        host = container.host
+        ipc, shm_path = self._resolve_ipc(container)
+        userns = self.remapping.of(host)
+        return RunNamespaces(
+            SpecNamespaces(
+                network=netns or HOST,
+                pid=self._resolve_pid(host.PidMode),
+                ipc=ipc,
+                uts=HOST if host.UTSMode == "host" else PRIVATE,
+                cgroup=PRIVATE if host.CgroupnsMode == "private" else HOST,
+                user=self._resolve_user(host, userns) if userns else HOST,
+            ),
+            shm_path,
+            userns.ids if userns else None,
+        )
+
+    def _resolve_user(self, host: HostSettings, userns: UserNamespace) -> str:
+        """Return the user namespace to join: that of a container whose namespaces are shared.
+
+        It may differ from `userns` if that container has run since an earlier daemon.
+        """
+        path = userns.path
+        for mode in (host.NetworkMode, host.IpcMode, host.PidMode):
+            name = parse_container_mode(mode)
+            target = self.registry.find(name) if name else None
+            if target is not None and target.state.pid:
+                if self.remapping.ids(target) != userns.ids:
+                    raise OtherUserNamespace(target)
+                path = f"/proc/{target.state.pid}/ns/user"
+        return path
+
+    def _resolve_pid(self, mode: str) -> str:
+        if mode == "host":
+            return HOST
+        name = parse_container_mode(mode)
+        if name is None:
+            return PRIVATE
+        return f"/proc/{self._get_running(name, 'PID').state.pid}/ns/pid"
+
+    def _get_running(self, name: str, kind: str) -> Container:
+        target = self.registry.find(name)
+        if target is None:
+            raise CannotJoin(kind, f"No such container: {name}")
+        if not target.state.pid:
+            raise CannotJoin(kind, f"container {target.id} is not running")
+        return target
+
+    def _resolve_ipc(self, container: Container) -> tuple[str, str]:
+        """Return the container's IPC namespace and the /dev/shm that goes with it."""
+        mode = container.host.IpcMode
+        name = parse_container_mode(mode)
+        if name is not None:
+            return self._join_ipc(self._get_running(name, "IPC"))
+        match mode:
+            case "host":
+                return HOST, HOST_SHM
+            case "none":
+                return PRIVATE, NO_SHM
+            case _ if mode == SHAREABLE:
+                return PRIVATE, str(self.paths.shm(container.id))
+        return PRIVATE, ""
+
+    def _join_ipc(self, target: Container) -> tuple[str, str]:
+        if name := parse_container_mode(target.host.IpcMode):
+            return self._join_ipc(self._get_running(name, "IPC"))
+        if target.host.IpcMode == "host":
+            return HOST, HOST_SHM
+        if target.host.IpcMode != SHAREABLE:
+            raise CannotJoin(
+                "IPC",
+                f"container {target.id}: non-shareable IPC "
+                "(hint: use IpcMode:shareable for the donor container)",
+            )
+        return f"/proc/{target.state.pid}/ns/ipc", str(self.paths.shm(target.id))

@@ -1,0 +1,54 @@
+"""Chooses a container's seccomp profile; the latest ones stay resolved and compiled.
+
+`--security-opt seccomp=` may say `unconfined`, `builtin`, or be the profile's text (the CLI sends
+the file's content). Privileged containers have none unless they ask for one. Thread-safe: if
+several threads ask at once, one computes.
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from threading import Lock
+from typing import Any
+
+from sampan.runtime.spec import security_options
+from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.seccomp import (
+    KEPT_PROFILES,
+    SeccompPrograms,
+    load_default_profile,
+    parse_profile,
+    resolve,
+)
+from sampan.wire.containers import HostSettings
+
+UNCONFINED, BUILTIN = "unconfined", "builtin"
+
+
+class SeccompChoice:
+    def __init__(self, *, facts: HostLimits, programs: SeccompPrograms) -> None:
+        self._facts = facts
+        self._programs = programs
+        self._computing = Lock()
+        self._compute_once = lru_cache(KEPT_PROFILES)(self._compute)
+
+    def of(
+        self, host: HostSettings, capabilities: Sequence[str]
+    ) -> tuple[dict[str, Any] | None, Mapping[str, str]]:
+        """Return the OCI seccomp profile, and annotations with its compiled form for crun."""
+        text = security_options.find(host.SecurityOpt, "seccomp")
+        text = text or (UNCONFINED if host.Privileged else BUILTIN)
+        if text == UNCONFINED:
+            return None, {}
+        with self._computing:
+            return self._compute_once(text, tuple(capabilities))
+
+    def _compute(
+        self, text: str, capabilities: tuple[str, ...]
+    ) -> tuple[dict[str, Any], Mapping[str, str]]:
+        profile = resolve(
+            load_default_profile() if text == BUILTIN else parse_profile(text),
+            machine=self._facts.machine,
+            capabilities=capabilities,
+            kernel=self._facts.kernel,
+        )
+        return profile, self._programs.annotations(profile)

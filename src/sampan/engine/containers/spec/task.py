@@ -1,0 +1,96 @@
+"""Builds the instructions for a container's monitor: folders, runtime, streams and log. Pure."""
+
+import platform
+from collections.abc import Mapping
+from pathlib import Path
+
+from sampan.engine.containers.paths import ContainerPaths
+from sampan.engine.containers.record import Container
+from sampan.lib.go.gotime import format_ns
+from sampan.lib.ids import ContainerId
+from sampan.logs import drivers, tags
+from sampan.logs.remotes import REMOTES
+from sampan.runtime.runtimes import Runtimes
+from sampan.runtime.tasks import ContainerTaskSpec, LogTarget, RemoteLog
+
+
+class TaskFiles:
+    def __init__(self, *, paths: ContainerPaths, runtimes: Runtimes) -> None:
+        self._paths = paths
+        self._runtimes = runtimes
+
+    def spec(self, container: Container) -> ContainerTaskSpec:
+        """Return the task spec of a container, which is the same for each of its runs."""
+        config, host = container.config, container.host
+        runtime = self._runtimes.get(host.Runtime)
+        rows, columns = host.ConsoleSize or (0, 0)
+        return ContainerTaskSpec(
+            id=container.id,
+            bundle=self._paths.bundle(container.id),
+            state_dir=self._paths.task_dir(container.id),
+            runtime_path=runtime.path,
+            runtime_args=runtime.args,
+            terminal=config.Tty,
+            open_stdin=config.OpenStdin,
+            stdin_once=config.StdinOnce,
+            console_size=(rows, columns),
+            log=log_target(container),
+            cgroup_path=self._paths.cgroup(container.id, host.CgroupParent),
+            spool_dir=self._paths.home(container.id),
+        )
+
+    def orphan(self, identifier: ContainerId) -> ContainerTaskSpec:
+        """Return a task spec for cleaning up after a container that has no record."""
+        runtime = self._runtimes.get("")
+        return ContainerTaskSpec(
+            id=identifier,
+            bundle=self._paths.bundle(identifier),
+            state_dir=self._paths.task_dir(identifier),
+            runtime_path=runtime.path,
+            runtime_args=runtime.args,
+        )
+
+
+def log_target(container: Container) -> LogTarget | RemoteLog | None:
+    settings = container.host.LogConfig
+    options = settings.Config or {}
+    file = _log_file(container, options) if container.log_path else None
+    if settings.Type not in REMOTES:
+        return file
+    buffering = drivers.parse_buffering(options)
+    return RemoteLog(
+        driver=settings.Type,
+        settings=REMOTES[settings.Type].settings(options, _facts(container)),
+        buffer_bytes=buffering.size_bytes,
+        drops=buffering.drops,
+        cache=file,
+    )
+
+
+def _log_file(container: Container, options: Mapping[str, str]) -> LogTarget | None:
+    driver = container.host.LogConfig.Type
+    if not drivers.has_log_file(driver, options):
+        return None
+    rotation = drivers.parse_rotation(driver, options)
+    return LogTarget(
+        path=Path(container.log_path),
+        max_size_bytes=rotation.max_size_bytes,
+        max_files=rotation.max_files,
+        compress=rotation.compress,
+        attrs=tags.build_attributes(options, _facts(container)) if options else {},
+    )
+
+
+def _facts(container: Container) -> tags.LogTagFacts:
+    return tags.LogTagFacts(
+        id=container.id,
+        name=container.name,
+        image_id=container.image_id,
+        image_name=container.image_name,
+        command=" ".join(container.argv),
+        labels=container.labels,
+        env=dict(entry.partition("=")[::2] for entry in container.config.Env or ()),
+        hostname=platform.node(),
+        created=format_ns(container.created_ns),
+        argv=container.argv,
+    )

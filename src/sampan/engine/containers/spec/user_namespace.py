@@ -1,0 +1,82 @@
+"""Decides which containers have a user namespace (`userns-remap`), and who owns their files.
+
+Files on the disk have the owners that containers see, with and without the setting. So the choice
+is made anew at each start. An older container that can't have a user namespace (privileged, or with
+the host's network or processes) runs as it always did; new ones need `--userns=host`.
+"""
+
+from collections.abc import Iterable
+
+from sampan.engine.containers.record import Container
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
+from sampan.linux import idmap
+from sampan.linux.idmap import IdMap
+from sampan.linux.userns import UserNamespace
+from sampan.runtime.spec import security_options
+from sampan.wire.containers import HostSettings
+
+HOST = "host"
+
+
+class NoUserNamespace(InvalidArgument):
+    """The container's settings exclude a user namespace."""
+
+
+@dataclass(frozen=True, slots=True)
+class Remapping:
+    """`userns` is the one of all containers, None when the setting is off. `flat_binds`:
+    see flat_binds.py."""
+
+    userns: UserNamespace | None = None
+    flat_binds: frozenset[str] = frozenset()
+
+    def of(self, host: HostSettings) -> UserNamespace | None:
+        """Return the user namespace that a container with these settings gets at its next start."""
+        if self.userns is None or host.UsernsMode == HOST or find_conflict(host):
+            return None
+        return self.userns
+
+    def ids(self, container: Container) -> IdMap | None:
+        """Return the id map of the container's present run, or else of its next one."""
+        if container.state.pid:
+            try:
+                return idmap.read(container.state.pid)
+            except OSError:  # it ended just now
+                pass
+        own = self.of(container.host)
+        return own.ids if own else None
+
+    def find_unfit(self, containers: Iterable[Container]) -> list[Container]:
+        """Return the containers that can't be remapped although they lack `--userns=host`."""
+        if self.userns is None:
+            return []
+        return [
+            one for one in containers if one.host.UsernsMode != HOST and find_conflict(one.host)
+        ]
+
+    def check(self, host: HostSettings) -> None:
+        """Raise NoUserNamespace if a new container's settings conflict with remapping."""
+        if self.userns is None or host.UsernsMode == HOST:
+            return
+        if reason := find_conflict(host):
+            raise NoUserNamespace(reason, hint="run it with --userns=host")
+        if security_options.is_on(host.SecurityOpt, "writable-cgroups"):
+            raise NoUserNamespace("option WritableCgroups conflicts with user namespaces")
+
+
+NO_REMAPPING = Remapping()
+
+
+def find_conflict(host: HostSettings) -> str:
+    """Return why a container with these settings can't have a user namespace, or ""."""
+    if host.Privileged:
+        return (
+            "privileged mode is incompatible with user namespaces.  You must run the container in"
+            " the host namespace when running privileged mode"
+        )
+    if host.NetworkMode == HOST:
+        return "cannot share the host's network namespace when user namespaces are enabled"
+    if host.PidMode == HOST:
+        return "cannot share the host PID namespace when user namespaces are enabled"
+    return ""

@@ -1,0 +1,137 @@
+"""Progress objects as Docker's clients parse them, and the stream that carries them.
+
+Each is a plain dict: `status` with or without an `id` (the row of the client's display),
+`progressDetail` and the ready-made bar in `progress`; `stream` for plain lines; `aux` for programs.
+A slow reader costs no memory: only the newest bar of each row waits.
+"""
+
+import asyncio
+import errno
+import os
+import sqlite3
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from functools import partial
+from typing import Any
+
+from sampan.errors import Internal
+from sampan.lib.concurrency.tasks import read_while
+from sampan.lib.units import human_size
+from sampan.store.trees.members import MAKE_ROOM
+from sampan.wire.progress import Progress
+
+Report = Callable[[Progress], None]
+
+BAR_INTERVAL_S = 0.1  # between two bars of one row; dockerd's rate
+_WIDTH = 50
+
+
+def status(text: str, row: str | None = None) -> Progress:
+    """Return a line of text, or with `row` the new state of that row."""
+    if row is None:
+        return {"status": text}
+    return {"status": text, "progressDetail": {}, "id": row}
+
+
+def heading(text: str, row: str) -> Progress:
+    """Return a row that never changes, such as `v1: Pulling from ns/app`."""
+    return {"status": text, "id": row}
+
+
+def bar(text: str, row: str, current: int, total: int) -> Progress:
+    detail = {"current": current, "total": total} if total > 0 else {"current": current}
+    return {
+        "status": text,
+        "progressDetail": detail,
+        "progress": render(current, total),
+        "id": row,
+    }
+
+
+def stream(text: str) -> Progress:
+    return {"stream": text}
+
+
+def aux(value: Any) -> Progress:
+    return {"progressDetail": {}, "aux": value}
+
+
+def render(current: int, total: int) -> str:
+    """Draw a bar such as `[=====>     ]  36.35kB/1.982MB`."""
+    if total <= 0:
+        return f"{human_size(current):>8}"
+    filled = min(current * 100 // total // 2, _WIDTH)
+    box = f"[{'=' * filled}>{' ' * (_WIDTH - filled)}]"
+    numbers = f"{human_size(current):>8}"
+    return f"{box} {numbers}" if current > total else f"{box} {numbers}/{human_size(total)}"
+
+
+class StorageFailed(Internal):
+    """The disk is full or broken; `what` says what couldn't be stored."""
+
+    def __init__(self, *, what: str, error: OSError | sqlite3.Error) -> None:
+        reason, hint = str(error), ""
+        if isinstance(error, OSError) and error.errno:
+            where = f" {error.filename}" if error.filename else ""
+            reason = f"write{where}: {os.strerror(error.errno).lower()}"
+            hint = MAKE_ROOM if error.errno == errno.ENOSPC else ""
+        super().__init__(f"{what}: {reason}", hint=hint)
+
+
+class ProgressQueue:
+    """Objects in order, but a bar gives way to a newer one of its row."""
+
+    def __init__(self) -> None:
+        self._items: dict[object, Progress] = {}
+        self._changed = asyncio.Event()
+        self._ended = False
+        self._count = 0
+
+    def put(self, item: Progress) -> None:
+        self._count += 1
+        key: object = self._count
+        if item.get("progressDetail") and "id" in item:
+            key = item["id"]
+            self._items.pop(key, None)
+        self._items[key] = item
+        self._changed.set()
+
+    def end(self) -> None:
+        self._ended = True
+        self._changed.set()
+
+    async def items(self) -> AsyncIterator[Progress]:
+        while True:
+            while self._items:
+                yield self._items.pop(next(iter(self._items)))
+            if self._ended:
+                return
+            self._changed.clear()
+            await self._changed.wait()
+
+
+class ProgressThrottle:
+    """Sends a row's bars at a bearable rate."""
+
+    def __init__(self, report: Report, *, clock: Callable[[], float] = time.monotonic) -> None:
+        self._report = report
+        self._clock = clock
+        self._sent: dict[tuple[str, str], float] = {}
+
+    def show(self, text: str, row: str, current: int, total: int) -> None:
+        now = self._clock()
+        last = self._sent.get((text, row))
+        if last is None or now - last >= BAR_INTERVAL_S or current == total:
+            self._sent[text, row] = now
+            self._report(bar(text, row, current, total))
+
+
+def read_progress(
+    work: Callable[[Report], Awaitable[None]],
+) -> AsyncGenerator[Progress, None]:
+    """Run `work` while its progress is read; raise its failure after the last object.
+
+    If the reader leaves, the work is cancelled and its end awaited.
+    """
+    queue = ProgressQueue()
+    return read_while(partial(work, queue.put), queue.items(), queue.end)

@@ -1,0 +1,1 @@
+"""Images at registries and web servers: pull, push, search and import from a URL."""

@@ -1,0 +1,49 @@
+"""Fetches an image's attestations: provenance and SBOMs.
+
+BuildKit puts them into the image's index, as manifests that name the one they are about. They come
+along with a pull, so that they can be read here and go on with a push. If they can't be fetched the
+pull still succeeds; a later push asks for them again.
+"""
+
+from contextlib import suppress
+
+from sampan.errors import SampanError
+from sampan.lib.concurrency.workers import Workers
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.manifest import Manifest, parse_manifest
+from sampan.registry.resolver import ResolvedManifest, fetch_manifest, fetch_small
+from sampan.store.attestations import list_attestation_entries
+from sampan.store.content import ContentStore
+from sampan.store.leases import Lease
+
+MAX_STATEMENT_BYTES = 64 << 20
+
+
+async def fetch_attached(
+    resolved: ResolvedManifest, content: ContentStore, lease: Lease, workers: Workers
+) -> None:
+    """Fetch the missing attestations of the pulled platform; ignore failures."""
+
+    async def store(data: bytes, descriptor: Descriptor) -> None:
+        await workers.run(content.put, data, descriptor.digest)
+
+    top = resolved.top
+    document = parse_manifest(top.data, top.descriptor.mediaType, skip_foreign=True)
+    entries = list_attestation_entries(document, resolved.manifest_blob.descriptor.digest)
+
+    async def fetch(entry: Descriptor) -> None:
+        lease.add_content(entry.digest)
+        if await workers.run(content.has, entry.digest):
+            return
+        blob = await fetch_manifest(resolved.repository, entry.digest, expected=entry)
+        document = parse_manifest(blob.data, entry.mediaType)
+        if isinstance(document, Manifest):
+            for part in (document.config, *document.layers):
+                lease.add_content(part.digest)
+                limit = MAX_STATEMENT_BYTES
+                await store(await fetch_small(resolved.repository, part, limit=limit), part)
+        await store(blob.data, entry)  # the last: where it is, the others are
+
+    with suppress(SampanError):
+        for entry in entries:  # one at a time: each may be large, and an index names thousands
+            await fetch(entry)

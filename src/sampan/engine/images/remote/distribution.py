@@ -1,0 +1,25 @@
+"""GET /distribution/{name}/json: what a registry has under a name, without pulling it."""
+
+from sampan.oci.reference import parse_reference
+from sampan.registry.keychain import Credentials
+from sampan.registry.resolver import ManifestResolver
+from sampan.wire.images import DistributionInspect, OciDescriptor, OciPlatform
+
+
+class DistributionInspector:
+    def __init__(self, *, resolver: ManifestResolver) -> None:
+        self._resolver = resolver
+
+    async def inspect(self, name: str, *, credentials: Credentials) -> DistributionInspect:
+        """Ask a registry for a name's descriptor and platforms. Raises NotFound, Unreachable."""
+        reference = parse_reference(name).with_default_tag()
+        descriptor, platforms = await self._resolver.index(reference, credentials=credentials)
+        return DistributionInspect(
+            Descriptor=OciDescriptor(
+                mediaType=descriptor.mediaType, digest=descriptor.digest, size=descriptor.size
+            ),
+            Platforms=[
+                OciPlatform(architecture=found.architecture, os=found.os, variant=found.variant)
+                for found in platforms
+            ],
+        )

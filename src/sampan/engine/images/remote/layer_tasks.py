@@ -1,0 +1,36 @@
+"""Several layers at once, with one failure to tell.
+
+The first failure stops the others; a client is told one error, not a group of them. Among several
+the expected one (a registry's refusal, a full disk) goes before what is a bug of ours.
+"""
+
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any
+
+from sampan.errors import SampanError
+from sampan.lib.concurrency.tasks import TaskGroup
+
+
+async def run_concurrently(
+    indexes: Sequence[int], action: Callable[[int], Coroutine[Any, Any, object]]
+) -> None:
+    """Run `action` for all; the first failure stops the others and is raised alone."""
+    try:
+        async with TaskGroup() as group:
+            for index in indexes:
+                group.create_task(action(index))
+    except BaseExceptionGroup as failures:
+        raise _pick_error(failures) from None
+
+
+def _pick_error(group: BaseExceptionGroup[BaseException]) -> BaseException:
+    """Return a group's first SampanError, or else its first error."""
+    flat: list[BaseException] = []
+    pending: list[BaseException] = [group]
+    while pending:
+        error = pending.pop(0)
+        if isinstance(error, BaseExceptionGroup):
+            pending = [*error.exceptions, *pending]
+        else:
+            flat.append(error)
+    return next((error for error in flat if isinstance(error, SampanError)), flat[0])

@@ -1,0 +1,102 @@
+"""Proof that a registry has an image whole, for builds that mustn't get at each other's images.
+
+Usually a layer that is here isn't fetched, wherever it came from. Who knows the id of somebody's
+private image could name it in a manifest of a registry of his own, and would get the image itself.
+So, where that counts, all of an image is fetched from its own registry once: what is here is only
+used when the registry gave the same bytes. Later pulls of name@digest know it.
+"""
+
+import hashlib
+
+from sampan.engine.images.progress import Report, StorageFailed, status
+from sampan.errors import DataLoss
+from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
+from sampan.lib.ids import short
+from sampan.lib.tar.reader import CHUNK
+from sampan.oci import image_config
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import PREFIX, Digest
+from sampan.registry.fetcher import stream_blob
+from sampan.registry.resolver import ResolvedManifest, fetch_small
+from sampan.store.content import BlobWriter, ContentStore
+from sampan.store.images import ImageStore
+from sampan.store.leases import Lease
+from sampan.store.snapshots import check_depth
+from sampan.store.trees.decompress import open_decompressed
+
+
+class DiffIdsMismatch(DataLoss):
+    def __init__(self) -> None:
+        super().__init__("layers from manifest don't match image configuration")
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class Prover:
+    images: ImageStore
+    content: ContentStore
+    workers: Workers
+
+    async def prove(self, resolved: ResolvedManifest, lease: Lease, report: Report) -> None:
+        """Fetch all layers and check them against the config, unless the image came from there.
+
+        `lease` keeps the blobs. Raises ErrorAnswer, Unreachable, DataLoss, StorageFailed.
+        """
+        if await self.workers.run(self._is_known, resolved):
+            return
+        repository, manifest = resolved.repository, resolved.manifest
+        check_depth(len(manifest.layers))
+        spec = image_config.decode(await fetch_small(repository, manifest.config))
+        found = []
+        for layer in manifest.layers:
+            report(status("Verifying", short(layer.digest)))
+            lease.add_content(layer.digest)
+            found.append(await self._fetch(resolved, layer))
+        if tuple(found) != tuple(spec.rootfs.diff_ids):
+            raise DiffIdsMismatch
+
+    def _is_known(self, resolved: ResolvedManifest) -> bool:
+        """Return whether this very image was pulled from that repository or pushed to it."""
+        name = resolved.reference.without_tag().with_digest(resolved.top.descriptor.digest)
+        found = self.images.find_named(name)
+        images = [] if found is None else [found.image, *self.images.companions(found)]
+        return any(image.id == resolved.manifest.config.digest for image in images)
+
+    async def _fetch(self, resolved: ResolvedManifest, layer: Descriptor) -> Digest:
+        """Download a layer's blob into the content store, and return its diff id."""
+
+        def take(source: BlockingSource) -> Digest:
+            with self.content.writer() as writer:
+                diff_id = _copy(source, writer)
+                writer.commit(layer.digest, layer.size)
+            return diff_id
+
+        try:
+            return await stream_to_thread(stream_blob(resolved.repository, layer), take)
+        except OSError as error:
+            raise StorageFailed(what="failed to register layer", error=error) from error
+
+
+class _Copied:
+    """A stream that writes to `out` all that is read from it."""
+
+    def __init__(self, source: BlockingSource, out: BlobWriter) -> None:
+        self._source = source
+        self._out = out
+
+    def read(self, size: int, /) -> bytes:
+        data = self._source.read(size)
+        self._out.write(data)
+        return data
+
+
+def _copy(source: BlockingSource, out: BlobWriter) -> Digest:
+    """Copy a blob to `out`, and return the digest of its decompressed bytes."""
+    copied, found = _Copied(source, out), hashlib.sha256()
+    _, plain = open_decompressed(copied)
+    while piece := plain.read(CHUNK):
+        found.update(piece)
+    while copied.read(CHUNK):  # what follows the compressed data
+        pass
+    return Digest(PREFIX + found.hexdigest())

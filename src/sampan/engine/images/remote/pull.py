@@ -1,0 +1,373 @@
+"""`docker pull`: from a name to an image of the store.
+
+    resolve -> config -> layers (side by side, shared with other pulls) -> chain -> image -> names
+
+Nothing is visible before the image's row; the names come last. Until then leases keep what was
+stored from gc, and a pull that fails or whose client leaves drops its stages; blobs that arrived
+whole stay until gc comes by, and parts of them for a day (fetch_layers.py), so that a second try
+finds them. Two pulls of one manifest from one registry share their work. If a mirror fails, the
+next one is tried.
+"""
+
+import asyncio
+import sqlite3
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, aclosing
+
+from sampan.engine.images.events import ImageEvents
+from sampan.engine.images.layers import LayersHere
+from sampan.engine.images.progress import (
+    ProgressThrottle,
+    Report,
+    StorageFailed,
+    heading,
+    read_progress,
+    status,
+)
+from sampan.engine.images.remote.attestations import fetch_attached
+from sampan.engine.images.remote.fetch_layers import (
+    DownloadPhase,
+    FetchedLayer,
+    LayerFetcher,
+    LayerState,
+)
+from sampan.engine.images.remote.layer_tasks import run_concurrently
+from sampan.engine.images.remote.proof import DiffIdsMismatch, Prover
+from sampan.errors import Denied, Unsupported
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
+from sampan.lib.ids import short
+from sampan.oci import image_config
+from sampan.oci.descriptor import Descriptor, Platform
+from sampan.oci.digest import Digest, InvalidDigest, parse_digest
+from sampan.oci.image_config import ImageSpec
+from sampan.oci.reference import Reference, parse_reference
+from sampan.registry.keychain import Credentials
+from sampan.registry.resolver import (
+    MIRROR_FAILURES,
+    ManifestResolver,
+    ResolvedManifest,
+    fetch_small,
+)
+from sampan.registry.transfers import Transfers
+from sampan.store.content import ContentStore
+from sampan.store.images import Image, ImageStore, NoSuchImage
+from sampan.store.ingest import IngestedLayer
+from sampan.store.leases import Lease, Leases
+from sampan.store.snapshots import Snapshotter, check_depth
+from sampan.store.unpack import Unpacker
+from sampan.wire.progress import Progress
+
+SCRATCH = "scratch"
+ATTEMPTS = 3
+
+
+class ReservedName(Denied):
+    def __init__(self, name: str) -> None:
+        super().__init__(f"'{name}' is a reserved name")
+
+
+@dataclass(frozen=True, slots=True)
+class Pulled:
+    """`is_new`: the name didn't mean this image before, for any platform."""
+
+    image: Image
+    is_new: bool
+
+
+class Puller:
+    def __init__(
+        self,
+        *,
+        images: ImageStore,
+        content: ContentStore,
+        snapshots: Snapshotter,
+        unpacker: Unpacker,
+        leases: Leases,
+        resolver: ManifestResolver,
+        events: ImageEvents,
+        workers: Workers,
+    ) -> None:
+        self._images = images
+        self._content = content
+        self._snapshots = snapshots
+        self._unpacker = unpacker
+        self._leases = leases
+        self._resolver = resolver
+        self._events = events
+        self._workers = workers
+        self._here = LayersHere(images, content, snapshots)
+        self._prover = Prover(images=images, content=content, workers=workers)
+        self._layers = LayerFetcher(
+            content=content, snapshots=snapshots, leases=leases, workers=workers
+        )
+        self._pulls: Transfers[Progress, Image] = Transfers()
+
+    async def pull(
+        self,
+        name: str,
+        *,
+        tag: str = "",
+        platform: Platform | None = None,
+        credentials: Credentials,
+        proven: bool = False,
+    ) -> AsyncIterator[Progress]:
+        """Pull an image, or all tags if none is named, yielding progress; closing stops it.
+
+        With `proven`, local layers count only if the registry has them too (proof.py). Raises
+        InvalidReference, NotFound, Unreachable, ErrorAnswer.
+        """
+        reference = _parse_pull_name(name, tag)
+        items = self.pull_reference(
+            reference, platform=platform, credentials=credentials, proven=proven
+        )
+        async with aclosing(items):
+            async for item in items:
+                yield item
+
+    async def pull_reference(
+        self,
+        reference: Reference,
+        *,
+        platform: Platform | None,
+        credentials: Credentials,
+        proven: bool = False,
+        resolver: ManifestResolver | None = None,
+    ) -> AsyncGenerator[Progress, None]:
+        """Pull a parsed name, as `pull` does; `resolver` may replace the registries."""
+
+        async def work(report: Report) -> None:
+            pulled = [
+                await self._pull_one(
+                    one,
+                    resolver or self._resolver,
+                    platform=platform,
+                    credentials=credentials,
+                    proven=proven,
+                    report=report,
+                )
+                for one in await self._expand(reference, credentials)
+            ]
+            is_new = any(one.is_new for one in pulled)
+            word = "Downloaded newer image" if is_new else "Image is up to date"
+            report(status(f"Status: {word} for {reference.familiar}"))
+            self._events.transferred("pull", reference, pulled[0].image if pulled else None)
+
+        async with aclosing(read_progress(work)) as items:
+            async for item in items:
+                yield item
+
+    async def _expand(self, reference: Reference, credentials: Credentials) -> list[Reference]:
+        """Return the reference itself, or one for each tag of the repository if it has none."""
+        if reference.tag is not None or reference.digest is not None:
+            return [reference]
+        tags = await self._resolver.tags(reference, credentials=credentials)
+        return [reference.with_tag(tag) for tag in tags]
+
+    async def _pull_one(
+        self,
+        reference: Reference,
+        resolver: ManifestResolver,
+        *,
+        platform: Platform | None,
+        credentials: Credentials,
+        proven: bool,
+        report: Report,
+    ) -> Pulled:
+        failed: list[str] = []  # mirrors
+        while True:
+            resolved = await resolver.resolve(
+                reference, credentials=credentials, platform=platform, without=failed
+            )
+            if not failed:
+                row = reference.digest or reference.tag or ""
+                report(heading(f"Pulling from {reference.path}", row))
+            try:
+                with self._leases.hold() as lease:
+                    if proven:
+                        await self._prover.prove(resolved, lease, report)
+                    pulled = await self._fetch_and_name(resolved, lease, report)
+                report(status(f"Digest: {resolved.top.descriptor.digest}"))
+                return pulled
+            except MIRROR_FAILURES:
+                if not resolved.repository.endpoint.mirror:
+                    raise
+                failed.append(resolved.repository.endpoint.base)
+
+    async def _fetch_and_name(
+        self, resolved: ResolvedManifest, lease: Lease, report: Report
+    ) -> Pulled:
+        for attempt in range(ATTEMPTS):
+            async with AsyncExitStack() as stack:
+                attached = asyncio.ensure_future(
+                    fetch_attached(resolved, self._content, lease, self._workers)
+                )
+                stack.push_async_callback(_cancel, attached)
+                image = await self._ensure_image(resolved, report, stack)
+                await attached
+                try:
+                    return await self._workers.run(self._give_names, resolved, image, lease)
+                except NoSuchImage:  # it was here and nameless, and somebody has just removed it
+                    if attempt == ATTEMPTS - 1:
+                        raise
+        raise AssertionError("no attempt was made")
+
+    def _give_names(self, resolved: ResolvedManifest, image: Image, lease: Lease) -> Pulled:
+        """Store the registry's manifest and index, and give the image its names."""
+        reference, top = resolved.reference, resolved.top.descriptor.digest
+        for blob in (resolved.manifest_blob, resolved.top):
+            lease.add_content(blob.descriptor.digest)
+            self._content.put(blob.data, blob.descriptor.digest)
+        before = self._images.find_named(reference)
+        here = [] if before is None else [before.image, *self._images.companions(before)]
+        self._images.publish(
+            top,
+            {resolved.manifest_blob.descriptor.digest: image.id},
+            tags=[reference] if reference.digest is None else [],
+            known_as=[reference.name],
+        )
+        return Pulled(image, all(known.id != image.id for known in here))
+
+    async def _ensure_image(
+        self, resolved: ResolvedManifest, report: Report, stack: AsyncExitStack
+    ) -> Image:
+        """Return the image, fetched if it isn't here; `stack` keeps it from gc until it is
+        named.
+        """
+        try:
+            return await self._workers.run(self._images.get, resolved.manifest.config.digest)
+        except NoSuchImage:
+            pass
+
+        async def work(publish: Report, held: AsyncExitStack) -> Image:
+            return await self._fetch_image(
+                resolved, publish, held.enter_context(self._leases.hold())
+            )
+
+        key = f"{resolved.repository.endpoint.base} {resolved.manifest_blob.descriptor.digest}"
+        transfer = await stack.enter_async_context(self._pulls.join(key, work, report))
+        return await transfer.result()
+
+    async def _fetch_image(self, resolved: ResolvedManifest, report: Report, lease: Lease) -> Image:
+        config = await fetch_small(resolved.repository, resolved.manifest.config)
+        spec = image_config.decode(config)
+        _check_config(spec, resolved.manifest.layers)
+        try:
+            return await self._store(resolved, config, spec, report, lease)
+        except (OSError, sqlite3.Error) as error:
+            raise StorageFailed(what="failed to store image", error=error) from error
+
+    async def _store(
+        self,
+        resolved: ResolvedManifest,
+        config: bytes,
+        spec: ImageSpec,
+        report: Report,
+        lease: Lease,
+    ) -> Image:
+        _parse_pull_name = resolved.manifest.layers
+        diff_ids = spec.rootfs.diff_ids
+        present = await self._workers.run(self._here.find, spec, _parse_pull_name, lease)
+        layers = tuple(here or layer for here, layer in zip(present, _parse_pull_name, strict=True))
+        async with AsyncExitStack() as stack:
+            fetched = await self._fetch_layers(resolved, present, report, stack)
+            staged = {
+                diff_id: claimed
+                for diff_id, layer in zip(diff_ids, fetched, strict=True)
+                if layer is not None and (claimed := layer.claim(diff_id)) is not None
+            }
+            stack.push_async_callback(self._drop, staged)  # what is left in it then
+            usage = await self._workers.run(
+                self._unpacker.ensure_unpacked, diff_ids, layers, lease=lease, staged=staged
+            )
+            for layer, descriptor in zip(fetched, layers, strict=True):
+                if layer is not None:
+                    report(status("Pull complete", short(descriptor.digest)))
+            return await self._workers.run(
+                self._commit, resolved, config, layers, usage.size_bytes, lease
+            )
+
+    async def _drop(self, staged: dict[Digest, IngestedLayer]) -> None:
+        for layer in staged.values():
+            await self._workers.run(self._snapshots.drop_stage, layer.stage)
+
+    def _commit(
+        self,
+        resolved: ResolvedManifest,
+        config: bytes,
+        layers: Sequence[Descriptor],
+        size_bytes: int,
+        lease: Lease,
+    ) -> Image:
+        """Store the manifest and add the image's row: the commit point of a pull."""
+        manifest = resolved.manifest_blob
+        lease.add_content(manifest.descriptor.digest)
+        lease.add_content(resolved.manifest.config.digest)
+        self._content.put(manifest.data, manifest.descriptor.digest)
+        return self._images.add(config, layers, size_bytes=size_bytes, manifest=manifest.descriptor)
+
+    async def _fetch_layers(
+        self,
+        resolved: ResolvedManifest,
+        present: Sequence[Descriptor | None],
+        report: Report,
+        stack: AsyncExitStack,
+    ) -> list[FetchedLayer | None]:
+        """Download the missing layers side by side; None stands for those that were here."""
+        layers = resolved.manifest.layers
+        for layer, here in zip(layers, present, strict=True):
+            report(status("Already exists" if here else "Pulling fs layer", short(layer.digest)))
+        found: list[FetchedLayer | None] = [None] * len(layers)
+
+        async def fetch(index: int) -> None:
+            layer = layers[index]
+            watch = _make_watcher(layer, report)
+            found[index] = await self._layers.fetch(stack, resolved.repository, layer, watch)
+
+        await run_concurrently([index for index, here in enumerate(present) if not here], fetch)
+        return found
+
+
+def _make_watcher(layer: Descriptor, report: Report) -> Callable[[LayerState], None]:
+    """Return a callback that shows a layer's states in its progress row."""
+    bars, row = ProgressThrottle(report), short(layer.digest)
+
+    def watch(state: LayerState) -> None:
+        if state.phase is DownloadPhase.DOWNLOADING:
+            bars.show(state.phase, row, state.done_bytes, layer.size)
+            return
+        report(status(state.phase, row))
+        if (
+            state.phase is DownloadPhase.COMPLETE
+        ):  # it was extracted as it came: the bar jumps to its end
+            bars.show("Extracting", row, layer.size, layer.size)
+
+    return watch
+
+
+def _parse_pull_name(name: str, tag: str) -> Reference:
+    """Join the API's `fromImage` and `tag` (a tag or a digest) to a reference."""
+    reference = parse_reference(name.removesuffix(":"))
+    if tag:
+        try:
+            reference = reference.without_tag().with_digest(parse_digest(tag))
+        except InvalidDigest:
+            reference = reference.without_tag().with_tag(tag)
+    if reference.familiar_name == SCRATCH:
+        raise ReservedName(SCRATCH)
+    return reference
+
+
+async def _cancel(task: asyncio.Future[None]) -> None:
+    """Cancel a task and wait until it has ended."""
+    task.cancel()
+    await asyncio.wait([task])
+
+
+def _check_config(spec: ImageSpec, layers: Sequence[Descriptor]) -> None:
+    """Refuse an image for another system, too deep, or whose config doesn't fit its layers."""
+    if spec.os not in {"", "linux"}:
+        raise Unsupported(f'image operating system "{spec.os}" cannot be used on this platform')
+    check_depth(len(layers))
+    if len(spec.rootfs.diff_ids) != len(layers):
+        raise DiffIdsMismatch

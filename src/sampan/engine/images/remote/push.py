@@ -1,0 +1,249 @@
+"""`docker push`: layers and config first, the manifest last.
+
+What was published before, anywhere, goes out in the same bytes (push_published.py); the manifest of
+what was made here is written now (push_new.py). What was in the registry before stays untouched
+when a push fails: only the manifest makes the rest visible.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing
+
+import msgspec
+
+from sampan.engine.images.events import ImageEvents
+from sampan.engine.images.progress import Report, StorageFailed, aux, read_progress, status
+from sampan.engine.images.remote.push_new import NewPusher
+from sampan.engine.images.remote.push_published import NowhereElse, Origins, PublishedPusher
+from sampan.engine.images.remote.pushed_blobs import PushedBlobs
+from sampan.errors import InvalidArgument, NotFound
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
+from sampan.oci.descriptor import Descriptor, Platform
+from sampan.oci.reference import Reference, parse_reference
+from sampan.registry.client import PUSH, Registries
+from sampan.registry.keychain import Credentials
+from sampan.registry.pusher import BlobPusher
+from sampan.store.content import ContentStore
+from sampan.store.images import ImageStore, NamedImage
+from sampan.store.leases import Lease, Leases
+from sampan.wire.progress import Progress
+
+
+class PushOfDigest(InvalidArgument):
+    def __init__(self) -> None:
+        super().__init__("cannot push a digest reference")
+
+
+class NothingToPush(NotFound):
+    def __init__(self, reference: Reference) -> None:
+        super().__init__(f"An image does not exist locally with the tag: {reference.familiar_name}")
+
+
+class NoSuchTag(NotFound):
+    def __init__(self, reference: Reference) -> None:
+        super().__init__(f"tag does not exist: {reference.familiar}")
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class Pusher:
+    images: ImageStore
+    content: ContentStore
+    leases: Leases
+    registries: Registries
+    pushed: PushedBlobs
+    events: ImageEvents
+    workers: Workers
+
+    async def push(
+        self,
+        name: str,
+        *,
+        tag: str = "",
+        platform: Platform | None = None,
+        credentials: Credentials,
+    ) -> AsyncIterator[Progress]:
+        """Push one tag, or all tags if none is named, yielding progress.
+
+        An index goes out whole, unless `platform` picks one image of it.
+        """
+        reference = parse_reference(name)
+        if reference.digest is not None:
+            raise PushOfDigest
+        if tag:
+            reference = reference.with_tag(tag)
+        async for item in self._push(
+            reference, lambda: self._find(reference, platform), self.registries, credentials
+        ):
+            yield item
+
+    async def push_image(
+        self,
+        found: NamedImage,
+        reference: Reference,
+        *,
+        credentials: Credentials,
+        insecure: bool = False,
+        remembers: bool = True,
+    ) -> AsyncIterator[Progress]:
+        """Push an image under a name that it needn't have here; without a tag, by digest.
+
+        `insecure` allows plain HTTP and any certificate. `remembers` records the pushed digest.
+        """
+        async with self.registries.trusting(reference.domain if insecure else "") as registries:
+            async for item in self._push(
+                reference,
+                lambda: [(reference, found)],
+                registries,
+                credentials,
+                remembers=remembers,
+            ):
+                yield item
+
+    async def _push(
+        self,
+        reference: Reference,
+        find: Callable[[], list[tuple[Reference, NamedImage]]],
+        registries: Registries,
+        credentials: Credentials,
+        *,
+        remembers: bool = True,
+    ) -> AsyncIterator[Progress]:
+        """Push the images that `find` returns, all to one repository."""
+
+        async def work(report: Report) -> None:
+            report(status(f"The push refers to repository [{reference.name}]"))
+            try:
+                tagged = await self.workers.run(find)
+                repository = await registries.repository(reference, credentials, actions=PUSH)
+                for one, found in tagged:
+                    with self.leases.hold() as lease:
+                        pushing = _Push(
+                            owner=self,
+                            registries=registries,
+                            reference=one,
+                            pusher=BlobPusher(repository, self.workers),
+                            credentials=credentials,
+                            lease=lease,
+                            limit=asyncio.Semaphore(registries.settings.max_uploads),
+                            report=report,
+                            remembers=remembers,
+                        )
+                        await pushing.run(found)
+                    self.events.transferred("push", one, found.image)
+            except OSError as error:
+                raise StorageFailed(what="failed to push image", error=error) from error
+
+        async with aclosing(read_progress(work)) as items:
+            async for item in items:
+                yield item
+
+    def _find(
+        self, reference: Reference, platform: Platform | None
+    ) -> list[tuple[Reference, NamedImage]]:
+        """Return the tags to push, with their images. Raises NothingToPush, NoSuchTag."""
+        found = [
+            other
+            for image in self.images.list()
+            for other in self.images.references(image.id)
+            if other.name == reference.name
+        ]
+        if not found:
+            raise NothingToPush(reference)
+        wanted = [other for other in found if reference.tag in {None, other.tag}]
+        if not wanted:
+            raise NoSuchTag(reference)
+        return [(one, self._select_platform(one, platform)) for one in sorted(wanted, key=str)]
+
+    def _select_platform(self, reference: Reference, platform: Platform | None) -> NamedImage:
+        found = self.images.resolve_named(str(reference), platform)
+        if platform is None or found.top is None:
+            return found
+        return NamedImage(found.image, self.images.tops.manifest_of(found))
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class _Push:
+    """The push of one image to one name."""
+
+    owner: Pusher
+    registries: Registries
+    reference: Reference
+    pusher: BlobPusher
+    credentials: Credentials
+    lease: Lease
+    limit: asyncio.Semaphore
+    report: Report
+    remembers: bool
+
+    async def run(self, found: NamedImage) -> None:
+        """Push the image as it was published, or with a new manifest if it never was."""
+        owner = self.owner
+        top = None
+        if found.top is not None:
+            self.lease.add_content(found.top)
+            top = await owner.workers.run(owner.images.tops.descriptor, found.top)
+        if top is None:
+            new = NewPusher(
+                reference=self.reference,
+                image=found.image,
+                pusher=self.pusher,
+                images=owner.images,
+                content=owner.content,
+                pushed=owner.pushed,
+                lease=self.lease,
+                workers=owner.workers,
+                limit=self.limit,
+                report=self.report,
+            )
+            manifest = await new.run()
+        else:
+            manifest = await self._push_published(found, top)
+        tag = self.reference.tag or ""
+        self.report(status(f"{tag}: digest: {manifest.digest} size: {manifest.size}"))
+        self.report(aux({"Tag": tag, "Digest": manifest.digest, "Size": manifest.size}))
+
+    async def _push_published(self, found: NamedImage, top: Descriptor) -> Descriptor:
+        """Push the index, or the image's own manifest if other parts are missing; return it."""
+        owner, images = self.owner, self.owner.images
+        known = await owner.workers.run(images.tops.repositories, top.digest)
+        pusher = PublishedPusher(
+            reference=self.reference,
+            pusher=self.pusher,
+            origins=Origins(self.registries, known, self.reference, self.credentials),
+            images=images,
+            content=owner.content,
+            pushed=owner.pushed,
+            lease=self.lease,
+            workers=owner.workers,
+            limit=self.limit,
+            report=self.report,
+        )
+        try:
+            await pusher.push(top)
+        except NowhereElse:
+            own = await owner.workers.run(self._find_manifest, found)
+            if own is None or own.digest == top.digest:
+                raise
+            await pusher.push(own)
+            self.report(aux(_describe_substitution(top, own)))
+            top = own
+        if self.remembers:
+            await owner.workers.run(
+                images.record_digest, self.reference.name, top.digest, found.image.id
+            )
+        return top
+
+    def _find_manifest(self, found: NamedImage) -> Descriptor | None:
+        tops = self.owner.images.tops
+        digest = tops.manifest_of(found)
+        return None if digest is None else tops.descriptor(digest)
+
+
+def _describe_substitution(top: Descriptor, manifest: Descriptor) -> dict[str, object]:
+    """Return the notice that a manifest was pushed instead of its index."""
+    return {
+        "manifestPushedInsteadOfIndex": True,
+        "originalIndex": msgspec.to_builtins(top),
+        "selectedManifest": msgspec.to_builtins(manifest),
+    }

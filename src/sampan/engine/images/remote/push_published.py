@@ -1,0 +1,202 @@
+"""Pushes a published image byte for byte: its manifests, its index and its attestations.
+
+Each manifest follows its blobs; the top goes last, under the tag. A layer that isn't here is
+mounted from another repository, compressed anew if that gives the same bytes, or passed on from
+where it came. Other platforms come only from the target registry, which copies them itself: from
+elsewhere they might be gigabytes that nobody asked for.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from contextlib import suppress
+
+from sampan.engine.images.progress import ProgressThrottle, Report, status
+from sampan.engine.images.remote.layer_tasks import run_concurrently
+from sampan.engine.images.remote.pushed_blobs import PushedBlobs
+from sampan.errors import NotFound, SampanError
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
+from sampan.lib.ids import short
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import Digest
+from sampan.oci.manifest import Index, Manifest, parse_manifest
+from sampan.oci.reference import Reference
+from sampan.registry.client import PULL, Registries, Repository
+from sampan.registry.fetcher import stream_blob
+from sampan.registry.keychain import ANONYMOUS, Credentials
+from sampan.registry.pusher import BlobPusher, Progress
+from sampan.registry.resolver import fetch_manifest
+from sampan.store.content import ContentStore
+from sampan.store.image_records import LocalLayer
+from sampan.store.images import ImageStore, NoSuchImage
+from sampan.store.leases import Lease
+from sampan.store.trees.compress import compress
+
+
+class NowhereElse(NotFound):
+    def __init__(self, digest: Digest) -> None:
+        super().__init__(f"{digest} isn't here, and no repository that had it gives it")
+
+
+class Origins:
+    """The repositories that had an image, for its missing parts. Only `target`'s registry gets the
+    credentials.
+    """
+
+    def __init__(
+        self,
+        registries: Registries,
+        known: Sequence[Reference],
+        target: Reference,
+        credentials: Credentials,
+    ) -> None:
+        self._registries = registries
+        self._neighbours = [one for one in known if one.domain == target.domain]
+        self._others = [one for one in known if one.domain != target.domain]
+        self._target = target
+        self._credentials = credentials
+
+    @property
+    def mountable(self) -> list[str]:
+        """Paths of the other repositories at the registry of the target."""
+        return [one.path for one in self._neighbours if one.name != self._target.name]
+
+    async def manifest(self, entry: Descriptor) -> bytes:
+        """Fetch a manifest from a repository at the target's registry. Raises NowhereElse."""
+        async for repository in self._open(self._neighbours, self._credentials):
+            with suppress(SampanError):
+                return (await fetch_manifest(repository, entry.digest, expected=entry)).data
+        raise NowhereElse(entry.digest)
+
+    async def blob(self, digest: Digest) -> Repository:
+        """Return a repository that has the blob. Raises NowhereElse."""
+        for known, credentials in (
+            (self._neighbours, self._credentials),
+            (self._others, ANONYMOUS),
+        ):
+            async for repository in self._open(known, credentials):
+                with suppress(SampanError):
+                    async with repository.request("HEAD", f"blobs/{digest}"):
+                        return repository
+        raise NowhereElse(digest)
+
+    async def _open(
+        self, known: Iterable[Reference], credentials: Credentials
+    ) -> AsyncIterator[Repository]:
+        for one in known:
+            with suppress(SampanError):
+                yield await self._registries.repository(one, credentials, actions=PULL)
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class PublishedPusher:
+    """Pushes one published image to one name."""
+
+    reference: Reference
+    pusher: BlobPusher
+    origins: Origins
+    images: ImageStore
+    content: ContentStore
+    pushed: PushedBlobs
+    lease: Lease
+    workers: Workers
+    limit: asyncio.Semaphore
+    report: Report
+
+    async def push(self, top: Descriptor) -> None:
+        """Push `top` with all that it names. Raises NowhereElse if a part can't be found."""
+        await self._send(top, self.reference.tag or top.digest)
+
+    async def _send(self, entry: Descriptor, target: str) -> None:
+        data = await self._read_document(entry)
+        document = parse_manifest(data, entry.mediaType, skip_foreign=True)
+        if isinstance(document, Index):
+            for one in document.manifests:
+                if not await self.pusher.has_manifest(one.digest):
+                    await self._send(one, one.digest)
+        else:
+            await self._send_blobs(document)
+        await self.pusher.put_manifest(target, data, entry.mediaType)
+
+    async def _read_document(self, entry: Descriptor) -> bytes:
+        self.lease.add_content(entry.digest)
+        try:
+            return await self.workers.run(self.content.read, entry.digest)
+        except NotFound:
+            return await self.origins.manifest(entry)
+
+    async def _send_blobs(self, document: Manifest) -> None:
+        """Push a manifest's layers, each once, then its config."""
+        known = await self.workers.run(self._map_local_layers, document)
+        layers = list({layer.digest: layer for layer in document.layers}.values())
+        for layer in layers:
+            self.report(status("Preparing", short(layer.digest)))
+
+        async def push(index: int) -> None:
+            if self.limit.locked():
+                self.report(status("Waiting", short(layers[index].digest)))
+            async with self.limit:
+                await self._push_layer(layers[index], known.get(layers[index].digest))
+
+        await run_concurrently(range(len(layers)), push)
+        if not await self.pusher.has_blob(document.config.digest):
+            await self._supply_blob(document.config, None)
+        pairs = [(known[one.digest].diff_id, one) for one in layers if one.digest in known]
+        if pairs:
+            await self.workers.run(self.pushed.remember, pairs, self.reference.name)
+
+    def _map_local_layers(self, document: Manifest) -> dict[Digest, LocalLayer]:
+        """Map a manifest's layer digests to the local layers; empty if its image isn't here."""
+        try:
+            image = self.images.get(document.config.digest)
+        except NoSuchImage:
+            return {}
+        for layer in (*document.layers, *image.layers, document.config):
+            self.lease.add_content(layer.digest)
+        local = zip(document.layers, image.spec.rootfs.diff_ids, image.layers, strict=False)
+        return {layer.digest: LocalLayer(diff_id, blob) for layer, diff_id, blob in local}
+
+    async def _push_layer(self, layer: Descriptor, known: LocalLayer | None) -> None:
+        row = short(layer.digest)
+        if layer.urls:
+            self.report(status("Skipped foreign layer", row))
+        elif await self.pusher.has_blob(layer.digest):
+            self.report(status("Layer already exists", row))
+        else:
+            text = await self._supply_blob(layer, known)
+            self.report(status(text, row))
+
+    async def _supply_blob(self, blob: Descriptor, known: LocalLayer | None) -> str:
+        """Mount, upload or pass on a blob that the repository lacks; return the progress text."""
+        for source in await self.workers.run(lambda: list(self._list_mount_sources(blob, known))):
+            if await self.pusher.mount(blob.digest, source):
+                return f"Mounted from {source}"
+        if not await self.workers.run(self.content.has, blob.digest):
+            if known is None:  # of another platform
+                raise NowhereElse(blob.digest)
+            made = await self.workers.run(compress, self.content, known.blob, self.lease)
+            if made.digest != blob.digest:
+                await self._pass_on(blob)
+                return "Pushed"
+        await self.pusher.upload(
+            blob.digest, blob.size, lambda: self.content.open(blob.digest), self._watch(blob)
+        )
+        return "Pushed"
+
+    def _list_mount_sources(self, blob: Descriptor, known: LocalLayer | None) -> Iterator[str]:
+        yield from self.origins.mountable
+        for entry in self.pushed.known(known.diff_id) if known is not None else ():
+            if entry.blob.digest == blob.digest:
+                yield from entry.mountable(self.reference)
+
+    async def _pass_on(self, blob: Descriptor) -> None:
+        """Stream a blob from another repository to the target, without storing it."""
+        source = await self.origins.blob(blob.digest)
+
+        await self.pusher.upload_stream(
+            blob.digest, blob.size, lambda: stream_blob(source, blob), self._watch(blob)
+        )
+
+    def _watch(self, blob: Descriptor) -> Progress:
+        bars, row = ProgressThrottle(self.report), short(blob.digest)
+        return lambda sent: bars.show("Pushing", row, sent, blob.size)

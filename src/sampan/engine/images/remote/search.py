@@ -1,0 +1,121 @@
+"""GET /images/search: asked of the registry's v1 index, the only one that can search."""
+
+from urllib.parse import urlencode, urlsplit
+
+import msgspec
+
+from sampan.errors import Internal, InvalidArgument, Unsupported
+from sampan.registry.auth import basic
+from sampan.registry.client import Registries
+from sampan.registry.failures import Unreachable, read_error
+from sampan.registry.keychain import Credentials
+from sampan.registry.settings import HUB_DOMAIN, HUB_INDEX, RegistryEndpoint, list_endpoints
+from sampan.registry.transport import read_capped
+from sampan.wire.filters import Filters, InvalidFilter
+from sampan.wire.images import SearchResult
+
+DEFAULT_LIMIT = 25
+MAX_LIMIT = 100
+_ANSWER_BYTES = 4 << 20
+FILTERS = ("is-automated", "is-official", "stars")
+
+
+class SearchUnsupported(Unsupported):
+    def __init__(self, *, registry: str) -> None:
+        super().__init__(f"registry {registry} can't search: it has no v1 search interface")
+
+
+class _Answer(msgspec.Struct, frozen=True):
+    results: list[dict[str, object]] | None = None
+
+
+class ImageSearch:
+    def __init__(self, *, registries: Registries) -> None:
+        self._registries = registries
+
+    async def search(
+        self,
+        term: str,
+        *,
+        limit: int = 0,
+        filters: Filters | None = None,
+        credentials: Credentials,
+    ) -> list[SearchResult]:
+        """Search a registry. Raises InvalidArgument, SearchUnsupported, Unreachable."""
+        filters = filters or Filters()
+        filters.check_keys(FILTERS)
+        least_stars = max(map(_parse_stars, filters.get("stars")), default=0)
+        limit = limit or DEFAULT_LIMIT
+        if not 1 <= limit <= MAX_LIMIT:
+            raise InvalidArgument(f"limit {limit} is outside the range of [1, {MAX_LIMIT}]")
+        domain, query = _split_term(term)
+        words = urlencode({"q": query, "n": limit})
+        failure: Unreachable | None = None
+        waiting = self._list_endpoints(domain)
+        while waiting:
+            endpoint = waiting.pop(0)
+            try:
+                body = await self._ask(domain, f"{endpoint.base}/v1/search?{words}", credentials)
+            except Unreachable as error:
+                failure = error
+                waiting[:0] = await self._registries.reconsider(endpoint)
+                continue
+            found = _parse(body, endpoint.host)
+            return [one for one in found if _is_wanted(one, filters, least_stars)]
+        raise failure or Internal("no index to search in")
+
+    def _list_endpoints(self, domain: str) -> list[RegistryEndpoint]:
+        if self._is_docker_hub(domain):
+            base = HUB_INDEX.removesuffix("/v1/")
+            return [RegistryEndpoint(base, base.removeprefix("https://"))]
+        return list_endpoints(self._registries.settings, domain, pull=False)
+
+    def _is_docker_hub(self, domain: str) -> bool:
+        return domain == HUB_DOMAIN and not self._registries.settings.default
+
+    async def _ask(self, domain: str, url: str, credentials: Credentials) -> bytes:
+        """Fetch a search result; send a password only where the transport allows it."""
+        headers = {"X-Docker-Token": "true"}
+        transport = self._registries.transport
+        if credentials.registry_token:
+            headers["Authorization"] = f"Bearer {credentials.registry_token}"
+        elif credentials.username and transport.may_use(url) and not self._is_docker_hub(domain):
+            headers["Authorization"] = basic(credentials)
+        async with transport.request("GET", url, headers=headers) as response:
+            if response.status == 404:
+                raise SearchUnsupported(registry=urlsplit(url).netloc)
+            if response.status != 200:
+                raise await read_error(response)
+            return await read_capped(response, _ANSWER_BYTES)
+
+
+def _split_term(term: str) -> tuple[str, str]:
+    """Split a search term into the registry and the words to search for."""
+    first, slash, rest = term.partition("/")
+    if slash and ("." in first or ":" in first or first == "localhost"):
+        return first, rest
+    if not term:
+        raise InvalidArgument("search term is required")
+    return HUB_DOMAIN, term.removeprefix("library/")
+
+
+def _parse(body: bytes, domain: str) -> list[SearchResult]:
+    try:
+        rows = msgspec.json.decode(body, type=_Answer).results or []
+        return [msgspec.convert(row, SearchResult) for row in rows]
+    except msgspec.MsgspecError as error:
+        raise SearchUnsupported(registry=domain) from error
+
+
+def _is_wanted(found: SearchResult, filters: Filters, least_stars: int) -> bool:
+    if "is-official" in filters and found.is_official != filters.boolean("is-official"):
+        return False
+    if "is-automated" in filters and found.is_automated != filters.boolean("is-automated"):
+        return False
+    return found.star_count >= least_stars
+
+
+def _parse_stars(text: str) -> int:
+    if not text.isdecimal():
+        raise InvalidFilter("stars", text)
+    return int(text)

@@ -1,0 +1,147 @@
+"""Archives that `docker import URL` fetches: a plain GET, bounded in size and time.
+
+    connecting 30 s, silence 5 minutes, all of it 6 hours, 64 GiB
+
+The body is never kept: it goes through chunk by chunk, and a limit that is passed ends it. What is
+compressed stays so. How a URL is fetched, and with which proxies, is lib/web/download.py's.
+"""
+
+import re
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+
+import aiohttp
+from yarl import URL
+
+from sampan.errors import InvalidArgument, NotFound, SampanError, Unavailable
+from sampan.lib.dataclass import dataclass
+from sampan.lib.units import human_size
+from sampan.lib.web.download import open_url
+from sampan.lib.web.failures import describe_failure
+from sampan.lib.web.url_secrets import hide_credentials
+
+_CHUNK = 256 << 10
+_SAID_BYTES = 1024  # of an error's body
+_NOT_IN_HOSTS = re.compile(r"[%\s/\\]")
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveFetchLimits:
+    connect_s: float = 30.0
+    silence_s: float = 300.0
+    total_s: float = 6 * 3600.0
+    max_bytes: int = 64 << 30
+
+
+DEFAULT_LIMITS = ArchiveFetchLimits()
+
+
+class FetchFailed(Unavailable):
+    def __init__(self, url: str, reason: str) -> None:
+        super().__init__(f'Get "{hide_credentials(url)}": {reason}')
+
+
+class FetchRefused(SampanError):
+    """The server refused the download; a 500 with dockerd's words."""
+
+
+class ArchiveMissing(NotFound):
+    """The server has no such file: in the same words, with the server's own status."""
+
+
+class InvalidSource(InvalidArgument):
+    """The source is no URL, but for example a path of the client's machine."""
+
+    def __init__(self, url: str) -> None:
+        super().__init__(f'parse "{hide_credentials(url)}": invalid host name')
+
+
+class TooLarge(InvalidArgument):
+    def __init__(self, url: str, limit_bytes: int) -> None:
+        super().__init__(
+            f"{hide_credentials(url)} is larger than {human_size(limit_bytes)}",
+            hint="fetch it yourself and import it from the file",
+        )
+
+
+class UnsupportedScheme(InvalidArgument):
+    def __init__(self, url: str) -> None:
+        scheme = url.partition("://")[0]
+        super().__init__(f'Get "{hide_credentials(url)}": unsupported protocol scheme "{scheme}"')
+
+
+@dataclass(frozen=True, slots=True)
+class RemoteArchive:
+    """`size_bytes` is what the server says, 0 if it doesn't."""
+
+    size_bytes: int
+    chunks: AsyncIterator[bytes]
+
+
+def complete_url(source: str) -> str:
+    """Check a URL, adding http:// if it has no scheme. Raises InvalidArgument."""
+    url = source if "://" in source else f"http://{source}"
+    if not url.startswith(("http://", "https://")):
+        raise UnsupportedScheme(url)
+    try:
+        host = URL(url).host or ""
+    except ValueError:
+        host = ""
+    if not host or _NOT_IN_HOSTS.search(host):
+        raise InvalidSource(url)
+    return url
+
+
+class RemoteArchives:
+    def __init__(self, limits: ArchiveFetchLimits = DEFAULT_LIMITS) -> None:
+        self._limits = limits
+
+    @asynccontextmanager
+    async def open(self, url: str) -> AsyncIterator[RemoteArchive]:
+        """Begin a download. It and its chunks raise FetchFailed, FetchRefused and TooLarge."""
+        limits = self._limits
+        timeout = aiohttp.ClientTimeout(
+            total=limits.total_s, sock_connect=limits.connect_s, sock_read=limits.silence_s
+        )
+        async with AsyncExitStack() as stack:
+            with _reporting_failures(url):
+                response = await stack.enter_async_context(open_url(url, timeout))
+                await _check_status(url, response)
+            size_bytes = response.content_length or 0
+            if size_bytes > limits.max_bytes:
+                raise TooLarge(url, limits.max_bytes)
+            yield RemoteArchive(size_bytes, self._chunks(url, response))
+
+    async def _chunks(self, url: str, response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
+        count = 0
+        pieces = response.content.iter_chunked(_CHUNK)
+        while True:
+            with _reporting_failures(url):
+                chunk = await anext(pieces, b"")
+            if not chunk:
+                return
+            count += len(chunk)
+            if count > self._limits.max_bytes:
+                raise TooLarge(url, self._limits.max_bytes)
+            yield chunk
+
+
+@contextmanager
+def _reporting_failures(url: str) -> Iterator[None]:
+    """Turn network errors and time-outs into FetchFailed."""
+    try:
+        yield
+    except TimeoutError as error:
+        raise FetchFailed(url, "context deadline exceeded") from error
+    except (aiohttp.ClientError, OSError, UnicodeError) as error:
+        raise FetchFailed(url, describe_failure(error)) from error
+
+
+async def _check_status(url: str, response: aiohttp.ClientResponse) -> None:
+    if response.status >= 400:
+        said = (await response.content.read(_SAID_BYTES)).decode(errors="replace").strip()
+        text = (
+            f"failed to GET {hide_credentials(url)} with status {response.status} {response.reason}"
+        )
+        kind = ArchiveMissing if response.status == 404 else FetchRefused
+        raise kind(f"{text}: {said}" if said else text)

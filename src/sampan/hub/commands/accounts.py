@@ -1,0 +1,313 @@
+"""`sampan hub user` and `sampan hub org`, and `run`, which runs all commands but the server itself.
+
+A password comes from standard input or, on a terminal, is asked for: never from the command
+line. `user add` creates the hub if there is none, since an administrator may come before the first
+start; the other commands refuse.
+"""
+
+import argparse
+import getpass
+import sys
+import time
+from functools import partial
+
+from sqlalchemy import Connection
+
+from sampan.errors import InvalidArgument, SampanError
+from sampan.hub.accounts import (
+    invitations,
+    organisation_tokens,
+    organisations,
+    quota_settings,
+    two_factor,
+    users,
+)
+from sampan.hub.accounts.limits import make_limits
+from sampan.hub.accounts.names import check_password
+from sampan.hub.accounts.passwords import Passwords
+from sampan.hub.accounts.permissions import OrgRole, TokenScope
+from sampan.hub.automation.handover import Answer, Automated, change_member, change_rights
+from sampan.hub.commands.verbs import (
+    Action,
+    Columns,
+    Show,
+    add_format,
+    add_verb,
+    make_action,
+    print_items,
+    show_plainly,
+)
+from sampan.hub.company import people
+from sampan.hub.config import (
+    BadHubUsage,
+    HubConfig,
+    build,
+    check_hub_exists,
+    make_parser,
+    parse_duration_s,
+    parse_size,
+)
+from sampan.hub.db.engine import HubDatabase
+from sampan.hub.tables import open_database
+from sampan.lib.concurrency.workers import Workers
+
+EXIT_USAGE = 125
+NOT_A_MEMBER = "none"
+ROLES = [role.value for role in OrgRole]
+
+NEEDED, OPTIONAL = "needed", "optional"
+
+
+def user_entry(words: list[str], show: Show = show_plainly) -> int:
+    """Run `sampan hub user` and return its exit status. `show` formats listings."""
+    return run(make_user_parser(show), words)
+
+
+def organisation_entry(words: list[str], show: Show = show_plainly) -> int:
+    """Run `sampan hub org` and return its exit status. `show` formats listings."""
+    return run(make_organisation_parser(show), words)
+
+
+def make_user_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
+    found = make_parser("sampan hub user", "Manage the accounts of a hub")
+    verbs = found.add_subparsers(metavar="COMMAND", required=True)
+    verb = partial(add_verb, verbs, named="the account")
+    add = verb("add", _add_user, "create an account")
+    add.add_argument("--admin", action="store_true", help="let it administer the hub")
+    add.add_argument("--email", default="", metavar="ADDRESS", help="its e-mail address")
+    for each in (add, verb("passwd", _set_password, "set an account's password")):
+        each.add_argument(
+            "--password-stdin", action="store_true", help="read the password from standard input"
+        )
+    add_format(add_verb(verbs, "list", _list_users, "list accounts"), show)
+    _add_take_over(verb("remove", _remove_user, "remove an account"))
+    _add_size(verb("quota", _set_quota, "set an account's storage quota"))
+    invite = add_verb(verbs, "invite", _invite, "print links with which people can sign up")
+    invite.add_argument("--org", default="", metavar="NAME", help="an organisation that they join")
+    invite.add_argument("--role", choices=ROLES, default="member", help="their role in it")
+    invite.add_argument("--team", default="", metavar="NAME", help="a team of it that they join")
+    invite.add_argument("--public-url", metavar="URL", help="where browsers reach the hub")
+    invite.add_argument("emails", nargs="+", metavar="E-MAIL", help="the addresses to invite")
+    verb("codes-off", _turn_codes_off, "turn off an account's two-factor codes")
+    verb("unlink", _unlink, "detach an account from single sign-on; the next of its name gets it")
+    return found
+
+
+def make_organisation_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
+    found = make_parser("sampan hub org", "Manage the organisations of a hub")
+    verbs = found.add_subparsers(metavar="COMMAND", required=True)
+    verb = partial(add_verb, verbs, named="the organisation")
+    add = verb("add", _add_organisation, "create an organisation")
+    add.add_argument("--owner", required=True, metavar="USER", help="its first owner")
+    add_format(add_verb(verbs, "list", _list_organisations, "list organisations"), show)
+    verb("remove", _remove_organisation, "remove an organisation")
+    _add_size(verb("quota", _set_quota, "set an organisation's storage quota"))
+    needed = verb("codes", _require_codes, "set whether members need two-factor codes")
+    needed.add_argument("needed", choices=[NEEDED, OPTIONAL], help="require codes, or don't")
+    _add_take_over(needed)
+    add_flag = verb("token", _make_token, "create an organisation's access token").add_argument
+    add_flag("label", metavar="DESCRIPTION", help="what will use the token")
+    add_flag("--push", action="store_true", help="allow pushes (default: only pulls)")
+    add_flag(
+        "--ends",
+        type=parse_duration_s,
+        metavar="TIME",
+        help="expire after, like 90d (default: never)",
+    )
+    add_flag("--repository", action="append", default=[], metavar="NAME",
+             help="limit it to these repositories; * for any characters (repeatable)")  # fmt: skip
+    member = verb("member", _set_member, "add or remove a member, or set their role")
+    _add_take_over(member)
+    member.add_argument("user", metavar="USER", help="the account")
+    member.add_argument("--role", choices=[*ROLES, NOT_A_MEMBER], default="member",
+                        help="the role (default member); none removes the member")  # fmt: skip
+    return found
+
+
+def _add_size(verb: argparse.ArgumentParser) -> None:
+    verb.add_argument(
+        "quota",
+        type=_parse_quota,
+        metavar="SIZE",
+        help="like 20g; `default`: the hub's; `unlimited`",
+    )
+
+
+def _add_take_over(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--take-over",
+        action="store_const",
+        dest="automation",
+        const=Answer.TAKE,
+        default=Answer.LEAVE,
+        help="give webhooks and builds that this would stop to the organisation",
+    )
+
+
+def _invite(given: argparse.Namespace, database: HubDatabase) -> None:
+    if given.team and not given.org:
+        raise BadHubUsage("--team needs --org")
+    base = build(given).url
+
+    def work(connection: Connection) -> list[str]:
+        found = organisations.get(connection, given.org) if given.org else None
+        options = {"role": given.role, "team": given.team}
+        return [invitations.invite(connection, each, found, **options) for each in given.emails]
+
+    for email, secret in zip(given.emails, database.write_now(work), strict=True):
+        sys.stdout.write(f"{email}\t{base}/invitation/{secret}\n")
+
+
+def _parse_quota(text: str) -> int | None:
+    """Parse a quota into its value in the table of namespaces."""
+    if text == "default":
+        return None
+    return quota_settings.UNLIMITED if text == "unlimited" else parse_size(text)
+
+
+def run(parser: argparse.ArgumentParser, words: list[str]) -> int:
+    """Parse the words, open the database, run the chosen action, and return the exit status."""
+    try:
+        given = parser.parse_args(words)
+        database = open_database(_find_hub(build(given), given.action), Workers())
+        try:
+            given.action(given, database)
+        finally:
+            database.close()
+    except BadHubUsage as error:
+        sys.stderr.write(f"{error.message}\n")
+        return EXIT_USAGE
+    except SampanError as error:
+        hint = f" ({error.hint})" if error.hint else ""
+        sys.stderr.write(f"{error.message}{hint}\n")
+        return 1
+    return 0
+
+
+def _find_hub(config: HubConfig, action: Action) -> HubConfig:
+    """Return `config` if its hub exists or `action` may create it. Raises NotFound."""
+    if action is not _add_user:
+        check_hub_exists(config)
+    elif not config.has_database():
+        sys.stderr.write(f"there was no hub in {config.root}: this begins one\n")
+    return config
+
+
+def _read_password(given: argparse.Namespace) -> str:
+    if given.password_stdin:
+        text = sys.stdin.readline().rstrip("\r\n")
+    elif sys.stdin.isatty():
+        text = getpass.getpass("Password: ")
+        if getpass.getpass("Again: ") != text:
+            raise InvalidArgument("the two passwords differ")
+    else:
+        raise BadHubUsage("no terminal to ask for the password: use --password-stdin")
+    return check_password(text, name=given.name)
+
+
+def _list_users(given: argparse.Namespace, database: HubDatabase) -> None:
+    found, _ = database.read_now(lambda connection: users.list_accounts(connection, limit=10**6))
+    columns: Columns = {
+        "Name": ("NAME", lambda account: account.name),
+        "Email": ("EMAIL", lambda account: account.email),
+        "Role": ("ROLE", lambda account: "admin" if account.is_admin else "user"),
+        "Status": ("STATUS", lambda account: "active" if account.is_active else "off"),
+    }
+    print_items(given, columns, found)
+
+
+def _list_organisations(given: argparse.Namespace, database: HubDatabase) -> None:
+    def work(connection: Connection) -> list[tuple[str, str]]:
+        found = []
+        for each in organisations.list_organisations(connection):
+            members = organisations.list_members(connection, each.id)
+            people = ",".join(f"{member.name}={member.role}" for member in members)
+            found.append((each.name, people))
+        return found
+
+    columns: Columns = {
+        "Name": ("NAME", lambda row: row[0]),
+        "Members": ("MEMBERS", lambda row: row[1]),
+    }
+    print_items(given, columns, database.read_now(work))
+
+
+def _make_token(given: argparse.Namespace, database: HubDatabase) -> None:
+    paths = [f"{given.name}/{each}" for each in given.repository or ["*"]]
+    limits = make_limits(paths, TokenScope.WRITE if given.push else TokenScope.READ)
+    expires_ns = time.time_ns() + given.ends * 10**9 if given.ends else None
+
+    def work(connection: Connection) -> str:
+        found = organisations.get(connection, given.name)
+        return organisation_tokens.create(
+            connection, found, label=given.label, given=limits, expires_ns=expires_ns
+        )[1]
+
+    sys.stdout.write(f"{database.write_now(work)}\n")
+
+
+def _add_user(given: argparse.Namespace, database: HubDatabase) -> None:
+    hashed = Passwords().hash(_read_password(given))
+    values = {"password_hash": hashed, "email": given.email, "is_admin": given.admin}
+    database.write_now(lambda connection: users.create(connection, given.name, **values))
+    sys.stdout.write(f"{given.name}\n")
+
+
+def _set_password(given: argparse.Namespace, database: HubDatabase) -> None:
+    hashed = Passwords().hash(_read_password(given))
+    database.write_now(lambda c: users.set_password(c, users.get(c, given.name).id, hashed))
+    sys.stdout.write(f"{given.name}\n")
+
+
+@make_action
+def _turn_codes_off(connection: Connection, given: argparse.Namespace) -> None:
+    two_factor.turn_off(connection, users.get(connection, given.name))
+
+
+@make_action
+def _unlink(connection: Connection, given: argparse.Namespace) -> None:
+    people.release_account(connection, users.get(connection, given.name))
+
+
+@make_action
+def _remove_user(connection: Connection, given: argparse.Namespace) -> None:
+    change = partial(users.remove, connection, given.name)
+    _print_stopped(change_rights(connection, change, given.automation, holder=given.name))
+
+
+@make_action
+def _set_quota(connection: Connection, given: argparse.Namespace) -> None:
+    found = organisations.find(connection, given.name) or users.get(connection, given.name)
+    quota_settings.set_quota(connection, found.id, given.quota)
+
+
+@make_action
+def _add_organisation(connection: Connection, given: argparse.Namespace) -> None:
+    organisations.create(connection, given.name, owner=users.get(connection, given.owner))
+
+
+@make_action
+def _remove_organisation(connection: Connection, given: argparse.Namespace) -> None:
+    organisations.remove(connection, given.name)
+
+
+@make_action
+def _require_codes(connection: Connection, given: argparse.Namespace) -> None:
+    found = organisations.get(connection, given.name)
+    change = partial(organisations.require_codes, connection, found, given.needed == NEEDED)
+    _print_stopped(change_rights(connection, change, given.automation, namespace_id=found.id))
+
+
+def _set_member(given: argparse.Namespace, database: HubDatabase) -> None:
+    def work(connection: Connection) -> list[Automated]:
+        found = organisations.get(connection, given.name)
+        role = None if given.role == NOT_A_MEMBER else OrgRole(given.role)
+        return change_member(connection, found, given.user, role, given.automation)
+
+    _print_stopped(database.write_now(work))
+    sys.stdout.write(f"{given.user}\n")
+
+
+def _print_stopped(stopped: list[Automated]) -> None:
+    for each in stopped:
+        sys.stderr.write(f"stopped: {each.title} of {each.path}\n")

@@ -1,0 +1,52 @@
+"""`sampan hub audit`: the audit log as JSON lines, for other programs."""
+
+import argparse
+import sys
+import time
+from functools import partial
+
+from sampan.hub.audit.entries import ACTIONS, AuditFilter, list_after
+from sampan.hub.commands import accounts
+from sampan.hub.commands.verbs import (
+    set_action,
+)
+from sampan.hub.config import make_parser, parse_duration_s
+from sampan.hub.db.engine import HubDatabase
+
+LOOK_EVERY_S = 1.0
+
+
+def audit_entry(words: list[str]) -> int:
+    """Run `sampan hub audit` and return its exit status."""
+    return accounts.run(make_audit_parser(), words)
+
+
+def make_audit_parser() -> argparse.ArgumentParser:
+    found = make_parser("sampan hub audit", "Print the audit log, a JSON object on each line")
+    set_action(found, _print)
+    found.add_argument(
+        "--since", type=parse_duration_s, default=0, metavar="TIME", help="look back, like 24h"
+    )
+    found.add_argument("--action", dest="what", choices=list(ACTIONS), metavar="ACTION",
+        default="", help="only this action, like repo.tag.push")  # fmt: skip
+    found.add_argument("--actor", default="", metavar="USER", help="only this account's actions")
+    found.add_argument("-f", "--follow", action="store_true", help="keep printing new entries")
+    found.add_argument("name", nargs="?", metavar="NAME", help="account or organisation")
+    return found
+
+
+def _print(given: argparse.Namespace, database: HubDatabase) -> None:
+    since_ns = time.time_ns() - given.since * 10**9 if given.since else 0
+    wanted = AuditFilter(given.name, action=given.what, actor=given.actor, from_ns=since_ns)
+    last = 0
+    while True:
+        found = database.read_now(partial(list_after, wanted=wanted, after=last))
+        for each in found:
+            sys.stdout.buffer.write(each.json() + b"\n")
+        sys.stdout.flush()
+        if found:
+            last = found[-1].id
+        elif given.follow:
+            time.sleep(LOOK_EVERY_S)
+        else:
+            return

@@ -1,0 +1,99 @@
+"""`sampan hub copy`: copies to and from other registries, by command line."""
+
+import argparse
+import sys
+
+from sqlalchemy import Connection
+
+from sampan.hub.automation.sealing import load_sealer
+from sampan.hub.commands import accounts
+from sampan.hub.commands.verbs import (
+    Columns,
+    Show,
+    add_format,
+    add_verb,
+    make_action,
+    print_items,
+    show_plainly,
+)
+from sampan.hub.config import BadHubUsage, build, make_parser, parse_duration_s
+from sampan.hub.copying import rules
+from sampan.hub.db.engine import HubDatabase
+
+
+def copy_entry(words: list[str], show: Show = show_plainly) -> int:
+    """Run `sampan hub copy` and return its exit status. `show` formats listings."""
+    return accounts.run(make_copy_parser(show), words)
+
+
+def make_copy_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
+    found = make_parser("sampan hub copy", "Replicate images to and from other registries")
+    verbs = found.add_subparsers(metavar="COMMAND", required=True)
+    add = add_verb(verbs, "add", _add, "copy images, now and by rule", "the copy")
+    add.add_argument("source", metavar="FROM", help="crew/app, crew/*, docker.io/library/python")
+    add.add_argument("target", metavar="TO", help="the same, on the other side")
+    add.add_argument("--tags", action="append", default=[], metavar="PATTERN",
+        help="copy only matching tags (repeatable; default: all)")  # fmt: skip
+    add.add_argument(
+        "--every", type=parse_duration_s, default=0, metavar="TIME", help="repeat, like 6h"
+    )
+    add.add_argument("--at-push", action="store_true", help="repeat after each push here")
+    add.add_argument("--user", default="", metavar="NAME", help="account at the other registry")
+    add.add_argument("--password-stdin", action="store_true", help="read its password from stdin")
+    add_format(add_verb(verbs, "list", _list, "list copies"), show)
+    add_verb(verbs, "log", _log, "show the log of the last run", "the copy")
+    add_verb(verbs, "run", _run, "start a copy now", "the copy")
+    add_verb(verbs, "remove", _remove, "remove the rule; the images stay", "the copy")
+    return found
+
+
+def _add(given: argparse.Namespace, database: HubDatabase) -> None:
+    if bool(given.user) != given.password_stdin:
+        raise BadHubUsage("--user and --password-stdin are given together")
+    secret = ""
+    if given.user:
+        sealer = load_sealer(build(given).root)
+        secret = sealer.seal(sys.stdin.readline().rstrip("\r\n"))
+    wanted = rules.NewCopyRule(
+        name=given.name,
+        source=given.source,
+        target=given.target,
+        tags=given.tags,
+        every_s=given.every,
+        at_push=given.at_push,
+        username=given.user,
+        secret=secret,
+    )
+
+    def work(connection: Connection) -> None:
+        rules.add(connection, wanted, rules.find_administrator(connection))
+
+    database.write_now(work)
+    sys.stdout.write(f"{given.name}\n")
+
+
+def _list(given: argparse.Namespace, database: HubDatabase) -> None:
+    columns: Columns = {
+        "Name": ("NAME", lambda rule: rule.name),
+        "From": ("FROM", lambda rule: rule.source_text),
+        "To": ("TO", lambda rule: rule.target_text),
+        "State": ("STATE", lambda rule: rule.state),
+        "Copied": ("COPIED", lambda rule: rule.copied),
+        "Problem": ("PROBLEM", lambda rule: rule.problem),
+    }
+    print_items(given, columns, database.read_now(rules.list_rules))
+
+
+def _log(given: argparse.Namespace, database: HubDatabase) -> None:
+    found = database.read_now(lambda connection: rules.get_rule(connection, given.name))
+    sys.stdout.write(f"{found.log}\n" if found.log else "")
+
+
+@make_action
+def _run(connection: Connection, given: argparse.Namespace) -> None:
+    rules.run_now(connection, given.name)
+
+
+@make_action
+def _remove(connection: Connection, given: argparse.Namespace) -> None:
+    rules.remove(connection, given.name)

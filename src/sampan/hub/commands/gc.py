@@ -1,0 +1,35 @@
+"""`sampan hub gc`: one collection, beside a running hub or without one."""
+
+import argparse
+import sys
+
+from sampan.hub.commands import accounts
+from sampan.hub.config import add_storage_flags, build, make_parser
+from sampan.hub.db.engine import HubDatabase
+from sampan.hub.resources import make_collector, open_storage
+from sampan.lib import log as logs
+
+
+def make_gc_parser() -> argparse.ArgumentParser:
+    found = make_parser("sampan hub gc", "Remove the manifests and blobs that no tag needs")
+    add_storage_flags(found)
+    found.add_argument("--dry-run", action="store_true", help="only show what would be removed")
+    found.set_defaults(action=_collect)
+    return found
+
+
+def entry(words: list[str]) -> int:
+    """Run `sampan hub gc` and return its exit status."""
+    return accounts.run(make_gc_parser(), words)
+
+
+def _collect(given: argparse.Namespace, database: HubDatabase) -> None:
+    config = build(given)
+    logs.configure(config.log_level)
+    collector = make_collector(config, database, open_storage(config))
+    found = collector.preview() if given.dry_run else collector.collect()
+    word = "would remove" if given.dry_run else "removed"
+    sys.stdout.write(
+        f"{word}: {found.blobs} blobs ({found.size_bytes} bytes), {found.manifests} manifests, "
+        f"{found.links} links, {found.uploads} uploads\n"
+    )

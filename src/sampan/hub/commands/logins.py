@@ -1,0 +1,104 @@
+"""`sampan hub logins`: try each server in logins.toml, without changing anything."""
+
+import argparse
+import asyncio
+import sys
+from collections.abc import Sequence
+
+from sampan.errors import InvalidArgument
+from sampan.hub.accounts.login_tables import LDAP
+from sampan.hub.commands import accounts
+from sampan.hub.commands.verbs import (
+    set_action,
+)
+from sampan.hub.company.people import SUBJECT_MOST
+from sampan.hub.company.settings import Ldap, LoginSettings, Mail, Oidc, TeamRule
+from sampan.hub.company.suspension import list_linked, read_mapped_teams
+from sampan.hub.config import add_logins_flag, build, make_parser
+from sampan.hub.db.engine import HubDatabase
+from sampan.hub.mail.letters import Letter
+
+
+def logins_entry(words: list[str]) -> int:
+    """Run `sampan hub logins` and return its exit status."""
+    return accounts.run(make_logins_parser(), words)
+
+
+def make_logins_parser() -> argparse.ArgumentParser:
+    found = make_parser("sampan hub logins", "Try the mail server, OIDC and LDAP of a hub")
+    set_action(found, _try_all)
+    add_logins_flag(found)
+    found.add_argument("--mail-to", default="", metavar="ADDRESS", help="send a test e-mail there")
+    found.add_argument("--person", default="", metavar="NAME", help="look a person up in LDAP")
+    return found
+
+
+def _try_all(given: argparse.Namespace, database: HubDatabase) -> None:
+    """Try each configured server, and raise the first failure."""
+    settings: LoginSettings = build(given).login_settings
+    if not (settings.mail or settings.oidc or settings.ldap):
+        raise InvalidArgument("there is no logins.toml, or nothing in it")
+    if settings.mail:
+        _try_mail(settings.mail, given.mail_to)
+    if settings.oidc:
+        _try_oidc(settings.oidc)
+    if settings.ldap:
+        _try_ldap(settings.ldap, given.person, database)
+    if settings.teams:
+        _show_teams(settings.teams, database)
+
+
+def _say(what: str, text: str) -> None:
+    sys.stdout.write(f"{what}: {text}\n")
+    sys.stdout.flush()
+
+
+def _try_mail(settings: Mail, to: str) -> None:
+    from sampan.hub.mail.outbox import send_now
+
+    if not to:
+        _say("mail", "not tried: --mail-to ADDRESS sends a letter")
+        return
+    send_now(settings, Letter(to, "A letter to try the mail server", "It works.\n"))
+    _say("mail", f"{settings.server} took a letter to {to}")
+
+
+def _try_oidc(settings: Oidc) -> None:
+    from sampan.hub.company.oidc import OidcProvider
+
+    unused = asyncio.run(OidcProvider(settings).list_unused_scopes())
+    _say("oidc", f"{settings.issuer} is a provider")
+    if "offline_access" in unused:
+        _say("oidc", "with the scope offline_access, access tokens go on without a sign-in")
+
+
+def _try_ldap(settings: Ldap, name: str, database: HubDatabase) -> None:
+    from sampan.hub.company.directory import LdapDirectory
+
+    directory = LdapDirectory(settings)
+    if not directory.can_list:
+        _say("ldap", "not tried: without base and bind-dn only people's own passwords tell")
+        return
+    linked = database.read_now(lambda c: list_linked(c, LDAP))
+    there = {each.subject[:SUBJECT_MOST] for each in directory.find_people(list(linked))}
+    _say("ldap", f"{settings.server} has {len(there)} of the {len(linked)} people with accounts")
+    if gone := sorted(name for subject, name in linked.items() if subject not in there):
+        _say("not there any more", ", ".join(gone))
+    if not name:
+        return
+    person = directory.find(name)
+    if person is None:
+        raise InvalidArgument(f"{name} isn't there: see base, filter and name-attribute")
+    _say(person.name, f"{person.full_name}, e-mail {person.email or 'none'}")
+    _say("groups", ", ".join(sorted(person.groups or ())) or "none")
+
+
+def _show_teams(rules: Sequence[TeamRule], database: HubDatabase) -> None:
+    """Print how many people each mapped team has, which shows rules that match nobody."""
+    there, members = database.read_now(lambda c: read_mapped_teams(c, rules))
+    for rule in rules:
+        held = sum(rule.team in theirs for theirs in members.values())
+        said = f"{held} people" if held else "nobody (the log has the groups of who signs in)"
+        if rule.team not in there:
+            said = "there is no such organisation"
+        _say(rule.team, f"group {rule.group}: {said}")

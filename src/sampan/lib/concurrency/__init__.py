@@ -1,0 +1,1 @@
+"""Threads, tasks, locks, clocks and undo steps for programs with an event loop."""

@@ -1,0 +1,38 @@
+"""Run undo steps so that neither cancellation nor a failure keeps the others from running."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+
+from sampan.lib.concurrency.workers import finish
+
+LIMIT_S = 10.0
+
+log = logging.getLogger(__name__)
+
+
+async def run_shielded(action: Callable[[], Awaitable[object]], *, what: str) -> None:
+    """Await `action()` even if the caller is being cancelled, for 10 s at most; log a failure.
+
+    Work that still hangs in a thread then, as an unmount may, is left running.
+    """
+    work = asyncio.ensure_future(_act(action, what))
+    await finish(asyncio.ensure_future(asyncio.wait([work], timeout=LIMIT_S)))
+    if not work.done():
+        log.error("cleanup timed out what=%s limit_s=%s", what, LIMIT_S)
+        work.cancel()
+
+
+async def _act(action: Callable[[], Awaitable[object]], what: str) -> None:
+    try:
+        await action()
+    except Exception:
+        log.exception("cleanup failed what=%s", what)
+
+
+def attempt(action: Callable[..., object], *args: object, what: str) -> None:
+    """Call `action`, and log its failure instead of raising it."""
+    try:
+        action(*args)
+    except Exception:
+        log.exception("cleanup failed what=%s", what)

@@ -1,0 +1,104 @@
+"""Reading what strangers made, in a process of its own with limits on time and memory.
+
+    run_reader(module, ...)  ->  python -m module  ->  serve_reader(work)  ->  its answer as JSON
+
+Whatever happens there is the failure of that one reading: a damaged file, one that never ends, one
+that needs gigabytes. A cancelled caller ends the process. When the machine runs out of memory the
+kernel ends readers first, and they end with the process that started them.
+"""
+
+import asyncio
+import ctypes
+import os
+import resource
+import signal
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from subprocess import PIPE
+from typing import BinaryIO
+
+import msgspec
+
+from sampan.errors import DataLoss, SampanError
+from sampan.lib.concurrency.workers import Workers
+
+TIME_S = 300  # of a processor
+MEMORY_BYTES = 1 << 30
+ANSWER_BYTES = 64 << 20
+_REASON = 300  # characters
+_PDEATHSIG = 1
+
+
+class NotRead(DataLoss):
+    """The reader's process has failed, or has exceeded a limit."""
+
+
+async def run_reader(
+    module: str,
+    *arguments: str,
+    workers: Workers,
+    feed: Callable[[BinaryIO], None] | None = None,
+) -> bytes:
+    """Return the answer of `module`, whose main calls `serve_reader`.
+
+    `feed` writes the process's standard input, in a thread. Raises NotRead, and what `feed` raises.
+    """
+    command = [sys.executable, "-P", "-m", module, *arguments]
+    source, sink = os.pipe()
+    with os.fdopen(sink, "wb") as file:
+        try:
+            process = await asyncio.create_subprocess_exec(
+                *command, stdin=source, stdout=PIPE, stderr=PIPE
+            )
+        finally:
+            os.close(source)
+        try:
+            feeding = asyncio.ensure_future(workers.run(_feed, file, feed))
+            answer, said = await process.communicate()
+        finally:
+            with suppress(ProcessLookupError):
+                process.kill()
+            await process.wait()
+            await asyncio.wait([feeding])
+    feeding.result()
+    if process.returncode == 0:
+        return answer
+    reason = said.decode("utf-8", "replace").strip().rpartition("\n")[2]
+    if process.returncode == -signal.SIGXCPU:
+        reason = f"reading it takes more than {TIME_S} seconds"
+    raise NotRead(reason or f"its reader ended with status {process.returncode}")
+
+
+def _feed(file: BinaryIO, feed: Callable[[BinaryIO], None] | None) -> None:
+    with suppress(BrokenPipeError), file:  # the reader has seen enough
+        if feed is not None:
+            feed(file)
+
+
+def serve_reader(work: Callable[[], object]) -> None:
+    """Limit this process, run `work` and print its result as JSON; or exit with the reason."""
+    ctypes.CDLL(None).prctl(_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+    with suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")
+    os.nice(10)
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    resource.setrlimit(resource.RLIMIT_CPU, (TIME_S, TIME_S + 1))
+    resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
+    try:
+        answer = _encode(work())
+    except MemoryError:
+        sys.exit(f"reading it takes more than {MEMORY_BYTES >> 20} MB of memory")
+    except SampanError as error:
+        sys.exit(error.message[:_REASON])
+    except Exception as error:  # noqa: BLE001 - the process's boundary: it's about what was read
+        sys.exit(f"{type(error).__name__}: {error}"[:_REASON])
+    sys.stdout.buffer.write(answer)
+
+
+def _encode(answer: object) -> bytes:
+    data = msgspec.json.encode(answer)
+    if len(data) > ANSWER_BYTES:
+        raise MemoryError
+    return data

@@ -1,0 +1,1 @@
+"""Booleans, floats, durations and times as Go reads and prints them."""

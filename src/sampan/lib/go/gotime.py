@@ -1,0 +1,73 @@
+"""Times as Go prints and parses them: RFC 3339 with up to nine fractional digits.
+
+A moment is an int: nanoseconds since the Unix epoch, UTC. 0 stands for Go's zero time.
+"""
+
+import re
+import time
+from datetime import UTC, datetime, timedelta
+
+from sampan.lib.go.goduration import parse_duration_ns
+from sampan.lib.latepattern import compile_late
+
+ZERO = "0001-01-01T00:00:00Z"
+NANOS = 1_000_000_000
+
+_RFC3339 = compile_late(
+    r"(\d{4})-(\d\d)-(\d\d)(?:[Tt ](\d\d)(?::(\d\d)(?::(\d\d)(?:\.(\d{1,9})\d*)?)?)?)?"
+    r"(Z|z|[+-]\d\d:\d\d)?"
+)
+
+
+def now_ns() -> int:
+    return time.time_ns()
+
+
+def format_ns(moment_ns: int, *, fixed: bool = False) -> str:
+    """Format a moment as RFC 3339 in UTC; with `fixed` the fraction keeps all nine digits."""
+    if moment_ns == 0:
+        return ZERO
+    seconds, fraction = divmod(moment_ns, NANOS)
+    base = (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=seconds)).strftime(
+        "%Y-%m-%dT%H:%M:%S"
+    )
+    digits = f"{fraction:09d}"
+    if not fixed:
+        digits = digits.rstrip("0")
+    return f"{base}.{digits}Z" if digits else f"{base}Z"
+
+
+def parse_ns(text: str) -> int:
+    """Parse an RFC 3339 time, also a shortened one or one with an offset. Raises ValueError."""
+    if text in {"", ZERO}:
+        return 0
+    match = _RFC3339.fullmatch(text)
+    if match is None:
+        raise ValueError(f"not an RFC 3339 time: {text!r}")
+    year, month, day, hour, minute, second, fraction, zone = match.groups()
+    moment = datetime(
+        int(year),
+        int(month),
+        int(day),
+        int(hour or 0),
+        int(minute or 0),
+        int(second or 0),
+        tzinfo=UTC,
+    )
+    if zone and zone not in "Zz":
+        sign = 1 if zone[0] == "+" else -1
+        moment -= sign * timedelta(hours=int(zone[1:3]), minutes=int(zone[4:6]))
+    whole = moment - datetime(1970, 1, 1, tzinfo=UTC)
+    nanos = int((fraction or "").ljust(9, "0"))
+    return (whole.days * 86400 + whole.seconds) * NANOS + nanos
+
+
+def parse_moment_ns(text: str, *, now: int | None = None) -> int:
+    """Parse a `since` or `until`: Unix seconds[.nanos], RFC 3339, or a duration before now."""
+    if re.fullmatch(r"\d+(\.\d{1,9})?", text):
+        seconds, _, fraction = text.partition(".")
+        return int(seconds) * NANOS + int(fraction.ljust(9, "0") if fraction else 0)
+    try:
+        return (now_ns() if now is None else now) - parse_duration_ns(text)
+    except ValueError:
+        return parse_ns(text)

@@ -1,0 +1,49 @@
+"""Make the tar entry for a file from its stat result. Pure."""
+
+import os
+import stat
+
+from sampan.lib.tar.reader import TarEntry, TarKind
+
+_KINDS = {
+    stat.S_IFREG: TarKind.REGULAR,
+    stat.S_IFDIR: TarKind.DIRECTORY,
+    stat.S_IFLNK: TarKind.SYMLINK,
+    stat.S_IFCHR: TarKind.CHARACTER,
+    stat.S_IFBLK: TarKind.BLOCK_DEVICE,
+    stat.S_IFIFO: TarKind.FIFO,
+}
+NANOS = 1_000_000_000
+_DEVICES = frozenset({TarKind.CHARACTER, TarKind.BLOCK_DEVICE})
+
+
+def find_kind(found: os.stat_result) -> TarKind | None:
+    """Return the file's type as a tar entry has it, or None for a socket."""
+    return _KINDS.get(stat.S_IFMT(found.st_mode))
+
+
+def make_entry(
+    name: str,
+    found: os.stat_result,
+    kind: TarKind,
+    *,
+    link: str = "",
+    xattrs: dict[str, bytes] | None = None,
+    owner: tuple[int, int] | None = None,
+    in_seconds: bool = False,
+) -> TarEntry:
+    """Return the file's tar entry. `owner` replaces its uid and gid; `in_seconds` cuts its time."""
+    uid, gid = owner or (found.st_uid, found.st_gid)
+    rdev = found.st_rdev
+    return TarEntry(
+        name=name,
+        kind=kind,
+        mode=stat.S_IMODE(found.st_mode),
+        uid=uid,
+        gid=gid,
+        size_bytes=found.st_size if kind is TarKind.REGULAR else 0,
+        mtime_ns=found.st_mtime_ns // NANOS * NANOS if in_seconds else found.st_mtime_ns,
+        link=link,
+        device=(os.major(rdev), os.minor(rdev)) if kind in _DEVICES else (0, 0),
+        xattrs=xattrs or {},
+    )

@@ -1,0 +1,344 @@
+"""Tar archives as streams: one pass, no seeking, bounded memory.
+
+Read: ustar, GNU (long names, sparse files, base-256 numbers) and PAX (also the three PAX shapes of
+sparse files, xattrs as SCHILY.xattr.*). Global PAX headers are passed over, as Docker does.
+
+    reader = TarReader(source)
+    for entry in reader:            # data of an entry is gone when the next one is asked for
+        reader.copy_to(descriptor)  # or reader.read(n)
+
+The reader only says what the archive says: names may be absolute, hold ".." or anything else.
+Whoever extracts must check them (store/trees/extractor.py). Names are str with surrogate escapes.
+Messages of damage are those of Go's archive/tar, which Docker's clients show; like there, an
+archive may end at any entry's end, even unpadded. Writing is in lib/tar/writer.py.
+"""
+
+import os
+import struct
+from collections.abc import Iterator
+from enum import Enum
+from typing import Protocol
+
+import msgspec
+
+from sampan.lib.tar import sparse_maps
+from sampan.lib.tar.pax import (
+    CorruptTar,
+    parse_number,
+    parse_pax_number,
+    parse_pax_records,
+    parse_pax_time_ns,
+    refuse_header,
+    sum_bytes,
+)
+
+__all__ = [
+    "BLOCK",
+    "CHUNK",
+    "XATTR_PREFIX",
+    "Bytes",
+    "CorruptTar",
+    "Readable",
+    "TarEntry",
+    "TarKind",
+    "TarReader",
+    "UnexpectedEof",
+]
+
+BLOCK = 512
+CHUNK = 256 << 10
+MAX_SPECIAL = 1 << 20  # one long name or one set of PAX records, as in Go
+MAX_SIZE = 1 << 62
+
+XATTR_PREFIX = "SCHILY.xattr."
+_HEADER = struct.Struct("100s8s8s8s12s12s8s1s100s8s32s32s8s8s155s12s")
+_ZERO = bytes(BLOCK)
+
+
+class TarKind(Enum):
+    """The type of a tar entry; the values are tar's type flags."""
+
+    REGULAR = b"0"
+    HARD_LINK = b"1"
+    SYMLINK = b"2"
+    CHARACTER = b"3"
+    BLOCK_DEVICE = b"4"
+    DIRECTORY = b"5"
+    FIFO = b"6"
+    UNKNOWN = b"?"
+
+
+_KINDS = {kind.value: kind for kind in TarKind} | {
+    b"\0": TarKind.REGULAR,
+    b"7": TarKind.REGULAR,
+    b"S": TarKind.REGULAR,
+}
+_WITHOUT_DATA = frozenset(
+    {
+        TarKind.HARD_LINK,
+        TarKind.SYMLINK,
+        TarKind.CHARACTER,
+        TarKind.BLOCK_DEVICE,
+        TarKind.DIRECTORY,
+        TarKind.FIFO,
+    }
+)
+
+
+class UnexpectedEof(CorruptTar):
+    def __init__(self) -> None:
+        super().__init__("unexpected EOF")
+
+
+Bytes = bytes | memoryview
+
+
+class Readable(Protocol):
+    def read(self, size: int, /) -> Bytes:
+        """Return at most `size` bytes; only an empty result means the end."""
+        ...
+
+
+class TarEntry(msgspec.Struct, frozen=True, kw_only=True):
+    """One member. `size_bytes` is the file's size; a sparse file's data is less."""
+
+    name: str
+    kind: TarKind = TarKind.REGULAR
+    mode: int = 0o644
+    uid: int = 0
+    gid: int = 0
+    size_bytes: int = 0
+    mtime_ns: int = 0
+    link: str = ""
+    device: tuple[int, int] = (0, 0)
+    xattrs: dict[str, bytes] = {}
+    sparse: tuple[tuple[int, int], ...] | None = None
+
+
+class TarReader:
+    """Iterates over entries; `read` and `copy_to` give the data of the present one."""
+
+    def __init__(self, source: Readable) -> None:
+        self._source = source
+        self._buffer = memoryview(b"")
+        self._at = 0
+        self._left = 0  # data bytes of this entry not yet handed out
+        self._padding = 0
+        self._entry: TarEntry | None = None
+
+    def __iter__(self) -> Iterator[TarEntry]:
+        while (entry := self._read_entry()) is not None:
+            yield entry
+
+    def read(self, size: int = CHUNK) -> memoryview:
+        """Return up to `size` bytes of the entry's stored data; nothing at its end."""
+        size = min(size, self._left)
+        if size == 0:
+            return memoryview(b"")
+        if self._at == len(self._buffer):
+            self._refill()
+        piece = self._buffer[self._at : self._at + size]
+        self._at += len(piece)
+        self._left -= len(piece)
+        return piece
+
+    def read_all(self, limit: int) -> bytes:
+        """Return all data of a small entry. Raises CorruptTar if it is longer than `limit`."""
+        if self._left > limit:
+            raise CorruptTar(f"archive member of {self._left} bytes is too long")
+        return b"".join(self._read_pieces())
+
+    def copy_to(self, descriptor: int) -> None:
+        """Write the data to an open, empty file; holes of sparse files stay holes."""
+        entry = self._entry
+        if entry is not None and entry.sparse is not None:
+            self._copy_sparse(descriptor, entry)
+            return
+        while self._left:
+            piece = self.read()
+            while piece:
+                piece = piece[os.write(descriptor, piece) :]
+
+    def drain(self) -> None:
+        """Read the source to its end: a digest covers what follows the end of the archive."""
+        while self._source.read(CHUNK):
+            pass
+
+    def _copy_sparse(self, descriptor: int, entry: TarEntry) -> None:
+        assert entry.sparse is not None
+        os.ftruncate(descriptor, entry.size_bytes)
+        for offset, length in entry.sparse:
+            end = offset + length
+            while offset < end:
+                piece = self.read(end - offset)
+                if not piece:
+                    raise UnexpectedEof
+                while piece:
+                    written = os.pwrite(descriptor, piece, offset)
+                    piece = piece[written:]
+                    offset += written
+
+    def _read_pieces(self) -> Iterator[bytes]:
+        while self._left:
+            yield bytes(self.read())
+
+    def _refill(self) -> None:
+        data = self._source.read(CHUNK)
+        if not data:
+            raise UnexpectedEof
+        self._buffer = memoryview(data)
+        self._at = 0
+
+    def _skip(self, size: int) -> None:
+        while size:
+            if self._at == len(self._buffer):
+                self._refill()
+            step = min(size, len(self._buffer) - self._at)
+            self._at += step
+            size -= step
+
+    def _read_block(self) -> bytes | None:
+        """Return the next 512 bytes, or None at a clean end of the source."""
+        start = self._at
+        if len(self._buffer) - start >= BLOCK:
+            self._at = start + BLOCK
+            return bytes(self._buffer[start : self._at])
+        got = bytes(self._buffer[start:])
+        self._at = len(self._buffer)
+        while len(got) < BLOCK:
+            data = self._source.read(CHUNK)
+            if not data:
+                if got:
+                    raise UnexpectedEof
+                return None
+            missing = BLOCK - len(got)
+            got += data[:missing]
+            self._buffer = memoryview(data)
+            self._at = min(missing, len(data))
+        return got
+
+    def _read_special(self, size: int) -> bytes:
+        """Read the data of a long name or of PAX records."""
+        if size > MAX_SPECIAL:
+            refuse_header()
+        self._left = size
+        data = b"".join(self._read_pieces())
+        self._skip(-size % BLOCK)
+        return data
+
+    def _read_entry(self) -> TarEntry | None:
+        left, padding = self._left, self._padding
+        self._left = self._padding = 0
+        self._skip(left)
+        try:
+            self._skip(padding)
+        except UnexpectedEof:  # the docker CLI's build contexts may end right after the last data
+            return None
+        records: dict[str, bytes] = {}
+        long_names: dict[str, bytes] = {}  # GNU's
+        while True:
+            header = self._read_block()
+            if header is None or header == _ZERO:
+                return None
+            fields = _unpack_header(header)
+            flag = fields[7]
+            size = parse_number(fields[4])
+            if not 0 <= size < MAX_SIZE:
+                refuse_header()
+            if flag == b"x":
+                records = parse_pax_records(
+                    self._read_special(size)
+                )  # a second one replaces the first
+            elif flag == b"g":
+                self._read_special(size)
+            elif flag == b"L":
+                long_names["path"] = self._read_special(size).partition(b"\0")[0]
+            elif flag == b"K":
+                long_names["linkpath"] = self._read_special(size).partition(b"\0")[0]
+            else:
+                return self._begin_entry(header, fields, size, records | long_names)
+
+    def _begin_entry(
+        self, header: bytes, fields: tuple[bytes, ...], size: int, records: dict[str, bytes]
+    ) -> TarEntry:
+        if records:
+            size = parse_pax_number(records, "size", size)
+        entry = _entry(fields, size, records)
+        sparse = self._read_sparse_map(header, records)
+        stored = 0 if entry.kind in _WITHOUT_DATA else size
+        if sparse is not None:
+            consumed, real_size, runs = sparse
+            stored -= consumed
+            sparse_maps.check(runs, real_size, stored, refuse_header)
+            entry = msgspec.structs.replace(entry, size_bytes=real_size, sparse=runs)
+        self._left = stored
+        self._padding = 0 if entry.kind in _WITHOUT_DATA else -size % BLOCK
+        self._entry = entry
+        return entry
+
+    def _read_sparse_map(
+        self, header: bytes, records: dict[str, bytes]
+    ) -> tuple[int, int, tuple[tuple[int, int], ...]] | None:
+        """Return the map's length in the data, the file's size and its runs; None if not sparse."""
+        if header[156:157] == b"S":
+            return sparse_maps.read_old_gnu(header, self._require_block, parse_number)
+        if not any(key.startswith("GNU.sparse.") for key in records):
+            return None
+        try:
+            return sparse_maps.read_pax(records, self._require_block)
+        except (ValueError, KeyError):
+            refuse_header()
+
+    def _require_block(self) -> bytes:
+        block = self._read_block()
+        if block is None:
+            raise UnexpectedEof
+        return block
+
+
+def _unpack_header(header: bytes) -> tuple[bytes, ...]:
+    fields: tuple[bytes, ...] = _HEADER.unpack(header)
+    stored = parse_number(fields[6])
+    if sum_bytes(header) - sum(header[148:156]) + 256 != stored:
+        signed = sum(byte - 256 if byte > 127 else byte for byte in header)
+        own = sum(byte - 256 if byte > 127 else byte for byte in header[148:156])
+        if signed - own + 256 != stored:
+            refuse_header()
+    return fields
+
+
+def _entry(fields: tuple[bytes, ...], size: int, records: dict[str, bytes]) -> TarEntry:
+    name = fields[0].partition(b"\0")[0]
+    if fields[14][0] and fields[9].startswith(b"ustar\0"):  # the prefix is POSIX only
+        name = fields[14].partition(b"\0")[0] + b"/" + name
+    kind = _KINDS.get(fields[7], TarKind.UNKNOWN)
+    link = fields[8].partition(b"\0")[0]
+    uid, gid, mtime_ns = (
+        parse_number(fields[2]),
+        parse_number(fields[3]),
+        parse_number(fields[5]) * 1_000_000_000,
+    )
+    xattrs: dict[str, bytes] = {}
+    if records:
+        name, link = records.get("path", name), records.get("linkpath", link)
+        name = records.get("GNU.sparse.name", name)
+        uid, gid = parse_pax_number(records, "uid", uid), parse_pax_number(records, "gid", gid)
+        if "mtime" in records:
+            mtime_ns = parse_pax_time_ns(records["mtime"])
+        for key, value in records.items():
+            if key.startswith(XATTR_PREFIX):
+                xattrs[key[len(XATTR_PREFIX) :]] = value
+    if kind is TarKind.REGULAR and fields[7] == b"\0" and name.endswith(b"/"):
+        kind = TarKind.DIRECTORY  # how the oldest tars marked them
+    return TarEntry(
+        name=os.fsdecode(name),
+        kind=kind,
+        mode=parse_number(fields[1]) & 0o7777,
+        uid=uid,
+        gid=gid,
+        size_bytes=0 if kind in _WITHOUT_DATA else size,
+        mtime_ns=mtime_ns,
+        link=os.fsdecode(link),
+        device=(parse_number(fields[12]), parse_number(fields[13])),
+        xattrs=xattrs,
+    )

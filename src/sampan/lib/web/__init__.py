@@ -1,0 +1,1 @@
+"""HTTP requests to other servers: proxies, redirects, failures, secrets in URLs."""

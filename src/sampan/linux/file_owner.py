@@ -1,0 +1,36 @@
+"""Let a thread create files as another user, while it keeps its capabilities.
+
+On an id-mapped mount (userns.py) this machine's root has no id, so creating a file fails with
+EOVERFLOW. The mount's own root can create it.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from sampan.linux import libc
+
+_NOBODY_NEW = 2**32 - 1  # no user: the call changes nothing, and says who it is
+
+
+def get_current_owner() -> tuple[int, int]:
+    """Return the uid and gid that the calling thread's new files get."""
+    return libc.setfsuid(_NOBODY_NEW), libc.setfsgid(_NOBODY_NEW)
+
+
+@contextmanager
+def act_as(owner: tuple[int, int] | None) -> Iterator[None]:
+    """Give the calling thread's new files to `owner` (uid, gid), keeping its capabilities; None
+    changes nothing. Don't await inside.
+    """
+    if owner is None:
+        yield
+        return
+    powers = libc.capget()
+    uid, gid = libc.setfsuid(owner[0]), libc.setfsgid(owner[1])
+    try:
+        libc.capset(powers)  # the kernel has taken those over files
+        yield
+    finally:
+        libc.setfsgid(gid)
+        libc.setfsuid(uid)
+        libc.capset(powers)

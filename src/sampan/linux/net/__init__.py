@@ -1,0 +1,1 @@
+"""The kernel's networking: netlink, nftables, connection tracking and WireGuard."""

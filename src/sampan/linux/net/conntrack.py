@@ -1,0 +1,107 @@
+"""Forgetting connections that the kernel tracks.
+
+A UDP flow keeps the translation that its first packet met. When a port is published or withdrawn
+the flows of that port are forgotten, or their clients would talk to nobody (or to a container that
+is gone) for as long as they keep talking.
+
+The kernel finds them itself if it can (Linux 6.12), at a tenth of what a dump costs; one for each
+port, so that many ports share a dump all the same. On a busy host there are tens of thousands of
+flows, so a dump is asked for those in question alone.
+
+Message layout: <linux/netfilter/nfnetlink_conntrack.h>; what CTA_FILTER means is in the kernel's
+net/netfilter/nf_conntrack_netlink.c alone.
+"""
+
+import errno
+import socket
+import struct
+from collections.abc import Collection
+from ipaddress import ip_address
+
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import ACK, DUMP, NetlinkError, Request, attr, attributes, nest
+
+_NETLINK_NETFILTER = 12
+_GET, _DELETE = 0x101, 0x102  # NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_*
+_TUPLE_ORIG, _FILTER = 1, 25
+_TUPLE_IP, _TUPLE_PROTO = 1, 2
+_IPV4_DST, _IPV6_DST = 2, 4
+_PROTO_NUM, _PROTO_DST_PORT = 1, 3
+_FILTER_ORIG = 1
+_BY_IP_DST, _BY_PROTO, _BY_DST_PORT = 1 << 1, 1 << 3, 1 << 5  # CTA_FILTER_F_CTA_*
+_FEW = 16  # so many deletions cost what a dump does
+_UDP = bytes([socket.IPPROTO_UDP])
+
+
+def forget_udp_ports(ports: Collection[int], family: socket.AddressFamily = socket.AF_INET) -> None:
+    """Drop the UDP flows of a family whose clients sent to one of `ports`."""
+    if ports:
+        numbers = {struct.pack(">H", port) for port in ports}
+        with Netlink(_NETLINK_NETFILTER) as channel:
+            if len(numbers) > _FEW or not all(
+                _delete(channel, family, _make_port_filter(number)) for number in numbers
+            ):
+                common = _make_port_filter(*numbers) if len(numbers) == 1 else _make_port_filter()
+                for flow in _dump(channel, family, common):
+                    if _read_port(flow) in numbers:
+                        _delete(channel, family, nest(_TUPLE_ORIG, flow))
+
+
+def forget_udp_address(address: str) -> None:
+    """Drop the UDP flows whose clients sent to this address."""
+    packed = ip_address(address).packed
+    if len(packed) == 16:  # kernels take the filter the wrong way round: all but that address
+        with Netlink(_NETLINK_NETFILTER) as channel:
+            for flow in _dump(channel, socket.AF_INET6, _make_port_filter()):
+                if dict(attributes(dict(attributes(flow))[_TUPLE_IP])).get(_IPV6_DST) == packed:
+                    _delete(channel, socket.AF_INET6, nest(_TUPLE_ORIG, flow))
+        return
+    place = nest(_TUPLE_IP, attr(_IPV4_DST, packed))
+    wanted = _make_filter(place + nest(_TUPLE_PROTO, attr(_PROTO_NUM, _UDP)), _BY_IP_DST)
+    with Netlink(_NETLINK_NETFILTER) as channel:
+        if not _delete(channel, socket.AF_INET, wanted):
+            for flow in _dump(channel, socket.AF_INET, wanted):
+                _delete(channel, socket.AF_INET, nest(_TUPLE_ORIG, flow))
+
+
+def _make_port_filter(number: bytes = b"") -> bytes:
+    """Return a filter for the UDP flows to one port, or for all UDP flows."""
+    proto = attr(_PROTO_NUM, _UDP)
+    if number:
+        proto += attr(_PROTO_DST_PORT, number)
+    return _make_filter(nest(_TUPLE_PROTO, proto), _BY_DST_PORT if number else 0)
+
+
+def _make_filter(flow: bytes, by: int) -> bytes:
+    flags = attr(_FILTER_ORIG, struct.pack("=I", by | _BY_PROTO))
+    return nest(_TUPLE_ORIG, flow) + nest(_FILTER, flags)
+
+
+def _read_port(flow: bytes) -> bytes:
+    return dict(attributes(dict(attributes(flow)).get(_TUPLE_PROTO, b""))).get(_PROTO_DST_PORT, b"")
+
+
+def _make_request(family: socket.AddressFamily, kind: int, flags: int, body: bytes) -> Request:
+    head = struct.pack(">BBH", family, 1, 0)  # version 1: deletions are of this family alone
+    return Request(kind, flags, head + body)
+
+
+def _dump(channel: Netlink, family: socket.AddressFamily, wanted: bytes) -> list[bytes]:
+    """Return the original-direction tuple of each tracked flow that matches the filter."""
+    try:
+        bodies = channel.ask(_make_request(family, _GET, DUMP, wanted))
+    except NetlinkError:  # no conntrack in this kernel: nothing to forget
+        return []
+    return [value for body in bodies for name, value in attributes(body, 4) if name == _TUPLE_ORIG]
+
+
+def _delete(channel: Netlink, family: socket.AddressFamily, wanted: bytes) -> bool:
+    """Delete one flow, or all that match a filter. Return False if the kernel can't filter."""
+    try:
+        channel.execute(_make_request(family, _DELETE, ACK, wanted))
+    except NetlinkError as error:
+        if error.errno in {errno.EINVAL, errno.EOPNOTSUPP}:
+            return False
+        if error.errno != errno.ENOENT:  # gone by itself meanwhile
+            raise
+    return True

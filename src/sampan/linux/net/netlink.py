@@ -1,0 +1,156 @@
+"""rtnetlink: links, addresses and routes, without a process per question.
+
+A `Netlink` is one socket in the network namespace of the thread that opens it, and stays there:
+open it under `namespaces.entered` to work in a sandbox. Requests (built by `rtmessages`) are sent
+together and their answers collected: one system call each way for a whole endpoint. A refusal
+raises NetlinkError, an OSError with the kernel's errno and, where it gives one, its own words.
+
+Not thread-safe: one thread owns a socket.
+"""
+
+import errno
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Self
+
+from sampan.linux.net import rtmessages, rtroutes
+from sampan.linux.net.rtmessages import DONE, DUMP, ERROR, NetlinkError, Request, split_messages
+
+_SOL_NETLINK = 270
+_CAP_ACK, _EXT_ACK = 10, 11  # don't echo the request in errors; add words to them
+_GET_STRICT_CHK = 12
+_BUFFER_BYTES = 1 << 16
+DUMP_TRIES = 10  # afterwards a table that never rests is taken as it came
+
+
+def ask_channel(channel: socket.socket, request: Request, sequence: int) -> list[bytes]:
+    """Send a request and return the bodies of its answers. Raises NetlinkError.
+
+    A dump is repeated if the kernel says that its table changed meanwhile.
+    """
+    for _ in range(DUMP_TRIES):
+        channel.send(request.pack(sequence))
+        found, is_interrupted = _read_answers(channel, sequence, is_dump=bool(request.flags & DUMP))
+        if not is_interrupted:
+            break
+    return found
+
+
+def _read_answers(
+    channel: socket.socket, wanted: int, *, is_dump: bool
+) -> tuple[list[bytes], bool]:
+    found: list[bytes] = []
+    is_interrupted = False
+    while is_dump or not found:
+        for kind, flags, sequence, body in split_messages(channel.recv(_BUFFER_BYTES)):
+            if sequence != wanted:
+                continue
+            is_interrupted |= bool(flags & rtmessages.DUMP_INTERRUPTED)
+            if kind == DONE:
+                return found, is_interrupted
+            if kind == ERROR:
+                raise rtmessages.parse_failure(body) or NetlinkError(errno.EPROTO, "no answer")
+            found.append(body)
+    return found, is_interrupted
+
+
+class Netlink:
+    """One socket (of rtnetlink) in the namespace of the thread that made it."""
+
+    def __init__(self, protocol: int = socket.NETLINK_ROUTE) -> None:
+        kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC
+        self._socket = socket.socket(socket.AF_NETLINK, kind, protocol)
+        self._socket.setsockopt(_SOL_NETLINK, _EXT_ACK, 1)
+        self._socket.setsockopt(_SOL_NETLINK, _CAP_ACK, 1)
+        self._socket.bind((0, 0))
+        self._sequence = 0
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *failure: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def execute(self, *requests: Request) -> None:
+        """Do all requests in order; raises the first failure after all were tried."""
+        first = self._sequence + 1
+        self._sequence += len(requests)
+        packed = [request.pack(first + number) for number, request in enumerate(requests)]
+        self._socket.send(b"".join(packed))
+        failure: NetlinkError | None = None
+        waiting = len(requests)
+        while waiting:
+            for kind, _, sequence, body in split_messages(self._socket.recv(_BUFFER_BYTES)):
+                if kind == ERROR and sequence >= first:
+                    waiting -= 1
+                    failure = failure or rtmessages.parse_failure(body)
+        if failure:
+            raise failure
+
+    def ask(self, request: Request) -> list[bytes]:
+        """Send a request and return the bodies of its answers: one, or as many as a dump has."""
+        self._sequence += 1
+        return ask_channel(self._socket, request, self._sequence)
+
+    def links(self, master: int = 0) -> list[rtmessages.NetlinkLink]:
+        """Return all links, or the ports of the bridge with the index `master`."""
+        return [rtmessages.parse_link(body) for body in self.ask(rtmessages.get_links(master))]
+
+    def find_link(self, name: str) -> rtmessages.NetlinkLink | None:
+        return self._find(rtmessages.get_link(name))
+
+    def find_link_at(self, index: int) -> rtmessages.NetlinkLink | None:
+        """Return the link with this index; None if there is none."""
+        return self._find(rtmessages.get_link_at(index)) if index else None
+
+    def _find(self, request: Request) -> rtmessages.NetlinkLink | None:
+        try:
+            return rtmessages.parse_link(self.ask(request)[0])
+        except NetlinkError as error:
+            if error.errno == errno.ENODEV:
+                return None
+            raise
+
+    def get_link(self, name: str) -> rtmessages.NetlinkLink:
+        found = self.find_link(name)
+        if found is None:
+            raise NetlinkError(errno.ENODEV, f"no network interface {name}")
+        return found
+
+    def addresses(
+        self, index: int | None = None, *, version: int = 0
+    ) -> list[tuple[int, rtroutes.Interface]]:
+        """Return (interface index, address) pairs, of one interface or of all."""
+        if index is None:
+            bodies = self.ask(rtroutes.get_addresses(version=version))
+        else:
+            with self._filter_strictly():
+                bodies = self.ask(rtroutes.get_addresses(index, version=version))
+        parsed = map(rtroutes.parse_address, bodies)
+        return [entry for entry in parsed if entry and index in {None, entry[0]}]
+
+    @contextmanager
+    def _filter_strictly(self) -> Iterator[None]:
+        """Let the kernel filter dumps inside the block; before Linux 4.20 it sends everything."""
+        with suppress(OSError):
+            self._socket.setsockopt(_SOL_NETLINK, _GET_STRICT_CHK, 1)
+        try:
+            yield
+        finally:
+            with suppress(OSError):
+                self._socket.setsockopt(_SOL_NETLINK, _GET_STRICT_CHK, 0)
+
+    def routes(self, version: int = 4) -> list[rtroutes.KernelRoute]:
+        """Return the unicast routes of the main table; the default one has prefix length 0."""
+        parsed = map(rtroutes.parse_route, self.ask(rtroutes.get_routes(version)))
+        return [route for route in parsed if route]
+
+    def claimed(self, version: int = 4) -> list[rtroutes.Net]:
+        """Return the destinations in all routing tables but default routes and their halves."""
+        bodies = self.ask(rtroutes.get_routes(version))
+        parsed = (rtroutes.parse_route(body, claims=True) for body in bodies)
+        return [way.destination for way in parsed if way and way.destination.prefixlen > 1]

@@ -1,0 +1,205 @@
+"""Tables and chains of nf_tables that anybody may have made: read, and given simple rules.
+
+Functions of plain netlink, in the network namespace of the thread: what is in the tables beside
+doesn't matter (`nfmessages` says why that needs saying).
+"""
+
+import struct
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import NamedTuple
+
+from sampan.lib.dataclass import dataclass
+from sampan.linux.net import nfmessages as nf
+from sampan.linux.net.nfmessages import NftMessage
+from sampan.linux.net.rtmessages import CREATE, attr, attributes, nest, pack_text
+
+PREROUTING, FORWARD, OUTPUT, POSTROUTING = 0, 2, 3, 4  # NF_INET_*
+ACCEPT, DROP = 1, 0  # NF_*
+_JUMP = -3  # NFT_JUMP
+_NAMES = {number: name for name, number in nf.FAMILIES.items()}
+_INTERFACES = {"iifname": 6, "oifname": 7}  # NFT_META_*
+_KEYS = {number: name for name, number in _INTERFACES.items()}
+_NAME_BYTES = 16  # IFNAMSIZ
+
+Parts = tuple[tuple[str, Mapping[int, bytes]], ...]  # names of expressions, their attributes
+
+
+class Chain(NamedTuple):
+    family: str
+    table: str
+    name: str
+
+    def beside(self, name: str) -> "Chain":
+        """Return the chain with this name in the same table."""
+        return self._replace(name=name)
+
+    def __str__(self) -> str:
+        return " ".join(self)
+
+
+class ChainHook(NamedTuple):
+    """The netfilter hook that calls a base chain; `drops` means that its policy is drop."""
+
+    number: int
+    drops: bool
+
+
+@dataclass(frozen=True, slots=True)
+class NftRule:
+    handle: int
+    parts: Parts
+    comment: str = ""
+    # ("iifname" or "oifname", name) that it begins with; ("", "") for any other rule
+    interface: tuple[str, str] = ("", "")
+
+
+def list_tables() -> set[tuple[str, str]]:
+    """Return family and name of all tables."""
+    return {
+        (_NAMES.get(family, ""), nf.read_text(dict(attributes(data)), 1))
+        for family, data in nf.ask(nf.GET_TABLE)
+    }
+
+
+def list_chains() -> dict[Chain, ChainHook | None]:
+    """Return all chains, each with its hook; None for a chain that is only jumped to."""
+    found = {}
+    for family, data in nf.ask(nf.GET_CHAIN):
+        entry = dict(attributes(data))
+        chain = Chain(_NAMES.get(family, ""), nf.read_text(entry, 1), nf.read_text(entry, 3))
+        hook = dict(attributes(entry[4])) if 4 in entry else None
+        policy = _read_number(entry.get(5), ACCEPT)
+        found[chain] = (
+            None if hook is None else ChainHook(_read_number(hook.get(1)), policy == DROP)
+        )
+    return found
+
+
+def list_rules(chain: Chain) -> list[NftRule]:
+    """Return the chain's rules in order; none if the chain doesn't exist."""
+    which = pack_text(1, chain.table) + pack_text(2, chain.name)
+    answers = nf.ask(nf.GET_RULE, nf.FAMILIES[chain.family], which)
+    read = (_read_rule(data) for _, data in answers)
+    return [rule for place, rule in read if place == (chain.table, chain.name)]
+
+
+@lru_cache(4096)  # hundreds of bridges have rules of ours: each change of one reads them all
+def _read_rule(data: bytes) -> tuple[tuple[str, str], NftRule]:
+    """Parse a rule's message into (table, chain) and the rule."""
+    entry = dict(attributes(data))
+    parts = tuple(nf.read_expressions(entry.get(4, b"")))
+    (handle,) = struct.unpack(">Q", entry[3])
+    rule = NftRule(handle, parts, _read_comment(entry.get(7, b"")), _read_interface(parts))
+    return (nf.read_text(entry, 1), nf.read_text(entry, 2)), rule
+
+
+def _read_interface(parts: Parts) -> tuple[str, str]:
+    if [name for name, _ in parts[:2]] != ["meta", "cmp"]:
+        return "", ""
+    key = _KEYS.get(_read_number(parts[0][1].get(2)), "")
+    value = dict(attributes(parts[1][1].get(3, b""))).get(1, b"")
+    return (key, value.rstrip(b"\0").decode(errors="replace")) if key else ("", "")
+
+
+def read_verdict(part: tuple[str, Mapping[int, bytes]]) -> tuple[int, str] | None:
+    """Return an expression's verdict and target chain, or None; a jump's verdict is negative."""
+    name, data = part
+    value = dict(attributes(data.get(2, b""))) if name == "immediate" else {}
+    if 2 not in value:
+        return None
+    found = dict(attributes(value[2]))
+    return struct.unpack(">i", found[1])[0], nf.read_text(found, 2)
+
+
+def read_value(data: Mapping[int, bytes]) -> bytes:
+    """Return the value that an "immediate" expression puts into its register."""
+    return dict(attributes(data.get(2, b""))).get(1, b"")
+
+
+def is_target(part: tuple[str, Mapping[int, bytes]], target: str) -> bool:
+    """Return whether the expression is the iptables target of this name."""
+    name, data = part
+    return name == "target" and nf.read_text(dict(data), 1) == target
+
+
+def is_jump(verdict: int) -> bool:
+    return verdict == _JUMP
+
+
+def _read_comment(notes: bytes) -> str:
+    """Return the comment in a rule's user data, which are triples of type, length and value."""
+    if len(notes) < 2 or notes[0] != 0:
+        return ""
+    return notes[2 : 2 + notes[1]].rstrip(b"\0").decode(errors="replace")
+
+
+def _read_number(data: bytes | None, default: int = 0) -> int:
+    return default if data is None else int.from_bytes(data)
+
+
+# --- changes, for `nfmessages.commit` -------------------------------------------------------------
+
+
+@lru_cache(64)
+def add_table(family: str, name: str) -> NftMessage:
+    """Return the message that adds a table unless it exists."""
+    return NftMessage(nf.NEW_TABLE, nf.FAMILIES[family], pack_text(1, name), CREATE)
+
+
+def delete_table(family: str, name: str) -> NftMessage:
+    return NftMessage(nf.DELETE_TABLE, nf.FAMILIES[family], pack_text(1, name))
+
+
+def add_chain(chain: Chain) -> NftMessage:
+    return NftMessage(nf.NEW_CHAIN, nf.FAMILIES[chain.family], _pack_names(chain, 3), CREATE)
+
+
+@lru_cache(64)
+def add_base_chain(
+    chain: Chain, hook: int, *, kind: str = "filter", priority: int = 0, policy: int | None = None
+) -> NftMessage:
+    """Return the message that adds a chain at a hook, or sets an existing one's policy."""
+    body = _pack_names(chain, 3)
+    body += nest(4, nf.be32(1, hook), attr(2, struct.pack(">i", priority))) + pack_text(7, kind)
+    if policy is not None:
+        body += nf.be32(5, policy)
+    return NftMessage(nf.NEW_CHAIN, nf.FAMILIES[chain.family], body, CREATE)
+
+
+@lru_cache(64)
+def flush_chain(chain: Chain) -> NftMessage:
+    return NftMessage(nf.DELETE_RULE, nf.FAMILIES[chain.family], _pack_names(chain, 2))
+
+
+def delete_chain(chain: Chain) -> NftMessage:
+    return NftMessage(nf.DELETE_CHAIN, nf.FAMILIES[chain.family], _pack_names(chain, 3))
+
+
+def delete_rule(chain: Chain, handle: int) -> NftMessage:
+    body = _pack_names(chain, 2) + attr(3, struct.pack(">Q", handle))
+    return NftMessage(nf.DELETE_RULE, nf.FAMILIES[chain.family], body)
+
+
+def accept_interface(chain: Chain, key: str, name: str) -> NftMessage:
+    """Return the message for a rule that accepts packets by "iifname" or "oifname"."""
+    match = (
+        nf.load_meta(_INTERFACES[key]),
+        nf.compare_register(name.encode().ljust(_NAME_BYTES, b"\0")),
+    )
+    return add_rule(chain, *match, nf.make_expression("counter"), nf.make_verdict(ACCEPT))
+
+
+def jump(chain: Chain, target: str, *match: bytes, before: int = 0) -> NftMessage:
+    """Return the message for a rule that jumps to the chain `target` if all of `match` holds."""
+    return add_rule(
+        chain, *match, nf.make_expression("counter"), nf.make_verdict(_JUMP, target), before=before
+    )
+
+
+def add_rule(chain: Chain, *parts: bytes, before: int = 0) -> NftMessage:
+    return nf.make_rule(nf.FAMILIES[chain.family], chain.table, chain.name, *parts, before=before)
+
+
+def _pack_names(chain: Chain, kind: int) -> bytes:
+    return pack_text(1, chain.table) + pack_text(kind, chain.name)

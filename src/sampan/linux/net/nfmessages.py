@@ -1,0 +1,204 @@
+"""Messages of nf_tables: built, sent as one transaction, asked for and taken apart.
+
+For what libnftables isn't to be asked: it reads the sets of every table before most commands, and
+a version that is older than the one that wrote a table may crash there (1.0 does, on those of 1.1).
+
+Message layout: <linux/netfilter/nf_tables.h> and nfnetlink.h.
+"""
+
+import errno
+import os
+import socket
+import struct
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import NamedTuple
+
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import (
+    ACK,
+    CREATE,
+    DUMP,
+    ERROR,
+    HEADER,
+    REQUEST,
+    NetlinkError,
+    Request,
+    attr,
+    attributes,
+    nest,
+    pack_text,
+    split_messages,
+)
+
+NETFILTER = 12  # NETLINK_NETFILTER
+SUBSYSTEM = 10  # NFNL_SUBSYS_NFTABLES
+NEW_TABLE, GET_TABLE, DELETE_TABLE = 0, 1, 2  # NFT_MSG_*
+NEW_CHAIN, GET_CHAIN, DELETE_CHAIN = 3, 4, 5
+NEW_RULE, GET_RULE, DELETE_RULE = 6, 7, 8
+NEW_SET, DELETE_SET = 9, 11
+NEW_ELEMENTS, DELETE_ELEMENTS = 12, 14
+APPEND = 0x800  # NLM_F_APPEND
+FAMILIES = {"inet": 1, "ip": 2, "arp": 3, "netdev": 5, "bridge": 7, "ip6": 10}  # NFPROTO_*
+GENERAL_BYTES = 4  # struct nfgenmsg
+
+_BATCH_BEGIN, _BATCH_END = 0x10, 0x11
+_BATCH = struct.pack(">BBH", 0, 0, SUBSYSTEM)
+_SOL_NETLINK, _ADD_MEMBERSHIP = 270, 1
+_GROUP_NFTABLES = 7  # NFNLGRP_NFTABLES
+_NOTICES_BYTES = 64 << 20  # a bound, not a reservation: some hundred thousand elements at once
+_SNDBUFFORCE, _RCVBUFFORCE = 32, 33
+_BUFFER_BYTES = 1 << 20
+_PATIENCE_S = 30  # for a kernel that still takes an earlier transaction apart
+
+
+class NftMessage(NamedTuple):
+    """One change; `family` is a number of FAMILIES."""
+
+    kind: int
+    family: int
+    body: bytes
+    flags: int = 0
+
+
+def commit(changes: Sequence[NftMessage], channel: socket.socket | None = None) -> None:
+    """Apply the changes as one transaction, in the thread's network namespace or through `channel`,
+    which a failure makes unusable. Raises NetlinkError.
+    """
+    if not changes:
+        return
+    parts = [_pack(_BATCH_BEGIN, REQUEST, 0, _BATCH)]
+    for number, change in enumerate(changes, start=1):
+        flags = REQUEST | change.flags | (ACK if number == len(changes) else 0)
+        parts.append(_pack(SUBSYSTEM << 8 | change.kind, flags, number, _pack_body(change)))
+    parts.append(_pack(_BATCH_END, REQUEST, 0, _BATCH))
+    whole = b"".join(parts)
+    if channel is not None:
+        channel.setsockopt(socket.SOL_SOCKET, _SNDBUFFORCE, max(len(whole) * 2, _BUFFER_BYTES))
+        _exchange(channel, whole, len(changes))
+        return
+    with open_channel(max(len(whole) * 2, _BUFFER_BYTES)) as own:
+        _exchange(own, whole, len(changes))
+
+
+def _exchange(channel: socket.socket, whole: bytes, last: int) -> None:
+    """Send a batch and wait until the change numbered `last` is acknowledged."""
+    channel.send(whole)
+    while True:
+        for kind, _, sequence, body in split_messages(channel.recv(_BUFFER_BYTES)):
+            if kind != ERROR:
+                continue
+            number = -struct.unpack_from("=i", body)[0]
+            if number:
+                raise NetlinkError(number, os.strerror(number))
+            if sequence == last:
+                return
+
+
+def ask(kind: int, family: int = 0, body: bytes = b"") -> list[tuple[int, bytes]]:
+    """Dump all objects of a kind, and return family and attributes of each."""
+    request = Request(SUBSYSTEM << 8 | kind, DUMP, _pack_body(NftMessage(kind, family, body)))
+    try:
+        with Netlink(NETFILTER) as netlink:
+            return [(data[0], data[GENERAL_BYTES:]) for data in netlink.ask(request)]
+    except NetlinkError as error:
+        if error.errno == errno.ENOENT:
+            return []
+        raise
+
+
+def open_channel(buffer_bytes: int) -> socket.socket:
+    made = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, NETFILTER)
+    made.setsockopt(socket.SOL_SOCKET, _SNDBUFFORCE, buffer_bytes)
+    made.setsockopt(socket.SOL_SOCKET, _RCVBUFFORCE, buffer_bytes)
+    made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", _PATIENCE_S, 0))
+    made.bind((0, 0))
+    return made
+
+
+def subscribe() -> socket.socket:
+    """Return a non-blocking socket that gets a notice of every change in the thread's network
+    namespace.
+
+    A transaction's notices come all at once: what has no room for them loses some every time.
+    """
+    made = open_channel(_NOTICES_BYTES)
+    made.setsockopt(_SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES)
+    made.setblocking(False)
+    return made
+
+
+def _pack(kind: int, flags: int, sequence: int, body: bytes) -> bytes:
+    return HEADER.pack(HEADER.size + len(body), kind, flags, sequence, 0) + body
+
+
+def _pack_body(message: NftMessage) -> bytes:
+    return struct.pack(">BBH", message.family, 0, 0) + message.body
+
+
+# --- attributes, and the parts of rules -----------------------------------------------------------
+
+
+def be32(kind: int, value: int) -> bytes:
+    """Pack an attribute with a 32-bit number in network byte order."""
+    return attr(kind, struct.pack(">I", value))
+
+
+def read_text(found: dict[int, bytes], kind: int) -> str:
+    return found.get(kind, b"").rstrip(b"\0").decode(errors="replace")
+
+
+def make_expression(name: str, *data: bytes) -> bytes:
+    return nest(1, pack_text(1, name), nest(2, *data))
+
+
+_remembered = lru_cache(256)  # the rules of all containers have the same parts
+
+
+@_remembered
+def compare_register(value: bytes) -> bytes:
+    """Return the expression that ends a rule unless register 1 holds `value`."""
+    return make_expression("cmp", be32(1, 1), be32(2, 0), nest(3, attr(1, value)))
+
+
+@_remembered
+def load_meta(key: int) -> bytes:
+    """Return the expression that loads a packet's meta value (NFT_META_*) into register 1."""
+    return make_expression("meta", be32(2, key), be32(1, 1))
+
+
+@_remembered
+def load_payload(header: int, offset: int, length: int) -> bytes:
+    """Return the expression that loads bytes of a packet's header into register 1."""
+    places = be32(2, header), be32(3, offset), be32(4, length)
+    return make_expression("payload", be32(1, 1), *places)
+
+
+@_remembered
+def load_value(register: int, value: bytes) -> bytes:
+    """Return the expression that loads a constant into a register."""
+    return make_expression("immediate", be32(1, register), nest(2, attr(1, value)))
+
+
+def make_verdict(verdict: int, chain: str = "") -> bytes:
+    """Return the expression for a verdict (NF_* or NFT_*); `chain` is the target of a jump."""
+    words = [be32(1, verdict & 0xFFFFFFFF), *([pack_text(2, chain)] if chain else [])]
+    return make_expression("immediate", be32(1, 0), nest(2, nest(2, *words)))
+
+
+def read_expressions(data: bytes) -> list[tuple[str, dict[int, bytes]]]:
+    """Return name and attributes of each expression of a rule."""
+    found = []
+    for _, part in attributes(data):
+        entry = dict(attributes(part))
+        found.append((read_text(entry, 1), dict(attributes(entry.get(2, b"")))))
+    return found
+
+
+def make_rule(
+    family: int, table: str, chain: str, *parts: bytes, before: int = 0, more: bytes = b""
+) -> NftMessage:
+    """Return the message that appends a rule, or inserts it before the handle `before`."""
+    where = attr(6, struct.pack(">Q", before)) if before else b""
+    body = pack_text(1, table) + pack_text(2, chain) + nest(4, *parts) + where + more
+    return NftMessage(NEW_RULE, family, body, CREATE | (0 if before else APPEND))

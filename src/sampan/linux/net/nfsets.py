@@ -1,0 +1,123 @@
+"""Sets and maps of nf_tables with addresses as keys, and choices between some addresses.
+
+Messages of plain netlink for `nfmessages.commit`, and expressions for rules: for tables that stand
+beside a container's own (`nfmessages` says why).
+"""
+
+import struct
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from sampan.linux.net import nfmessages as nf
+from sampan.linux.net.nfmessages import NftMessage
+from sampan.linux.net.rtmessages import CREATE, attr, nest, pack_text
+
+
+class AddressType(NamedTuple):
+    """The key type of one IP version: its tables' family, nft(8)'s number, and its size."""
+
+    family: int
+    type: int
+    size_bytes: int
+
+
+IPV4 = AddressType(nf.FAMILIES["ip"], 7, 4)
+IPV6 = AddressType(nf.FAMILIES["ip6"], 8, 16)
+
+_INTEGER = 4  # as nft(8) numbers its types
+_VERDICT = 0xFFFFFF00  # NFT_DATA_VERDICT
+_ANONYMOUS, _CONSTANT, _MAP = 1, 2, 8  # NFT_SET_*
+_HOST_ORDER, _NETWORK_ORDER = 1, 2  # notes for nft(8), which lists the table
+_VERDICT_REGISTER = 0
+_GOTO = -4  # NFT_GOTO
+_BYTES = 4  # of numbers and verdicts
+_AT_ONCE = 500  # elements; an attribute has 64 KiB at most
+
+
+def add_addresses(kind: AddressType, table: str, name: str, number: int) -> NftMessage:
+    """Return the message that adds a set of addresses, with the transaction's id `number`."""
+    notes = _pack_orders(_NETWORK_ORDER)
+    return _make_set(kind, _pack_names(table, name), number, (kind.type, kind.size_bytes), notes)
+
+
+def add_verdicts(kind: AddressType, table: str, name: str, number: int) -> NftMessage:
+    """Return the message that adds a verdict map, with the transaction's id `number`."""
+    key, data = (kind.type, kind.size_bytes), (_VERDICT, _BYTES)
+    notes = _pack_orders(_NETWORK_ORDER, 0)
+    return _make_set(kind, _pack_names(table, name), number, key, notes, flags=_MAP, data=data)
+
+
+def add_element(
+    kind: AddressType, table: str, name: str, address: bytes, goto: str = ""
+) -> NftMessage:
+    """Return the message that adds an address to a set, or to a map with the chain `goto`."""
+    verdict = nest(2, nf.be32(1, _GOTO & 0xFFFFFFFF), pack_text(2, goto)) if goto else b""
+    body = _pack_elements(table, name, [(address, verdict)])
+    return NftMessage(nf.NEW_ELEMENTS, kind.family, body, CREATE)
+
+
+def delete_element(kind: AddressType, table: str, name: str, address: bytes) -> NftMessage:
+    return NftMessage(
+        nf.DELETE_ELEMENTS, kind.family, _pack_elements(table, name, [(address, b"")])
+    )
+
+
+def look_up(name: str, *, verdict: bool = False) -> bytes:
+    """Return the expression that looks up register 1 in a set, or in a map of verdicts."""
+    more = [nf.be32(3, _VERDICT_REGISTER)] if verdict else []
+    return nf.make_expression("lookup", pack_text(1, name), nf.be32(2, 1), *more)
+
+
+def make_round_robin(
+    kind: AddressType, table: str, addresses: Sequence[bytes], number: int
+) -> tuple[list[NftMessage], bytes]:
+    """Return the messages for an anonymous map, and the expressions that load its addresses into
+    register 1 in turn.
+    """
+    name = "__map%d"  # the kernel numbers them; the rule finds its own by `number`
+    key, data = (_INTEGER, _BYTES), (kind.type, kind.size_bytes)
+    words = _pack_orders(_HOST_ORDER, _NETWORK_ORDER)
+    flags = _ANONYMOUS | _CONSTANT | _MAP
+    names = _pack_names(table, name)
+    made = [_make_set(kind, names, number, key, words, flags=flags, data=data)]
+    pairs = [(struct.pack("=I", turn), attr(1, address)) for turn, address in enumerate(addresses)]
+    for first in range(0, len(pairs), _AT_ONCE):
+        body = _pack_elements(table, name, pairs[first : first + _AT_ONCE]) + nf.be32(4, number)
+        made.append(NftMessage(nf.NEW_ELEMENTS, kind.family, body, CREATE))
+    turn = nf.make_expression("numgen", nf.be32(1, 1), nf.be32(2, len(addresses)), nf.be32(3, 0))
+    which = pack_text(1, name), nf.be32(2, 1), nf.be32(3, 1), nf.be32(4, number)
+    return made, turn + nf.make_expression("lookup", *which)
+
+
+def _make_set(
+    kind: AddressType,
+    names: bytes,
+    number: int,
+    key: tuple[int, int],
+    notes: bytes,
+    *,
+    flags: int = 0,
+    data: tuple[int, int] | None = None,
+) -> NftMessage:
+    """Return the message that adds a set or map; `key` and `data` are pairs of type and size."""
+    body = names + nf.be32(3, flags)
+    body += nf.be32(4, key[0]) + nf.be32(5, key[1])
+    if data:
+        body += nf.be32(6, data[0]) + nf.be32(7, data[1])
+    return NftMessage(nf.NEW_SET, kind.family, body + nf.be32(10, number) + attr(13, notes), CREATE)
+
+
+def _pack_orders(*orders: int) -> bytes:
+    """Return the user data that tell nft(8) the byte orders of keys and values."""
+    return b"".join(struct.pack("=BBI", kind, _BYTES, order) for kind, order in enumerate(orders))
+
+
+def _pack_elements(table: str, name: str, pairs: Sequence[tuple[bytes, bytes]]) -> bytes:
+    parts = [
+        nest(1, nest(1, attr(1, key)), *([nest(2, data)] if data else [])) for key, data in pairs
+    ]
+    return _pack_names(table, name) + nest(3, *parts)
+
+
+def _pack_names(table: str, name: str) -> bytes:
+    return pack_text(1, table) + pack_text(2, name)

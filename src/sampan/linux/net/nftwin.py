@@ -1,0 +1,104 @@
+"""Run nftables commands without letting libnftables see other programs' tables.
+
+Before most commands libnftables reads the sets of all tables in its network namespace. That is slow
+beside thousands of foreign rules, and version 1.0 crashes on tables that 1.1 wrote. But it is the
+only compiler from nft's language to netlink messages, and it has no call that returns them.
+
+So the commands run twice:
+
+    1. libnftables runs them in a private, empty network namespace: the twin. Only our own tables
+       exist there.
+    2. The kernel reports each change in the twin with a notice, which has the format of the request
+       that makes this change. These notices are the compiled commands.
+    3. We strip the twin's handles from them, and send them to the real namespace as one
+       transaction.
+
+The twin must have the same tables as the real namespace, so all changes go through one `NftTwin`,
+from one thread at a time. Commands may add anything, but delete only elements and whole tables: a
+rule is deleted by its handle, which differs between the namespaces.
+"""
+
+from collections.abc import Iterator
+from typing import Self
+
+from sampan.linux import namespaces
+from sampan.linux.net import nfmessages as nf
+from sampan.linux.net.nfmessages import NftMessage
+from sampan.linux.net.nft import Nft, RulesetRefused
+from sampan.linux.net.rtmessages import CREATE, NetlinkError, attr, attributes, split_messages
+
+# The attributes (NFTA_*) to keep of each kind of notice; the others are the twin's own handles
+_KEPT = {
+    nf.NEW_TABLE: {1, 2, 6},  # name, flags, notes
+    nf.DELETE_TABLE: {1},
+    nf.NEW_CHAIN: {1, 3, 4, 5, 7, 10, 12},  # table, name, hook, policy, type, flags, notes
+    nf.NEW_RULE: {1, 2, 4, 5, 7},  # table, chain, expressions, compat, notes
+    # table, name, flags, key, data, policy, description, timeouts, notes, objects, statements
+    nf.NEW_SET: {1, 2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13, 15, 17, 18},
+    nf.NEW_ELEMENTS: {1, 2, 3},
+    nf.DELETE_ELEMENTS: {1, 2, 3},
+}
+_SET_ID = 10
+
+
+class NftTwin:
+    """A private namespace that compiles nftables commands; it must be closed."""
+
+    def __init__(self) -> None:
+        with namespaces.enter_new_netns():
+            self._nft = Nft()
+            self._notices = nf.subscribe()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *failure: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self._nft.close()
+        self._notices.close()
+
+    def run(self, commands: str) -> None:
+        """Apply the commands to the real namespace, all or none. Raises RulesetRefused."""
+        changes = self.translate(commands)
+        try:
+            nf.commit(changes)
+        except NetlinkError as error:
+            raise RulesetRefused(str(error.strerror), commands) from error
+
+    def translate(self, commands: str) -> list[NftMessage]:
+        """Apply the commands to the twin alone; return the messages. Raises RulesetRefused."""
+        self._nft.run(commands)
+        return [
+            change for kind, body in self._read_notices() for change in _make_requests(kind, body)
+        ]
+
+    def _read_notices(self) -> Iterator[tuple[int, bytes]]:
+        """Yield type and body of the notices that the last commands caused in the twin."""
+        while True:
+            try:
+                data = self._notices.recv(1 << 20)
+            except BlockingIOError:
+                return
+            except OSError as error:
+                raise RulesetRefused(f"notices were lost: {error.strerror}", "") from error
+            for kind, _, _, body in split_messages(data):
+                yield kind & 0xFF, body
+
+
+def _make_requests(kind: int, body: bytes) -> Iterator[NftMessage]:
+    """Yield the messages that repeat the change which a notice reports."""
+    if kind not in _KEPT:  # what goes with its table, and the end of the transaction
+        return
+    family, data = body[0], body[nf.GENERAL_BYTES :]
+    kept = b"".join(attr(*one) for one in attributes(data) if one[0] in _KEPT[kind])
+    if kind == nf.DELETE_TABLE:  # right whether the table is there or not
+        yield NftMessage(nf.NEW_TABLE, family, kept, CREATE)
+        yield NftMessage(kind, family, kept)
+    elif kind == nf.DELETE_ELEMENTS:
+        yield NftMessage(kind, family, kept)
+    elif kind == nf.NEW_SET:
+        yield NftMessage(kind, family, kept + nf.be32(_SET_ID, 1), CREATE)
+    else:
+        yield NftMessage(kind, family, kept, CREATE | (nf.APPEND if kind == nf.NEW_RULE else 0))

@@ -1,0 +1,120 @@
+"""Notices of changes to the nftables ruleset, through the kernel's multicast group.
+
+A `RulesetWatch` is a non-blocking socket: wait until `fileno()` is readable, then `drain` says
+what others changed since. Transactions of the thread named by `own_thread` are left out: a notice
+carries the id of the thread that committed it. That is its id in the machine's first PID namespace;
+in a container, where nothing tells that id, the watch learns it from a transaction of its own.
+
+Message types are from <linux/netfilter/nf_tables.h>.
+"""
+
+import errno
+import os
+import secrets
+import struct
+from collections.abc import Iterator
+
+from sampan.lib.dataclass import dataclass
+from sampan.linux.net.nfchains import add_table, delete_table
+from sampan.linux.net.nfmessages import commit, subscribe
+from sampan.linux.net.rtmessages import attributes, split_messages
+
+_SUBSYSTEM = 10  # NFNL_SUBSYS_NFTABLES
+_DELTABLE, _NEWCHAIN, _DELCHAIN, _NEWRULE, _DELRULE, _NEWGEN = 2, 3, 5, 6, 8, 15
+_TABLE_NAME = 1  # the same number in every kind of message
+_GEN_PROC_PID = 2
+_NFGENMSG_BYTES = 4
+_BUFFER_BYTES = 1 << 18
+_STRUCTURE = frozenset({_DELTABLE, _NEWCHAIN, _DELCHAIN, _NEWRULE, _DELRULE})
+_FIRST_PID_NAMESPACE = 0xEFFFFFFC  # PROC_PID_INIT_INO of <linux/proc_ns.h>
+
+
+@dataclass(frozen=True, slots=True)
+class RulesetChange:
+    """The `tables` that others touched; in those of `structure`, chains or rules changed."""
+
+    tables: frozenset[str] = frozenset()
+    structure: frozenset[str] = frozenset()
+    lost_notices: bool = False  # too many came at once: anything may have changed
+
+
+class RulesetWatch:
+    """A subscription to the ruleset of the creating thread's network namespace. It ignores the
+    changes of `own_thread`.
+    """
+
+    def __init__(self, own_thread: int) -> None:
+        self._socket = subscribe()
+        self._pending: list[tuple[int, str]] = []
+        self._own_thread = own_thread
+        if not _is_first_namespace():
+            self._own_thread = self._learn_own_id()
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def _learn_own_id(self) -> int:
+        """Make a table of a name that nobody else has, and see who did that."""
+        name = f"probe_{secrets.token_hex(8)}"
+        commit([add_table("ip", name), delete_table("ip", name)])
+        tables: set[str] = set()
+        while True:  # the kernel has queued the notices before `run` returned
+            for kind, body in _split_notices(self._socket.recv(_BUFFER_BYTES)):
+                found = dict(attributes(body, _NFGENMSG_BYTES))
+                if kind != _NEWGEN:
+                    tables.add(_read_table_name(found))
+                elif name in tables:
+                    return _read_author(found)
+
+    def drain(self) -> RulesetChange:
+        """Return the changes that others committed since the last call."""
+        tables: set[str] = set()
+        structure: set[str] = set()
+        lost = False
+        while True:
+            try:
+                data = self._socket.recv(_BUFFER_BYTES)
+            except BlockingIOError:
+                return RulesetChange(frozenset(tables), frozenset(structure), lost)
+            except OSError as error:
+                if error.errno != errno.ENOBUFS:
+                    raise
+                lost = True
+                continue
+            for kind, table in self._parse_foreign(data):
+                tables.add(table)
+                if kind in _STRUCTURE:
+                    structure.add(table)
+
+    def _parse_foreign(self, data: bytes) -> Iterator[tuple[int, str]]:
+        """Yield type and table of each change that another thread or program committed."""
+        for kind, body in _split_notices(data):
+            found = dict(attributes(body, _NFGENMSG_BYTES))
+            if kind != _NEWGEN:
+                self._pending.append((kind, _read_table_name(found)))
+                continue
+            if _read_author(found) != self._own_thread:
+                yield from self._pending
+            self._pending = []
+
+
+def _is_first_namespace() -> bool:
+    return os.stat("/proc/self/ns/pid").st_ino == _FIRST_PID_NAMESPACE  # noqa: PTH116 - a magic link
+
+
+def _read_table_name(found: dict[int, bytes]) -> str:
+    return found.get(_TABLE_NAME, b"").rstrip(b"\0").decode(errors="replace")
+
+
+def _read_author(found: dict[int, bytes]) -> int:
+    number: int = struct.unpack(">I", found.get(_GEN_PROC_PID, b"\0" * 4))[0]
+    return number
+
+
+def _split_notices(data: bytes) -> Iterator[tuple[int, bytes]]:
+    for kind, _, _, body in split_messages(data):
+        if kind >> 8 == _SUBSYSTEM:
+            yield kind & 0xFF, body

@@ -1,0 +1,312 @@
+"""Messages of rtnetlink about links, built and taken apart: pure functions over bytes.
+
+Constants are from <linux/rtnetlink.h>, <linux/if_link.h> and <linux/if_addr.h>. A `Request` is
+sent by `netlink.Netlink.execute`.
+"""
+
+import os
+import socket
+import struct
+from collections.abc import Iterable, Iterator
+
+from sampan.lib.dataclass import dataclass
+
+_NEWLINK, _DELLINK, _GETLINK, _SETLINK = 16, 17, 18, 19
+REQUEST, ACK, DUMP = 1, 4, 0x300  # NLM_F_*
+REPLACE, EXCL, CREATE = 0x100, 0x200, 0x400
+DUMP_INTERRUPTED = 0x10  # NLM_F_DUMP_INTR: the table changed meanwhile, entries may be missing
+ERROR, DONE = 2, 3  # NLMSG_*
+
+_IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINK, _IFLA_MASTER = 1, 3, 4, 5, 10
+_IFLA_LINKINFO, _IFLA_AF_SPEC, _IFLA_GROUP, _IFLA_NET_NS_FD = 18, 26, 27, 28
+_INET_CONF = 1
+ARP_NOTIFY = 22  # IPV4_DEVCONF_ARP_NOTIFY
+_INFO_KIND, _INFO_DATA, _INFO_SLAVE_KIND, _INFO_SLAVE_DATA = 1, 2, 4, 5
+_VETH_INFO_PEER, _MACVLAN_MODE, _VLAN_ID = 1, 1, 1
+_IPVLAN_MODE, _IPVLAN_FLAGS = 1, 2
+_BRPORT_MODE, _BRPORT_ISOLATED = 4, 33  # IFLA_BRPORT_MODE is hairpin
+_BR_MCAST_SNOOPING = 23
+_IFF_UP = 1
+_NLA_NESTED = 0x8000
+
+HEADER = struct.Struct("=IHHII")
+_IFINFO = struct.Struct("=BxHiII")
+
+
+class NetlinkError(OSError):
+    """The kernel refused a request; `errno` says why."""
+
+
+@dataclass(frozen=True, slots=True)
+class NetlinkLink:
+    index: int
+    name: str
+    kind: str  # "bridge", "veth", ... or "" for hardware
+    up: bool
+    master: int  # index of the bridge, or 0
+    mac: str
+    mtu: int
+    far_index: int = 0  # of what it is a face of, or the other end of a pair
+
+
+@dataclass(frozen=True, slots=True)
+class Veth:
+    """A pair: `name` here, in the bridge `master`; `peer` in the namespace `peer_netns`."""
+
+    name: str
+    master: int
+    peer: str
+    peer_netns: int
+    peer_mac: str
+    mtu: int = 0  # 0: the kernel's default
+
+
+MACVLAN_MODES = {"private": 1, "vepa": 2, "bridge": 4, "passthru": 8}
+
+
+@dataclass(frozen=True, slots=True)
+class Macvlan:
+    """A macvlan interface `name` in the namespace `netns`, on the link with the index `parent`."""
+
+    name: str
+    parent: int
+    netns: int
+    mac: str
+    mode: str = "bridge"
+    mtu: int = 0
+
+
+IPVLAN_MODES = {"l2": 0, "l3": 1, "l3s": 2}
+IPVLAN_FLAGS = {"bridge": 0, "private": 1, "vepa": 2}
+
+
+@dataclass(frozen=True, slots=True)
+class Ipvlan:
+    """An ipvlan interface `name` in the namespace `netns`; it has the MAC of its `parent`."""
+
+    name: str
+    parent: int
+    netns: int
+    mode: str = "l2"
+    flag: str = "bridge"
+    mtu: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """One message: type, flags and what follows the header."""
+
+    kind: int
+    flags: int
+    body: bytes
+
+    def pack(self, sequence: int) -> bytes:
+        length = HEADER.size + len(self.body)
+        return HEADER.pack(length, self.kind, self.flags | REQUEST, sequence, 0) + self.body
+
+
+def attr(kind: int, data: bytes) -> bytes:
+    """Pack one netlink attribute, padded to four bytes."""
+    return struct.pack("=HH", len(data) + 4, kind) + data + b"\0" * (-len(data) % 4)
+
+
+def nest(kind: int, *parts: bytes) -> bytes:
+    """Pack an attribute that holds other attributes."""
+    return attr(kind | _NLA_NESTED, b"".join(parts))
+
+
+def pack_text(kind: int, value: str) -> bytes:
+    return attr(kind, value.encode() + b"\0")
+
+
+def u32(kind: int, value: int) -> bytes:
+    """Pack an attribute with a 32-bit number in the host's byte order."""
+    return attr(kind, struct.pack("=I", value))
+
+
+def pack_mac(mac: str) -> bytes:
+    return bytes.fromhex(mac.replace(":", ""))
+
+
+def attributes(data: bytes, offset: int = 0) -> Iterator[tuple[int, bytes]]:
+    """Yield type and value of a message's attributes from `offset` on, without the nested flag."""
+    while offset + 4 <= len(data):
+        length, kind = struct.unpack_from("=HH", data, offset)
+        if length < 4:
+            return
+        yield kind & 0x3FFF, data[offset + 4 : offset + length]
+        offset += (length + 3) & ~3
+
+
+def split_messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
+    """Yield type, flags, sequence number and body of each message in a datagram."""
+    offset = 0
+    while offset + HEADER.size <= len(data):
+        length, kind, flags, sequence, _ = HEADER.unpack_from(data, offset)
+        yield kind, flags, sequence, data[offset + HEADER.size : offset + length]
+        offset += (length + 3) & ~3
+
+
+def _pack_link(name: str = "", *, index: int = 0, up: bool = False, mtu: int = 0) -> bytes:
+    """Return the beginning of a message about a link, which is named or has an index."""
+    body = _IFINFO.pack(socket.AF_UNSPEC, 0, index, _IFF_UP * up, _IFF_UP * up)
+    return (
+        body
+        + (pack_text(_IFLA_IFNAME, name) if name else b"")
+        + (u32(_IFLA_MTU, mtu) if mtu else b"")
+    )
+
+
+def _create_link(kind: str, body: bytes, *settings: bytes) -> Request:
+    info = pack_text(_INFO_KIND, kind) + (nest(_INFO_DATA, *settings) if settings else b"")
+    return Request(_NEWLINK, ACK | CREATE | EXCL, body + nest(_IFLA_LINKINFO, info))
+
+
+def set_up(index: int, *, up: bool = True) -> Request:
+    body = _IFINFO.pack(socket.AF_UNSPEC, 0, index, _IFF_UP if up else 0, _IFF_UP)
+    return Request(_SETLINK, ACK, body)
+
+
+def set_ipv4_setting(index: int, number: int, value: int) -> Request:
+    """Return the request that sets a value of net/ipv4/conf/<interface>; /proc/sys is slower with
+    many namespaces.
+    """
+    conf = nest(socket.AF_INET, nest(_INET_CONF, u32(number, value)))
+    body = _pack_link(index=index) + nest(_IFLA_AF_SPEC, conf)
+    return Request(_SETLINK, ACK, body)
+
+
+def set_master(index: int, master: int) -> Request:
+    body = _pack_link(index=index) + u32(_IFLA_MASTER, master)
+    return Request(_SETLINK, ACK, body)
+
+
+def set_bridge_port(name: str, *, hairpin: bool, isolated: bool = False) -> Request:
+    """Return the request that sets a port's options; an isolated one reaches only the bridge."""
+    options = attr(_BRPORT_MODE, bytes([hairpin]))
+    if isolated:
+        options += attr(_BRPORT_ISOLATED, b"\1")
+    info = pack_text(_INFO_SLAVE_KIND, "bridge") + nest(_INFO_SLAVE_DATA, options)
+    body = _pack_link(name)
+    return Request(_NEWLINK, ACK, body + nest(_IFLA_LINKINFO, info))
+
+
+def create_bridge(name: str, *, mac: str = "", mtu: int = 0, snooping: bool = True) -> Request:
+    """Return the request for a bridge that is up. With `mac`, its address doesn't follow its ports.
+
+    With `snooping` the bridge learns who listens to which multicast group.
+    """
+    body = _pack_link(name, up=True, mtu=mtu) + (attr(_IFLA_ADDRESS, pack_mac(mac)) if mac else b"")
+    return _create_link("bridge", body, *(() if snooping else [attr(_BR_MCAST_SNOOPING, b"\0")]))
+
+
+def create_plain(kind: str, name: str, *, netns: int | None = None, mtu: int = 0) -> Request:
+    """Return the request for a link of a kind that has no settings. The link is down."""
+    place = b"" if netns is None else u32(_IFLA_NET_NS_FD, netns)
+    return _create_link(kind, _pack_link(name, mtu=mtu) + place)
+
+
+def create_veth(veth: Veth) -> Request:
+    """Return the request for a veth pair: the near end up and in its bridge, the far end down."""
+    peer = _pack_link(veth.peer, mtu=veth.mtu) + attr(_IFLA_ADDRESS, pack_mac(veth.peer_mac))
+    peer += u32(_IFLA_NET_NS_FD, veth.peer_netns)
+    body = _pack_link(veth.name, up=True, mtu=veth.mtu) + u32(_IFLA_MASTER, veth.master)
+    return _create_link("veth", body, attr(_VETH_INFO_PEER, peer))
+
+
+def create_veth_pair(name: str, peer: str) -> list[Request]:
+    """Return the requests for a veth pair with both ends up, and in this namespace."""
+    return [
+        _create_link("veth", _pack_link(name), attr(_VETH_INFO_PEER, _pack_link(peer))),
+        *(Request(_SETLINK, ACK, _pack_link(end, up=True)) for end in (name, peer)),
+    ]
+
+
+def _pack_child(link: Macvlan | Ipvlan) -> bytes:
+    place = u32(_IFLA_LINK, link.parent) + u32(_IFLA_NET_NS_FD, link.netns)
+    return _pack_link(link.name, mtu=link.mtu) + place
+
+
+def create_macvlan(link: Macvlan) -> Request:
+    """Return the request for a macvlan interface in its namespace. The link is down."""
+    body = _pack_child(link) + attr(_IFLA_ADDRESS, pack_mac(link.mac))
+    return _create_link("macvlan", body, u32(_MACVLAN_MODE, MACVLAN_MODES[link.mode]))
+
+
+def create_ipvlan(link: Ipvlan) -> Request:
+    """Return the request for an ipvlan interface in its namespace. The link is down."""
+    mode = attr(_IPVLAN_MODE, struct.pack("=H", IPVLAN_MODES[link.mode]))
+    flag = attr(_IPVLAN_FLAGS, struct.pack("=H", IPVLAN_FLAGS[link.flag]))
+    return _create_link("ipvlan", _pack_child(link), mode, flag)
+
+
+def create_vlan(name: str, parent: int, number: int) -> Request:
+    """Return the request for the interface of VLAN `number` on `parent`. The link is up."""
+    body = _pack_link(name, up=True) + u32(_IFLA_LINK, parent)
+    return _create_link("vlan", body, attr(_VLAN_ID, struct.pack("=H", number)))
+
+
+def create_vxlan_link(name: str, mtu: int, bridge: int, netns: int | None, *data: bytes) -> Request:
+    """Return the request for a VXLAN device with the settings `data`, up and in its bridge."""
+    body = _pack_link(name, up=True, mtu=mtu) + u32(_IFLA_MASTER, bridge)
+    return _create_link(
+        "vxlan", body + (b"" if netns is None else u32(_IFLA_NET_NS_FD, netns)), *data
+    )
+
+
+def delete_link(index: int) -> Request:
+    """Return the request that deletes a link, which takes the kernel tens of milliseconds."""
+    return Request(_DELLINK, ACK, _pack_link(index=index))
+
+
+def delete_links(indexes: Iterable[int], group: int) -> list[Request]:
+    """Return the requests that delete links together, so that the kernel waits once. No link may
+    have `group`.
+    """
+    number = u32(_IFLA_GROUP, group)
+    joining = [Request(_SETLINK, ACK, _pack_link(index=index) + number) for index in indexes]
+    body = _pack_link() + number
+    return [*joining, Request(_DELLINK, ACK, body)]
+
+
+def get_links(master: int = 0) -> Request:
+    """Return the request that dumps all links, or the ports of the bridge `master`."""
+    body = _pack_link()
+    return Request(_GETLINK, DUMP, body + (u32(_IFLA_MASTER, master) if master else b""))
+
+
+def get_link(name: str) -> Request:
+    body = _pack_link(name)
+    return Request(_GETLINK, 0, body)
+
+
+def get_link_at(index: int) -> Request:
+    return Request(_GETLINK, 0, _pack_link(index=index))
+
+
+def parse_failure(body: bytes) -> NetlinkError | None:
+    """Return the error in an acknowledgement that doesn't echo its request; None for success."""
+    number = -struct.unpack_from("=i", body)[0]
+    if number == 0:
+        return None
+    said = b""
+    for kind, data in attributes(body, 4 + HEADER.size):
+        if kind == 1:  # NLMSGERR_ATTR_MSG
+            said = data.rstrip(b"\0")
+    return NetlinkError(number, said.decode(errors="replace") or os.strerror(number))
+
+
+def parse_link(body: bytes) -> NetlinkLink:
+    _, _, index, flags, _ = _IFINFO.unpack_from(body)
+    values = dict(attributes(body, _IFINFO.size))
+    info = dict(attributes(values.get(_IFLA_LINKINFO, b"")))
+    return NetlinkLink(
+        index=index,
+        name=values[_IFLA_IFNAME].rstrip(b"\0").decode(),
+        kind=info.get(_INFO_KIND, b"").rstrip(b"\0").decode(),
+        up=bool(flags & _IFF_UP),
+        master=struct.unpack("=I", values.get(_IFLA_MASTER, b"\0" * 4))[0],
+        mac=values.get(_IFLA_ADDRESS, b"").hex(":"),
+        mtu=struct.unpack("=I", values.get(_IFLA_MTU, b"\0" * 4))[0],
+        far_index=struct.unpack("=I", values.get(_IFLA_LINK, b"\0" * 4))[0],
+    )

@@ -1,0 +1,134 @@
+"""Messages about VXLAN devices and neighbours: pure functions over bytes, beside `rtmessages`.
+
+A VXLAN device that neither learns nor floods knows two things of each far address, both written by
+us and permanent: which MAC it has (a neighbour of family inet; the device answers ARP questions
+from these itself), and behind which tunnel end that MAC is (an entry of the forwarding database,
+family bridge). Constants are from <linux/neighbour.h> and <linux/if_link.h>.
+"""
+
+import socket
+import struct
+from collections.abc import Iterator
+from ipaddress import ip_address
+
+from sampan.lib.dataclass import dataclass
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import (
+    ACK,
+    CREATE,
+    DUMP,
+    REPLACE,
+    Request,
+    attr,
+    attributes,
+    create_vxlan_link,
+    get_link,
+    pack_mac,
+    u32,
+)
+
+_NEWNEIGH, _DELNEIGH, _GETNEIGH = 28, 29, 30
+_AF_BRIDGE = 7
+_IFLA_LINKINFO, _INFO_DATA = 18, 2
+_VXLAN_ID, _VXLAN_LOCAL, _VXLAN_LEARNING, _VXLAN_PROXY, _VXLAN_PORT = 1, 4, 7, 11, 15
+_NDA_DST, _NDA_LLADDR = 1, 2
+_NUD_PERMANENT = 0x80
+_NTF_SELF = 0x02
+_IFINFO = struct.Struct("=BxHiII")
+_NDMSG = struct.Struct("=BxHiHBB")
+
+
+@dataclass(frozen=True, slots=True)
+class Vxlan:
+    """A VXLAN device with the tunnel end `local`, in the bridge with the index `bridge`."""
+
+    name: str
+    vni: int
+    local: str
+    port: int
+    bridge: int
+    mtu: int
+
+
+def create_vxlan(link: Vxlan, netns: int | None = None) -> Request:
+    """Return the request for a VXLAN device without peers in the namespace `netns`; its tunnels
+    begin in the present one.
+    """
+    return create_vxlan_link(
+        *(link.name, link.mtu, link.bridge, netns),
+        u32(_VXLAN_ID, link.vni),
+        attr(_VXLAN_LOCAL, ip_address(link.local).packed),
+        attr(_VXLAN_LEARNING, b"\0"),
+        attr(_VXLAN_PROXY, b"\1"),
+        attr(_VXLAN_PORT, struct.pack(">H", link.port)),
+    )
+
+
+def _pack_entry(family: int, index: int, flags: int, destination: str, mac: str) -> bytes:
+    body = _NDMSG.pack(family, 0, index, _NUD_PERMANENT, flags, 0)
+    body += attr(_NDA_DST, ip_address(destination).packed)
+    return body + (attr(_NDA_LLADDR, pack_mac(mac)) if mac else b"")
+
+
+def _choose_family(address: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
+def set_neighbour(index: int, address: str, mac: str) -> Request:
+    body = _pack_entry(_choose_family(address), index, 0, address, mac)
+    return Request(_NEWNEIGH, ACK | CREATE | REPLACE, body)
+
+
+def drop_neighbour(index: int, address: str) -> Request:
+    return Request(_DELNEIGH, ACK, _pack_entry(_choose_family(address), index, 0, address, ""))
+
+
+def set_tunnel(index: int, mac: str, end: str) -> Request:
+    """Return the request that sends frames for `mac` to the tunnel end `end`."""
+    body = _pack_entry(_AF_BRIDGE, index, _NTF_SELF, end, mac)
+    return Request(_NEWNEIGH, ACK | CREATE | REPLACE, body)
+
+
+def drop_tunnel(index: int, mac: str, end: str) -> Request:
+    return Request(_DELNEIGH, ACK, _pack_entry(_AF_BRIDGE, index, _NTF_SELF, end, mac))
+
+
+def _dump(netlink: Netlink, family: int, index: int) -> Iterator[tuple[str, str]]:
+    """Yield destination and MAC of one device's permanent entries."""
+    head = _NDMSG.pack(family, 0, 0, 0, 0, 0)
+    for body in netlink.ask(Request(_GETNEIGH, DUMP, head)):
+        _, _, where, state, _, _ = _NDMSG.unpack_from(body)
+        values = dict(attributes(body, _NDMSG.size))
+        if where == index and state & _NUD_PERMANENT and _NDA_DST in values:
+            destination, mac = values[_NDA_DST], values.get(_NDA_LLADDR, b"")
+            yield str(ip_address(destination)), mac.hex(":")
+
+
+def list_neighbours(netlink: Netlink, index: int, *, six: bool = False) -> dict[str, str]:
+    """Return the MACs of a device's permanent neighbours by address; with `six`, IPv6 ones too."""
+    found = dict(_dump(netlink, socket.AF_INET, index))
+    return found | dict(_dump(netlink, socket.AF_INET6, index)) if six else found
+
+
+def list_tunnels(netlink: Netlink, index: int) -> dict[str, str]:
+    """Return a VXLAN device's tunnel ends by MAC."""
+    return {mac: end for end, mac in _dump(netlink, _AF_BRIDGE, index)}
+
+
+def find_vxlan(netlink: Netlink, name: str) -> tuple[int, Vxlan] | None:
+    """Return index and settings of the VXLAN device with this name; None if there is none."""
+    link = netlink.find_link(name)
+    if link is None or link.kind != "vxlan":
+        return None
+    values = dict(attributes(netlink.ask(get_link(name))[0], _IFINFO.size))
+    data = dict(attributes(dict(attributes(values[_IFLA_LINKINFO]))[_INFO_DATA]))
+    local = data.get(_VXLAN_LOCAL, b"\0" * 4)
+    found = Vxlan(
+        name=name,
+        vni=struct.unpack("=I", data[_VXLAN_ID])[0],
+        local=str(ip_address(local)),
+        port=struct.unpack(">H", data[_VXLAN_PORT])[0],
+        bridge=link.master,
+        mtu=link.mtu,
+    )
+    return link.index, found

@@ -1,0 +1,76 @@
+"""TCP connections of this network namespace: how they fare, and ending them from outside.
+
+A connection whose other end has gone without a word lives on until the kernel has sent its data
+again for a quarter of an hour. `TcpConnection.repeats` tells such ones; `abort` ends one at once:
+its owner's next call fails with ECONNABORTED.
+
+Messages: <linux/inet_diag.h>, <linux/sock_diag.h>; sock_diag(7).
+"""
+
+import errno
+import socket
+import struct
+from ipaddress import IPv4Address, IPv6Address, ip_address
+
+from sampan.lib.dataclass import dataclass
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import ACK, DUMP, NetlinkError, Request
+
+_NETLINK_SOCK_DIAG = 4
+_BY_FAMILY, _DESTROY = 20, 21
+_ESTABLISHED = 1
+_RETRANSMISSION = 1  # which timer runs
+_ANY_STATE = 0xFFFFFFFF
+_REQUEST = struct.Struct("=BBBxI")  # family, protocol, extensions, states; a socket's id follows
+_ID_BYTES = 48
+_PORTS = struct.Struct(">HH")
+_HEAD = struct.Struct("=BBBB")  # family, state, timer, retransmissions; a socket's id follows
+
+
+@dataclass(frozen=True, slots=True)
+class TcpConnection:
+    """A TCP connection. `repeats` counts the retransmissions of its oldest unacknowledged data."""
+
+    local_port: int
+    remote: IPv4Address | IPv6Address
+    remote_port: int
+    repeats: int
+    family: int
+    id: bytes
+
+
+def list_established(*, local_port: int = 0, remote_port: int = 0) -> list[TcpConnection]:
+    """Return the established connections with these ports (0: any). Raises NetlinkError."""
+    id_ = _PORTS.pack(local_port, remote_port).ljust(_ID_BYTES, b"\0")
+    found: list[TcpConnection] = []
+    with Netlink(_NETLINK_SOCK_DIAG) as netlink:
+        for family in (socket.AF_INET, socket.AF_INET6):
+            wanted = _REQUEST.pack(family, socket.IPPROTO_TCP, 0, 1 << _ESTABLISHED) + id_
+            found += map(_parse_connection, netlink.ask(Request(_BY_FAMILY, DUMP, wanted)))
+    return found
+
+
+def abort(connection: TcpConnection) -> None:
+    """Reset a connection if it still exists. Raises NetlinkError (EOPNOTSUPP: old kernel)."""
+    wanted = _REQUEST.pack(connection.family, socket.IPPROTO_TCP, 0, _ANY_STATE)
+    with Netlink(_NETLINK_SOCK_DIAG) as netlink:
+        try:
+            netlink.execute(Request(_DESTROY, ACK, wanted + connection.id))
+        except NetlinkError as error:
+            if error.errno != errno.ENOENT:
+                raise
+
+
+def _parse_connection(body: bytes) -> TcpConnection:
+    family, _, timer, retransmissions = _HEAD.unpack_from(body)
+    id_ = body[_HEAD.size : _HEAD.size + _ID_BYTES]
+    local_port, remote_port = _PORTS.unpack_from(id_)
+    remote = ip_address(id_[20 : 24 if family == socket.AF_INET else 36])
+    return TcpConnection(
+        local_port=local_port,
+        remote=getattr(remote, "ipv4_mapped", None) or remote,
+        remote_port=remote_port,
+        repeats=retransmissions if timer == _RETRANSMISSION else 0,
+        family=family,
+        id=id_,
+    )

@@ -1,0 +1,113 @@
+"""WireGuard devices: made by rtnetlink, given their keys and peers by generic netlink.
+
+A device's own socket stays in the namespace that it was made from, wherever the device is: what it
+carries can be in a namespace that has no other way out. Constants are from <linux/wireguard.h> and
+<linux/genetlink.h>.
+"""
+
+import errno
+import socket
+import struct
+from collections.abc import Iterable
+from ipaddress import IPv4Address
+
+from sampan.lib.dataclass import dataclass
+from sampan.linux import namespaces
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import (
+    ACK,
+    NetlinkError,
+    Request,
+    attr,
+    attributes,
+    create_plain,
+    nest,
+    u32,
+)
+
+OVERHEAD_BYTES = 80  # of IPv6 below it; of IPv4 it's 60
+
+_NETLINK_GENERIC = 16
+_CONTROL, _GET_FAMILY, _FAMILY_ID, _FAMILY_NAME = 16, 3, 1, 2
+_SET_DEVICE = 1
+_GENERIC = struct.Struct("=BBH")  # command, version, nothing
+_IFNAME, _PRIVATE_KEY, _FLAGS, _LISTEN_PORT, _PEERS = 2, 3, 5, 6, 8
+_REPLACE_PEERS = 1
+_PEER_KEY, _PEER_FLAGS, _PEER_ENDPOINT, _PEER_ALLOWED = 1, 3, 4, 9
+_REMOVE, _REPLACE_ALLOWED = 1, 2
+_ALLOWED_FAMILY, _ALLOWED_ADDRESS, _ALLOWED_LENGTH = 1, 2, 3
+
+
+@dataclass(frozen=True, slots=True)
+class WireGuardPeer:
+    """A peer that is reached at `address` and `port`, and has that address in the tunnel."""
+
+    key: bytes
+    address: str
+    port: int
+
+
+def is_supported() -> bool:
+    """Return whether the kernel has WireGuard (its module is loaded by the question)."""
+    with namespaces.enter_new_netns(), Netlink() as netlink:
+        try:
+            netlink.execute(create("probe"))
+        except NetlinkError as error:
+            if error.errno in {errno.EOPNOTSUPP, errno.EPERM}:
+                return False
+            raise
+    return True
+
+
+def create(name: str, *, netns: int | None = None, mtu: int = 0) -> Request:
+    """Return the request for a device without keys in the namespace `netns`; its socket stays in
+    the present one.
+    """
+    return create_plain("wireguard", name, netns=netns, mtu=mtu)
+
+
+def configure(
+    name: str,
+    *,
+    key: bytes,
+    port: int,
+    peers: Iterable[WireGuardPeer],
+    gone: Iterable[bytes] = (),
+    afresh: bool = False,
+) -> None:
+    """Set a device's key, port and peers, and remove the peers with the keys `gone`; with `afresh`,
+    all unnamed peers.
+    """
+    nested = [_pack_peer(peer) for peer in peers] + [_pack_removal(each) for each in gone]
+    with Netlink(_NETLINK_GENERIC) as netlink:
+        head = _GENERIC.pack(_GET_FAMILY, 1, 0)
+        asked = Request(_CONTROL, 0, head + attr(_FAMILY_NAME, b"wireguard\0"))
+        found = dict(attributes(netlink.ask(asked)[0], _GENERIC.size))
+        family = struct.unpack("=H", found[_FAMILY_ID])[0]
+        body = _GENERIC.pack(_SET_DEVICE, 1, 0) + attr(_IFNAME, name.encode() + b"\0")
+        own = attr(_PRIVATE_KEY, key) + attr(_LISTEN_PORT, struct.pack("=H", port))
+        own += u32(_FLAGS, _REPLACE_PEERS) if afresh else b""
+        netlink.execute(Request(family, ACK, body + own))
+        for each in nested:  # a message has room for some dozens only
+            netlink.execute(Request(family, ACK, body + nest(_PEERS, each)))
+
+
+def _pack_peer(peer: WireGuardPeer) -> bytes:
+    address = IPv4Address(peer.address).packed
+    allowed = (
+        attr(_ALLOWED_FAMILY, struct.pack("=H", socket.AF_INET))
+        + attr(_ALLOWED_ADDRESS, address)
+        + attr(_ALLOWED_LENGTH, b"\x20")
+    )
+    endpoint = struct.pack("=H", socket.AF_INET) + struct.pack(">H", peer.port) + address
+    return nest(
+        0,
+        attr(_PEER_KEY, peer.key)
+        + u32(_PEER_FLAGS, _REPLACE_ALLOWED)
+        + attr(_PEER_ENDPOINT, endpoint + bytes(8))
+        + nest(_PEER_ALLOWED, nest(0, allowed)),
+    )
+
+
+def _pack_removal(key: bytes) -> bytes:
+    return nest(0, attr(_PEER_KEY, key) + u32(_PEER_FLAGS, _REMOVE))

@@ -1,0 +1,84 @@
+"""Address translation in the form that iptables makes, and prints: its targets in nftables' rules.
+
+nft(8) can list such rules but not write them, and programs in containers look for them with
+iptables-save. Chains and jumps are ordinary nftables; only rules with an iptables target need this.
+
+Message layout: <linux/netfilter/nf_tables.h>, nf_tables_compat.h, <linux/netfilter/nf_nat.h>,
+<linux/netfilter/xt_tcpudp.h>. The kernel module is nft_compat; without it rules are refused.
+"""
+
+import socket
+import struct
+from collections.abc import Sequence
+
+from sampan.lib.dataclass import dataclass
+from sampan.linux.net import nfmessages as nf
+from sampan.linux.net.rtmessages import attr, nest, pack_text
+
+_L4PROTO = 16  # NFT_META_L4PROTO
+_NETWORK_HEADER = 1
+_MAP_ADDRESS, _MAP_PORT = 1, 2  # NF_NAT_RANGE_*
+_ANY_PORT = 0, 0xFFFF
+_ALIGNED = 8  # XT_ALIGN
+
+
+@dataclass(frozen=True, slots=True)
+class NatRule:
+    """A DNAT or SNAT rule for one address and port; an empty `new_address` keeps the address."""
+
+    chain: str
+    target: str  # "DNAT" or "SNAT"
+    proto: str  # "tcp" or "udp"
+    address: str
+    port: int
+    new_address: str
+    new_port: int
+
+
+def add_translations(table: str, rules: Sequence[NatRule]) -> None:
+    """Append rules to chains of an IPv4 table, all or none, in the thread's network namespace.
+
+    Raises OSError: without the module (ENOENT, EOPNOTSUPP) too.
+    """
+    nf.commit([_make_rule(table, rule) for rule in rules])
+
+
+def _make_rule(table: str, rule: NatRule) -> nf.NftMessage:
+    proto = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP}[rule.proto]
+    packed = socket.inet_aton(rule.address)
+    destination = rule.target == "DNAT"
+    return nf.make_rule(
+        nf.FAMILIES["ip"],
+        table,
+        rule.chain,
+        nf.load_meta(_L4PROTO),
+        nf.compare_register(bytes([proto])),
+        nf.load_payload(_NETWORK_HEADER, 16 if destination else 12, len(packed)),
+        nf.compare_register(packed),
+        _pack_extension("match", rule.proto, 0, _pack_ports(rule, destination=destination)),
+        nf.make_expression("counter"),
+        _pack_extension("target", rule.target, 2 if destination else 0, _pack_range(rule)),
+        more=nest(5, nf.be32(1, proto), nf.be32(2, 0)),  # the extensions check themselves by it
+    )
+
+
+def _pack_ports(rule: NatRule, *, destination: bool) -> bytes:
+    """Pack the port ranges with which struct xt_tcp and xt_udp begin: source, then destination."""
+    own = (rule.port, rule.port)
+    pair = (*_ANY_PORT, *own) if destination else (*own, *_ANY_PORT)
+    return struct.pack("=4H", *pair).ljust(12, b"\0")
+
+
+def _pack_range(rule: NatRule) -> bytes:
+    """Pack the new address and port into the struct that DNAT or SNAT takes."""
+    flags = _MAP_PORT | (_MAP_ADDRESS if rule.new_address else 0)
+    address = socket.inet_aton(rule.new_address or "0.0.0.0")
+    ports = struct.pack(">HH", rule.new_port, rule.new_port)
+    if rule.target == "DNAT":
+        return struct.pack("=I16s16s", flags, address, address) + ports + bytes(4)
+    return struct.pack("=II4s4s", 1, flags, address, address) + ports
+
+
+def _pack_extension(kind: str, name: str, revision: int, settings: bytes) -> bytes:
+    padded = settings + bytes(-len(settings) % _ALIGNED)
+    return nf.make_expression(kind, pack_text(1, name), nf.be32(2, revision), attr(3, padded))

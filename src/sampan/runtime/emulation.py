@@ -1,0 +1,18 @@
+"""Check that this machine can run the programs of an image for another platform."""
+
+from sampan.lib import needs
+from sampan.linux.binfmt import is_emulated
+from sampan.oci.platform import Platform, host_platform, serves
+
+
+def explain_unrunnable(platform: Platform) -> str:
+    """Return why the platform's programs can't run here; "" if they can or it is unknown."""
+    if not platform.architecture or serves(platform, host_platform()):
+        return ""
+    if is_emulated(platform.architecture):
+        return ""
+    package = needs.EMULATORS.name
+    return (
+        f"programs for {platform} don't run on this machine: it needs {package} for them "
+        "(`sampan setup --install --all`)"
+    )

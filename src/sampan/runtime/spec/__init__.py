@@ -1,0 +1,1 @@
+"""A container's OCI specification: limits, devices, users and security profiles."""

@@ -1,0 +1,109 @@
+"""AppArmor profiles of containers.
+
+    asked for            kernel with AppArmor          kernel without
+    nothing              docker-default                nothing
+    nothing, privileged  unconfined                    nothing
+    docker-default       that                          nothing, with a warning
+    unconfined           that                          nothing
+    any other            that; the start fails if      refused: who asks for a profile must not
+                         it isn't loaded               believe to have it
+
+Whether there is AppArmor doesn't change while the kernel runs, which profiles are loaded does:
+docker-default is loaded when a container needs it and nobody (Docker, an administrator's own
+version) has done so. Where that can't be, for want of apparmor_parser, containers that ask for
+nothing run without a profile, and the log says so.
+"""
+
+import logging
+import subprocess
+from collections.abc import Sequence
+from importlib import resources
+from pathlib import Path
+
+from sampan.errors import InvalidArgument
+from sampan.lib.log import fields
+from sampan.lib.needs import APPARMOR_PARSER
+
+DEFAULT_PROFILE = "docker-default"
+UNCONFINED = "unconfined"
+_PARAMETER = Path("/sys/module/apparmor/parameters/enabled")
+_PROFILES = Path("/sys/kernel/security/apparmor/profiles")
+_LOAD_S = 30
+
+log = logging.getLogger(__name__)
+
+
+class NoAppArmor(InvalidArgument):
+    def __init__(self, profile: str) -> None:
+        super().__init__(
+            f'AppArmor is not enabled on this host: profile "{profile}" can\'t be applied'
+        )
+
+
+def is_enabled(parameter: Path = _PARAMETER, profiles: Path = _PROFILES) -> bool:
+    try:
+        return parameter.read_text().startswith("Y") and profiles.parent.is_dir()
+    except OSError:
+        return False
+
+
+def is_loaded(profile: str, profiles: Path = _PROFILES) -> bool:
+    try:
+        lines = profiles.read_text().splitlines()
+    except OSError:
+        return False
+    return any(line.rpartition(" (")[0] == profile for line in lines)  # "name (enforce)"
+
+
+def check(asked: str | None, *, supported: bool) -> Sequence[str]:
+    """Return warnings for a profile without effect. Raises NoAppArmor for an impossible one."""
+    if supported or asked in {None, "", UNCONFINED}:
+        return ()
+    if asked != DEFAULT_PROFILE:
+        raise NoAppArmor(str(asked))
+    return (f"AppArmor is not enabled on this host: {DEFAULT_PROFILE} has no effect",)
+
+
+def choose(asked: str | None, *, privileged: bool, supported: bool) -> str:
+    """Return the container's profile as inspect shows it; "" for none."""
+    if not supported:
+        return ""
+    return asked or (UNCONFINED if privileged else DEFAULT_PROFILE)
+
+
+def apply(asked: str | None, *, privileged: bool, supported: bool) -> str:
+    """Return the runtime's profile, "" for none; load docker-default if needed. Blocks."""
+    profile = choose(asked, privileged=privileged, supported=supported)
+    return profile if profile != DEFAULT_PROFILE or _ensure_default() or asked else ""
+
+
+def _ensure_default() -> bool:
+    """Load docker-default with apparmor_parser(8) if it's missing; return whether it is loaded."""
+    if is_loaded(DEFAULT_PROFILE, _PROFILES):
+        return True
+    parser = APPARMOR_PARSER.find()
+    if not parser:
+        _warn_not_loaded(APPARMOR_PARSER.hint())
+        return False
+    text = resources.files("sampan.runtime").joinpath("data/docker-default.apparmor").read_bytes()
+    try:
+        subprocess.run(
+            [parser, "--replace", "--skip-cache"],
+            input=text,
+            capture_output=True,
+            timeout=_LOAD_S,
+            check=True,
+            env={"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"},
+        )
+    except subprocess.CalledProcessError as error:
+        _warn_not_loaded(error.stderr.decode(errors="replace").strip())
+        return False
+    except (OSError, subprocess.TimeoutExpired) as error:
+        _warn_not_loaded(str(error))
+        return False
+    log.info(fields("apparmor.loaded", profile=DEFAULT_PROFILE))
+    return True
+
+
+def _warn_not_loaded(why: str) -> None:
+    log.warning(fields("apparmor.not_loaded", profile=DEFAULT_PROFILE, why=why))

@@ -1,0 +1,76 @@
+"""A container's limits as systemd knows them: properties of its scope. Pure.
+
+systemd writes what it knows of a scope into the control group again, at each `daemon-reload` for
+instance, and what it wasn't told is unlimited then, or what the machine's units get. So it is told
+everything, at the start (by the OCI runtime, through annotations) as with each change. Limits of
+devices are none of systemd's, and stay.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from sampan.linux.cgroups import CgroupLimits, render_v2_settings
+
+INFINITY = (1 << 64) - 1
+_NAMES = {  # org.freedesktop.systemd1(5)
+    "memory.max": "MemoryMax",
+    "memory.swap.max": "MemorySwapMax",
+    "memory.low": "MemoryLow",
+    "cpu.weight": "CPUWeight",
+    "pids.max": "TasksMax",
+    "io.weight": "IOWeight",
+}
+_SETS = {"cpuset.cpus": "AllowedCPUs", "cpuset.mems": "AllowedMemoryNodes"}
+_SHARE_STEP_US = 10_000  # systemd counts processor time in hundredths
+
+
+def list_properties(limits: CgroupLimits) -> dict[str, int | bytes]:
+    """Return the limits as systemd's properties: numbers, and bit masks for sets of processors."""
+    found: dict[str, int | bytes] = {}
+    for name, text in render_v2_settings(limits).items():
+        if name == "cpu.max":
+            quota, period = text.split()
+            found["CPUQuotaPerSecUSec"] = _compute_share_us(quota, int(period))
+            found["CPUQuotaPeriodUSec"] = int(period)
+        elif name in _SETS:
+            found[_SETS[name]] = _encode_set(text)
+        else:
+            found[_NAMES[name]] = INFINITY if text == "max" else int(text)
+    return found
+
+
+def annotate(resources: Mapping[str, Any]) -> dict[str, str]:
+    """Return the annotations by which crun and runc pass `linux.resources` to systemd, except for
+    sets of processors.
+    """
+    memory, cpu = resources.get("memory", {}), resources.get("cpu", {})
+    limits = CgroupLimits(
+        memory_bytes=memory.get("limit"),
+        memory_swap_bytes=memory.get("swap"),
+        memory_reservation_bytes=memory.get("reservation"),
+        cpu_shares=cpu.get("shares"),
+        cpu_quota_us=cpu.get("quota"),
+        cpu_period_us=cpu.get("period"),
+        pids=resources.get("pids", {}).get("limit", -1),
+        blkio_weight=resources.get("blockIO", {}).get("weight"),
+    )
+    properties = list_properties(limits).items()
+    return {f"org.systemd.property.{name}": f"uint64 {value!r}" for name, value in properties}
+
+
+def _compute_share_us(quota: str, period_us: int) -> int:
+    """Convert a quota to microseconds for each second, rounded up to systemd's steps."""
+    if quota == "max":
+        return INFINITY
+    share = int(quota) * 1_000_000 // period_us
+    return -(-share // _SHARE_STEP_US) * _SHARE_STEP_US
+
+
+def _encode_set(text: str) -> bytes:
+    """Encode a list like "0-2,5" as a bit mask, the lowest byte first."""
+    bits = 0
+    for part in text.split(","):
+        first, _, last = part.partition("-")
+        for number in range(int(first), int(last or first) + 1):
+            bits |= 1 << number
+    return bits.to_bytes((bits.bit_length() + 7) // 8, "little")

@@ -1,0 +1,203 @@
+"""Docker's seccomp profiles, resolved to OCI's, and the programs made of them.
+
+A profile in Docker's format (the built-in one, or a file given by `--security-opt seccomp=`) has
+conditions on capabilities, architecture and kernel; OCI's has none. `resolve` is pure.
+`SeccompPrograms` compiles resolved profiles, keeps the latest, and hands them to crun, which spends
+about 15 ms on one otherwise; other runtimes compile for themselves.
+"""
+
+import base64
+import json
+import logging
+from collections.abc import Collection, Mapping
+from functools import cache, lru_cache
+from importlib import resources
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
+
+from sampan.errors import InvalidArgument, SampanError
+from sampan.lib.atomicfile import write_atomic
+from sampan.lib.log import fields
+from sampan.linux.seccomp import compile_filter
+
+CRUN_ANNOTATION = "run.oci.seccomp_bpf_data"  # crun(1): ignore the profile, load this program
+_ARCHITECTURES = {  # machine of uname: Docker's name, libseccomp's name
+    "x86_64": ("amd64", "SCMP_ARCH_X86_64"),
+    "aarch64": ("arm64", "SCMP_ARCH_AARCH64"),
+    "riscv64": ("riscv64", "SCMP_ARCH_RISCV64"),
+    "s390x": ("s390x", "SCMP_ARCH_S390X"),
+    "ppc64le": ("ppc64le", "SCMP_ARCH_PPC64LE"),
+}
+
+KEPT_PROFILES = 16  # clients may send a new one with each container
+_CARRIED_OVER = ("defaultErrnoRet", "flags", "listenerPath", "listenerMetadata")
+
+log = logging.getLogger(__name__)
+
+
+@cache
+def load_default_profile() -> Mapping[str, Any]:
+    """Return Docker's built-in profile, in Docker's format."""
+    text = resources.files("sampan.runtime").joinpath("data/seccomp-default.json").read_bytes()
+    profile: dict[str, Any] = json.loads(text)
+    return profile
+
+
+class _Condition(msgspec.Struct):
+    arches: list[str] | None = None
+    caps: list[str] | None = None
+    minKernel: Annotated[str, msgspec.Meta(pattern=r"^(\d+\.\d+)?$")] | None = None
+
+
+class _Rule(msgspec.Struct):
+    action: str
+    name: str = ""
+    names: list[str] | None = None
+    errnoRet: int | None = None
+    args: list[dict[str, int | str]] | None = None
+    includes: _Condition | None = None
+    excludes: _Condition | None = None
+
+
+class _Machine(msgspec.Struct):
+    architecture: str
+    subArchitectures: list[str] | None = None
+
+
+class _Profile(msgspec.Struct):
+    """The form of a file, to check one; afterwards it is used as it is."""
+
+    defaultAction: str
+    defaultErrnoRet: int | None = None
+    architectures: list[str] | None = None
+    archMap: list[_Machine] | None = None
+    syscalls: list[_Rule] | None = None
+    flags: list[str] | None = None
+
+
+def parse_profile(text: str) -> Mapping[str, Any]:
+    """Parse a stored profile without checking it again."""
+    profile: dict[str, Any] = json.loads(text)
+    return profile
+
+
+def check_profile(text: str) -> None:
+    """Raise InvalidArgument unless the client's text is a profile in Docker's format."""
+    try:
+        checked = msgspec.json.decode(text, type=_Profile)
+    except msgspec.MsgspecError as error:
+        raise InvalidArgument(f"Decoding seccomp profile failed: {error}") from error
+    if checked.architectures and checked.archMap:
+        raise _make_conflict("architectures", "archMap")
+    for rule in checked.syscalls or ():
+        if rule.name and rule.names:
+            raise _make_conflict("name", "names")
+        if not rule.name and not rule.names:
+            raise InvalidArgument("Decoding seccomp profile failed: a rule names no system call")
+
+
+def _make_conflict(one: str, other: str) -> InvalidArgument:
+    return InvalidArgument(
+        f"both '{one}' and '{other}' are specified in the seccomp profile, "
+        f"use either '{one}' or '{other}'"
+    )
+
+
+def resolve(
+    profile: Mapping[str, Any],
+    *,
+    machine: str,
+    capabilities: Collection[str],
+    kernel: tuple[int, int],
+) -> dict[str, Any]:
+    """Return the OCI `linux.seccomp` object for a container with `capabilities`."""
+    short, long = _ARCHITECTURES.get(machine, (machine, ""))
+    resolved: dict[str, Any] = {"defaultAction": profile["defaultAction"]}
+    for key in _CARRIED_OVER:
+        if profile.get(key) is not None:
+            resolved[key] = profile[key]
+    resolved["architectures"] = _list_architectures(profile, long)
+    resolved["syscalls"] = [
+        _strip_conditions(rule)
+        for rule in profile.get("syscalls") or ()
+        if _is_applicable(rule, short, capabilities, kernel)
+    ]
+    return resolved
+
+
+def _list_architectures(profile: Mapping[str, Any], native: str) -> list[str]:
+    if profile.get("architectures"):
+        return list(profile["architectures"])
+    for entry in profile.get("archMap") or ():
+        if entry["architecture"] == native:
+            return [native, *(entry.get("subArchitectures") or ())]
+    return [native] if native else []
+
+
+def _is_applicable(
+    rule: Mapping[str, Any],
+    architecture: str,
+    capabilities: Collection[str],
+    kernel: tuple[int, int],
+) -> bool:
+    wanted, unwanted = rule.get("includes") or {}, rule.get("excludes") or {}
+    if wanted.get("arches") and architecture not in wanted["arches"]:
+        return False
+    if not all(name in capabilities for name in wanted.get("caps") or ()):
+        return False
+    if wanted.get("minKernel") and kernel < _parse_kernel(wanted["minKernel"]):
+        return False
+    if architecture in (unwanted.get("arches") or ()):
+        return False
+    if any(name in capabilities for name in unwanted.get("caps") or ()):
+        return False
+    return not (unwanted.get("minKernel") and kernel >= _parse_kernel(unwanted["minKernel"]))
+
+
+def _parse_kernel(text: str) -> tuple[int, int]:
+    major, _, minor = text.partition(".")
+    return int(major), int(minor or 0)
+
+
+def _strip_conditions(rule: Mapping[str, Any]) -> dict[str, Any]:
+    names = rule.get("names") or [rule["name"]]
+    plain: dict[str, Any] = {"names": list(names), "action": rule["action"]}
+    if rule.get("args"):
+        plain["args"] = rule["args"]
+    if rule.get("errnoRet") is not None:
+        plain["errnoRet"] = rule["errnoRet"]
+    return plain
+
+
+class SeccompPrograms:
+    """A cache of the latest compiled profiles."""
+
+    def __init__(self) -> None:
+        self._program = lru_cache(KEPT_PROFILES)(_compile)
+
+    def annotate(self, config: Path) -> None:
+        """Put the compiled profile into a bundle's config.json (for crun). Blocks; thread-safe."""
+        spec = msgspec.json.decode(config.read_bytes())
+        profile = spec.get("linux", {}).get("seccomp")
+        annotations = spec.setdefault("annotations", {})
+        if profile is None or CRUN_ANNOTATION in annotations:
+            return
+        program = self._program(msgspec.json.encode(profile))
+        if program:
+            annotations[CRUN_ANNOTATION] = program
+            write_atomic(config, msgspec.json.encode(spec), durable=False)
+
+    def annotations(self, profile: dict[str, Any]) -> Mapping[str, str]:
+        """Return the annotation with the compiled profile for crun; none if compiling fails."""
+        program = self._program(msgspec.json.encode(profile))
+        return {CRUN_ANNOTATION: program} if program else {}
+
+
+def _compile(profile: bytes) -> str:
+    try:
+        return base64.b64encode(compile_filter(msgspec.json.decode(profile))).decode()
+    except SampanError as error:  # the runtime compiles it, and reports what is wrong
+        log.info(fields("seccomp left to the runtime", why=error.message))
+        return ""

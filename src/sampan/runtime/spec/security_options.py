@@ -1,0 +1,61 @@
+"""`--security-opt`: one table of what there is, and of the values each takes. Pure.
+
+    seccomp=unconfined|builtin|<profile's text>     no-new-privileges[=BOOL]
+    apparmor=<profile>                              writable-cgroups[=BOOL]
+    label=<anything>: no effect, as where SELinux is off
+    systempaths=unconfined: the docker CLI sends empty lists of paths instead
+
+`check` is for requests. The rest reads what is stored, and never fails: it was a request once.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+
+from sampan.errors import InvalidArgument
+from sampan.lib.go.gobool import BOOLEANS
+
+_SYSTEM_PATHS = "systempaths=unconfined"
+_SWITCHES = ("no-new-privileges", "writable-cgroups")
+_VALUES: Mapping[str, Callable[[str], bool]] = {
+    "seccomp": lambda _: True,
+    "apparmor": lambda _: True,
+    "label": lambda _: True,
+    **dict.fromkeys(_SWITCHES, lambda value: value in BOOLEANS),
+}
+
+
+class InvalidSecurityOption(InvalidArgument):
+    """An error in dockerd's words. `number` is 1 if the form isn't NAME=VALUE, 2 for a wrong name
+    or value.
+    """
+
+    def __init__(self, text: str, number: int) -> None:
+        super().__init__(f'invalid --security-opt {number}: "{text}"')
+
+
+def check(options: Iterable[str] | None) -> None:
+    """Raise InvalidSecurityOption for an option that would have no effect."""
+    for text in options or ():
+        if text == _SYSTEM_PATHS:
+            continue
+        name, separator, value = _split(text)
+        if not separator and name not in {*_SWITCHES, "disable"}:
+            raise InvalidSecurityOption(text, 1)
+        if separator and not _VALUES.get(name, lambda _: False)(value):
+            raise InvalidSecurityOption(text, 2)
+
+
+def find(options: Iterable[str] | None, wanted: str) -> str | None:
+    """Return the last value of an option; None when it isn't given."""
+    found = None
+    for name, separator, value in map(_split, options or ()):
+        if name == wanted:
+            found = value if separator else "true"
+    return found
+
+
+def is_on(options: Iterable[str] | None, wanted: str, *, default: bool = False) -> bool:
+    return BOOLEANS.get(find(options, wanted) or "", default)
+
+
+def _split(text: str) -> tuple[str, str, str]:
+    return text.partition("=" if "=" in text else ":")

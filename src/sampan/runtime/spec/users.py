@@ -1,0 +1,116 @@
+"""Resolve a process's `user[:group]` in the container's own passwd and group files.
+
+The files are read beneath the root filesystem (a symlink in the image can't lead out of it), and
+at most 1 MiB of each. Numbers need no entry; names do.
+"""
+
+import os
+from pathlib import Path
+
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
+from sampan.linux.beneath import open_regular_beneath
+
+_MAX_BYTES = 1 << 20
+_MAX_ID = 2**31 - 1
+_MAX_DIGITS = 20
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProcessUser:
+    uid: int = 0
+    gid: int = 0
+    additional_gids: tuple[int, ...] = ()
+    home: str = "/"
+    name: str = ""
+
+
+class UnknownUser(InvalidArgument):
+    def __init__(self, name: str) -> None:
+        super().__init__(f"unable to find user {name}: no matching entries in passwd file")
+
+
+class UnknownGroup(InvalidArgument):
+    def __init__(self, name: str) -> None:
+        super().__init__(f"unable to find group {name}: no matching entries in group file")
+
+
+class IdOutOfRange(InvalidArgument):
+    def __init__(self) -> None:
+        super().__init__(f"uids and gids must be in range 0-{_MAX_ID}")
+
+
+def resolve_user(
+    rootfs: Path, text: str, group_add: list[str] | tuple[str, ...] = ()
+) -> ProcessUser:
+    """Resolve `name|uid[:name|gid]`, empty for root, in the container's files. Blocks.
+
+    The primary group is among the additional ones: a set-group-id program would drop it otherwise,
+    and get past files that deny that group (CVE-2022-36109).
+    """
+    passwd = read_rows(rootfs, "etc/passwd", columns=7)
+    groups = read_rows(rootfs, "etc/group", columns=4)
+    wanted_user, _, wanted_group = text.partition(":")
+    entry = _find(passwd, wanted_user or "0")
+    if entry is not None:
+        uid, gid, name, home = int(entry[2]), int(entry[3]), entry[0], entry[5] or "/"
+    elif wanted_user.removeprefix("-").isdecimal() and not _is_id(wanted_user):
+        raise IdOutOfRange
+    elif wanted_user.isdecimal() or not wanted_user:
+        uid, gid, name, home = int(wanted_user or 0), 0, "", "/"
+    else:
+        raise UnknownUser(wanted_user)
+    if wanted_group:
+        gid = _resolve_group(groups, wanted_group)
+        additional = []
+    else:
+        additional = [int(row[2]) for row in groups if name and name in row[3].split(",")]
+    additional = [gid, *additional, *(_resolve_group(groups, group) for group in group_add)]
+    if max(uid, *additional) > _MAX_ID:
+        raise IdOutOfRange
+    return ProcessUser(
+        uid=uid, gid=gid, additional_gids=_drop_repeats(additional), home=home, name=name
+    )
+
+
+def _drop_repeats(numbers: list[int]) -> tuple[int, ...]:
+    return tuple(dict.fromkeys(numbers))
+
+
+def _find(rows: list[list[str]], wanted: str) -> list[str] | None:
+    """Return the first row with this name or, for a number, with this id."""
+    for row in rows:
+        if row[0] == wanted or (wanted.isdecimal() and row[2] == wanted):
+            return row
+    return None
+
+
+def _resolve_group(groups: list[list[str]], wanted: str) -> int:
+    row = _find(groups, wanted)
+    if row is not None:
+        return int(row[2])
+    if wanted.isdecimal():
+        if len(wanted) > _MAX_DIGITS:
+            raise IdOutOfRange
+        return int(wanted)
+    raise UnknownGroup(wanted)
+
+
+def read_rows(
+    rootfs: Path, path: str, *, columns: int, most_bytes: int = _MAX_BYTES
+) -> list[list[str]]:
+    """Return the well-formed rows of `etc/passwd` or `etc/group`; none if the file is missing."""
+    try:
+        descriptor = open_regular_beneath(rootfs, path)
+    except OSError:
+        return []
+    with os.fdopen(descriptor, "rb") as source:
+        text = source.read(most_bytes).decode(errors="replace")
+    numbers = slice(2, 4 if path == "etc/passwd" else 3)
+    rows = (line.strip().split(":") for line in text.splitlines() if not line.startswith("#"))
+    return [row for row in rows if len(row) >= columns and all(map(_is_id, row[numbers]))]
+
+
+def _is_id(text: str) -> bool:
+    """Return whether the text is a decimal number of a sane length."""
+    return text.isdecimal() and len(text) <= _MAX_DIGITS

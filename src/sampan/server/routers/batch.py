@@ -1,0 +1,66 @@
+"""POST /sampan/containers: create and start many containers in one request, for `sampan compose
+up`.
+
+The answer is a stream of JSON objects, one for each creation, start or failure:
+
+    {"Name": "x-web-1", "Id": "0123...", "Warnings": []}
+    {"Name": "x-web-1", "Started": true}
+    {"Name": "x-web-1", "Error": {"Status": 409, "Message": "..."}}
+
+Docker has no such endpoint; clients find it missing ('page not found') and go step by step.
+"""
+
+from collections.abc import AsyncIterator, Sequence
+from typing import Any
+
+from aiohttp import web
+
+from sampan.engine.containers.run.batch import BatchStarter, BringUpEvent, RequestedContainer
+from sampan.lib.dataclass import dataclass
+from sampan.server import streams
+from sampan.server.call import JSON, EngineCall
+from sampan.server.errors import convert_error, describe_error, find_status
+from sampan.server.old_creation import adapt_request, list_port_warnings
+from sampan.server.routes import EngineRoute
+from sampan.wire import codec
+from sampan.wire.batch import BringUpRequest, WantedContainer
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class BatchRouter:
+    together: BatchStarter
+
+    def routes(self) -> list[EngineRoute]:
+        return [EngineRoute("POST", "/sampan/containers", self.bring_up)]
+
+    async def bring_up(self, call: EngineCall) -> web.StreamResponse:
+        request = await call.body(BringUpRequest)
+        wanted = [_read_container(call, one) for one in request.Containers]
+        return await streams.send_bytes(call, _encode_reports(self.together.bring_up(wanted)), JSON)
+
+
+def _read_container(call: EngineCall, wanted: WantedContainer) -> RequestedContainer:
+    return RequestedContainer(
+        name=wanted.Name,
+        request=adapt_request(wanted.Config, call.answers),
+        platform=wanted.Platform,
+        after=frozenset(wanted.After or ()),
+        warnings=list_port_warnings(wanted.Config, call.version),
+    )
+
+
+async def _encode_reports(news: AsyncIterator[Sequence[BringUpEvent]]) -> AsyncIterator[bytes]:
+    try:
+        async for happened in news:
+            yield b"".join(codec.encode({"Name": one.name, **_describe(one)}) for one in happened)
+    finally:
+        await news.aclose()  # type: ignore[attr-defined]  # it's a generator
+
+
+def _describe(news: BringUpEvent) -> dict[str, Any]:
+    if news.created is not None:
+        return {"Id": news.created.id, "Warnings": news.created.warnings}
+    if news.failure is not None:
+        failure = convert_error(news.failure, what=f"bring up {news.name}")
+        return {"Error": {"Status": find_status(failure), "Message": describe_error(failure)}}
+    return {"Started": True}

@@ -1,0 +1,110 @@
+"""POST /sampan/run: create, attach, start and wait in one request, for `sampan run`.
+
+The query has `name` and `platform` of a creation, `stdin`, `stdout`, `stderr` and `detachKeys` of
+an attach, and `detach` for a client that leaves when the container runs. The body is a creation's.
+An invalid request gets an error status. Otherwise the connection is hijacked: the client sends the
+standard input, and gets frames (8-byte headers, with a terminal too). Frames of stream 4 are JSON:
+
+    {"Id": "0123...", "Warnings": []}                 it's made, and about to be started
+    {"Started": true}                                 from now on output may come
+    {"Error": {"Status": 400, "Message": "..."}}      or it couldn't be started: the last frame
+    {"StatusCode": 0}                                 the last frame
+
+Docker has no such endpoint; clients find it missing ('page not found') and go step by step.
+"""
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+from aiohttp import web
+
+from sampan.engine.containers.io.attach import AttachOptions
+from sampan.engine.containers.run.attended import AttachedRun, Attendance
+from sampan.lib.dataclass import dataclass
+from sampan.server.call import EngineCall
+from sampan.server.connection import NoResponse
+from sampan.server.errors import convert_error, describe_error, find_status
+from sampan.server.hijack import bridge, upgrade
+from sampan.server.old_creation import READ_ONLY_BELOW_SINCE, adapt_request, list_port_warnings
+from sampan.server.routes import EngineRoute
+from sampan.wire import codec
+from sampan.wire.containers import CreateRequest
+from sampan.wire.stdcopy import HEADER, Stream, frame
+
+STATUS_STREAM = 4  # a stream that Docker doesn't have
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class RunRouter:
+    attendance: Attendance
+
+    def routes(self) -> list[EngineRoute]:
+        return [EngineRoute("POST", "/sampan/run", self.run)]
+
+    async def run(self, call: EngineCall) -> web.StreamResponse:
+        request = await call.body(CreateRequest)
+        streams = {name: call.flag(name) for name in ("stdin", "stdout", "stderr")}
+        run = await self.attendance.make(
+            adapt_request(request, call.answers),
+            AttachOptions(**streams, stream=True, detach_keys=call.text("detachKeys")),
+            name=call.text("name") or None,
+            platform=call.text("platform") or None,
+            read_only_below=call.version >= READ_ONLY_BELOW_SINCE,
+        )
+        warnings = [*run.created.warnings, *list_port_warnings(request, call.version)]
+        shown = _RunSession(run, warnings, stays=not call.flag("detach"))
+        try:
+            await bridge(await upgrade(call, tty=False), shown)
+        finally:
+            await shown.aclose()
+            await run.aclose()
+        return NoResponse()
+
+
+class _RunSession:
+    """A run as a session for `bridge`: its output, with status frames before and after."""
+
+    def __init__(self, run: AttachedRun, warnings: list[str], *, stays: bool) -> None:
+        self._run = run
+        self._stays = stays
+        self._frames = self._run_and_report(warnings)
+
+    async def read(self) -> bytes:
+        return await anext(self._frames, b"")
+
+    async def write(self, data: bytes) -> None:
+        if self._run.session is not None:
+            await self._run.session.write(data)
+
+    async def close_stdin(self) -> None:
+        if self._run.session is not None:
+            await self._run.session.close_stdin()
+
+    async def aclose(self) -> None:
+        await self._frames.aclose()  # type: ignore[attr-defined]  # it's a generator
+
+    async def _run_and_report(self, warnings: list[str]) -> AsyncIterator[bytes]:
+        """Start the container; yield its status frames and, unless detached, its output."""
+        run = self._run
+        yield _frame_status({"Id": run.created.id, "Warnings": warnings})
+        try:
+            await run.start()
+        except Exception as error:  # noqa: BLE001 - told to the client
+            failure = convert_error(error, what=f"run {run.created.id}")
+            told = {"Status": find_status(failure), "Message": describe_error(failure)}
+            yield _frame_status({"Error": told})
+            return
+        yield _frame_status({"Started": True})
+        if not self._stays:
+            return
+        session = run.session
+        while session is not None and (data := await session.read()):
+            yield frame(Stream.STDOUT, data) if session.tty else data
+        outcome = await run.outcome()
+        flaw = {"Error": {"Message": outcome.error}} if outcome.error else {}
+        yield _frame_status({"StatusCode": outcome.exit_code, **flaw})
+
+
+def _frame_status(what: dict[str, Any]) -> bytes:
+    text = codec.encode(what)
+    return HEADER.pack(STATUS_STREAM, len(text)) + text

@@ -1,0 +1,1 @@
+"""Image archives: reads and writes the formats of `load` and `save`."""

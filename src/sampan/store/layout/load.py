@@ -1,0 +1,229 @@
+"""Makes images of archives: `docker save` of any age, OCI layouts, and what other tools write.
+
+The members are taken in first (load_members.py), then the images are put together from them as the
+archive's index says (load_index.py). A layer takes the place only that its diff id in the config
+allows; one that the archive lacks, or has as an empty member, is taken from the images that are
+here. What no image used is dropped.
+"""
+
+from collections.abc import Sequence
+
+from sampan.errors import InvalidArgument, NotFound
+from sampan.lib.dataclass import dataclass
+from sampan.lib.tar.reader import Readable
+from sampan.oci import image_config
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import Digest, sha256_of
+from sampan.oci.platform import Platform, serves
+from sampan.oci.reference import Reference
+from sampan.store.content import ContentStore, WrongBlobDigest
+from sampan.store.images import Image, ImageStore
+from sampan.store.layout import documents, load_index
+from sampan.store.layout.documents import InvalidArchive, SavedImage
+from sampan.store.layout.load_members import (
+    ArchiveMembers,
+    KnownLayers,
+    LayerProgress,
+    MemberReader,
+    parse_member_digest,
+)
+from sampan.store.layout.load_published import PublishedImage, list_published
+from sampan.store.layout.load_v1 import convert_images
+from sampan.store.leases import Leases
+from sampan.store.snapshots import Snapshotter, check_depth
+from sampan.store.trees.compress import describe_layer
+from sampan.store.trees.decompress import open_decompressed
+from sampan.store.unpack import Unpacker
+
+_NO_BYTES = sha256_of(b"")
+
+
+class LengthMismatch(InvalidArgument):
+    def __init__(self, *, layers: int, diff_ids: int) -> None:
+        super().__init__(
+            f"invalid manifest, layers length mismatch: expected {layers}, got {diff_ids}"
+        )
+
+
+class OtherPlatform(InvalidArgument):
+    def __init__(self, *, wanted: Platform, found: Platform) -> None:
+        super().__init__(
+            f"requested platform ({wanted}) does not match the image's platform ({found})"
+        )
+
+
+class ForeignSystem(InvalidArgument):
+    def __init__(self, system: str) -> None:
+        super().__init__(f"cannot load {system} image on linux")
+
+
+class InvalidDiffId(InvalidArgument):
+    def __init__(self, index: int, *, expected: Digest, found: Digest) -> None:
+        super().__init__(f'invalid diffID for layer {index}: expected "{expected}", got "{found}"')
+
+
+@dataclass(frozen=True, slots=True)
+class LoadedImage:
+    """One image of the archive; `replaced` are names that pointed to another image before."""
+
+    image: Image
+    references: tuple[Reference, ...]
+    replaced: tuple[tuple[Reference, Digest], ...]
+
+
+class ImageLoader:
+    """Thread-safe; `load` blocks on the stream and the disk."""
+
+    def __init__(
+        self,
+        *,
+        content: ContentStore,
+        snapshotter: Snapshotter,
+        images: ImageStore,
+        unpacker: Unpacker,
+        leases: Leases,
+    ) -> None:
+        self._content = content
+        self._snapshotter = snapshotter
+        self._images = images
+        self._unpacker = unpacker
+        self._leases = leases
+        self._members = MemberReader(content, snapshotter)
+
+    def load(
+        self,
+        source: Readable,
+        on_layer: LayerProgress | None = None,
+        platforms: Sequence[Platform] = (),
+    ) -> list[LoadedImage]:
+        """Take in all images of the archive (compressed or not), of `platforms` if given.
+
+        Raises OtherPlatform, ForeignSystem, InvalidArgument for a damaged or foreign archive.
+        Images that were complete before the failure of a later one stay; blobs that nothing refers
+        to are left to gc.
+        """
+        with self._leases.hold() as lease:
+            known = KnownLayers(self._images, self._content, lease)
+            parts = ArchiveMembers(lease, known, on_layer, platforms)
+            try:
+                self._members.read(source, parts)
+                published = list_published(parts)
+                listed = self._list(parts, published)
+                whole = [self._add_published(one, parts) for one in published]
+                loaded = [self._add(saved, parts) for saved in listed]
+            finally:
+                for layer in parts.staged.values():
+                    self._snapshotter.drop_stage(layer.stage)
+            self._link_parents(listed, loaded)
+            return whole + loaded
+
+    def _list(self, parts: ArchiveMembers, published: Sequence[PublishedImage]) -> list[SavedImage]:
+        """Return the archive's images that aren't among the published ones."""
+        if published and documents.MANIFEST not in parts.documents:
+            return []
+        done = {config for one in published for config in one.configs}
+        return [saved for saved in self._list_all(parts) if parts.resolve(saved.Config) not in done]
+
+    def _list_all(self, parts: ArchiveMembers) -> list[SavedImage]:
+        found = load_index.list_images(parts)
+        if found is None and documents.REPOSITORIES in parts.documents:
+            found = convert_images(parts, lambda name: self._get_diff_id(name, parts))
+        if found is None:
+            raise InvalidArchive(f"neither {documents.MANIFEST} nor {documents.INDEX} is in it")
+        documents.check_count(len(found))
+        return found
+
+    def _get_diff_id(self, name: str, parts: ArchiveMembers) -> Digest:
+        """Return the diff id of a member, for old configs that don't list it."""
+        name = parts.resolve(name)
+        if name in parts.layers:
+            return parts.layers[name].diff_id
+        if name in parts.empty:
+            return _NO_BYTES
+        raise InvalidArchive(f"layer {name!r} is missing")
+
+    def _add_published(self, published: PublishedImage, parts: ArchiveMembers) -> LoadedImage:
+        members = {
+            manifest: self._add_image(saved, parts).id
+            for manifest, saved in published.images.items()
+        }
+        for digest, data in published.documents.items():
+            parts.lease.add_content(digest)
+            self._content.put(data, digest)
+        names = published.names
+        before = {name: found.id for name in names if (found := self._images.find(name))}
+        image = self._images.publish(published.top.digest, members, tags=names)
+        replaced = [(name, old) for name, old in before.items() if old not in members.values()]
+        return LoadedImage(image, names, tuple(replaced))
+
+    def _add(self, saved: SavedImage, parts: ArchiveMembers) -> LoadedImage:
+        references = load_index.parse_names(saved)
+        image = self._add_image(saved, parts)
+        replaced = []
+        for reference in references:
+            before = self._images.tag(reference, image.id, by_user=False)
+            if before is not None:
+                replaced.append((reference, before))
+        return LoadedImage(self._images.get(image.id), references, tuple(replaced))
+
+    def _add_image(self, saved: SavedImage, parts: ArchiveMembers) -> Image:
+        config = parts.document(saved.Config)
+        expected = parse_member_digest(parts.resolve(saved.Config))
+        if expected not in {None, sha256_of(config)}:
+            assert expected is not None
+            raise WrongBlobDigest(expected=expected, found=sha256_of(config))
+        spec = image_config.decode(config)
+        if spec.os not in {"", "linux"}:
+            raise ForeignSystem(spec.os)
+        wanted = parts.platforms
+        if wanted and not any(serves(spec.platform, one) for one in wanted):
+            raise OtherPlatform(wanted=wanted[0], found=spec.platform)
+        layers = self._resolve_layers(saved.Layers or (), spec.rootfs.diff_ids, parts)
+        parts.lease.add_content(sha256_of(config))
+        usage = self._unpacker.ensure_unpacked(
+            spec.rootfs.diff_ids, layers, lease=parts.lease, staged=parts.staged
+        )
+        return self._images.add(config, layers, size_bytes=usage.size_bytes)
+
+    def _link_parents(self, listed: Sequence[SavedImage], loaded: Sequence[LoadedImage]) -> None:
+        """Record the parents that came in the same archive and that the histories confirm."""
+        images = {one.image.id: one.image for one in loaded}
+        for saved, one in zip(listed, loaded, strict=True):
+            parent = images.get(Digest(saved.Parent)) if saved.Parent else None
+            if parent is not None and image_config.is_parent(parent.spec, one.image.spec):
+                self._images.set_parent(one.image.id, parent.id)
+
+    # --- layers -----------------------------------------------------------------------------
+
+    def _resolve_layers(
+        self, names: Sequence[str], diff_ids: Sequence[Digest], parts: ArchiveMembers
+    ) -> list[Descriptor]:
+        check_depth(len(names))
+        if len(names) != len(diff_ids):
+            raise LengthMismatch(layers=len(names), diff_ids=len(diff_ids))
+        return [
+            self._resolve_layer(index, parts.resolve(name), diff_id, parts)
+            for index, (name, diff_id) in enumerate(zip(names, diff_ids, strict=True))
+        ]
+
+    def _resolve_layer(
+        self, index: int, name: str, diff_id: Digest, parts: ArchiveMembers
+    ) -> Descriptor:
+        layer = parts.layers.get(name)
+        if layer is None and name in parts.empty and diff_id == _NO_BYTES:
+            layer = self._members.ingest_empty(parts)
+        if layer is not None and layer.diff_id == diff_id:
+            return describe_layer(layer.digest, layer.size_bytes, layer.compression)
+        here = parts.known_layers.find(diff_id)
+        if here is None and layer is not None:
+            raise InvalidDiffId(index, expected=diff_id, found=layer.diff_id)
+        # whatever blob the name stands for, it is checked against the diff id when it is unpacked
+        digest = here or parts.known.get(name) or parse_member_digest(name)
+        if digest is None:
+            raise InvalidArchive(f"layer {name!r} is missing")
+        try:
+            with self._content.open(digest) as blob:
+                compression, _ = open_decompressed(blob)
+            return describe_layer(digest, self._content.size(digest), compression)
+        except NotFound as error:
+            raise InvalidArchive(f"layer {name!r} is missing") from error

@@ -1,0 +1,80 @@
+"""Lists the images of an archive as entries of manifest.json, whichever index it has.
+
+Archives of Docker and of the tools that copy it have manifest.json, OCI layouts index.json alone;
+those from before Docker 1.10 are load_v1.py's.
+"""
+
+from collections.abc import Iterator
+
+from sampan.errors import SampanError
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import encoded
+from sampan.oci.manifest import Index, Manifest, parse_manifest
+from sampan.oci.platform import host_platform, select
+from sampan.oci.reference import InvalidReference, Reference, parse_reference
+from sampan.store.layout import documents
+from sampan.store.layout.documents import InvalidArchive, SavedImage
+from sampan.store.layout.load_members import ArchiveMembers
+
+
+def list_images(parts: ArchiveMembers) -> list[SavedImage] | None:
+    """Return the archive's images; None if it has no index. Raises InvalidArchive."""
+    if documents.MANIFEST in parts.documents:
+        return documents.parse_saved(parts.documents[documents.MANIFEST])
+    if documents.INDEX in parts.documents:
+        index = parse_manifest(parts.documents[documents.INDEX], skip_foreign=True)
+        if not isinstance(index, Index):
+            raise InvalidArchive(f"{documents.INDEX} isn't an index")
+        return _merge_entries(_from_descriptor(entry, parts) for entry in index.manifests)
+    return None
+
+
+def parse_names(saved: SavedImage) -> tuple[Reference, ...]:
+    try:
+        return tuple(parse_reference(text).with_default_tag() for text in saved.RepoTags or ())
+    except InvalidReference as error:
+        raise InvalidArchive(error.message) from error
+
+
+def _from_descriptor(descriptor: Descriptor, parts: ArchiveMembers) -> SavedImage:
+    document = parse_manifest(
+        parts.document(documents.BLOBS + encoded(descriptor.digest)),
+        descriptor.mediaType,
+        skip_foreign=True,
+    )
+    if isinstance(document, Index):
+        chosen = select(document, parts.platforms[0] if parts.platforms else host_platform())
+        document = parse_manifest(
+            parts.document(documents.BLOBS + encoded(chosen.digest)), chosen.mediaType
+        )
+    if not isinstance(document, Manifest):
+        raise InvalidArchive("an index in an index")
+    name = (descriptor.annotations or {}).get(documents.NAME_ANNOTATION, "")
+    if not name:
+        name = (descriptor.annotations or {}).get(documents.REF_ANNOTATION, "")
+        name = name if "/" in name or ":" in name else ""  # a tag alone names nothing
+    return SavedImage(
+        Config=documents.blob_path(document.config.digest),
+        RepoTags=(name,) if _is_name(name) else None,
+        Layers=tuple(documents.blob_path(layer.digest) for layer in document.layers),
+    )
+
+
+def _is_name(text: str) -> bool:
+    try:
+        parse_reference(text)
+    except SampanError:
+        return False
+    return True
+
+
+def _merge_entries(images: Iterator[SavedImage]) -> list[SavedImage]:
+    """Join the entries of each image, since an index has one for each name."""
+    found: dict[str, SavedImage] = {}
+    for image in images:
+        known = found.get(image.Config)
+        names = (*((known.RepoTags or ()) if known else ()), *(image.RepoTags or ()))
+        found[image.Config] = SavedImage(
+            Config=image.Config, RepoTags=names or None, Layers=image.Layers
+        )
+    return list(found.values())

@@ -1,0 +1,239 @@
+"""The members of an image archive, taken in as they come: one pass over the stream.
+
+What the archive's index says comes last, so a member is judged by its content. Tools name them as
+they like (`blobs/sha256/<hex>`, `<hex>.json`, `<hex>/layer.tar`, `sha256:<hex>`, `<hex>.tar.gz`,
+`blank_0`):
+
+    JSON                    a document, kept in memory (bounded)
+    a tar, or compressed    a layer: stored, hashed and extracted at the same time
+    nothing at all          stands for a layer that the engine has (Spring Boot, buildpacks)
+
+Names are only keys here: nothing is written under a name from the archive.
+"""
+
+import posixpath
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+
+from sampan.lib.dataclass import dataclass, field
+from sampan.lib.tar.reader import BLOCK, CHUNK, Bytes, Readable, TarEntry, TarKind, TarReader
+from sampan.oci.digest import PREFIX, Digest, InvalidDigest, parse_digest, sha256_of
+from sampan.oci.platform import Platform
+from sampan.store.content import ContentStore, WrongBlobDigest
+from sampan.store.images import ImageStore
+from sampan.store.ingest import IngestedLayer, LayerIngest
+from sampan.store.layout import documents as oci_layout
+from sampan.store.layout.documents import InvalidArchive
+from sampan.store.leases import Lease
+from sampan.store.snapshots import Snapshotter
+from sampan.store.trees.decompress import Compression, detect, open_decompressed
+from sampan.store.trees.members import clean_parts
+
+MAX_DOCUMENT = 16 << 20
+MAX_DOCUMENTS = 64 << 20  # with the names of all members
+_MEMBER_BYTES = 200  # of memory for each member, beside its name
+_MAX_LINKS = 10
+_TOP = frozenset({oci_layout.MANIFEST, oci_layout.INDEX, oci_layout.REPOSITORIES})
+_USTAR = slice(257, 262)
+# how tools name layers by a digest; blob or diff id, so it is a hint and no promise
+_LAYER_NAME = re.compile(r"(?:sha256:)?([0-9a-f]{64})(?:\.tar|\.tar\.gz|\.tgz)?")
+
+LayerProgress = Callable[[str, int, int], None]  # name or digest, bytes so far, bytes in all
+
+
+class KnownLayers:
+    """Finds layers in the engine's images by diff id, so that an archive can omit them."""
+
+    def __init__(self, images: ImageStore, content: ContentStore, lease: Lease) -> None:
+        self._images = images
+        self._content = content
+        self._lease = lease
+        self._blobs: dict[Digest, Digest] | None = None
+
+    def find(self, diff_id: Digest) -> Digest | None:
+        """Return the local blob of a layer, compressed or not, and keep it from gc."""
+        if self._blobs is None:
+            self._blobs = {
+                diff_id: layer.digest
+                for image in self._images.list()
+                for diff_id, layer in zip(image.spec.rootfs.diff_ids, image.layers, strict=False)
+            }
+        digest = self._blobs.get(diff_id)
+        if digest is None:
+            return None
+        self._lease.add_content(digest)
+        return digest if self._content.has(digest) else None
+
+
+@dataclass(slots=True)
+class ArchiveMembers:
+    """The members of an archive that were read so far, by name."""
+
+    lease: Lease
+    known_layers: KnownLayers
+    on_layer: LayerProgress | None
+    platforms: Sequence[Platform]
+    documents: dict[str, bytes] = field(default_factory=dict)
+    layers: dict[str, IngestedLayer] = field(default_factory=dict)
+    staged: dict[Digest, IngestedLayer] = field(default_factory=dict)  # by diff id, not yet used
+    known: dict[str, Digest] = field(default_factory=dict)  # blobs that were there already
+    empty: set[str] = field(default_factory=set)  # members without any bytes
+    links: dict[str, str] = field(default_factory=dict)
+    document_bytes: int = 0
+
+    def resolve(self, name: str) -> str:
+        name = make_key(name)
+        for _ in range(_MAX_LINKS):
+            if name not in self.links:
+                return name
+            name = self.links[name]
+        raise InvalidArchive(f"too many links at {name!r}")
+
+    def document(self, name: str) -> bytes:
+        found = self.documents.get(self.resolve(name))
+        if found is None:
+            raise InvalidArchive(f"{name!r} is missing")
+        return found
+
+    def has_layer(self, name: str, diff_id: Digest) -> bool:
+        return (
+            name in self.layers
+            or name in self.known
+            or name in self.empty
+            or self.known_layers.find(diff_id) is not None
+        )
+
+    def keep_document(self, name: str, data: bytes) -> None:
+        self.count_bytes(len(data))
+        self.documents[name] = data
+
+    def count_bytes(self, size_bytes: int) -> None:
+        """Add to the bytes kept in memory. Raises InvalidArchive past MAX_DOCUMENTS."""
+        self.document_bytes += size_bytes
+        if self.document_bytes > MAX_DOCUMENTS:
+            raise InvalidArchive("the documents and names in it are too long")
+
+
+class MemberReader:
+    """Thread-safe; `read` blocks on the stream and the disk."""
+
+    def __init__(self, content: ContentStore, snapshotter: Snapshotter) -> None:
+        self._content = content
+        self._snapshotter = snapshotter
+
+    def read(self, source: Readable, parts: ArchiveMembers) -> None:
+        """Fill `parts`; its staged layers are the caller's to use or drop."""
+        _, plain = open_decompressed(source)
+        reader = TarReader(plain)
+        for entry in reader:
+            parts.count_bytes(_MEMBER_BYTES + len(entry.name) + len(entry.link))
+            name = make_key(entry.name)
+            if entry.kind is TarKind.SYMLINK:
+                parts.links[name] = make_key(posixpath.join(posixpath.dirname(name), entry.link))
+            elif entry.kind is TarKind.HARD_LINK:
+                parts.links[name] = make_key(entry.link)
+            elif entry.kind is TarKind.REGULAR and entry.sparse is None:
+                self._take(name, entry, reader, parts)
+        reader.drain()
+
+    def ingest_empty(self, parts: ArchiveMembers) -> IngestedLayer:
+        """Store the layer of zero bytes that the oldest archives have."""
+        return self._ingest(iter(()), None, parts)
+
+    def _take(self, name: str, entry: TarEntry, reader: TarReader, parts: ArchiveMembers) -> None:
+        if name in _TOP or name.endswith(".json"):
+            parts.keep_document(name, reader.read_all(MAX_DOCUMENT))
+            return
+        expected = parse_member_digest(name)
+        first = _read_beginning(reader)
+        if not first:
+            parts.empty.add(name)
+        elif _is_document(first):
+            data = bytes(first) + reader.read_all(MAX_DOCUMENT)
+            if expected not in {None, sha256_of(data)}:
+                assert expected is not None
+                raise WrongBlobDigest(expected=expected, found=sha256_of(data))
+            parts.keep_document(name, data)
+        elif _is_layer(name, first) and not self._is_known(
+            name, expected or _guess_digest(name), parts
+        ):
+            pieces = _read_with_progress(first, reader, entry, name, parts.on_layer)
+            parts.layers[name] = self._ingest(pieces, expected, parts)
+
+    def _is_known(self, name: str, named: Digest | None, parts: ArchiveMembers) -> bool:
+        """Return whether the store has a member's layer already, and note its blob if so."""
+        if named is None:
+            return False
+        parts.lease.add_content(named)
+        digest = named if self._content.has(named) else parts.known_layers.find(named)
+        if digest is None:
+            return False
+        parts.known[name] = digest
+        return True
+
+    def _ingest(
+        self, pieces: Iterator[Bytes], expected: Digest | None, parts: ArchiveMembers
+    ) -> IngestedLayer:
+        with LayerIngest(self._content, self._snapshotter, parts.lease) as ingest:
+            for piece in pieces:
+                ingest.write(piece)
+            layer = ingest.finish(expected=expected)
+        if parts.staged.setdefault(layer.diff_id, layer) is not layer:
+            self._snapshotter.drop_stage(layer.stage)
+        return layer
+
+
+def make_key(name: str) -> str:
+    """Normalise a member's name, as if the archive were unpacked in a root of its own."""
+    return "/".join(clean_parts(name))
+
+
+def parse_member_digest(name: str) -> Digest | None:
+    """Return the digest that a name like blobs/sha256/<hex> or <hex>.json promises."""
+    if name.startswith(oci_layout.BLOBS):
+        return parse_digest(PREFIX + name.removeprefix(oci_layout.BLOBS))
+    with suppress(InvalidDigest):
+        return parse_digest(PREFIX + name.removesuffix(".json"))
+    return None
+
+
+def _guess_digest(name: str) -> Digest | None:
+    match = _LAYER_NAME.fullmatch(posixpath.basename(name))
+    return Digest(PREFIX + match[1]) if match else None
+
+
+def _read_beginning(reader: TarReader) -> Bytes:
+    """Read enough of a member to recognise its kind."""
+    first: Bytes = reader.read(CHUNK)
+    while len(first) < BLOCK and (piece := reader.read(CHUNK)):
+        first = bytes(first) + piece
+    return first
+
+
+def _is_document(first: Bytes) -> bool:
+    """Return whether a member begins like JSON; a tar may begin with a file named `{x`."""
+    return bytes(first[:1]) in {b"{", b"["} and bytes(first[_USTAR]) != b"ustar"
+
+
+def _is_layer(name: str, first: Bytes) -> bool:
+    """Return whether a member's name or first bytes are those of a layer."""
+    return (
+        name.startswith(oci_layout.BLOBS)
+        or name.endswith(".tar")
+        or detect(bytes(first[:BLOCK])) is not Compression.PLAIN
+        or bytes(first[_USTAR]) == b"ustar"
+        or bytes(first[:BLOCK]) == bytes(BLOCK)  # a tar without entries
+    )
+
+
+def _read_with_progress(
+    first: Bytes, reader: TarReader, entry: TarEntry, name: str, on_layer: LayerProgress | None
+) -> Iterator[Bytes]:
+    piece, done = first, 0
+    while piece:
+        yield piece
+        done += len(piece)
+        if on_layer is not None:
+            on_layer(name, done, entry.size_bytes)
+        piece = reader.read(CHUNK)

@@ -1,0 +1,135 @@
+"""Images of an archive that say what they were published as: index.json leads to their tops.
+
+Of an index those images are taken whose config and layers are in the archive, or here. What was
+published goes out again with the same bytes, so a manifest with uncompressed layers isn't taken for
+that if the archive is one of Docker's: `docker save` wrote it for the archive alone.
+"""
+
+from collections import deque
+from collections.abc import Iterator
+
+from sampan.errors import SampanError
+from sampan.lib.dataclass import dataclass, replace
+from sampan.oci import image_config, mediatypes
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import Digest
+from sampan.oci.manifest import Index, Manifest, parse_manifest
+from sampan.oci.platform import Platform, best
+from sampan.oci.reference import Reference, parse_reference
+from sampan.store.layout import documents as oci_layout
+from sampan.store.layout.documents import SavedImage, blob_path
+from sampan.store.layout.load_index import parse_names
+from sampan.store.layout.load_members import ArchiveMembers
+
+
+@dataclass(frozen=True, slots=True)
+class PublishedImage:
+    """`images` by their manifests, as far as they are wanted; `configs` of all that are there;
+    `documents` are all of the top's that are there, itself too."""
+
+    top: Descriptor
+    names: tuple[Reference, ...]
+    images: dict[Digest, SavedImage]
+    configs: frozenset[str]
+    documents: dict[Digest, bytes]
+
+
+def list_published(parts: ArchiveMembers) -> list[PublishedImage]:
+    """Return each manifest or index that index.json names and that has usable images."""
+    data = parts.documents.get(oci_layout.INDEX)
+    if data is None:
+        return []
+    index = parse_manifest(data, skip_foreign=True)
+    entries = index.manifests if isinstance(index, Index) else ()
+    oci_layout.check_count(len(entries))
+    found: dict[Digest, PublishedImage] = {}
+    for entry in entries:
+        known = found.get(entry.digest)
+        names = (*(known.names if known else ()), *_read_names(entry))
+        image = known or _collect(entry, parts)
+        if image.images:
+            found[entry.digest] = replace(image, names=names)
+    data = parts.documents.get(oci_layout.MANIFEST)
+    listed = oci_layout.parse_saved(data) if found and data is not None else []
+    configs = [(parts.resolve(saved.Config), saved) for saved in listed]
+    return [_add_names(one, configs) for one in found.values()]
+
+
+def _add_names(image: PublishedImage, listed: list[tuple[str, SavedImage]]) -> PublishedImage:
+    """Add the names that the entries of manifest.json, each beside its config, give the image."""
+    names = list(image.names)
+    for config, saved in listed:
+        if config in image.configs:
+            names += parse_names(saved)
+    return replace(image, names=tuple(dict.fromkeys(names)))
+
+
+def _read_names(entry: Descriptor) -> Iterator[Reference]:
+    told = entry.annotations or {}
+    text = told.get(oci_layout.NAME_ANNOTATION, "") or told.get(oci_layout.REF_ANNOTATION, "")
+    if "/" in text or ":" in text:  # a tag alone names nothing
+        try:
+            yield parse_reference(text).with_default_tag()
+        except SampanError:
+            return
+
+
+def _collect(top: Descriptor, parts: ArchiveMembers) -> PublishedImage:
+    images: dict[Digest, SavedImage] = {}
+    documents: dict[Digest, bytes] = {}
+    pending = deque([top])
+    while pending:
+        entry = pending.popleft()
+        data = parts.documents.get(blob_path(entry.digest))
+        if data is None or entry.digest in documents:
+            continue
+        documents[entry.digest] = data
+        if entry.mediaType not in mediatypes.INDEXES | mediatypes.MANIFESTS:
+            continue
+        document = parse_manifest(data, entry.mediaType, skip_foreign=True)
+        if isinstance(document, Index):
+            pending += document.manifests
+            continue
+        pending += [document.config, *document.layers]
+        if _is_image(document, parts) and not (entry is top and _is_of_archive(document, parts)):
+            images[entry.digest] = SavedImage(
+                Config=blob_path(document.config.digest),
+                Layers=tuple(blob_path(layer.digest) for layer in document.layers),
+            )
+    configs = frozenset(saved.Config for saved in images.values())
+    return PublishedImage(top, (), _select_platforms(images, parts), configs, documents)
+
+
+def _is_image(document: Manifest, parts: ArchiveMembers) -> bool:
+    """Return whether a manifest is of a Linux image whose config and layers are available."""
+    config = parts.documents.get(blob_path(document.config.digest))
+    if config is None or document.config.mediaType not in mediatypes.CONFIGS:
+        return False
+    spec = image_config.decode(config)
+    if spec.os not in {"", "linux"} or len(spec.rootfs.diff_ids) != len(document.layers):
+        return False
+    return all(
+        parts.has_layer(blob_path(layer.digest), diff_id)
+        for layer, diff_id in zip(document.layers, spec.rootfs.diff_ids, strict=True)
+    )
+
+
+def _is_of_archive(document: Manifest, parts: ArchiveMembers) -> bool:
+    """Return whether `docker save` wrote this manifest for the archive alone."""
+    plain = any(layer.mediaType in mediatypes.PLAIN_LAYERS for layer in document.layers)
+    return oci_layout.MANIFEST in parts.documents and (plain or not document.layers)
+
+
+def _select_platforms(
+    images: dict[Digest, SavedImage], parts: ArchiveMembers
+) -> dict[Digest, SavedImage]:
+    """Return the images for the requested platforms; all if none was requested."""
+    if not parts.platforms or not images:
+        return images
+    offered = [_platform(saved, parts) for saved in images.values()]
+    chosen = {place for wanted in parts.platforms if (place := best(offered, wanted)) is not None}
+    return {key: saved for place, (key, saved) in enumerate(images.items()) if place in chosen}
+
+
+def _platform(saved: SavedImage, parts: ArchiveMembers) -> Platform:
+    return image_config.decode(parts.documents[saved.Config]).platform

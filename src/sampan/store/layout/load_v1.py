@@ -1,0 +1,139 @@
+"""Archives from before Docker 1.10: a folder for each layer, which was an image of its own.
+
+    <id>/json        its config, with the id of its parent
+    <id>/layer.tar
+    repositories     {"busybox": {"latest": id}}
+
+They are put into today's words: a config with the diff ids and the history of the whole line of
+parents, and an entry as manifest.json has it. Ids are new ones, digests of these configs; images of
+Docker 1.8.3 and later get those that Docker gives them.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from sampan.oci.digest import Digest, encoded, sha256_of
+from sampan.store.layout import documents
+from sampan.store.layout.documents import InvalidArchive, SavedImage
+from sampan.store.layout.load_members import ArchiveMembers
+from sampan.store.snapshots import check_depth
+
+_CONFIG = "/json"
+_ESCAPES = ((b"<", rb"\u003c"), (b">", rb"\u003e"), (b"&", rb"\u0026"))  # as Go writes JSON
+_OLD_FIELDS = frozenset({"id", "parent", "parent_id", "layer_id", "Size", "throwaway"})
+
+DiffIdOf = Callable[[str], Digest]  # of the layer under this member's name
+_Names = dict[str, dict[str, str]]
+
+
+class _Command(msgspec.Struct, frozen=True):
+    Cmd: list[str] | str | None = None
+
+
+class _Config(msgspec.Struct, frozen=True):
+    """The members of an old config that the conversion reads."""
+
+    parent: str | None = None
+    created: str | None = None
+    author: str | None = None
+    comment: str | None = None
+    container_config: _Command | None = None
+
+
+class _Line(msgspec.Struct, frozen=True):
+    """An image with all that is below it, base first; `image_id` is the new one."""
+
+    diff_ids: tuple[Digest, ...] = ()
+    history: tuple[dict[str, str], ...] = ()
+    layers: tuple[str, ...] = ()
+    image_id: str = ""
+
+
+def convert_images(parts: ArchiveMembers, diff_id_of: DiffIdOf) -> list[SavedImage]:
+    """Convert old images, parents first, adding their new configs to `parts`."""
+    old = {
+        name.removesuffix(_CONFIG): data
+        for name, data in parts.documents.items()
+        if name.endswith(_CONFIG) and name.count("/") == 1
+    }
+    configs = {old_id: _parse(old_id, data, _Config) for old_id, data in old.items()}
+    names = _names_by_id(parts.documents.get(documents.REPOSITORIES, b"{}"), set(configs))
+    lines = {"": _Line()}
+    found = []
+    for old_id in _order(configs):
+        below, layer = lines[configs[old_id].parent or ""], f"{old_id}/layer.tar"
+        check_depth(len(below.layers) + 1)
+        line = _Line(
+            (*below.diff_ids, diff_id_of(layer)),
+            (*below.history, _make_entry(configs[old_id])),
+            (*below.layers, layer),
+        )
+        data = _encode(_parse(old_id, old[old_id], dict[str, Any]), line)
+        path = f"{encoded(sha256_of(data))}.json"
+        parts.keep_document(path, data)
+        lines[old_id] = msgspec.structs.replace(line, image_id=sha256_of(data))
+        found.append(
+            SavedImage(
+                Config=path,
+                RepoTags=tuple(names.get(old_id, ())) or None,
+                Layers=line.layers,
+                Parent=below.image_id or msgspec.UNSET,
+            )
+        )
+    return found
+
+
+def _order(configs: dict[str, _Config]) -> list[str]:
+    """Sort image ids, parents before their children."""
+    found: dict[str, None] = {}
+    for start in configs:
+        line: dict[str, None] = {}
+        following = start
+        while following and following not in found:
+            if following not in configs or following in line:
+                raise InvalidArchive(f"image {start!r} has no whole line of parents")
+            line[following] = None
+            following = configs[following].parent or ""
+        found |= dict.fromkeys(reversed(line))
+    return list(found)
+
+
+def _make_entry(config: _Config) -> dict[str, str]:
+    """Return the history entry of an old image's layer."""
+    command = (config.container_config or _Command()).Cmd or ""
+    entry = {
+        "created": config.created,
+        "author": config.author,
+        "created_by": command if isinstance(command, str) else " ".join(command),
+        "comment": config.comment,
+    }
+    return {key: value for key, value in entry.items() if value}
+
+
+def _encode(config: dict[str, Any], line: _Line) -> bytes:
+    kept = {key: value for key, value in config.items() if key not in _OLD_FIELDS}
+    kept["rootfs"] = {"type": "layers", "diff_ids": line.diff_ids}
+    kept["history"] = line.history
+    data = msgspec.json.encode(dict(sorted(kept.items())))
+    for character, escaped in _ESCAPES:
+        data = data.replace(character, escaped)
+    return data
+
+
+def _names_by_id(repositories: bytes, known: set[str]) -> dict[str, list[str]]:
+    found: dict[str, list[str]] = {}
+    for name, tags in _parse(documents.REPOSITORIES, repositories, _Names).items():
+        for tag, old_id in tags.items():
+            if old_id not in known:
+                raise InvalidArchive(f"invalid target ID: {old_id}")
+            found.setdefault(old_id, []).append(f"{name}:{tag}")
+    return found
+
+
+def _parse(name: str, data: bytes, kind: type[Any]) -> Any:
+    try:
+        return msgspec.json.decode(data, type=kind)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise InvalidArchive(f"{name}: {error}") from error

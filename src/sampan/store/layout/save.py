@@ -1,0 +1,221 @@
+"""Writes images as one archive; see documents.py for its shape.
+
+What was published goes out as it is (save_published.py). The layers of other images are written
+uncompressed under their diff ids, whatever the content store holds: readers of the format count on
+it. A tar header needs the size first, so compressed layers are read twice.
+Everything in the archive depends on the images only: saving twice gives equal bytes.
+"""
+
+from collections.abc import Mapping, Sequence
+
+import msgspec
+
+from sampan.errors import DataLoss
+from sampan.lib.tar.reader import CHUNK, Readable, TarEntry, TarKind
+from sampan.lib.tar.writer import TarWriter, Writable
+from sampan.oci import manifest as manifests
+from sampan.oci import mediatypes
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import Digest, encoded, sha256_of
+from sampan.oci.image_config import is_parent
+from sampan.oci.reference import Reference
+from sampan.store.content import ContentStore
+from sampan.store.image_manifest import find_manifest
+from sampan.store.images import Image
+from sampan.store.layout import documents
+from sampan.store.layout.save_published import PublishedCopy
+from sampan.store.trees.decompress import Compression, open_decompressed
+
+_NANOS = 1_000_000_000
+
+
+class ImageSaver:
+    """Thread-safe; `save` blocks on the disk and on `out`."""
+
+    def __init__(self, content: ContentStore) -> None:
+        self._content = content
+
+    def save(
+        self,
+        images: Sequence[tuple[Image, Sequence[Reference]]],
+        out: Writable,
+        published: Sequence[PublishedCopy] = (),
+    ) -> None:
+        """Write images with the names given for each (none: only its id is saved)."""
+        _Archive(self._content, out).write(images, published)
+
+
+class _Archive:
+    def __init__(self, content: ContentStore, out: Writable) -> None:
+        self._content = content
+        self._writer = TarWriter(out)
+        self._written: set[str] = set()
+        self._sizes: dict[Digest, int] = {}
+
+    def write(
+        self,
+        images: Sequence[tuple[Image, Sequence[Reference]]],
+        published: Sequence[PublishedCopy],
+    ) -> None:
+        for folder in ("blobs/", documents.BLOBS):
+            self._writer.add(TarEntry(name=folder, kind=TarKind.DIRECTORY, mode=0o755))
+        index: list[Descriptor] = []
+        saved: list[documents.SavedImage] = []
+        repositories: dict[str, dict[str, str]] = {}
+        there = {image.id: image for image, _ in images}
+        for copy in published:
+            self._add_copy(copy)
+            index += _index_entries(copy.top, copy.references)
+            saved.append(_saved_image(copy.image, copy.layers, copy.references, there))
+            _add_names(repositories, copy.image, copy.references)
+        for image, references in images:
+            manifest = self._add_image(image)
+            index += _index_entries(manifest, references)
+            saved.append(_saved_image(image, self._describe_layers(image), references, there))
+            _add_names(repositories, image, references)
+        document = manifests.Index(mediaType=mediatypes.OCI_INDEX, manifests=tuple(index))
+        self._add(documents.INDEX, manifests.encode(document))
+        self._add(documents.MANIFEST, msgspec.json.encode(saved))
+        self._add(documents.LAYOUT, documents.LAYOUT_DOCUMENT)
+        self._add(documents.REPOSITORIES, msgspec.json.encode(repositories))
+        self._writer.finish()
+
+    def _add_copy(self, copy: PublishedCopy) -> None:
+        """Write the blobs of a published image as they are."""
+        mtime_ns = max(copy.image.created_ns, 0) // _NANOS * _NANOS
+        for digest in copy.blobs:
+            name = documents.blob_path(digest)
+            if name not in self._written:
+                self._written.add(name)
+                size = self._content.size(digest)
+                entry = TarEntry(name=name, mode=0o444, size_bytes=size, mtime_ns=mtime_ns)
+                with self._content.open(digest) as blob:
+                    self._writer.add(entry, _Exactly(blob, size, digest))
+        for diff_id, layer in zip(copy.image.spec.rootfs.diff_ids, copy.layers, strict=True):
+            self._add_link(diff_id, documents.blob_path(layer.digest))
+
+    def _add_image(self, image: Image) -> Descriptor:
+        """Write an image's config, its plain layers and a manifest of them."""
+        config = self._content.read(image.id)
+        mtime_ns = max(image.created_ns, 0) // _NANOS * _NANOS
+        self._add(documents.blob_path(image.id), config, mtime_ns)
+        for diff_id, layer in zip(image.spec.rootfs.diff_ids, image.layers, strict=True):
+            self._add_layer(diff_id, layer, mtime_ns)
+        known = find_manifest(self._content, image)
+        document = manifests.Manifest(
+            mediaType=mediatypes.OCI_MANIFEST,
+            config=Descriptor(mediaType=mediatypes.OCI_CONFIG, digest=image.id, size=len(config)),
+            layers=tuple(self._describe_layers(image)),
+            annotations=msgspec.UNSET if known is None else known.annotations,
+        )
+        data = manifests.encode(document)
+        digest = sha256_of(data)
+        self._add(documents.blob_path(digest), data, mtime_ns)
+        return Descriptor(mediaType=mediatypes.OCI_MANIFEST, digest=digest, size=len(data))
+
+    def _describe_layers(self, image: Image) -> list[Descriptor]:
+        return [
+            Descriptor(mediaType=mediatypes.OCI_LAYER, digest=diff_id, size=self._sizes[diff_id])
+            for diff_id in image.spec.rootfs.diff_ids
+        ]
+
+    def _add_layer(self, diff_id: Digest, layer: Descriptor, mtime_ns: int) -> None:
+        name = documents.blob_path(diff_id)
+        if name in self._written:
+            return
+        self._written.add(name)
+        size = self._measure_plain(layer)
+        self._sizes[diff_id] = size
+        entry = TarEntry(name=name, mode=0o444, size_bytes=size, mtime_ns=mtime_ns)
+        with self._content.open(layer.digest) as blob:
+            _, plain = open_decompressed(blob)
+            self._writer.add(entry, _Exactly(plain, size, diff_id))
+        self._add_link(diff_id, name)
+
+    def _add_link(self, diff_id: Digest, name: str) -> None:
+        """Write <layer>/layer.tar as a symlink, for readers that expect an engine before 25."""
+        folder = encoded(diff_id)
+        if folder in self._written:
+            return
+        self._written.add(folder)
+        self._writer.add(TarEntry(name=f"{folder}/", kind=TarKind.DIRECTORY, mode=0o755))
+        self._writer.add(
+            TarEntry(
+                name=f"{folder}/layer.tar", kind=TarKind.SYMLINK, mode=0o777, link=f"../{name}"
+            )
+        )
+
+    def _measure_plain(self, layer: Descriptor) -> int:
+        with self._content.open(layer.digest) as blob:
+            compression, plain = open_decompressed(blob)
+            if compression is Compression.PLAIN:
+                return self._content.size(layer.digest)
+            size = 0
+            while piece := plain.read(CHUNK):
+                size += len(piece)
+            return size
+
+    def _add(self, name: str, data: bytes, mtime_ns: int = 0) -> None:
+        if name not in self._written:
+            self._written.add(name)
+            self._writer.add_bytes(
+                TarEntry(name=name, mode=0o444, size_bytes=len(data), mtime_ns=mtime_ns), data
+            )
+
+
+class _Exactly:
+    """A stream that must not end early: the archive would be filled up with zeros."""
+
+    def __init__(self, source: Readable, size: int, diff_id: Digest) -> None:
+        self._source = source
+        self._left = size
+        self._diff_id = diff_id
+
+    def read(self, size: int, /) -> bytes | memoryview:
+        piece = self._source.read(size)
+        self._left -= len(piece)
+        if not piece and self._left:
+            raise DataLoss(f"layer {self._diff_id}: the blob ends early")
+        return piece
+
+
+def _add_names(
+    repositories: dict[str, dict[str, str]], image: Image, references: Sequence[Reference]
+) -> None:
+    """Add an image's tags to `repositories`, each with the uppermost layer."""
+    top = image.spec.rootfs.diff_ids[-1:] or (image.id,)
+    for reference in references:
+        names = repositories.setdefault(reference.familiar_name, {})
+        names[reference.tag or "latest"] = encoded(top[0])
+
+
+def _index_entries(manifest: Descriptor, references: Sequence[Reference]) -> list[Descriptor]:
+    if not references:
+        return [manifest]
+    return [
+        msgspec.structs.replace(
+            manifest,
+            annotations={
+                **(manifest.annotations or {}),
+                documents.NAME_ANNOTATION: str(reference.with_default_tag()),
+                documents.REF_ANNOTATION: reference.with_default_tag().tag or "",
+            },
+        )
+        for reference in references
+    ]
+
+
+def _saved_image(
+    image: Image,
+    layers: Sequence[Descriptor],
+    references: Sequence[Reference],
+    there: Mapping[Digest, Image],
+) -> documents.SavedImage:
+    parent = there.get(image.parent) if image.parent else None
+    return documents.SavedImage(
+        Config=documents.blob_path(image.id),
+        RepoTags=tuple(reference.familiar for reference in references) or None,
+        Layers=tuple(documents.blob_path(layer.digest) for layer in layers),
+        Parent=parent.id if parent and is_parent(parent.spec, image.spec) else msgspec.UNSET,
+        LayerSources={layer.digest: msgspec.to_builtins(layer) for layer in layers},
+    )

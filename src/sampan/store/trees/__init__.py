@@ -1,0 +1,1 @@
+"""Directory trees to and from tar streams: extraction, archiving, differences, compression."""

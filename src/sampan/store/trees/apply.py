@@ -1,0 +1,110 @@
+"""Unpacks archives: layers into layer directories, and plain ones for ADD, cp and import.
+
+`extract` reads a layer once: decompression, the hash of the plain bytes (the diff id) and the
+extraction go on together. The hash covers everything up to the end of the stream, also what
+follows the end of the archive. On failure the target is half filled: callers extract into a
+stage and drop it.
+"""
+
+import hashlib
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
+from pathlib import Path
+
+from sampan.lib.dataclass import dataclass
+from sampan.lib.tar.reader import Bytes, Readable, TarReader
+from sampan.linux.beneath import resolve_beneath
+from sampan.linux.file_owner import act_as
+from sampan.linux.idmap import IdMap
+from sampan.oci.digest import PREFIX, Digest
+from sampan.store.trees.decompress import Compression, open_decompressed
+from sampan.store.trees.entry_owners import to_machine
+from sampan.store.trees.extractor import Extractor
+
+Ahead = Callable[[Readable], AbstractContextManager[Readable]]
+
+
+@dataclass(frozen=True, slots=True)
+class Unpacked:
+    """`size_bytes` is the sum of the files' sizes; `diff_id` is None if nobody hashed."""
+
+    diff_id: Digest | None
+    size_bytes: int
+    inodes: int
+    compression: Compression
+
+
+class _Hashing:
+    def __init__(self, source: Readable) -> None:
+        self._source = source
+        self._hash = hashlib.sha256()
+
+    def read(self, size: int, /) -> Bytes:
+        data = self._source.read(size)
+        self._hash.update(data)
+        return data
+
+    @property
+    def digest(self) -> Digest:
+        return Digest(PREFIX + self._hash.hexdigest())
+
+
+def extract(
+    source: Readable, root: Path, *, hash_uncompressed: bool = True, ahead: Ahead = nullcontext
+) -> Unpacked:
+    """Unpack a layer, compressed or not, into the empty directory `root`.
+
+    A caller that hashes plain bytes itself can turn `hash_uncompressed` off. `ahead` may read
+    compressed ones in another thread. Raises InvalidArgument, DataLoss, OSError.
+    """
+    compression, plain = open_decompressed(source)
+    hashing = None
+    if hash_uncompressed or compression is not Compression.PLAIN:
+        plain = hashing = _Hashing(plain)
+    if compression is Compression.PLAIN:
+        ahead = nullcontext
+    with ahead(plain) as files, Extractor(root, layer=True) as extractor:
+        reader = TarReader(files)
+        for entry in reader:
+            extractor.add(entry, reader)
+        reader.drain()
+        extractor.finish()
+        diff_id = None if hashing is None else hashing.digest
+        return Unpacked(diff_id, extractor.size_bytes, extractor.inodes, compression)
+
+
+def plain_extract(
+    source: Readable,
+    root: Path,
+    *,
+    into: str = "/",
+    owner: tuple[int, int] | None = None,
+    keep_directories: bool = False,
+    refuse_climbing: bool = False,
+    ids: IdMap | None = None,
+) -> None:
+    """Unpack an archive, compressed or not, at `into` inside the tree `root`.
+
+    Links in the tree are followed as if chrooted to it. `owner` overrides the members' owners.
+    With `keep_directories` a directory is never replaced by a file nor the other way round. `ids`
+    are those of the user namespace that has the tree; archive and `owner` say its own numbers.
+    """
+    change = to_machine(ids) if ids else None
+    parts = resolve_beneath(root, into).relative_to(root).parts
+    _, plain = open_decompressed(source)
+    reader = TarReader(plain)
+    with (
+        act_as(ids.root if ids else None),
+        Extractor(
+            root,
+            layer=False,
+            into=parts,
+            owner=ids.outside(*owner) if owner and ids else owner,
+            keep_directories=keep_directories,
+            refuse_climbing=refuse_climbing,
+        ) as extractor,
+    ):
+        for entry in reader:
+            extractor.add(change(entry) if change else entry, reader)
+        reader.drain()
+        extractor.finish()

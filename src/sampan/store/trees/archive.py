@@ -1,0 +1,223 @@
+"""Writes directory trees as archives that depend on nothing but the trees.
+
+Sorted by name, each directory before what is in it; whole seconds, no access or change times, no
+names of owners, hard links to the first name. Sockets are left out, as in every container engine.
+Of the xattrs only `security.capability` and `user.*` go along: the others belong to this machine.
+
+Trees may be in use by a container while they are written. So everything goes through directory
+descriptors opened without following links, and a file that grows or shrinks is written with the
+size that its header said.
+"""
+
+import os
+import stat
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from sampan.lib.tar.file_entries import NANOS, find_kind, make_entry
+from sampan.lib.tar.reader import Readable, TarEntry, TarKind
+from sampan.lib.tar.writer import TarWriter, Writable
+from sampan.linux.idmap import IdMap
+from sampan.store.trees.entry_owners import Change, from_machine
+from sampan.store.trees.members import OPAQUE_NAME, OPAQUE_XATTR, WHITEOUT_PREFIX
+
+_entry = partial(make_entry, in_seconds=True)
+_DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_HOLD_FLAGS = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
+# what a tree in use may answer for a name that was just listed
+_VANISHED = (FileNotFoundError, NotADirectoryError)
+
+
+def is_whiteout(found: os.stat_result) -> bool:
+    return stat.S_ISCHR(found.st_mode) and found.st_rdev == 0
+
+
+def is_opaque(directory: str | int) -> bool:
+    try:
+        return os.getxattr(directory, OPAQUE_XATTR) == b"y"
+    except OSError:
+        return False
+
+
+Fill = Callable[[str, "TreeWriter"], bool]
+
+
+class _Changing(TarWriter):
+    """Writes what `change` makes of each entry."""
+
+    def __init__(self, out: Writable, change: Change) -> None:
+        super().__init__(out)
+        self._change = change
+
+    def add(self, entry: TarEntry, data: Readable | None = None) -> None:
+        super().add(self._change(entry), data)
+
+
+def _clamp(latest_ns: int) -> Change:
+    """Return a change that caps each member's time at `latest_ns`."""
+    return lambda entry: (
+        msgspec.structs.replace(entry, mtime_ns=latest_ns) if entry.mtime_ns > latest_ns else entry
+    )
+
+
+class TreeWriter:
+    """One archive on its way out; trees are added one after the other."""
+
+    def __init__(
+        self,
+        out: Writable,
+        *,
+        layer: bool,
+        prefix: str = "",
+        keep: Callable[[str], bool] | None = None,
+        latest_ns: int | None = None,
+        ids: IdMap | None = None,
+        is_still: bool = False,
+        fill: Fill | None = None,
+    ) -> None:
+        """`ids`: the tree is that of a user namespace. `is_still`: nobody else can change it.
+        `fill` is asked for each directory, after it was written: True if it has put in and written
+        all that is in there."""
+        assert latest_ns is None or ids is None  # the one is for builds, the other for containers
+        change = _clamp(latest_ns) if latest_ns is not None else ids and from_machine(ids)
+        self._writer = _Changing(out, change) if change else TarWriter(out)
+        self._layer = layer
+        self._prefix = prefix
+        self._keep = keep
+        self._open_file = _open_still if is_still else _open_regular
+        self._fill = fill
+        self._links: dict[tuple[int, int], str] = {}
+
+    def finish(self) -> None:
+        self._writer.finish()
+
+    def add_root(self, root: Path | int) -> None:
+        """Write a directory's content, without the directory itself."""
+        descriptor = os.dup(root) if isinstance(root, int) else os.open(root, _DIR_FLAGS)
+        self._add_tree(descriptor, "")
+
+    def add_known(self, entry: TarEntry, data: Readable | None = None) -> None:
+        """Write an entry as given, without looking at the disk."""
+        xattrs = {key: entry.xattrs[key] for key in entry.xattrs if _is_archived(key)}
+        in_seconds = entry.mtime_ns // NANOS * NANOS
+        self._writer.add(msgspec.structs.replace(entry, mtime_ns=in_seconds, xattrs=xattrs), data)
+
+    def add_one(self, folder: int, name: str, as_name: str) -> None:
+        """Write one name in a folder as `as_name`, with all that is below it."""
+        found = os.stat(name, dir_fd=folder, follow_symlinks=False)
+        if stat.S_ISDIR(found.st_mode):
+            descriptor = os.open(name, _DIR_FLAGS, dir_fd=folder)
+            self._add_directory(descriptor, as_name)
+            self._add_tree(descriptor, as_name.rstrip("/") + "/")
+        else:
+            self._add_other(folder, name, as_name, found)
+
+    def _add_tree(self, descriptor: int, prefix: str) -> None:
+        """Write a tree and close its descriptor; no recursion, as containers nest deeply."""
+        stack = [(descriptor, prefix, _list_reversed(descriptor))]
+        try:
+            while stack:
+                folder, prefix, names = stack[-1]
+                if not names:
+                    os.close(folder)
+                    stack.pop()
+                    continue
+                below = self._visit(folder, names.pop(), prefix)
+                if below is not None:
+                    stack.append(below)
+        finally:
+            for folder, _, _ in stack:
+                os.close(folder)
+
+    def _visit(self, folder: int, name: str, prefix: str) -> tuple[int, str, list[str]] | None:
+        """Write one name; for a directory return its descriptor, prefix and names."""
+        full = prefix + name
+        if self._keep is not None and not self._keep(full):
+            return None
+        try:
+            found = os.stat(name, dir_fd=folder, follow_symlinks=False)
+            if not stat.S_ISDIR(found.st_mode):
+                self._add_other(folder, name, self._prefix + full, found)
+                return None
+            descriptor = os.open(name, _DIR_FLAGS, dir_fd=folder)
+        except _VANISHED:
+            return None
+        self._add_directory(descriptor, self._prefix + full)
+        if self._fill is not None and self._fill(full, self):
+            os.close(descriptor)
+            return None
+        return descriptor, f"{full}/", _list_reversed(descriptor)
+
+    def _add_directory(self, descriptor: int, name: str) -> None:
+        entry = _entry(
+            name, os.fstat(descriptor), TarKind.DIRECTORY, xattrs=_read_xattrs(descriptor)
+        )
+        self._writer.add(entry)
+        if self._layer and is_opaque(descriptor):
+            self._writer.add(TarEntry(name=f"{name}/{OPAQUE_NAME}", mode=0))
+
+    def _add_other(self, folder: int, name: str, full: str, found: os.stat_result) -> None:
+        if self._layer and is_whiteout(found):
+            self._writer.add(TarEntry(name=f"{full[: -len(name)]}{WHITEOUT_PREFIX}{name}", mode=0))
+            return
+        kind = find_kind(found)
+        if kind is None:
+            return
+        if found.st_nlink > 1:
+            first = self._links.setdefault((found.st_dev, found.st_ino), full)
+            if first != full:
+                self._writer.add(_entry(full, found, TarKind.HARD_LINK, link=first))
+                return
+        if kind is TarKind.REGULAR:
+            self._add_file(folder, name, full)
+        elif kind is TarKind.SYMLINK:
+            target = os.readlink(name, dir_fd=folder)
+            self._writer.add(_entry(full, found, kind, link=target))
+        else:
+            self._writer.add(_entry(full, found, kind))
+
+    def _add_file(self, folder: int, name: str, full: str) -> None:
+        """Write a regular file, with size and attributes taken from the open file."""
+        descriptor = self._open_file(name, folder)
+        if descriptor is None:
+            return
+        with open(descriptor, "rb", buffering=0) as source:  # noqa: PTH123 - a descriptor
+            found = os.fstat(descriptor)
+            entry = _entry(full, found, TarKind.REGULAR, xattrs=_read_xattrs(descriptor))
+            self._writer.add(entry, source)
+
+
+def _open_still(name: str, folder: int) -> int | None:
+    return os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=folder)
+
+
+def _open_regular(name: str, folder: int) -> int | None:
+    """Open a file for reading; return None if it is no regular file any more."""
+    held = os.open(name, _HOLD_FLAGS, dir_fd=folder)
+    try:
+        if not stat.S_ISREG(os.fstat(held).st_mode):
+            return None
+        return os.open(f"/proc/self/fd/{held}", os.O_RDONLY | os.O_CLOEXEC)
+    finally:
+        os.close(held)
+
+
+def _list_reversed(descriptor: int) -> list[str]:
+    """List a directory backwards, so that the next name is popped off the end."""
+    return sorted(os.listdir(descriptor), reverse=True)
+
+
+def _read_xattrs(descriptor: int) -> dict[str, bytes]:
+    try:
+        names = os.listxattr(descriptor)
+    except OSError:
+        return {}
+    return {name: os.getxattr(descriptor, name) for name in names if _is_archived(name)}
+
+
+def _is_archived(xattr: str) -> bool:
+    is_users = xattr.startswith("user.") and not xattr.startswith("user.overlay.")
+    return is_users or xattr == "security.capability"

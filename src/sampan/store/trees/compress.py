@@ -1,0 +1,137 @@
+"""Layers as registries take them: packed the same way always, so that equal tars are equal blobs.
+
+gzip            what a layer gets that nobody has asked anything of
+zstd            smaller and quicker to unpack
+uncompressed    the tar itself
+"""
+
+import zlib
+from collections.abc import Callable
+from typing import Protocol
+
+import zstandard
+from isal import isal_zlib
+
+from sampan.lib.dataclass import dataclass
+from sampan.lib.tar.reader import CHUNK, Bytes
+from sampan.oci import mediatypes
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import Digest
+from sampan.store.content import ContentStore
+from sampan.store.leases import Lease
+from sampan.store.trees.decompress import MAGIC_BYTES, Compression, detect, open_decompressed
+
+LEVEL = 1  # of isal: near zlib's 3 in size, several times faster
+_GZIP_WINDOW = 31  # zlib's way to ask for gzip, without a time
+
+_OCI_TYPES = {
+    Compression.PLAIN: mediatypes.OCI_LAYER,
+    Compression.GZIP: mediatypes.OCI_LAYER_GZIP,
+    Compression.ZSTD: mediatypes.OCI_LAYER_ZSTD,
+}
+_DOCKER_TYPES = _OCI_TYPES | {
+    Compression.PLAIN: mediatypes.DOCKER_LAYER,
+    Compression.GZIP: mediatypes.DOCKER_LAYER_GZIP,
+    Compression.ZSTD: mediatypes.DOCKER_LAYER_ZSTD,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Form:
+    """The compression for layers; `forces` also repacks those with another compression."""
+
+    compression: Compression = Compression.GZIP
+    level: int | None = None
+    forces: bool = False
+    is_oci: bool = True
+
+
+class _Packer(Protocol):
+    def compress(self, data: Bytes, /) -> bytes: ...
+    def flush(self) -> bytes: ...
+
+
+def describe_compressed(content: ContentStore, blob: Descriptor) -> Descriptor | None:
+    """Return a blob's descriptor if it is gzip or zstd, as registries take it; else None."""
+    compression = _detect_compression(content, blob)
+    if compression not in {Compression.GZIP, Compression.ZSTD}:
+        return None
+    if mediatypes.is_layer(blob.mediaType) and blob.mediaType not in mediatypes.PLAIN_LAYERS:
+        return Descriptor(mediaType=blob.mediaType, digest=blob.digest, size=blob.size)
+    return describe_layer(blob.digest, blob.size, compression)
+
+
+def describe_layer(digest: Digest, size_bytes: int, compression: Compression) -> Descriptor:
+    """Return a descriptor of a blob that came without one: Docker's media types, OCI's for zstd."""
+    types = _OCI_TYPES if compression is Compression.ZSTD else _DOCKER_TYPES
+    media_type = types.get(compression, mediatypes.DOCKER_LAYER)
+    return Descriptor(mediaType=media_type, digest=digest, size=size_bytes)
+
+
+def compress(content: ContentStore, blob: Descriptor, lease: Lease) -> Descriptor:
+    """Write a gzip blob of the same layer, which `lease` keeps."""
+    return _repack(content, blob, lease, Form(is_oci=False))
+
+
+def pack(content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> Descriptor:
+    """Return the layer in this form, writing a new blob only if needed."""
+    compression = _detect_compression(content, blob)
+    is_kept = compression in _OCI_TYPES and compression is not Compression.PLAIN
+    if compression is form.compression or (is_kept and not form.forces):
+        names = _OCI_TYPES if form.is_oci else _DOCKER_TYPES
+        return Descriptor(mediaType=names[compression], digest=blob.digest, size=blob.size)
+    return _repack(content, blob, lease, form)
+
+
+def _detect_compression(content: ContentStore, blob: Descriptor) -> Compression:
+    with content.open(blob.digest) as file:
+        return detect(file.read(MAGIC_BYTES))
+
+
+def _repack(content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> Descriptor:
+    packer = _PACKERS[form.compression](form.level)
+    with content.open(blob.digest) as file, content.writer() as writer:
+        _, plain = open_decompressed(file)
+        while piece := plain.read(CHUNK):
+            writer.write(packer.compress(piece))
+        writer.write(packer.flush())
+        lease.add_content(writer.digest)
+        info = writer.commit()
+    names = _OCI_TYPES if form.is_oci else _DOCKER_TYPES
+    return Descriptor(mediaType=names[form.compression], digest=info.digest, size=info.size_bytes)
+
+
+class _Plain:
+    def compress(self, data: Bytes, /) -> bytes:
+        return bytes(data)
+
+    def flush(self) -> bytes:
+        return b""
+
+
+def _gzip(level: int | None) -> _Packer:
+    if level is None:
+        packer: _Packer = isal_zlib.compressobj(LEVEL, isal_zlib.DEFLATED, _GZIP_WINDOW)
+        return packer
+    return zlib.compressobj(level, zlib.DEFLATED, _GZIP_WINDOW)
+
+
+def _zstd(level: int | None) -> _Packer:
+    packer: _Packer = zstandard.ZstdCompressor(
+        level=3 if level is None else max(level, 1)
+    ).compressobj()
+    return packer
+
+
+_PACKERS: dict[Compression, Callable[[int | None], _Packer]] = {
+    Compression.PLAIN: lambda _: _Plain(),
+    Compression.GZIP: _gzip,
+    Compression.ZSTD: _zstd,
+}
+
+
+def as_oci(layer: Descriptor) -> Descriptor:
+    """Replace Docker's media type of a gzip layer by OCI's."""
+    if layer.mediaType != mediatypes.DOCKER_LAYER_GZIP:
+        return layer
+    return Descriptor(mediaType=mediatypes.OCI_LAYER_GZIP, digest=layer.digest, size=layer.size)

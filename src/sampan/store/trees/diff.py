@@ -1,0 +1,176 @@
+"""Differences: what a layer directory changes against the layers below it.
+
+`list_changes` lists what `docker diff` shows. `write_layer` turns the directory of one snapshot
+back into a layer archive, `write_tree` writes a whole (mounted) tree; how is in
+store/trees/archive.py.
+"""
+
+import os
+import stat
+from collections.abc import Callable
+from enum import IntEnum
+from pathlib import Path
+
+from sampan.lib.dataclass import dataclass
+from sampan.lib.tar.writer import Writable
+from sampan.linux.idmap import IdMap
+from sampan.store.trees.archive import Fill, TreeWriter, is_opaque, is_whiteout
+
+
+class ChangeKind(IntEnum):
+    """Numbers of the Engine API."""
+
+    MODIFIED = 0
+    ADDED = 1
+    DELETED = 2
+
+
+@dataclass(frozen=True, slots=True)
+class PathChange:
+    kind: ChangeKind
+    path: str  # absolute inside the container
+
+
+# --- what changed ---------------------------------------------------------------------------
+
+
+def list_changes(upper: Path, lowers: list[Path]) -> list[PathChange]:
+    """Return the changes of `upper` against `lowers` (uppermost first), sorted by path.
+
+    Directories that are in `upper` only because something in them changed count as modified.
+    """
+    found: list[PathChange] = []
+    # (directory of upper, directories of the stack that make up the lower view of it, its path)
+    pending = [(os.fspath(upper), [os.fspath(lower) for lower in lowers], "")]
+    while pending:
+        directory, below, path = pending.pop()
+        here = _sorted_entries(directory)
+        for entry in here:
+            change = _change(entry, below, path)
+            if change is not None:
+                found.append(change)
+            if entry.is_dir(follow_symlinks=False):
+                pending.append(
+                    (entry.path, _subdirectories(below, entry.name), f"{path}/{entry.name}")
+                )
+        if path and is_opaque(directory):
+            gone = _visible_names(below) - {entry.name for entry in here}
+            found.extend(PathChange(ChangeKind.DELETED, f"{path}/{name}") for name in gone)
+    return sorted(found, key=lambda change: change.path)
+
+
+def _change(entry: os.DirEntry[str], below: list[str], path: str) -> PathChange | None:
+    was = _find(below, entry.name)
+    inside = f"{path}/{entry.name}"
+    if is_whiteout(entry.stat(follow_symlinks=False)):
+        return None if was is None else PathChange(ChangeKind.DELETED, inside)
+    return PathChange(ChangeKind.ADDED if was is None else ChangeKind.MODIFIED, inside)
+
+
+def _find(below: list[str], name: str) -> os.stat_result | None:
+    """Return the status of a name in the merged lower directories; None if it isn't there."""
+    for directory in below:
+        try:
+            found = os.lstat(f"{directory}/{name}")
+        except (FileNotFoundError, NotADirectoryError):
+            continue
+        return None if is_whiteout(found) else found
+    return None
+
+
+def _subdirectories(below: list[str], name: str) -> list[str]:
+    """Return the lower directories that overlay merges under the name."""
+    found = []
+    for directory in below:
+        path = f"{directory}/{name}"
+        try:
+            mode = os.lstat(path)
+        except (FileNotFoundError, NotADirectoryError):
+            continue
+        if not stat.S_ISDIR(mode.st_mode):
+            break
+        found.append(path)
+        if is_opaque(path):
+            break
+    return found
+
+
+def _visible_names(below: list[str]) -> set[str]:
+    shown: set[str] = set()
+    hidden: set[str] = set()
+    for directory in below:
+        for entry in _sorted_entries(directory):
+            if entry.name in shown or entry.name in hidden:
+                continue
+            gone = is_whiteout(entry.stat(follow_symlinks=False))
+            (hidden if gone else shown).add(entry.name)
+    return shown
+
+
+def _sorted_entries(directory: str) -> list[os.DirEntry[str]]:
+    try:
+        with os.scandir(directory) as entries:
+            return sorted(entries, key=lambda entry: entry.name)
+    except FileNotFoundError:  # of a tree that is in use
+        return []
+
+
+# --- archives -------------------------------------------------------------------------------
+
+
+def write_layer(
+    upper: Path,
+    out: Writable,
+    *,
+    keep: Callable[[str], bool] | None = None,
+    latest_ns: int | None = None,
+    is_still: bool = False,
+    fill: Fill | None = None,
+) -> None:
+    """Write a snapshot's directory as a layer archive: whiteouts become `.wh.` files.
+
+    `keep` is asked for each path relative to `upper`. Younger files than `latest_ns` get that time.
+    `is_still` and `fill` are TreeWriter's.
+    """
+    writer = TreeWriter(
+        out, layer=True, keep=keep, latest_ns=latest_ns, is_still=is_still, fill=fill
+    )
+    writer.add_root(upper)
+    writer.finish()
+
+
+def write_tree(
+    root: Path | int,
+    out: Writable,
+    *,
+    prefix: str = "",
+    keep: Callable[[str], bool] | None = None,
+    latest_ns: int | None = None,
+    ids: IdMap | None = None,
+) -> None:
+    """Write a tree (a path or descriptor) as an archive, without its root directory.
+
+    `prefix` goes before all names. `keep` is asked for each relative path; a directory that isn't
+    kept is left out whole. `ids` are those of the tree's user namespace.
+    """
+    writer = TreeWriter(out, layer=False, prefix=prefix, keep=keep, latest_ns=latest_ns, ids=ids)
+    writer.add_root(root)
+    writer.finish()
+
+
+def write_path(
+    folder: int,
+    name: str,
+    out: Writable,
+    *,
+    as_name: str,
+    keep: Callable[[str], bool] | None = None,
+    ids: IdMap | None = None,
+) -> None:
+    """Write one file or tree in the open directory `folder` as an archive, named `as_name`.
+
+    A symlink isn't followed. `keep` and `ids` are as in `write_tree`. Raises FileNotFoundError.
+    """
+    writer = TreeWriter(out, layer=False, keep=keep, ids=ids)
+    writer.add_one(folder, name, as_name)
+    writer.finish()

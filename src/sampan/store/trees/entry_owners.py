@@ -1,0 +1,68 @@
+"""Owners in archives of what a user namespace has: archives say them as containers see them.
+
+A program's capabilities count only for the namespace whose root they name; in archives, as on
+disks, that is whoever unpacks them. Pure.
+"""
+
+import struct
+from collections.abc import Callable
+from functools import partial
+
+import msgspec
+
+from sampan.lib.dataclass import dataclass
+from sampan.lib.tar.reader import TarEntry
+from sampan.linux.idmap import IdMap
+
+CAPABILITY = "security.capability"
+_REVISION_2, _REVISION_3 = 0x02000000, 0x03000000  # <linux/capability.h>: the latter has a root
+_MAGIC, _ROOT = struct.Struct("<I"), struct.Struct("<I")
+_BYTES_2 = 20
+
+Change = Callable[[TarEntry], TarEntry]
+
+
+@dataclass(frozen=True, slots=True)
+class OwnerTranslation:
+    """Translates a file's owner and its extended attributes into or out of a user namespace."""
+
+    owner: Callable[[int, int], tuple[int, int]]
+    xattr: Callable[[str, bytes], bytes]
+
+    def entry(self, entry: TarEntry) -> TarEntry:
+        uid, gid = self.owner(entry.uid, entry.gid)
+        xattrs = {name: self.xattr(name, value) for name, value in entry.xattrs.items()}
+        return msgspec.structs.replace(entry, uid=uid, gid=gid, xattrs=xattrs)
+
+
+def inward(ids: IdMap) -> OwnerTranslation:
+    """Return the translation from the host's ids to the namespace's."""
+    return OwnerTranslation(ids.inside, _without_root)
+
+
+def outward(ids: IdMap) -> OwnerTranslation:
+    return OwnerTranslation(ids.outside, partial(_with_root, ids.root[0]))
+
+
+def from_machine(ids: IdMap) -> Change:
+    """Return a change of entries from the host's owners to the namespace's."""
+    return inward(ids).entry
+
+
+def to_machine(ids: IdMap) -> Change:
+    """Return a change of entries from the namespace's owners to the host's."""
+    return outward(ids).entry
+
+
+def _without_root(name: str, value: bytes) -> bytes:
+    if name != CAPABILITY or len(value) != _BYTES_2 + _ROOT.size:
+        return value
+    flags = _MAGIC.unpack_from(value)[0] & 0xFF
+    return _MAGIC.pack(_REVISION_2 | flags) + value[_MAGIC.size : _BYTES_2]
+
+
+def _with_root(root: int, name: str, value: bytes) -> bytes:
+    if name != CAPABILITY or len(value) != _BYTES_2:
+        return value
+    flags = _MAGIC.unpack_from(value)[0] & 0xFF
+    return _MAGIC.pack(_REVISION_3 | flags) + value[_MAGIC.size :] + _ROOT.pack(root)

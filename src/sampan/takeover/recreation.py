@@ -1,0 +1,232 @@
+"""Create and start on one engine the networks, volumes and containers that another one had.
+
+Each step reads the journal first and notes what it has done, so it can be repeated. A failure of
+one object is reported and doesn't stop the others.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Protocol
+
+from sampan.client.api import Client
+from sampan.client.errors import EngineError
+from sampan.client.exchange import quote
+from sampan.errors import Conflict
+from sampan.takeover import layers
+from sampan.takeover.bodies import (
+    IdTranslation,
+    Json,
+    name_container,
+    order_by_need,
+    order_to_start,
+    render_container,
+    render_later_endpoints,
+    render_network,
+    render_volume,
+)
+from sampan.takeover.containers import remove_container
+from sampan.takeover.images import find_image_id
+from sampan.takeover.inventory import (
+    Inventory,
+    explain_unmovable_container,
+    explain_unmovable_network,
+    explain_unmovable_volume,
+    find_object,
+    find_shift,
+    has_own_folder,
+)
+from sampan.takeover.journal import JournalFile, NoRoom, is_full
+from sampan.takeover.tree_copy import Progress, TreeCopy, translate_owners
+
+
+class SuccessorNameTaken(Conflict):
+    def __init__(self) -> None:
+        super().__init__("another container has this name there: rename one, then run this again")
+
+
+class MoveReporter(Protocol):
+    """The progress display of a take-over."""
+
+    def begin(self, what: str, total: int) -> Progress:
+        """Start a progress bar of `total` bytes, and return the function that advances it."""
+
+    def say(self, text: str) -> None:
+        """Print a line."""
+
+
+class Maker:
+    """Creates the objects of `old` on `client`'s engine. `made` and `images` map the old ids of
+    containers and images to the new ones; new containers are added to `made`.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        old: Inventory,
+        journal: JournalFile,
+        report: MoveReporter,
+        *,
+        made: dict[str, str],
+        images: Mapping[str, str],
+    ) -> None:
+        self._client = client
+        self._old = old
+        self._journal = journal
+        self._report = report
+        self._made = made
+        self._images = images
+        info = client.get("/info")
+        self._ids = find_shift(info)
+        self._translation = translate_owners(old.ids, self._ids)
+        self._homes = Path(info["DockerRootDir"]) / "containers"
+        self._names = IdTranslation(made, {each["Id"]: each["Name"] for each in old.networks})
+        self.failures = 0
+
+    def _try(self, what: str, step: Callable[[], None]) -> None:
+        """Run the step, report and count its failure, and save the journal."""
+        try:
+            step()
+        except (EngineError, SuccessorNameTaken, OSError) as error:
+            self.failures += 1
+            reason = error.detail if isinstance(error, EngineError) else str(error)
+            self._report.say(f"{what}: {reason}")
+        self._journal.save()
+
+    # --- volumes ----------------------------------------------------------------------------------
+
+    def bring_volumes(self, *, last: bool) -> None:
+        """Create the volumes and copy their files. With `last` they are noted as complete."""
+        for volume in self._old.volumes:
+            if not explain_unmovable_volume(volume):
+                self._try(
+                    f"volume {volume['Name']}", partial(self._bring_volume, volume, last=last)
+                )
+
+    def _bring_volume(self, volume: Json, *, last: bool) -> None:
+        name, done = volume["Name"], self._journal.data.volumes
+        if done.get(name):
+            return
+        if name not in done and find_object(self._client, f"/volumes/{quote(name)}"):
+            return  # not what was brought: it came here by itself
+        done[name] = False  # first: a run that ends now must know it again
+        self._journal.save()
+        if limit := (volume.get("Options") or {}).get("size"):
+            self._report.say(f"volume {name}: without its limit of {limit}")
+        made = self._client.post("/volumes/create", body=render_volume(volume))
+        if has_own_folder(volume):
+            progress = self._report.begin(f"volume {name}", self._old.sizes.get(name, 0))
+            places = Path(volume["Mountpoint"]), Path(made["Mountpoint"])
+            try:
+                TreeCopy(*places, progress, self._translation).run()
+            except OSError as error:
+                if not is_full(error):
+                    raise
+                self._drop_volume(name)
+                raise NoRoom(places[1]) from error
+        done[name] = last
+
+    def _drop_volume(self, name: str) -> None:
+        """Remove a half-copied volume, which would leave the engine no room to work."""
+        with suppress(EngineError):  # a container has it
+            self._client.delete(f"/volumes/{quote(name)}")
+            del self._journal.data.volumes[name]
+
+    # --- networks and containers ------------------------------------------------------------------
+
+    def make_networks(self) -> None:
+        for network in self._old.networks:
+            if not explain_unmovable_network(network):
+                self._try(f"network {network['Name']}", partial(self._make_network, network))
+
+    def _make_network(self, network: Json) -> None:
+        if find_object(self._client, f"/networks/{quote(network['Name'])}") is None:
+            self._client.post("/networks/create", body=render_network(network))
+            self._journal.data.networks.append(network["Name"])
+
+    def make_containers(self) -> None:
+        ordered = order_by_need(sorted(self._old.containers, key=lambda one: str(one["Created"])))
+        for container in ordered:
+            if not explain_unmovable_container(container):
+                name = name_container(container)
+                self._try(f"container {name}", partial(self._make_container, container, name))
+
+    def _make_container(self, container: Json, name: str) -> None:
+        if container["Id"] not in self._made:
+            if present := find_object(self._client, f"/containers/{quote(name)}/json"):
+                if not is_leftover_copy(container, present):
+                    raise SuccessorNameTaken
+                remove_container(self._client, present["Id"])
+            body = render_container(
+                container,
+                self._name_image(container),
+                self._names,
+                default_runtime=self._old.default_runtime,
+            )
+            created = self._client.post("/containers/create", [("name", name)], body)
+            self._connect(created["Id"], container)
+            self._made[container["Id"]] = created["Id"]
+            self._journal.save()
+        self._fill(container, self._made[container["Id"]])
+
+    def _connect(self, identifier: str, container: Json) -> None:
+        for network, endpoint in render_later_endpoints(container, self._names).items():
+            request = {"Container": identifier, "EndpointConfig": endpoint}
+            self._client.post(f"/networks/{quote(network)}/connect", body=request)
+
+    def _name_image(self, container: Json) -> str:
+        """Return the image's name in the container's settings if that still means the same image,
+        else the image's new id."""
+        name: str = container["Config"]["Image"]
+        new = self._images.get(container["Image"], container["Image"])
+        with suppress(EngineError):  # also for a name that this engine can't read
+            if find_image_id(self._client, name) == new:
+                return name
+        return str(new)
+
+    def _fill(self, container: Json, identifier: str) -> None:
+        """Give the new container `identifier` its predecessor's changed files and logs, once."""
+        filled = self._journal.data.filled
+        if identifier in filled:
+            return
+        made = self._client.get(f"/containers/{identifier}/json")
+        target = layers.find_upper(self._client, made)
+        kept = self._journal.locate_archive(container["Id"])
+        if target is None:
+            self._report.say(f"{name_container(container)}: starts with its image's files alone")
+        elif layers.read_upper_path(container) is not None:
+            size = self._old.sizes.get(container["Id"], 0)
+            progress = self._report.begin(f"container {name_container(container)}", size)
+            layers.copy_upper(container, target, progress, self._translation)
+        elif kept.exists():
+            layers.apply_changes(kept, target, self._ids)
+        layers.copy_logs(container, self._homes / identifier)
+        filled.append(identifier)
+
+    # --- running ----------------------------------------------------------------------------------
+
+    def start(self, containers: Sequence[Json]) -> None:
+        """Start the successors of these containers, except incomplete or already started ones."""
+        started = self._journal.data.started
+        for container in order_to_start(containers):
+            identifier = self._made.get(container["Id"])
+            whole = identifier in self._journal.data.filled
+            if identifier and whole and identifier not in started:
+                name = name_container(container)
+                self._try(f"container {name}", partial(self._start, identifier, container))
+
+    def _start(self, identifier: str, container: Json) -> None:
+        self._client.post(f"/containers/{identifier}/start")
+        if container["State"].get("Paused"):
+            self._client.post(f"/containers/{identifier}/pause")
+        self._journal.data.started.append(identifier)
+
+
+def is_leftover_copy(container: Json, present: Json) -> bool:
+    """Return whether `present` is a copy of `container` left by an interrupted take-over: it has
+    the same settings and never started.
+    """
+    never = present["State"]["Status"] == "created"
+    same = ("Hostname", "Cmd", "Labels")
+    return never and all(present["Config"][key] == container["Config"][key] for key in same)

@@ -1,0 +1,268 @@
+"""Make one directory tree equal to another, in repeatable passes.
+
+The first pass may run while the source is written to; the next one, when nobody writes any more,
+copies only what has changed since. An interrupted pass is resumed in the same way.
+
+Files are copied, by shared blocks where the file system can (reflink): later writes on either side
+stay there. They are never hard-linked to the source. Holes stay holes.
+
+A file counts as copied when size and time are the same and the source wasn't touched since the copy
+was finished. Symbolic links are never followed, also those that appear meanwhile.
+"""
+
+import fcntl
+import os
+import stat
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+from sampan.linux.beneath import open_beneath
+from sampan.linux.idmap import IdMap
+from sampan.store.removal import remove_tree
+from sampan.store.trees.entry_owners import OwnerTranslation, inward, outward
+
+_FICLONE = 0x40049409  # <linux/fs.h>
+_CHUNK = 1 << 20
+_TICK_NS = 20_000_000  # the kernel's file times are as coarse as its clock tick
+_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_READ = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+_WRITE = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
+_PART = ".sampan-part"  # beside the file that it becomes
+
+# What overlayfs notes about the layers below: true for one mount only, and it does without.
+_BOUND = frozenset(
+    f"trusted.overlay.{name}" for name in ("origin", "impure", "nlink", "upper", "uuid")
+)
+
+Progress = Callable[[int], None]
+AS_IT_IS = OwnerTranslation(lambda uid, gid: (uid, gid), lambda _, value: value)
+
+
+def translate_owners(source: IdMap | None, target: IdMap | None) -> OwnerTranslation:
+    """Return how file owners change between two engines; None is one that doesn't shift them."""
+    if source == target:
+        return AS_IT_IS
+    if source and target:
+        back, there = inward(source), outward(target)
+        return OwnerTranslation(
+            lambda uid, gid: there.owner(*back.owner(uid, gid)),
+            lambda name, value: there.xattr(name, back.xattr(name, value)),
+        )
+    return inward(source) if source else outward(target) if target else AS_IT_IS
+
+
+class TreeCopy:
+    """One pass over one tree. `progress` gets the count of bytes copied or found equal;
+    `translation` changes the owners of the copies.
+    """
+
+    def __init__(
+        self,
+        source: Path,
+        target: Path,
+        progress: Progress,
+        translation: OwnerTranslation = AS_IT_IS,
+    ) -> None:
+        self._translation = translation
+        self._progress = progress
+        self._links: dict[tuple[int, int], str] = {}
+        self._stack = ExitStack()
+        self._source = self._open(source)
+        self._target = self._open(target)
+
+    def run(self) -> None:
+        """Copy what differs, and remove what only the target has. Raises OSError."""
+        with self._stack:
+            pending, done = [""], []
+            while pending:
+                folder = pending.pop()
+                done.append(folder)
+                pending += [f"{folder}/{name}" for name in self._copy_folder(folder)]
+            for folder in reversed(done):  # a folder's time changes with each name in it
+                self._finish_folder(folder)
+
+    def _open(self, path: Path) -> int:
+        descriptor = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+        self._stack.callback(os.close, descriptor)
+        return descriptor
+
+    def _copy_folder(self, folder: str) -> list[str]:
+        """Copy a folder's own entries, and return the names of its subfolders."""
+        with ExitStack() as stack:
+            try:
+                source = open_beneath(self._source, folder, _DIRECTORY)
+            except OSError:
+                if folder:
+                    return []  # gone meanwhile: the next pass removes it
+                raise
+            stack.callback(os.close, source)
+            target = open_beneath(self._target, folder, _DIRECTORY)
+            stack.callback(os.close, target)
+            with os.scandir(source) as found:
+                names = {entry.name for entry in found}
+            for name in set(os.listdir(target)) - names:  # noqa: PTH208 - of a descriptor
+                remove_entry(target, name)
+            return [
+                name for name in sorted(names) if self._copy_entry(source, target, name, folder)
+            ]
+
+    def _copy_entry(self, source: int, target: int, name: str, folder: str) -> bool:
+        """Copy one entry, and return whether it is a folder, whose content is still to be
+        copied.
+        """
+        facts = _find_entry(source, name)
+        if facts is None:
+            return False
+        present = _find_entry(target, name)
+        if present and stat.S_IFMT(present.st_mode) != stat.S_IFMT(facts.st_mode):
+            remove_entry(target, name)
+            present = None
+        if stat.S_ISDIR(facts.st_mode):
+            if not present:
+                os.mkdir(name, 0o700, dir_fd=target)
+            return True
+        if facts.st_nlink > 1:
+            first = self._links.setdefault((facts.st_dev, facts.st_ino), f"{folder}/{name}")
+            if first != f"{folder}/{name}":
+                self._link(first, target, name)
+                return False
+        if present and _is_copied(facts, present):
+            self._progress(facts.st_size)
+        else:
+            self._replace(source, target, name, facts)
+        return False
+
+    def _link(self, first: str, target: int, name: str) -> None:
+        """Make `name` a hard link to the already copied file `first`."""
+        parent, _, base = first.rpartition("/")
+        folder = open_beneath(self._target, parent, _DIRECTORY)
+        try:
+            remove_entry(target, name)
+            with suppress(FileNotFoundError):  # its first name went away meanwhile
+                os.link(base, name, src_dir_fd=folder, dst_dir_fd=target, follow_symlinks=False)
+        finally:
+            os.close(folder)
+
+    def _replace(self, source: int, target: int, name: str, facts: os.stat_result) -> None:
+        """Copy anything but a folder under a temporary name, then rename it."""
+        part = f"{name[:200]}{_PART}"
+        remove_entry(target, part)
+        if stat.S_ISREG(facts.st_mode):
+            try:
+                held = os.open(name, _READ, dir_fd=source)
+            except OSError:
+                return  # gone or replaced meanwhile
+            try:
+                _copy_file(held, target, part, self._progress, self._translation)
+            finally:
+                os.close(held)
+        else:
+            self._copy_special(source, name, target, part, facts)
+        os.rename(part, name, src_dir_fd=target, dst_dir_fd=target)
+
+    def _copy_special(
+        self, source: int, name: str, target: int, part: str, facts: os.stat_result
+    ) -> None:
+        """Copy a symbolic link, device, pipe or socket."""
+        if is_link := stat.S_ISLNK(facts.st_mode):
+            os.symlink(os.readlink(name, dir_fd=source), part, dir_fd=target)
+        else:
+            os.mknod(part, facts.st_mode, facts.st_rdev, dir_fd=target)
+        owner = self._translation.owner(facts.st_uid, facts.st_gid)
+        os.chown(part, *owner, dir_fd=target, follow_symlinks=False)
+        if not is_link:
+            os.chmod(part, stat.S_IMODE(facts.st_mode), dir_fd=target)
+        times = (facts.st_atime_ns, facts.st_mtime_ns)
+        os.utime(part, ns=times, dir_fd=target, follow_symlinks=False)
+
+    def _finish_folder(self, folder: str) -> None:
+        """Copy a folder's owner, mode, extended attributes and times."""
+        with ExitStack() as stack:
+            try:
+                source = open_beneath(self._source, folder, _DIRECTORY)
+            except OSError:
+                return
+            stack.callback(os.close, source)
+            target = open_beneath(self._target, folder, _DIRECTORY)
+            stack.callback(os.close, target)
+            _copy_attributes(source, target, os.fstat(source), self._translation)
+
+
+def remove_entry(folder: int, name: str) -> None:
+    """Remove a file, or a folder with its content, if it exists."""
+    try:
+        os.unlink(name, dir_fd=folder)
+    except FileNotFoundError:
+        return
+    except IsADirectoryError:
+        remove_tree(name, dir_fd=folder)
+
+
+def _find_entry(folder: int, name: str) -> os.stat_result | None:
+    try:
+        return os.stat(name, dir_fd=folder, follow_symlinks=False)
+    except FileNotFoundError:
+        return None
+
+
+def _is_copied(source: os.stat_result, target: os.stat_result) -> bool:
+    return (
+        source.st_size == target.st_size
+        and source.st_mtime_ns == target.st_mtime_ns
+        and source.st_ctime_ns + _TICK_NS < target.st_ctime_ns
+    )
+
+
+def _copy_file(
+    held: int, folder: int, name: str, progress: Progress, translation: OwnerTranslation
+) -> None:
+    before = os.fstat(held)
+    made = os.open(name, _WRITE, 0o600, dir_fd=folder)
+    try:
+        try:
+            fcntl.ioctl(made, _FICLONE, held)
+            progress(before.st_size)
+        except OSError:
+            _copy_data(held, made, before.st_size, progress)
+        _copy_attributes(held, made, before, translation)
+        if os.fstat(held).st_ctime_ns != before.st_ctime_ns:
+            os.utime(made, ns=(0, 0))  # written to meanwhile: the next pass copies it again
+    finally:
+        os.close(made)
+
+
+def _copy_data(held: int, made: int, size: int, progress: Progress) -> None:
+    """Copy the content between two open files, and leave holes as holes."""
+    position = 0
+    while position < size:
+        try:
+            start = os.lseek(held, position, os.SEEK_DATA)
+        except OSError:
+            break  # the rest is a hole
+        position = os.lseek(held, start, os.SEEK_HOLE)
+        while start < position:
+            data = os.pread(held, min(_CHUNK, position - start), start)
+            if not data:
+                break
+            os.pwrite(made, data, start)
+            start += len(data)
+            progress(len(data))
+    os.ftruncate(made, size)
+
+
+def _copy_attributes(
+    held: int, made: int, facts: os.stat_result, translation: OwnerTranslation
+) -> None:
+    """Copy owner, mode, extended attributes and times between two open files.
+
+    The owner comes first: changing it clears file capabilities and the set-user-id bit.
+    """
+    os.fchown(made, *translation.owner(facts.st_uid, facts.st_gid))
+    os.fchmod(made, stat.S_IMODE(facts.st_mode))
+    wanted = set(os.listxattr(held)) - _BOUND
+    for name in set(os.listxattr(made)) - wanted - _BOUND:
+        os.removexattr(made, name)
+    for name in wanted:
+        os.setxattr(made, name, translation.xattr(name, os.getxattr(held, name)))
+    os.utime(made, ns=(facts.st_atime_ns, facts.st_mtime_ns))

@@ -1,0 +1,255 @@
+"""A volume's tree as a stream, also while a program goes on writing to it.
+
+    first time     everything; the signature of each file (inode, change time, size) is kept
+    next time      files whose signature is the same are only named, others sent anew
+
+It is a tar archive with two liberties: a hard link without a target says "as you have it", and the
+tree's own directory is the last member, so that a stream that broke off isn't taken for a tree.
+
+What may have changed unseen counts as changed: a file that was changed within the last second
+before it was read (its times may not move again), and pages that a program has mapped are written
+out first, since the kernel notes only the first write to each. All is opened by descriptors that
+never leave the tree. Sockets don't travel.
+"""
+
+import errno
+import os
+import stat
+import time
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from sampan.errors import DataLoss
+from sampan.lib.tar.file_entries import find_kind, make_entry
+from sampan.lib.tar.reader import Readable, TarEntry, TarKind, TarReader
+from sampan.lib.tar.sparse_maps import MAX_RUNS
+from sampan.lib.tar.writer import TarWriter, Writable
+from sampan.linux.beneath import open_beneath
+from sampan.linux.sync import write_back
+from sampan.store.trees.directories import Directories
+from sampan.store.trees.extractor import Extractor, clean_parts
+
+ROOT = "."
+SETTLED_NS = 1_500_000_000  # times of files move in steps of some milliseconds, seconds at worst
+_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+_FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+_BLOCK = 512
+_GONE = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENXIO})  # or something else now
+
+Signatures = dict[str, int]
+
+
+class TreeSender:
+    """One pass over the tree below `root`; `known` has the signatures of the earlier pass."""
+
+    def __init__(self, root: Path, known: Mapping[str, int]) -> None:
+        self._root = root
+        self._known = known
+        self._links: dict[tuple[int, int], str] = {}
+        self.signatures: Signatures = {}
+        self.sent_bytes = 0
+
+    def write(self, out: Writable) -> None:
+        writer = TarWriter(out)
+        for folder, name in self._walk():
+            self._send(writer, folder, name)
+        held = os.open(self._root, _DIRECTORY)
+        try:
+            writer.add(_make_entry(ROOT, os.fstat(held), TarKind.DIRECTORY, _xattrs(held)))
+        finally:
+            os.close(held)
+        writer.finish()
+
+    def _walk(self) -> Iterator[tuple[int, str]]:
+        """Yield each entry's directory descriptor and path from the root, parents first."""
+        pending = [""]
+        while pending:
+            folder = pending.pop()
+            try:
+                held = open_beneath(self._root, folder or ROOT, _DIRECTORY, refuse_exits=True)
+            except (FileNotFoundError, NotADirectoryError):  # it went meanwhile
+                continue
+            try:
+                with os.scandir(held) as found:
+                    entries = [(one.name, one.is_dir(follow_symlinks=False)) for one in found]
+                for name, is_folder in entries:
+                    inner = f"{folder}/{name}" if folder else name
+                    if is_folder:
+                        pending.append(inner)
+                    yield held, inner
+            finally:
+                os.close(held)
+
+    def _send(self, writer: TarWriter, folder: int, path: str) -> None:
+        name = path.rpartition("/")[2]
+        try:
+            found = os.stat(name, dir_fd=folder, follow_symlinks=False)
+            kind = find_kind(found)
+            if kind is TarKind.REGULAR:
+                if not self._send_if_link(writer, path, found) and not self._send_if_known(
+                    writer, path, found
+                ):
+                    self._send_file(writer, folder, path)
+            elif kind is TarKind.DIRECTORY:
+                held = os.open(name, _DIRECTORY | os.O_NOFOLLOW, dir_fd=folder)
+                try:
+                    writer.add(_make_entry(path, os.fstat(held), kind, _xattrs(held)))
+                finally:
+                    os.close(held)
+            elif kind is not None and not self._send_if_link(writer, path, found):
+                link = os.readlink(name, dir_fd=folder) if kind is TarKind.SYMLINK else ""
+                writer.add(make_entry(path, found, kind, link=link))
+        except OSError as error:
+            if error.errno not in _GONE:
+                raise
+
+    def _send_file(self, writer: TarWriter, folder: int, path: str) -> None:
+        held = os.open(path.rpartition("/")[2], _FILE, dir_fd=folder)
+        try:
+            found = os.fstat(held)
+            if not stat.S_ISREG(found.st_mode):
+                return
+            write_back(held)
+            found = os.fstat(held)
+            self._note(path, found)
+            runs = _find_data_runs(held, found)
+            entry = _make_entry(path, found, TarKind.REGULAR, _xattrs(held), runs)
+            writer.add(entry, _Data(held, runs or ((0, found.st_size),)))
+            self.sent_bytes += sum(length for _, length in runs) if runs else found.st_size
+        finally:
+            os.close(held)
+
+    def _send_if_known(self, writer: TarWriter, path: str, found: os.stat_result) -> bool:
+        """Write only the name of a file that the receiver has unchanged; return whether it did."""
+        signature = self._known.get(path)
+        if signature != _signature(found):
+            return False
+        self.signatures[path] = signature
+        writer.add(TarEntry(name=path, kind=TarKind.HARD_LINK))
+        return True
+
+    def _send_if_link(self, writer: TarWriter, path: str, found: os.stat_result) -> bool:
+        """Write a further name of a sent file as a hard link; return whether it did."""
+        if found.st_nlink < 2:
+            return False
+        first = self._links.setdefault((found.st_dev, found.st_ino), path)
+        if first == path:
+            return False
+        self._note(path, found)
+        writer.add(TarEntry(name=path, kind=TarKind.HARD_LINK, link=first))
+        return True
+
+    def _note(self, path: str, found: os.stat_result) -> None:
+        """Keep a file's signature, unless it changed so recently that it may change unseen."""
+        if time.time_ns() - found.st_ctime_ns > SETTLED_NS:
+            self.signatures[path] = _signature(found)
+
+
+class _Data:
+    """The content of a file's runs, one after the other."""
+
+    def __init__(self, descriptor: int, runs: tuple[tuple[int, int], ...]) -> None:
+        self._descriptor = descriptor
+        self._find_data_runs = list(reversed(runs))
+
+    def read(self, size: int, /) -> bytes:
+        """Return the next bytes, or zeros where the file was cut off meanwhile."""
+        while self._find_data_runs:
+            offset, length = self._find_data_runs.pop()
+            if not length:
+                continue
+            wanted = min(size, length)
+            piece = os.pread(self._descriptor, wanted, offset) or bytes(wanted)
+            self._find_data_runs.append((offset + len(piece), length - len(piece)))
+            return piece
+        return b""
+
+
+def _signature(found: os.stat_result) -> int:
+    return hash((found.st_ino, found.st_ctime_ns, found.st_size))
+
+
+def _make_entry(
+    path: str,
+    found: os.stat_result,
+    kind: TarKind,
+    xattrs: dict[str, bytes],
+    runs: tuple[tuple[int, int], ...] | None = None,
+) -> TarEntry:
+    return replace(make_entry(path, found, kind, xattrs=xattrs), sparse=runs)
+
+
+def _xattrs(descriptor: int) -> dict[str, bytes]:
+    return {name: os.getxattr(descriptor, name) for name in os.listxattr(descriptor)}
+
+
+def _find_data_runs(descriptor: int, found: os.stat_result) -> tuple[tuple[int, int], ...] | None:
+    """Return offset and length of each part of a sparse file that has data; None if not sparse."""
+    if found.st_blocks * _BLOCK >= found.st_size:
+        return None
+    runs, offset = [], 0
+    while offset < found.st_size:
+        try:
+            begin = os.lseek(descriptor, offset, os.SEEK_DATA)
+        except OSError:  # ENXIO: only a hole is left
+            break
+        offset = min(os.lseek(descriptor, begin, os.SEEK_HOLE), found.st_size)
+        if begin >= offset:
+            break
+        runs.append((begin, offset - begin))
+    if not runs or sum(runs[-1]) < found.st_size:
+        runs.append((found.st_size, 0))  # so GNU tar knows where the file ends
+    return tuple(runs) if len(runs) <= MAX_RUNS else None
+
+
+class BrokenOff(DataLoss):
+    def __init__(self) -> None:
+        super().__init__("the volume's content didn't come to its end")
+
+
+def read_tree(source: Readable, target: Path, before: Path | None) -> None:
+    """Fill the empty directory `target`, hard-linking unchanged files from `before`.
+
+    Raises BrokenOff, CorruptTar, InvalidArgument, OSError.
+    """
+    own: TarEntry | None = None
+    earlier = None if before is None else Directories(before, layer=False, keep=True)
+    try:
+        with Extractor(target, layer=False, keep_overlay_marks=True) as extractor:
+            reader = TarReader(source)
+            for entry in reader:
+                if entry.name.rstrip("/") == ROOT:
+                    own = entry
+                elif entry.kind is TarKind.HARD_LINK and not entry.link:
+                    _share(extractor, entry.name, earlier)
+                else:
+                    extractor.add(entry, reader)
+            extractor.finish()
+    finally:
+        if earlier is not None:
+            earlier.close()
+    if own is None:
+        raise BrokenOff
+    _set_root_attributes(target, own)
+
+
+def _share(extractor: Extractor, name: str, earlier: Directories | None) -> None:
+    if earlier is None:
+        raise BrokenOff
+    earlier.trim()
+    extractor.share(name, earlier.open(clean_parts(name)[:-1], create=False))
+
+
+def _set_root_attributes(target: Path, own: TarEntry) -> None:
+    """Give the tree's root the owner, mode, attributes and times of its entry."""
+    held = os.open(target, _DIRECTORY)
+    try:
+        os.fchown(held, own.uid, own.gid)
+        os.fchmod(held, stat.S_IMODE(own.mode))
+        for key, value in own.xattrs.items():
+            os.setxattr(held, key, value)
+        os.utime(held, ns=(own.mtime_ns, own.mtime_ns))
+    finally:
+        os.close(held)

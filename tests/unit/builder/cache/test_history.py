@@ -1,0 +1,60 @@
+"""Steps that are found by the history of an image, whoever built it."""
+
+import pytest
+
+from sampan.builder.cache.history import find_next
+from sampan.builder.exporters import StepRecord
+from sampan.oci.digest import sha256_of
+from sampan.oci.image_config import History, ImageRunConfig, ImageSpec, RootFS
+from sampan.oci.platform import host_platform
+
+SHELL = "/bin/sh -c"
+TIME = "2026-01-02T03:04:05.123Z"
+BUILDKIT = [  # what it writes, and what the classic builder writes for the same
+    ("ENV A=b", f"{SHELL} #(nop)  ENV A=b"),
+    ("EXPOSE map[53/udp:{} 80/tcp:{}]", f"{SHELL} #(nop)  EXPOSE 80 53/udp"),
+    (f"RUN |1 N=1 {SHELL} make # buildkit", f"|1 N=1 {SHELL} make"),
+]
+
+
+def spec(entries, comment=""):
+    history = [
+        History(created=TIME, created_by=text, comment=comment, empty_layer="make" not in text)
+        for text in entries
+    ]
+    made = [sha256_of(text.created_by.encode()) for text in history if not text.empty_layer]
+    return ImageSpec(history=tuple(history), rootfs=RootFS(diff_ids=tuple(made)))
+
+
+def record(text):
+    return StepRecord(command=(text,), config=ImageRunConfig(), author="", platform=host_platform())
+
+
+@pytest.mark.parametrize("count", range(len(BUILDKIT)))
+def test_buildkits_words_mean_the_same(count):
+    image = spec([said for said, _ in BUILDKIT], "buildkit.dockerfile.v0")
+    below = spec([classic for _, classic in BUILDKIT[:count]])
+    assert find_next(image, below, record(BUILDKIT[count][1])) == image.history[count]
+
+
+@pytest.mark.parametrize(
+    ("said", "step"),
+    [
+        ("COPY f / # buildkit", f"{SHELL} #(nop) COPY file:{'a' * 64} in / "),
+        ("EXPOSE map[80/tcp:{}]", f"{SHELL} #(nop)  EXPOSE 81"),
+        ("ENV A=b", "ENV A=b"),  # a program of that name
+        (f"RUN {SHELL} make # buildkit", f"{SHELL} make all"),
+    ],
+)
+def test_other_steps_are_no_hit(said, step):
+    image = spec([said], "buildkit.dockerfile.v0")
+    assert find_next(image, ImageSpec(), record(step)) is None
+
+
+def test_a_copy_counts_by_its_files_and_destination_and_not_by_the_names_of_its_sources():
+    hashed, copy = f"dir:{'a' * 64}", f"{SHELL} #(nop) COPY --chown=1"
+    for said in (f"{copy} {hashed} in /x/ ", f"{copy} other /x/ # {hashed}"):
+        image = spec([said])
+        assert find_next(image, ImageSpec(), record(f"{copy} --from=a /b /x/ # {hashed}"))
+        assert not find_next(image, ImageSpec(), record(f"{copy} b /y/ # {hashed}"))
+        assert not find_next(image, ImageSpec(), record(f"{copy} b /x/ # dir:{'b' * 64}"))

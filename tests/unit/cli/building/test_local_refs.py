@@ -1,0 +1,48 @@
+"""How a build is called in the history: by where its files were."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from sampan.cli.building.local_refs import forget, name_build, recall, remember
+
+
+@pytest.fixture
+def context(tmp_path):
+    return SimpleNamespace(environment={}, directory=str(tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("attributes", "source", "dockerfile", "name"),
+    [
+        ({}, "/src/shop", "/src/shop/Dockerfile", "shop"),
+        ({}, "/src/shop", "/src/shop/web/Dockerfile", "shop/web"),
+        ({}, "/src/shop", "/src/shop/Dockerfile.test", "shop/Dockerfile.test"),
+        ({}, "/src/shop", "/etc/docker/Dockerfile", "docker"),
+        ({"target": "api"}, "/src/shop", "", "shop (api)"),
+        ({"target": "api"}, "", "", "api"),
+        ({"context": "https://a/b.git"}, "https://a/b.git", "", "https://a/b.git"),
+        ({"filename": "Other"}, "", "", "Other"),
+        ({"build-arg:BUILDKIT_BUILD_NAME": "mine"}, "/src/shop", "", "mine"),
+        ({"vcs:source": "https://a/b"}, "", "", "https://a/b"),
+    ],
+)
+def test_a_build_is_named_after_its_place(attributes, source, dockerfile, name):
+    assert name_build(attributes, source, dockerfile) == name
+
+
+def test_places_are_kept_in_buildxs_own_files(context, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    remember(context, "abc", "shop", "")
+    assert (tmp_path / "buildx/refs/default/default/abc").exists()
+    shop = f"{tmp_path}/shop"
+    assert recall(context, "abc") == (shop, f"{shop}/Dockerfile")
+    forget(context, "abc")
+    assert recall(context, "abc") == ("", "")
+
+
+def test_a_configuration_that_cant_be_written_stops_no_build(tmp_path):
+    (tmp_path / "file").touch()
+    context = SimpleNamespace(environment={"BUILDX_CONFIG": f"{tmp_path}/file"}, directory="")
+    remember(context, "abc", ".", "")
+    assert recall(context, "abc") == ("", "")

@@ -1,0 +1,122 @@
+"""Which containers are a swarm's: they are removed when it no longer knows their task. And when a
+task may begin."""
+
+import asyncio
+import os
+import subprocess
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+from sampan.daemon.tasks import controller as task_controller
+from sampan.daemon.tasks.controller import ContainerController, PlaceMissing, get_task_id
+from sampan.daemon.tasks.file_renewal import list_stale
+from sampan.daemon.tasks.payloads import Payload, PayloadFiles
+from sampan.lib.dataclass import replace
+from sampan.swarm.agent.dependencies import Dependencies
+from sampan.swarm.model import Task, TaskAttachment
+from sampan.wire.services import TaskSpec
+from unit.engine.containers.samples import container
+
+PROGRAM = """
+import os, sys
+os.chroot(sys.argv[1])
+print("there", flush=True)
+sys.stdin.read()
+"""
+LABELS = {"com.docker.swarm.task.name": "db", "com.docker.swarm.task.id": "t1"}
+
+
+def test_an_image_can_not_pass_for_a_task():
+    made = container("db", Labels=LABELS)
+    assert get_task_id(replace(made, asked_labels=tuple(LABELS))) == "t1"
+    assert get_task_id(replace(made, asked_labels=())) == ""
+    assert get_task_id(replace(made, name="other", asked_labels=tuple(LABELS))) == ""
+
+
+class Network:
+    """Knows the network, and says which addresses are in it."""
+
+    def __init__(self):
+        self.addresses = set()
+
+    async def get(self, network_id):
+        return network_id
+
+    async def has_place(self, network_id, address):
+        return (network_id, address) in self.addresses
+
+
+def test_a_task_waits_for_its_address_instead_of_failing():
+    """A stack that is deployed at once after its removal: its networks are told a moment late."""
+    network = Network()
+    place = TaskAttachment(network_id="n1", addresses=("10.0.1.5/24", "fd00::5/64"))
+    controller = ContainerController(
+        SimpleNamespace(network=network),
+        Task(id="t1", spec=TaskSpec(), networks=(place,)),
+        None,
+        Dependencies(),
+    )
+    with pytest.raises(PlaceMissing):
+        asyncio.run(controller._check_networks())
+    network.addresses.add(("n1", "10.0.1.5"))
+    asyncio.run(controller._check_networks())
+
+
+class Killed(BaseException):
+    """The daemon is, at that line."""
+
+
+def test_a_signal_is_sent_though_the_daemon_was_killed_before(tmp_path, monkeypatch):
+    files, sent, changed = PayloadFiles(tmp_path), [], [0]
+    monkeypatch.setattr(files, "_ensure_mounted", lambda: None)
+
+    async def run(work, *arguments):
+        return work(*arguments)
+
+    async def kill(_, name):
+        if not sent:
+            sent.append("")
+            raise Killed
+        sent.append(name)
+
+    def replace_files(_pid, _files):
+        changed.clear()
+
+    monkeypatch.setattr(task_controller, "list_stale", lambda _pid, _found: list(changed))
+    monkeypatch.setattr(task_controller, "replace_files", replace_files)
+    payload = Payload("/run/secrets/a", b"new", os.getuid(), os.getgid(), 0o400, signal="HUP")
+    engine = SimpleNamespace(
+        files=files,
+        workers=SimpleNamespace(run=run),
+        lifecycle=SimpleNamespace(stopper=SimpleNamespace(kill=kill)),
+    )
+    running = SimpleNamespace(id="c1", state=SimpleNamespace(running=True, pid=1))
+
+    def renew():
+        controller = ContainerController(engine, Task(id="t1", spec=TaskSpec()), None, None)
+        monkeypatch.setattr(ContainerController, "_find", lambda _: running)
+        monkeypatch.setattr(ContainerController, "_render_files", lambda _: [payload])
+        asyncio.run(controller.renew())
+
+    with pytest.raises(Killed):
+        renew()
+    renew()
+    renew()
+    assert sent == ["", "HUP"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="another process's mounts need root")
+def test_files_are_seen_though_the_program_has_another_root(tmp_path):
+    """Otherwise each start of the daemon renews them and sends their signals."""
+    there = tmp_path / "secret"
+    there.write_text("same")
+    (tmp_path / "empty").mkdir()
+    found = Payload(str(there), b"same", 0, 0, 0o444)
+    command = [sys.executable, "-c", PROGRAM, str(tmp_path / "empty")]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
+        program.stdout.readline()
+        assert list_stale(program.pid, [found]) == []
+        assert list_stale(program.pid, [replace(found, content=b"other")]) == [0]
+        program.stdin.close()

@@ -1,0 +1,62 @@
+"""Images that managers hand on: to whom, and what happens when one hasn't got it."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+
+from sampan.daemon.tasks.images import SharedImages
+from sampan.errors import NotFound
+from sampan.swarm.image_sources import ImageAsked
+from sampan.swarm.peer.client import KnownManagers, ManagerCaller
+from sampan.swarm.store.interface import ObjectMissing
+from sampan.swarm.store.memory import MemoryStore
+from unit.swarm.agent.fake_node import begin, task
+
+
+class Client:
+    """Managers by address: what each answers."""
+
+    def __init__(self, archives):
+        self.archives = archives
+
+    @asynccontextmanager
+    async def download(self, address, path, body, *, silence_s):
+        if self.archives[address] is None:
+            raise NotFound("No such image: built:1")
+        yield self.archives[address]
+
+
+class Loader:
+    def __init__(self):
+        self.loaded = []
+
+    async def load(self, chunks, *, quiet):
+        self.loaded.append(chunks)
+        yield {"error": "unexpected EOF"} if chunks == b"half" else {"stream": "Loaded"}
+
+
+def test_the_first_manager_that_has_it_whole_is_enough():
+    loader = Loader()
+    archives = {"a": None, "b": b"half", "c": b"whole"}
+    managers = KnownManagers(archives)
+    managers.list_in_order = lambda: list(archives)
+    handed = SharedImages(*[None] * 4, loader, None, ManagerCaller(Client(archives), managers))
+    asyncio.run(handed.fetch_archive(task("t1")))
+    assert loader.loaded == [b"half", b"whole"]
+
+
+def test_a_node_gets_the_images_of_its_own_tasks_only():
+    async def scenario():
+        store = MemoryStore()
+        await begin(store, task("t1"))
+        route = SharedImages(*[None] * 6).route_archives(store)
+
+        async def body(kind):
+            return ImageAsked(task="t1")
+
+        with pytest.raises(ObjectMissing):
+            await route.handler(SimpleNamespace(body=body, node_id="node2"))
+
+    asyncio.run(scenario())

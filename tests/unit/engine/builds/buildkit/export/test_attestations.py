@@ -1,0 +1,63 @@
+"""What provenance says of a build."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from sampan.engine.builds.buildkit.export.attestations import (
+    BuildFacts,
+    make_provenance,
+    parse_attested,
+)
+from sampan.errors import InvalidArgument
+from sampan.oci.platform import parse_platform
+
+HEX = "a" * 64
+
+
+def provenance(**facts):
+    found = BuildFacts(filename="Dockerfile", text="", begun_ns=1, **facts)
+    return make_provenance(found, reference="r", digests={})[1]["buildDefinition"]
+
+
+def test_a_base_may_be_named_by_its_whole_id():
+    spec = SimpleNamespace(platform=parse_platform("linux/amd64"))
+    base = SimpleNamespace(id=f"sha256:{HEX}", spec=spec)
+    [found] = provenance(bases={HEX: base})["resolvedDependencies"]
+    assert found == {
+        "uri": f"pkg:docker/{HEX}?platform=linux%2Famd64",
+        "digest": {"sha256": HEX},
+    }
+
+
+def test_each_platform_has_bases_of_its_own():
+    amd, arm = parse_platform("linux/amd64"), parse_platform("linux/arm64")
+    own = {amd: {"base": "for amd64"}, arm: {"base": "for arm64"}}
+    facts = BuildFacts(filename="", text="", begun_ns=1, bases=own[arm], own_bases=own)
+    assert facts.of_platform(amd).bases == {"base": "for amd64"}
+    assert facts.of_platform(parse_platform("linux/386")).bases == {"base": "for arm64"}
+
+
+def test_a_password_in_the_address_of_the_context_is_not_told():
+    told = provenance(bases={}, attributes={"context": "https://ann:pw@host/x.git"})
+    assert "pw" not in json.dumps(told)
+
+
+def test_an_older_version_has_the_same_facts_in_its_own_form():
+    text = "mode=max,version=v0.2,filename=own.json,builder-id=https://b,reproducible=true"
+    attested = parse_attested({"provenance": text})
+    facts = BuildFacts(attested=attested, bases={}, filename="D", text="FROM x", begun_ns=1)
+    kind, told = make_provenance(facts, reference="r", digests={})
+    assert (kind, attested.filename) == ("https://slsa.dev/provenance/v0.2", "own.json")
+    assert (told["builder"], told["materials"]) == ({"id": "https://b"}, [])
+    assert told["invocation"]["configSource"] == {"entryPoint": "D"}
+    metadata = told["metadata"]
+    assert (metadata["buildInvocationID"], metadata["reproducible"]) == ("r", True)
+    assert metadata["https://mobyproject.org/buildkit@v1#metadata"]["source"]
+
+
+@pytest.mark.parametrize("text", ["version=v2", "filename=../x", "mode=all", "reproducible=maybe"])
+def test_options_of_provenance_are_checked(text):
+    with pytest.raises(InvalidArgument, match="invalid"):
+        parse_attested({"provenance": text})

@@ -1,0 +1,103 @@
+"""Frontends in containers: programs that call the engine on their standard input and output."""
+
+import asyncio
+import socket
+from contextlib import suppress
+
+import pytest
+
+from sampan.engine.builds.buildkit.bridge import Bridge
+from sampan.engine.builds.buildkit.frontends import images
+from sampan.engine.builds.buildkit.frontends.images import (
+    FrontendConnection,
+    NoFrontend,
+    is_built_in,
+)
+from sampan.engine.builds.buildkit.gateway.methods import SERVICE, make_methods
+from sampan.engine.builds.buildkit.worker import WorkerFacts
+from sampan.rpc.calls import ask
+from sampan.rpc.connection import GrpcConnection
+from sampan.rpc.nested import Piped
+from sampan.wire.buildkit.common import Code, Status
+from sampan.wire.buildkit.control import SolveRequest
+from sampan.wire.buildkit.gateway import PongResponse, ReturnRequest
+from sampan.wire.buildkit.protobuf import decode, encode
+
+
+async def _run(frontend, *, code=0):
+    """`frontend` plays the program: it gets the streams of its standard input and output."""
+    bridge = Bridge(jobs=None, posted=None, worker=None, make_methods=None)
+    build = await bridge.begin(SolveRequest(Ref="frontend-1"))
+    methods = make_methods(bridge, WorkerFacts(lambda: ""), "frontend-1")
+    talking = FrontendConnection("my/frontend", methods, build.returned)
+
+    async def program():
+        ours, theirs = socket.socketpair()
+        near, far = [await asyncio.open_connection(sock=one) for one in (ours, theirs)]
+        engine = asyncio.ensure_future(talking.talk(*near))
+        try:
+            await frontend(*far, talking)
+        finally:
+            far[1].close()
+            await engine
+            near[1].close()
+            for _, writer in (near, far):
+                with suppress(OSError):
+                    await writer.wait_closed()
+        return code
+
+    await talking.run(program())
+    return build.returned
+
+
+async def _good(reader, writer, _talking):
+    pipes = Piped(reader, writer)
+    connection = GrpcConnection(pipes, calls_out=True, methods={})
+    moving = asyncio.ensure_future(pipes.run())
+    pong = decode(PongResponse, await ask(connection, f"{SERVICE}Ping", b""))
+    assert "diffop" in {one.ID for one in pong.LLBCaps}
+    request = ReturnRequest(error=Status(Code.UNKNOWN, "no such target"))
+    await ask(connection, f"{SERVICE}Return", encode(request))
+    connection.close()
+    await moving
+
+
+def test_a_frontend_calls_the_engine_and_returns():
+    assert asyncio.run(_run(_good)).exception().message == "no such target"
+
+
+def test_a_program_that_ends_without_a_result_is_none():
+    async def talkative(_reader, _writer, talking):
+        await talking.note(b"usage: tool\n", True)
+
+    with pytest.raises(NoFrontend, match="exit code 2 and without a result; usage: tool"):
+        asyncio.run(_run(talkative, code=2))
+
+
+def test_a_program_that_says_something_else_is_ended(monkeypatch):
+    monkeypatch.setattr(images, "_GRACE_S", 0)
+
+    async def greeting(_reader, writer, _talking):
+        writer.write(b"<html>" * 100)
+        await asyncio.Event().wait()
+
+    with pytest.raises(NoFrontend, match="doesn't speak the protocol"):
+        asyncio.run(_run(greeting))
+
+
+def test_a_silent_program_is_ended(monkeypatch):
+    monkeypatch.setattr(images, "_IDLE_S", 0)
+
+    async def silent(_reader, _writer, _talking):
+        await asyncio.Event().wait()
+
+    with pytest.raises(NoFrontend, match="asked for nothing"):
+        asyncio.run(_run(silent))
+
+
+def test_dockers_own_frontend_is_built_in():
+    assert is_built_in("docker/dockerfile")
+    assert is_built_in("docker.io/docker/dockerfile:1.7-labs")
+    assert is_built_in("mirror.example:5000/docker/dockerfile-upstream:master")
+    assert not is_built_in("some/dockerfile:1")
+    assert not is_built_in("no name")

@@ -1,0 +1,93 @@
+"""A client's policy about sources: what is asked, and what comes of the answers."""
+
+import asyncio
+
+import pytest
+
+from sampan.builder.git_url import GitUrl
+from sampan.engine.builds.buildkit.session.policy import PolicyWantsMore, SessionPolicy
+from sampan.engine.builds.source_policy import ImageFacts, SourceDenied
+from sampan.oci.reference import parse_reference
+from sampan.wire.buildkit.common import SourceOp
+from sampan.wire.buildkit.policy import (
+    CHECK,
+    DenyMessage,
+    GitWish,
+    HttpWish,
+    ImageWish,
+    MetaWish,
+    PolicyAction,
+    PolicyDecision,
+    PolicyReply,
+    PolicyRequest,
+)
+from sampan.wire.buildkit.protobuf import decode
+from unit.engine.builds.buildkit.fakes import Client
+
+ALLOW = PolicyReply(PolicyDecision(PolicyAction.ALLOW))
+APP = parse_reference("registry.test/app:1")
+
+
+async def learn_image():
+    return ImageFacts("sha256:abc", b"{}")
+
+
+async def learn_text():
+    return "0123"
+
+
+def check_image(client):
+    return asyncio.run(SessionPolicy(client.get).check_image(APP, None, learn_image))
+
+
+def test_what_is_allowed_is_taken_as_it_is():
+    client = Client(CHECK, ALLOW)
+    assert check_image(client) == APP
+    assert (
+        decode(PolicyRequest, client.asked[0]).Source.Source.identifier
+        == "docker-image://registry.test/app:1"
+    )
+    assert decode(PolicyRequest, client.asked[0]).Source.Image is None
+
+
+def test_a_policy_learns_what_it_asks_for():
+    client = Client(CHECK, PolicyReply(request=MetaWish(Image=ImageWish())), ALLOW)
+    check_image(client)
+    assert decode(PolicyRequest, client.asked[1]).Source.Image.Digest == "sha256:abc"
+
+
+def test_a_policy_may_pin_an_image():
+    pinned = f"registry.test/app:1@sha256:{'a' * 64}"
+    decision = PolicyDecision(PolicyAction.CONVERT, update=SourceOp(f"docker-image://{pinned}"))
+    assert str(check_image(Client(CHECK, PolicyReply(decision)))) == pinned
+
+
+def test_a_refusal_has_its_reasons():
+    reply = PolicyReply(PolicyDecision(PolicyAction.DENY, [DenyMessage("not ours")]))
+    with pytest.raises(SourceDenied, match=r"app:1\" not allowed by policy: action DENY: not ours"):
+        check_image(Client(CHECK, reply))
+    with pytest.raises(SourceDenied):
+        check_image(Client(CHECK, PolicyReply()))
+
+
+def test_repositories_and_files_are_named_as_buildkit_names_them():
+    client = Client(CHECK, PolicyReply(request=MetaWish(Git=GitWish())), ALLOW)
+    url = GitUrl("https://git.test/app.git", ref="main", subdir="web")
+    asyncio.run(SessionPolicy(client.get).check_repository(url, learn_text))
+    source = decode(PolicyRequest, client.asked[1]).Source
+    assert source.Source.identifier == "git://git.test/app.git#main:web"
+    assert source.Source.attrs == {"git.fullurl": "https://git.test/app.git"}
+    assert source.Git.Checksum == "0123"
+    client = Client(CHECK, PolicyReply(request=MetaWish(HTTP=HttpWish())), ALLOW)
+    asyncio.run(SessionPolicy(client.get).check_file("http://web.test/x", learn_text))
+    assert decode(PolicyRequest, client.asked[1]).Source.HTTP.Checksum == "0123"
+
+
+@pytest.mark.parametrize(
+    "wish",
+    [MetaWish(Image=ImageWish(AttestationChain=True)), MetaWish(Image=ImageWish())],
+    ids=["signatures", "without end"],
+)
+def test_what_cant_be_told_ends_the_build(wish):
+    with pytest.raises(PolicyWantsMore, match=r"registry\.test/app:1"):
+        check_image(Client(CHECK, PolicyReply(request=wish)))

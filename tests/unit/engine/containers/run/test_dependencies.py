@@ -1,0 +1,65 @@
+"""Whom a container needs running, and whom it waits for."""
+
+from sampan.engine.containers.record import ContainerLink, NetworkMembership, RunState
+from sampan.engine.containers.run.dependencies import (
+    find_network_owner,
+    list_missing_owners,
+    list_owners,
+    needs,
+)
+from sampan.lib.dataclass import replace
+from sampan.wire.containers import EndpointSettings, HostSettings
+from unit.engine.containers.samples import container
+
+
+def found_in(*containers):
+    known = {one.name: one for one in containers} | {one.id: one for one in containers}
+    return known.get
+
+
+def sharing(name, **host):
+    return container(name, host=HostSettings(**{"NetworkMode": "bridge", **host}))
+
+
+def test_owners_of_namespaces_and_targets_of_links_are_needed():
+    vpn, shm, db = container("vpn"), container("shm"), container("db")
+    app = sharing("app", NetworkMode="container:vpn", IpcMode=f"container:{shm.id}")
+    find = found_in(vpn, shm, db, app)
+    assert list(list_owners(app, find)) == [vpn, shm]
+    bridge = {"bridge": NetworkMembership("n", EndpointSettings())}
+    linked = replace(container("web"), links=(ContainerLink(db.id, "mysql"),), networks=bridge)
+    assert list(list_owners(linked, find)) == [db]
+    assert list(list_owners(sharing("x", PidMode="container:nobody"), find)) == []
+
+
+def test_who_runs_is_not_missing_and_each_is_missing_once():
+    vpn = container("vpn")
+    app = sharing("app", NetworkMode="container:vpn", PidMode="container:vpn")
+    assert list(list_missing_owners(app, found_in(vpn, app))) == [vpn]
+    running = replace(vpn, state=RunState(pid=7))
+    assert not list_missing_owners(app, found_in(running, app))
+
+
+def test_nobody_waits_in_a_ring():
+    one = sharing("one", NetworkMode="container:two")
+    two = sharing("two", PidMode="container:three")
+    three = sharing("three", IpcMode="container:one")
+    outside = sharing("outside", NetworkMode="container:one")
+    find = found_in(one, two, three, outside)
+    assert needs(one, three.id, find)
+    assert not needs(one, outside.id, find)
+    assert not any(list_missing_owners(member, find) for member in (one, two, three))
+    assert list(list_missing_owners(outside, find)) == [one]
+    own = sharing("own", NetworkMode="container:own")
+    assert not list_missing_owners(own, found_in(own))
+
+
+def test_a_network_may_be_shared_by_several_steps():
+    vpn = container("vpn")
+    web = sharing("web", NetworkMode="container:vpn")
+    app = sharing("app", NetworkMode=f"container:{web.id}")
+    find = found_in(vpn, web, app)
+    assert [find_network_owner(one, find) for one in (vpn, web, app)] == [vpn] * 3
+    assert find_network_owner(app, found_in(web, app)) is None
+    ring = sharing("one", NetworkMode="container:two"), sharing("two", NetworkMode="container:one")
+    assert find_network_owner(ring[0], found_in(*ring)) in ring

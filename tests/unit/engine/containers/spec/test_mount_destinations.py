@@ -1,0 +1,38 @@
+"""Where mounts end when links lead them there."""
+
+import pytest
+
+from sampan.engine.containers.spec.mount_destinations import MountDestinations
+
+
+@pytest.fixture
+def rootfs(tmp_path):
+    root = tmp_path / "root"
+    root.mkdir()
+    for name, target in {"x": "/proc", "y": "x/sys", "up": "../../../proc", "me": "/me"}.items():
+        (root / name).symlink_to(target)
+    return root
+
+
+def test_links_of_the_image_are_followed_inside_of_it(rootfs):
+    places = MountDestinations(rootfs)
+    assert places.add("/x", None) == "/proc"
+    assert places.add("/y", None) == "/proc/sys"
+    assert places.add("/up/self", None) == "/proc/self"
+    assert places.add("/new/../plain", None) == "/plain"
+    with pytest.raises(OSError, match="symbolic links"):
+        places.add("/me", None)
+
+
+def test_links_of_what_is_mounted_before_count_and_what_it_covers_does_not(rootfs, tmp_path):
+    volume = tmp_path / "volume"
+    volume.mkdir()
+    (volume / "out").symlink_to("/proc")
+    (rootfs / "data").mkdir()
+    (rootfs / "data/covered").symlink_to("/proc")
+    places = MountDestinations(rootfs)
+    places.add("/data", str(volume))
+    assert places.add("/data/out/irq", None) == "/proc/irq"
+    assert places.add("/data/covered", None) == "/data/covered"
+    places.add("/empty", None)
+    assert places.add("/empty/x", None) == "/empty/x"

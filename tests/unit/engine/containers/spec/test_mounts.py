@@ -1,0 +1,96 @@
+"""How mounts are written down for the OCI runtime."""
+
+import os
+import subprocess
+
+import pytest
+
+from sampan.engine.containers.create.mounts import NoBindSource
+from sampan.engine.containers.record import MountPoint
+from sampan.engine.containers.spec.mounts import (
+    _mount,
+    make_sources,
+    with_locked_options,
+    with_modes,
+)
+from sampan.errors import InvalidArgument
+from sampan.linux.mounts import list_locked_options
+from sampan.runtime.spec.spec_builder import SpecMount
+
+
+def bind(source, **more):
+    return MountPoint("bind", "/m", source=str(source), **more)
+
+
+def test_binds_are_recursive_and_read_only_all_the_way_down(tmp_path):
+    assert _mount(bind(tmp_path)).options == ("rbind", "rprivate", "rw")
+    assert _mount(bind(tmp_path, rw=False)).options == ("rbind", "rprivate", "rro")
+    found = _mount(bind(tmp_path, rw=False, read_only_below=False))
+    assert found.options == ("rbind", "rprivate", "ro")
+
+
+def test_non_recursive_binds_say_nothing_recursive(tmp_path):
+    assert _mount(bind(tmp_path, recursive=False)).options == ("bind", "private", "rw")
+    assert _mount(bind(tmp_path, recursive=False, rw=False)).options == ("bind", "private", "ro")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounts need root")
+def test_only_shared_mounts_can_be_shared(tmp_path):
+    source = tmp_path / "source"
+    source.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "t", source], check=True)
+    try:
+        subprocess.run(["mount", "--make-private", source], check=True)
+        with pytest.raises(InvalidArgument, match=f"is mounted on {source} but it is not a shared"):
+            _mount(bind(source, propagation="rshared"))
+        with pytest.raises(InvalidArgument, match="not a shared or slave mount"):
+            _mount(bind(source, propagation="slave"))
+        subprocess.run(["mount", "--make-shared", source], check=True)
+        assert "rshared" in _mount(bind(source, propagation="rshared")).options
+        assert "slave" in _mount(bind(source, propagation="slave")).options
+    finally:
+        subprocess.run(["umount", source], check=True)
+
+
+def test_missing_sources_are_made_only_where_that_was_asked(tmp_path):
+    make_sources([bind(tmp_path / "a" / "b", create_source=True)])
+    assert (tmp_path / "a" / "b").is_dir()
+    with pytest.raises(NoBindSource) as caught:
+        make_sources([bind(tmp_path / "c")])
+    assert "bind source path does not exist" in caught.value.message
+    assert caught.value.hint
+
+
+def test_a_tmpfs_has_the_mode_of_what_it_covers(tmp_path):
+    (tmp_path / "root").mkdir(mode=0o700)
+    (tmp_path / "home").symlink_to("/root")
+    for _ in range(2):  # the next start is like the first
+
+        def mode(place, *options, others=()):
+            mounts = [SpecMount("tmpfs", "tmpfs", place, options), *others]
+            return with_modes(mounts, tmp_path)[0].options
+
+        assert mode("/root", "nosuid") == ("nosuid", "mode=700")
+        assert mode("/home") == ("mode=700",)
+        assert mode("/root", "mode=711") == ("mode=711",)
+        assert mode("/new/place") == ("mode=1777",)
+        assert mode("/root/sub", others=[SpecMount("bind", "/x", "/root")]) == ()
+
+
+def test_binds_for_a_user_namespace_keep_what_their_source_forbids(tmp_path):
+    flags = "nosuid,nodev,noexec"
+    subprocess.run(["mount", "-t", "tmpfs", "-o", flags, "t", tmp_path], check=True)
+    try:
+        bind, own = (
+            SpecMount("bind", str(tmp_path), "/x", ("rbind",)),
+            SpecMount("tmpfs", "t", "/t"),
+        )
+        found = with_locked_options((bind, own))
+    finally:
+        subprocess.run(["umount", tmp_path], check=True)
+    assert {"rbind", "nosuid", "nodev", "noexec"} <= set(found[0].options)
+    assert found[1] == own
+
+
+def test_a_source_that_is_not_there_forbids_nothing(tmp_path):
+    assert list_locked_options(str(tmp_path / "none")) == ()

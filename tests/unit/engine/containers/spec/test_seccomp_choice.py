@@ -1,0 +1,62 @@
+import json
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from sampan.engine.containers.spec.seccomp_choice import SeccompChoice
+from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.seccomp import KEPT_PROFILES, SeccompPrograms
+from sampan.wire.containers import HostSettings
+
+OWN = json.dumps(
+    {
+        "defaultAction": "SCMP_ACT_ALLOW",
+        "syscalls": [{"names": ["mkdir"], "action": "SCMP_ACT_ERRNO"}],
+    }
+)
+
+
+@pytest.mark.parametrize(
+    ("option", "privileged", "default_action"),
+    [
+        (None, False, "SCMP_ACT_ERRNO"),
+        (None, True, None),
+        ("builtin", True, "SCMP_ACT_ERRNO"),
+        ("unconfined", False, None),
+        ("unconfined", True, None),
+        (OWN, False, "SCMP_ACT_ALLOW"),
+        (OWN, True, "SCMP_ACT_ALLOW"),
+    ],
+    ids=str,
+)
+def test_a_profile_that_was_asked_for_counts(option, privileged, default_action):
+    choice = SeccompChoice(facts=HostLimits(), programs=SeccompPrograms())
+    options = None if option is None else [f"seccomp={option}"]
+    profile, _ = choice.of(HostSettings(SecurityOpt=options, Privileged=privileged), [])
+    assert (profile and profile["defaultAction"]) == default_action
+
+
+def test_those_that_ask_at_once_have_it_compiled_once(monkeypatch):
+    compiled = []
+
+    def compile_slowly(self, profile):
+        time.sleep(0.05)
+        compiled.append(profile)
+        return {}
+
+    monkeypatch.setattr(SeccompPrograms, "annotations", compile_slowly)
+    choice = SeccompChoice(facts=HostLimits(), programs=SeccompPrograms())
+    with ThreadPoolExecutor(8) as pool:
+        found = list(pool.map(lambda _: choice.of(HostSettings(), []), range(8)))
+    assert len(compiled) == 1
+    assert all(profile == compiled[0] for profile, _ in found)
+
+
+def test_only_the_latest_profiles_of_clients_are_kept():
+    choice = SeccompChoice(facts=HostLimits(), programs=SeccompPrograms())
+    for number in range(KEPT_PROFILES * 2):
+        profile = {"defaultAction": "SCMP_ACT_ALLOW", "defaultErrnoRet": number}
+        found, _ = choice.of(HostSettings(SecurityOpt=[f"seccomp={json.dumps(profile)}"]), [])
+        assert found["defaultErrnoRet"] == number
+    assert choice._compute_once.cache_info().currsize == KEPT_PROFILES

@@ -1,0 +1,31 @@
+from types import SimpleNamespace
+
+import pytest
+
+from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, NoUserNamespace, Remapping
+from sampan.wire.containers import HostSettings
+
+USERNS = SimpleNamespace(ids="ids")
+FORBIDDEN = [{"Privileged": True}, {"NetworkMode": "host"}, {"PidMode": "host"}]
+
+
+def test_containers_have_it_unless_they_ask_for_the_hosts():
+    remapping = Remapping(USERNS)
+    assert remapping.of(HostSettings()) is USERNS
+    assert remapping.of(HostSettings(UsernsMode="host")) is None
+    assert NO_REMAPPING.of(HostSettings()) is None
+
+
+@pytest.mark.parametrize("settings", FORBIDDEN)
+def test_what_needs_the_hosts_is_refused_and_runs_if_it_was_there_before(settings):
+    remapping = Remapping(USERNS)
+    with pytest.raises(NoUserNamespace):
+        remapping.check(HostSettings(**settings))
+    assert remapping.of(HostSettings(**settings)) is None
+    remapping.check(HostSettings(**settings, UsernsMode="host"))
+    NO_REMAPPING.check(HostSettings(**settings))
+
+
+def test_writable_cgroups_are_refused():
+    with pytest.raises(NoUserNamespace, match="WritableCgroups"):
+        Remapping(USERNS).check(HostSettings(SecurityOpt=["writable-cgroups=true"]))

@@ -1,0 +1,156 @@
+"""Who names what others left in the engine gets nothing of it, where that counts."""
+
+import asyncio
+import gzip
+import io
+import tarfile
+
+import msgspec
+import pytest
+from aiohttp import web
+
+from sampan.engine.images.remote.pull import Puller
+from sampan.errors import SampanError
+from sampan.oci import image_config, mediatypes
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import sha256_of
+from sampan.oci.image_config import ImageSpec, RootFS
+from sampan.oci.manifest import Manifest
+from sampan.oci.reference import parse_reference
+from sampan.registry.client import Registries
+from sampan.registry.keychain import ANONYMOUS
+from sampan.registry.resolver import ManifestResolver
+from sampan.registry.settings import RegistrySettings
+from sampan.store.leases import Leases
+from sampan.store.unpack import Unpacker
+from unit.registry.registry_double import RegistryDouble
+
+
+def make_layer(text):
+    """Plain and compressed."""
+    out = io.BytesIO()
+    with tarfile.open(fileobj=out, mode="w") as archive:
+        entry = tarfile.TarInfo("file")
+        entry.size = len(text)
+        archive.addfile(entry, io.BytesIO(text))
+    return out.getvalue(), gzip.compress(out.getvalue(), mtime=0)
+
+
+def describe(data, media_type):
+    return Descriptor(mediaType=media_type, digest=sha256_of(data), size=len(data))
+
+
+def make_manifest(config, *blobs):
+    return msgspec.json.encode(
+        Manifest(
+            mediaType=mediatypes.DOCKER_MANIFEST,
+            config=describe(config, mediatypes.DOCKER_CONFIG),
+            layers=tuple(describe(blob, mediatypes.DOCKER_LAYER_GZIP) for blob in blobs),
+        )
+    )
+
+
+def make_config(plain, comment=""):
+    rootfs = RootFS(diff_ids=(sha256_of(plain),))
+    return image_config.encode(ImageSpec(os="linux", comment=comment, rootfs=rootfs))
+
+
+SECRET, SECRET_BLOB = make_layer(b"secret")
+OTHER, OTHER_BLOB = make_layer(b"other")
+CONFIG = make_config(SECRET)
+
+
+class Registry:
+    """Manifests by tag, and blobs; `asked` are the blobs that were wanted."""
+
+    def __init__(self):
+        self.tags, self.blobs, self.asked = {}, {}, []
+
+    def put(self, tag, manifest, *blobs):
+        self.tags[tag] = manifest
+        self.blobs |= {sha256_of(blob): blob for blob in blobs}
+
+    async def answer(self, request):
+        kind, name = request.path.split("/")[-2:]
+        if request.path == "/v2/":
+            return web.Response()
+        if kind == "manifests" and name in self.tags:
+            return web.Response(body=self.tags[name], content_type=mediatypes.DOCKER_MANIFEST)
+        self.asked.append(name)
+        found = self.blobs.get(name)
+        return web.Response(status=404) if found is None else web.Response(body=found)
+
+
+def run(engine, registry, use):
+    """`use(pull)`; `pull(name, proven=...)` gives the image's id."""
+
+    async def main():
+        async with RegistryDouble(registry.answer) as server:
+            registries = Registries(RegistrySettings())
+            puller = Puller(
+                images=engine.images,
+                content=engine.content,
+                snapshots=engine.snapshots,
+                unpacker=Unpacker(engine.content, engine.snapshots),
+                leases=Leases(),
+                resolver=ManifestResolver(registries),
+                events=engine.events,
+                workers=engine.workers,
+            )
+
+            async def pull(name, *, proven):
+                whole = f"{server.host}/{name}"
+                items = puller.pull(whole, credentials=ANONYMOUS, proven=proven)
+                [item async for item in items]
+                return engine.images.find(parse_reference(whole)).id
+
+            try:
+                await use(pull)
+            finally:
+                await registries.close()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("manifest", "blobs"),
+    [
+        (make_manifest(CONFIG), []),
+        (make_manifest(CONFIG, SECRET_BLOB), [CONFIG]),
+        (make_manifest(make_config(SECRET, "mine"), SECRET_BLOB), [make_config(SECRET, "mine")]),
+        (
+            make_manifest(make_config(SECRET, "mine"), OTHER_BLOB),
+            [make_config(SECRET, "mine"), OTHER_BLOB],
+        ),
+    ],
+    ids=["the id", "a layer's digest", "a layer in another image", "a diff id"],
+)
+def test_what_others_left_is_not_had_by_naming_it(engine, manifest, blobs):
+    registry = Registry()
+    registry.put("private", make_manifest(CONFIG, SECRET_BLOB), CONFIG, SECRET_BLOB)
+
+    async def use(pull):
+        await pull("alice/app:private", proven=True)
+        registry.blobs.clear()
+        registry.put("mine", manifest, *blobs)
+        with pytest.raises(SampanError):
+            await pull("bob/app:mine", proven=True)
+        assert await pull("bob/app:mine", proven=False), "this is why it must be proven"
+
+    run(engine, registry, use)
+
+
+def test_an_image_is_proven_once(engine):
+    registry = Registry()
+    registry.put("a", make_manifest(CONFIG, SECRET_BLOB), CONFIG, SECRET_BLOB)
+
+    async def use(pull):
+        first = await pull("alice/app:a", proven=True)
+        assert registry.asked.count(sha256_of(SECRET_BLOB)) == 1, "nothing is fetched twice"
+        registry.asked.clear()
+        assert await pull("alice/app:a", proven=True) == first == sha256_of(CONFIG)
+        assert not registry.asked
+        assert await pull("bob/copy:a", proven=True) == first
+        assert sha256_of(SECRET_BLOB) in registry.asked, "another name is another matter"
+
+    run(engine, registry, use)

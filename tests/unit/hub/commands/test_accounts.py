@@ -1,0 +1,86 @@
+"""`sampan hub user|org|gc` as a user types them."""
+
+import io
+import json
+import socket
+
+import pytest
+
+from sampan.cli.main import main
+from sampan.hub.commands.completion import list_flags
+from sampan.hub.config import make_hub_parser
+
+
+@pytest.fixture
+def hub(tmp_path, monkeypatch, capsys):
+    """`hub("user", "list")`: status, output, errors; the root holds one account."""
+
+    def run(*words, root=tmp_path):
+        monkeypatch.setattr("sys.stdin", io.StringIO("correct horse 5\n"))
+        status = main(["hub", *words, "--root", str(root)], {})
+        return status, *capsys.readouterr()
+
+    begun = run(
+        "user", "add", "--admin", "--email", "c@ship.example", "--password-stdin", "captain"
+    )
+    assert begun == (0, "captain\n", f"there was no hub in {tmp_path}: this begins one\n")
+    return run
+
+
+def test_accounts_are_listed_like_everything_else(hub):
+    assert hub("user", "add", "--password-stdin", "mate") == (0, "mate\n", "")
+    status, text, _ = hub("user", "list")
+    assert status == 0
+    assert text.splitlines() == [
+        "NAME      EMAIL            ROLE      STATUS",
+        "captain   c@ship.example   admin     active",
+        "mate                       user      active",
+    ]
+    assert hub("user", "list", "-q") == (0, "captain\nmate\n", "")
+    assert hub("user", "list", "--format", "{{.Name}}={{.Role}}")[1] == "captain=admin\nmate=user\n"
+    rows = map(json.loads, hub("user", "list", "--format", "json")[1].splitlines())
+    assert [row["Name"] for row in rows] == ["captain", "mate"]
+
+
+def test_organisations_are_too(hub):
+    assert hub("org", "add", "--owner", "captain", "crew")[0] == 0
+    assert hub("org", "list")[1] == "NAME      MEMBERS\ncrew      captain=owner\n"
+
+
+@pytest.mark.parametrize("words", [("user", "list"), ("org", "list"), ("gc",)])
+def test_a_mistyped_root_is_no_new_hub(hub, tmp_path, words):
+    typo = tmp_path / "typo"
+    assert hub(*words, root=typo) == (1, "", f"no hub in {typo}\n")
+    assert not typo.exists()
+
+
+def test_a_taken_port_is_named_once(tmp_path, capsys):
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        address = f"127.0.0.1:{taken.getsockname()[1]}"
+        assert main(["hub", "--root", str(tmp_path), "--listen", address], {}) == 1
+    said = capsys.readouterr().err
+    assert f"can't listen on {address}: Address already in use" in said
+    assert said.count("127.0.0.1") == 1
+
+
+def test_people_are_invited_and_helped_by_command(hub):
+    assert hub("org", "add", "--owner", "captain", "crew")[0] == 0
+    url = ("--public-url", "https://hub.example")
+    status, text, _ = hub("user", "invite", "--org", "crew", *url, "a@b.c", "d@e.f")
+    assert status == 0
+    assert [line.partition("/invitation/")[0] for line in text.splitlines()] == [
+        "a@b.c\thttps://hub.example",
+        "d@e.f\thttps://hub.example",
+    ]
+    assert hub("user", "invite", "nonsense") == (1, "", "that is no e-mail address\n")
+    assert hub("user", "codes-off", "captain") == (1, "", "captain has no two-factor codes\n")
+    assert hub("org", "codes", "crew", "needed") == (0, "crew\n", "")
+
+
+def test_help_names_commands_first_and_explains_only_flags_that_count():
+    assert make_hub_parser().format_help().splitlines()[4:6] == [
+        "Commands:",
+        "  user     Manage accounts",
+    ]
+    assert dict(list_flags(["copy", "log"]))["--lease"] == ""
+    assert "blobs" in dict(list_flags(["gc"]))["--lease"]

@@ -1,0 +1,82 @@
+"""What strangers made is read in a process that may fail, grow or go on for ever."""
+
+import asyncio
+import os
+from contextlib import suppress
+
+import pytest
+
+from sampan.lib.concurrency.reader_process import NotRead, run_reader
+from sampan.lib.concurrency.workers import Workers
+
+MODULE = """\
+import os, signal, sys
+from pathlib import Path
+from sampan.lib import readerprocess
+
+def work():
+    {work}
+
+readerprocess.TIME_S = 1
+readerprocess.serve_reader(work)
+"""
+
+
+@pytest.fixture
+def read(tmp_path, monkeypatch):
+    """Reads `work`, the body of a function, in a process."""
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+
+    async def run(work, feed=None):
+        (tmp_path / "strange.py").write_text(MODULE.format(work=work))
+        return await run_reader("strange", str(tmp_path), workers=Workers(1), feed=feed)
+
+    return run
+
+
+def test_the_answer_comes_back_as_json(read):
+    answer = read("return len(sys.stdin.buffer.read())", lambda file: file.write(b"x" * 300_000))
+    assert asyncio.run(answer) == b"300000"
+
+
+def test_a_reader_may_stop_early(read):
+    assert asyncio.run(read("return 1", lambda file: file.write(b"x" * 300_000))) == b"1"
+
+
+@pytest.mark.parametrize(
+    ("work", "reason"),
+    [
+        ("{}['x']", "KeyError: 'x'"),
+        ("return len(bytes(2 << 30))", "more than 1024 MB of memory"),
+        ("return 'x' * (65 << 20)", "more than 1024 MB of memory"),
+        ("while True: pass", "more than 300 seconds"),
+        ("os.kill(os.getpid(), signal.SIGKILL)", "ended with status -9"),
+    ],
+)
+def test_whatever_goes_wrong_is_a_reason(read, work, reason):
+    with pytest.raises(NotRead, match=reason):
+        asyncio.run(read(work))
+
+
+def test_what_can_not_be_sent_is_told_as_it_is(read):
+    def fail(_):
+        raise FileNotFoundError("no layer")
+
+    with pytest.raises(FileNotFoundError, match="no layer"):
+        asyncio.run(read("return len(sys.stdin.buffer.read())", fail))
+
+
+def test_who_leaves_ends_the_reader(read, tmp_path):
+    os.mkfifo(tmp_path / "pid")
+
+    async def main():
+        work = "Path(sys.argv[1], 'pid').write_text(str(os.getpid())); signal.pause()"
+        task = asyncio.create_task(read(work))
+        reader = int(await asyncio.to_thread((tmp_path / "pid").read_text))
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await task
+        return reader
+
+    with pytest.raises(ProcessLookupError):
+        os.kill(asyncio.run(main()), 0)

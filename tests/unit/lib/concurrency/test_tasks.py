@@ -1,0 +1,140 @@
+"""Work beside other work: again and again, or read from while it runs."""
+
+import asyncio
+import signal
+from contextlib import suppress
+
+import pytest
+
+from sampan.lib.concurrency.tasks import TaskGroup, handle_signal, read_while, repeat, tasks_beside
+
+
+def test_what_fails_is_logged_and_done_again(caplog):
+    async def main():
+        times, done = [], asyncio.Event()
+
+        async def work():
+            times.append(len(times))
+            if len(times) == 1:
+                raise ValueError("once")
+            done.set()
+
+        task = asyncio.create_task(repeat(work, every_s=0, complaint="not counted"))
+        await done.wait()
+        task.cancel()
+
+    asyncio.run(main())
+    (record,) = caplog.records
+    assert record.getMessage() == "not counted"
+    assert record.exc_info
+
+
+async def test_tasks_beside_end_with_the_body_and_a_failure_ends_it():
+    ended = []
+
+    async def wait():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ended.append(True)
+
+    async def fail():
+        raise ValueError("broken")
+
+    async with tasks_beside() as group:
+        group.create_task(wait())
+        await asyncio.sleep(0)
+    assert ended == [True]
+    with pytest.raises(ExceptionGroup) as failures:
+        async with tasks_beside() as group:
+            group.create_task(wait())
+            group.create_task(fail())
+            await asyncio.Event().wait()
+    assert [str(error) for error in failures.value.exceptions] == ["broken"]
+    assert ended == [True, True]
+
+
+async def _numbers():
+    for number in range(3):
+        yield number
+        await asyncio.sleep(0)
+
+
+def test_a_failure_comes_after_the_last_item():
+    async def main():
+        found = []
+
+        async def work():
+            raise ValueError("late")
+
+        with pytest.raises(ValueError, match="late"):
+            async for number in read_while(work, _numbers(), lambda: found.append("end")):
+                found.append(number)
+        return found
+
+    assert sorted(map(str, asyncio.run(main()))) == ["0", "1", "2", "end"]
+
+
+async def test_a_reader_that_leaves_ends_the_work():
+    ended = asyncio.Event()
+
+    async def work():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ended.set()
+
+    reading = read_while(work, _numbers(), lambda: None)
+    await anext(reading)
+    await asyncio.sleep(0)
+    await reading.aclose()
+    assert ended.is_set()
+
+
+async def test_a_task_that_fails_after_the_body_is_the_groups_failure():
+    async def fail():
+        await asyncio.sleep(0)
+        raise ValueError("late")
+
+    with pytest.raises(ExceptionGroup):
+        async with TaskGroup() as group:
+            group.create_task(fail())
+    assert not asyncio.current_task().cancelling()
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_a_group_that_ends_its_own_tasks_heeds_a_cancellation_from_outside(fails):
+    ending = asyncio.Event()
+
+    async def end_slowly():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ending.set()
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+
+    async def go_on():
+        for _ in range(9):
+            with suppress(ExceptionGroup):
+                async with tasks_beside() as group:
+                    group.create_task(end_slowly())
+                    await asyncio.sleep(0)
+                    if fails:
+                        raise ValueError("broken")
+            await asyncio.sleep(0)
+
+    task = asyncio.create_task(go_on())
+    await ending.wait()
+    task.cancel()
+    await asyncio.wait([task], timeout=1)
+    assert task.cancelled()
+
+
+async def test_a_signal_is_seen_while_the_loop_is_woken_a_thousand_times():
+    seen = asyncio.Event()
+    handle_signal(signal.SIGUSR2, seen.set)
+    for _ in range(1000):
+        asyncio.get_running_loop().call_soon_threadsafe(int)
+    signal.raise_signal(signal.SIGUSR2)
+    await seen.wait()

@@ -1,0 +1,180 @@
+import asyncio
+import gc
+import threading
+from collections.abc import AsyncIterator
+
+import pytest
+
+from sampan.errors import Cancelled
+from sampan.lib.concurrency.thread_streams import (
+    CHUNK_BYTES,
+    BlockingSink,
+    BlockingSource,
+    stream_from_thread,
+    stream_to_thread,
+)
+
+
+async def _pieces(*pieces: bytes) -> AsyncIterator[bytes]:
+    for piece in pieces:
+        yield piece
+
+
+async def test_produced_gives_all_bytes_in_order() -> None:
+    def write(out: BlockingSink) -> None:
+        for number in range(5000):
+            out.write(str(number).encode() * 100)
+
+    got = b"".join([chunk async for chunk in stream_from_thread(write)])
+    assert got == b"".join(str(number).encode() * 100 for number in range(5000))
+
+
+async def test_produced_raises_the_writers_failure_after_its_bytes() -> None:
+    def write(out: BlockingSink) -> None:
+        out.write(b"x" * 300_000)
+        raise ValueError("broken")
+
+    got = bytearray()
+    with pytest.raises(ValueError, match="broken"):
+        async for chunk in stream_from_thread(write):
+            got += chunk
+    assert len(got) == 300_000
+
+
+async def test_a_reader_that_leaves_ends_the_writer() -> None:
+    ended = []
+
+    def write(out: BlockingSink) -> None:
+        try:
+            while True:
+                out.write(b"x" * 100_000)
+        except BrokenPipeError:
+            ended.append(True)
+            raise
+
+    stream = stream_from_thread(write)
+    await anext(stream)
+    await stream.aclose()
+    assert ended
+
+
+def test_the_failure_of_a_writer_whose_reader_has_left_is_not_logged(caplog) -> None:
+    def write(out: BlockingSink) -> None:
+        out.write(bytes(CHUNK_BYTES))
+        raise BrokenPipeError
+
+    async def main() -> None:
+        stream = stream_from_thread(write)
+        await anext(stream)
+        while len(asyncio.all_tasks()) > 1:  # noqa: ASYNC110 - the writer's task is private
+            await asyncio.sleep(0.001)
+        await stream.aclose()
+
+    asyncio.run(main())
+    gc.collect()
+    assert not caplog.text
+
+
+async def test_consumed_feeds_the_reader_everything() -> None:
+    def read(source: BlockingSource) -> int:
+        total = 0
+        while data := source.read(1000):
+            total += len(data)
+        return total
+
+    pieces = _pieces(*[b"y" * 70_000] * 40)
+    assert await stream_to_thread(pieces, read) == 70_000 * 40
+
+
+async def test_consumed_does_not_wait_for_what_the_reader_does_not_want() -> None:
+    pieces = _pieces(*[b"y" * 70_000] * 40)
+    assert await stream_to_thread(pieces, lambda source: source.read(5)) == b"yyyyy"
+
+
+async def test_a_broken_source_fails_the_reader_too() -> None:
+    seen = []
+
+    async def broken() -> AsyncIterator[bytes]:
+        yield b"z"
+        raise ConnectionResetError("client went")
+
+    def read(source: BlockingSource) -> None:
+        try:
+            while source.read(10):
+                pass
+        except OSError as error:
+            seen.append(error)
+            raise
+
+    with pytest.raises(ConnectionResetError):
+        await stream_to_thread(broken(), read)
+    assert len(seen) == 1
+
+
+async def test_consumed_keeps_order_past_the_buffer_limit() -> None:
+    data = [bytes([number]) * (1 << 20) for number in range(12)]
+
+    def read(source: BlockingSource) -> bytes:
+        found = bytearray()
+        while chunk := source.read(70_000):
+            found += chunk
+        return bytes(found)
+
+    assert await stream_to_thread(_pieces(*data), read) == b"".join(data)
+
+
+async def test_the_sources_failure_wins_over_what_the_reader_makes_of_it() -> None:
+    async def broken() -> AsyncIterator[bytes]:
+        yield b"z"
+        raise ConnectionResetError("client went")
+
+    def read(source: BlockingSource) -> None:
+        try:
+            while source.read(10):
+                pass
+        except OSError as error:
+            raise ValueError("truncated archive") from error
+
+    with pytest.raises(ConnectionResetError):
+        await stream_to_thread(broken(), read)
+
+
+def test_cancelling_consumed_ends_the_reading_thread() -> None:
+    ended = []
+
+    def read(source: BlockingSource) -> None:
+        try:
+            while source.read(10):
+                pass
+        except Cancelled:
+            ended.append(True)
+            raise
+
+    async def stalled() -> AsyncIterator[bytes]:
+        yield b"x"
+        await asyncio.sleep(60)
+
+    async def main() -> None:
+        task = asyncio.create_task(stream_to_thread(stalled(), read))
+        await asyncio.sleep(0.05)
+        task.cancel()
+        await asyncio.wait([task])
+        assert task.cancelled()
+
+    asyncio.run(main())
+    assert ended
+
+
+async def test_no_stream_waits_for_the_end_of_others() -> None:
+    count = 40
+    all_have_begun = threading.Barrier(count)
+
+    def write(_: BlockingSink) -> None:
+        all_have_begun.wait()
+
+    def read(_: BlockingSource) -> None:
+        all_have_begun.wait()
+
+    writers = [anext(stream_from_thread(write), b"") for _ in range(count // 2)]
+    readers = [stream_to_thread(_pieces(), read) for _ in range(count // 2)]
+    assert await asyncio.gather(*writers, *readers) == [b""] * 20 + [None] * 20

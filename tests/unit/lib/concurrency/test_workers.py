@@ -1,0 +1,90 @@
+import asyncio
+import threading
+import time
+
+import pytest
+
+from sampan.lib.concurrency.workers import Workers
+
+
+async def test_result_and_failure_come_back():
+    workers = Workers()
+    assert await workers.run(sum, [1, 2]) == 3
+    with pytest.raises(ZeroDivisionError):
+        await workers.run(lambda: 1 / 0)
+
+
+@pytest.mark.parametrize("way", ["task", "timeout"])
+def test_a_cancelled_caller_waits_until_the_call_is_done(way):
+    finished = threading.Event()
+
+    def slow():
+        time.sleep(0.1)
+        finished.set()
+
+    async def by_task(workers):
+        task = asyncio.create_task(workers.run(slow))
+        await asyncio.sleep(0.02)
+        task.cancel()
+        await asyncio.sleep(0.02)
+        task.cancel()
+        await asyncio.wait([task])
+        assert task.cancelled()
+
+    async def by_timeout(workers):
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.02):
+                await workers.run(slow)
+
+    asyncio.run((by_task if way == "task" else by_timeout)(Workers()))
+    assert finished.is_set()
+
+
+def test_many_that_end_at_once_each_get_their_own_result():
+    async def main(workers, first):
+        results = await asyncio.gather(*(workers.run(pow, first + one, 2) for one in range(300)))
+        assert results == [(first + one) ** 2 for one in range(300)]
+
+    workers = Workers()
+    for first in (0, 1000):  # a loop after another one
+        asyncio.run(main(workers, first))
+
+
+def test_a_failure_that_no_future_takes_keeps_nobody_else_waiting():
+    async def main():
+        workers = Workers(1)
+        lost = asyncio.create_task(workers.run(next, iter(())))
+        others = [workers.run(pow, one, 2) for one in range(20)]
+        async with asyncio.timeout(5):
+            assert await asyncio.gather(*others) == [one**2 for one in range(20)]
+        lost.cancel()
+
+    loop = asyncio.new_event_loop()
+    loop.set_exception_handler(lambda *_: None)
+    loop.run_until_complete(main())
+    loop.close()
+
+
+async def test_calls_that_hang_keep_nobody_else_waiting(monkeypatch):
+    monkeypatch.setattr("sampan.lib.concurrency.workers.STUCK_S", 0.05)
+    release = threading.Event()
+    workers = Workers(2)
+    hanging = [asyncio.create_task(workers.run(release.wait)) for _ in range(20)]
+    assert await asyncio.gather(*(workers.run(pow, one, 2) for one in range(5))) == [
+        *(0, 1, 4, 9, 16)
+    ]
+    release.set()
+    assert all(await asyncio.gather(*hanging))
+
+
+async def test_a_set_of_one_thread_stays_one(monkeypatch):
+    monkeypatch.setattr("sampan.lib.concurrency.workers.STUCK_S", 0.01)
+    at_it = []
+
+    def work():
+        at_it.append(True)
+        time.sleep(0.05)
+        return len([at_it.pop(), *at_it])
+
+    workers = Workers(1)
+    assert await asyncio.gather(*(workers.run(work) for _ in range(5))) == [1] * 5

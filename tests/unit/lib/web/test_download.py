@@ -1,0 +1,123 @@
+"""A GET of a URL that a user named, and what of the surroundings goes with it."""
+
+import asyncio
+import ssl
+from contextlib import asynccontextmanager
+
+import aiohttp
+import pytest
+import trustme
+
+from sampan.lib.web.download import TooManyRedirects, open_url
+
+ENTRY = "login root password word\n"
+
+
+class Server:
+    """Answers all alike and keeps the heads of the requests."""
+
+    def __init__(self):
+        self.heads = []
+        self.answer = "200 OK\r\nContent-Length: 2\r\n\r\nhi"
+
+    async def _serve(self, reader, writer):
+        self.heads.append((await reader.readuntil(b"\r\n\r\n")).decode())
+        writer.write(f"HTTP/1.1 {self.answer}".encode())
+        await writer.drain()
+        writer.close()
+
+    @asynccontextmanager
+    async def running(self, context=None):
+        server = await asyncio.start_server(self._serve, "127.0.0.1", 0, ssl=context)
+        async with server:
+            self.host = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            yield self
+
+
+async def fetch(url):
+    async with open_url(url, aiohttp.ClientTimeout(total=10)) as response:
+        return response.status, await response.read()
+
+
+@pytest.fixture(autouse=True)
+def surroundings(monkeypatch, tmp_path):
+    """An entry of ~/.netrc for loopback and one for everybody; no proxies."""
+    (tmp_path / ".netrc").write_text(f"machine 127.0.0.1 {ENTRY}default {ENTRY}")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.delenv("NETRC", raising=False)
+    for name in ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"):
+        monkeypatch.delenv(name, raising=False)
+        monkeypatch.delenv(name.lower(), raising=False)
+    return monkeypatch
+
+
+def test_passwords_of_netrc_stay_at_home():
+    async def main():
+        async with Server().running() as server:
+            assert await fetch(f"http://{server.host}/x") == (200, b"hi")
+            return server.heads
+
+    (head,) = asyncio.run(main())
+    assert "authorization" not in head.lower()
+
+
+def test_proxies_of_the_environment_are_used_with_their_own_password_only(surroundings):
+    async def main():
+        async with Server().running() as proxy:
+            surroundings.setenv("HTTP_PROXY", f"ann:secret@{proxy.host}")
+            assert await fetch("http://files.example/x") == (200, b"hi")
+            surroundings.setenv("HTTP_PROXY", proxy.host)
+            await fetch("http://files.example/x")
+            return proxy.heads
+
+    first, second = asyncio.run(main())
+    assert first.startswith("GET http://files.example/x ")
+    assert "Proxy-Authorization: Basic YW5uOnNlY3JldA==" in first
+    assert "authorization" not in second.lower()
+
+
+async def test_a_proxy_that_is_asked_by_tls_shows_its_certificate(surroundings, tmp_path):
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(str(tmp_path / "ca.pem"))
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    authority.issue_cert("127.0.0.1").configure_cert(context)
+    async with Server().running(context) as proxy:
+        surroundings.setenv("HTTP_PROXY", f"https://{proxy.host}")
+        with pytest.raises(aiohttp.ClientConnectorCertificateError):
+            await fetch("http://files.example/x")
+        surroundings.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+        assert await fetch("http://files.example/x") == (200, b"hi")
+
+
+def test_a_password_in_the_url_goes_to_its_own_host_only():
+    async def main():
+        async with Server().running() as first, Server().running() as second:
+            first.answer = f"302 Found\r\nLocation: http://{second.host}/y\r\n\r\n"
+            assert await fetch(f"http://ann:secret@{first.host}/x") == (200, b"hi")
+            return first.heads[0], second.heads[0]
+
+    first, second = asyncio.run(main())
+    assert "Authorization: Basic" in first
+    assert "authorization" not in second.lower()
+
+
+def test_an_authorization_stays_with_its_server():
+    async def main():
+        async with Server().running() as first, Server().running() as second:
+            first.answer = f"302 Found\r\nLocation: http://{second.host}/y\r\n\r\n"
+            limits = aiohttp.ClientTimeout(total=10)
+            url = f"http://ann:secret@{first.host}/x"
+            async with open_url(url, limits, authorization="Bearer t") as response:
+                assert response.status == 200
+            return first.heads[0], second.heads[0]
+
+    first, second = asyncio.run(main())
+    assert "Authorization: Bearer t\r\n" in first
+    assert "authorization" not in second.lower()
+
+
+async def test_redirects_have_an_end():
+    async with Server().running() as server:
+        server.answer = "302 Found\r\nLocation: /again\r\n\r\n"
+        with pytest.raises(TooManyRedirects):
+            await fetch(f"http://{server.host}/x")

@@ -1,0 +1,89 @@
+from importlib import resources
+
+import pytest
+
+from sampan.runtime.spec import apparmor
+from sampan.runtime.spec.apparmor import NoAppArmor
+
+
+@pytest.mark.parametrize(
+    ("asked", "privileged", "supported", "profile"),
+    [
+        (None, False, True, "docker-default"),
+        (None, True, True, "unconfined"),
+        ("mine", True, True, "mine"),
+        ("unconfined", False, True, "unconfined"),
+        (None, False, False, ""),
+        ("unconfined", False, False, ""),
+    ],
+)
+def test_the_profile_that_counts(asked, privileged, supported, profile):
+    assert apparmor.choose(asked, privileged=privileged, supported=supported) == profile
+
+
+def test_a_profile_that_cannot_be_had_is_refused():
+    with pytest.raises(NoAppArmor, match='not enabled on this host: profile "mine"'):
+        apparmor.check("mine", supported=False)
+    assert apparmor.check("mine", supported=True) == ()
+    assert apparmor.check("unconfined", supported=False) == ()
+    assert apparmor.check(None, supported=False) == ()
+    assert len(apparmor.check("docker-default", supported=False)) == 1
+
+
+def test_what_the_kernel_says(tmp_path):
+    parameter, folder = tmp_path / "enabled", tmp_path / "apparmor"
+    profiles = folder / "profiles"
+    assert not apparmor.is_enabled(parameter, profiles)
+    parameter.write_text("Y\n")
+    assert not apparmor.is_enabled(parameter, profiles)  # securityfs isn't mounted
+    folder.mkdir()
+    assert apparmor.is_enabled(parameter, profiles)
+    parameter.write_text("N\n")
+    assert not apparmor.is_enabled(parameter, profiles)
+    assert not apparmor.is_loaded("docker-default", profiles)
+    profiles.write_text("/usr/bin/man (enforce)\ndocker-default (enforce)\na b (complain)\n")
+    assert apparmor.is_loaded("docker-default", profiles)
+    assert apparmor.is_loaded("a b", profiles)
+    assert not apparmor.is_loaded("docker", profiles)
+
+
+def test_the_profile_keeps_containers_from_the_kernels_ciphers():
+    data = resources.files("sampan.runtime").joinpath("data/docker-default.apparmor")
+    assert "\n  deny network alg,\n" in data.read_text()
+
+
+@pytest.fixture
+def kernel(tmp_path, monkeypatch):
+    """The kernel's list of profiles; a parser that loads what it is given."""
+    profiles, parser = tmp_path / "profiles", tmp_path / "apparmor_parser"
+    parser.write_text(
+        f'#!/bin/sh\nsed -n "s/^profile \\([^ ]*\\).*/\\1 (enforce)/p" >> {profiles}\n'
+    )
+    parser.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    monkeypatch.setattr(apparmor, "_PROFILES", profiles)
+    return profiles
+
+
+def test_the_usual_profile_is_loaded_when_a_container_needs_it(kernel):
+    assert apparmor.apply(None, privileged=False, supported=True) == "docker-default"
+    assert kernel.read_text() == "docker-default (enforce)\n"
+    assert apparmor.apply(None, privileged=False, supported=True) == "docker-default"
+    assert kernel.read_text() == "docker-default (enforce)\n", "once"
+
+
+@pytest.mark.parametrize(
+    ("asked", "privileged", "supported"),
+    [("mine", False, True), (None, True, True), ("unconfined", False, True), (None, False, False)],
+)
+def test_no_profile_is_loaded_for_others(kernel, asked, privileged, supported):
+    apparmor.apply(asked, privileged=privileged, supported=supported)
+    assert not kernel.exists()
+
+
+def test_where_it_cannot_be_loaded_only_who_asked_for_it_is_told_so(kernel, caplog):
+    (kernel.parent / "apparmor_parser").write_text("#!/bin/sh\necho no access >&2; exit 1\n")
+    assert apparmor.apply(None, privileged=False, supported=True) == ""
+    assert "no access" in caplog.text
+    asked = apparmor.apply("docker-default", privileged=False, supported=True)
+    assert asked == "docker-default", "the runtime refuses it"

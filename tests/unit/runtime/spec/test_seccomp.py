@@ -1,0 +1,159 @@
+import errno
+import json
+import operator
+import struct
+from pathlib import Path
+
+import pytest
+
+from sampan.errors import InvalidArgument
+from sampan.linux.seccomp import compile_filter
+from sampan.runtime.spec.seccomp import (
+    CRUN_ANNOTATION,
+    SeccompPrograms,
+    check_profile,
+    load_default_profile,
+    parse_profile,
+    resolve,
+)
+from sampan.runtime.spec.spec_builder import load_defaults
+
+HERE = Path(__file__).parent
+
+
+def resolved(machine: str = "x86_64", *, more: tuple[str, ...] = ()) -> dict:
+    return resolve(
+        load_default_profile(),
+        machine=machine,
+        capabilities={*load_defaults()["capabilities"], *more},
+        kernel=(5, 10),
+    )
+
+
+@pytest.mark.parametrize(("machine", "name"), [("x86_64", "amd64"), ("aarch64", "arm64")])
+def test_default_profile_resolves_to_the_known_object(machine, name):
+    golden = json.loads((HERE / f"seccomp-resolved-{name}.json").read_text())
+    found = resolved(machine)
+    assert found["architectures"] == golden["architectures"]
+    assert found["syscalls"] == golden["syscalls"]
+
+
+def test_capabilities_open_system_calls():
+    def names(profile):
+        return {n for rule in profile["syscalls"] if "args" not in rule for n in rule["names"]}
+
+    assert "mount" not in names(resolved())
+    assert "mount" in names(resolved(more=("CAP_SYS_ADMIN",)))
+
+
+def test_a_profile_must_be_one():
+    with pytest.raises(InvalidArgument):
+        check_profile("[]")
+    with pytest.raises(InvalidArgument):
+        check_profile("{")
+
+
+@pytest.mark.parametrize(
+    ("more", "text"),
+    [
+        ({"architectures": ["a"], "archMap": [{"architecture": "a"}]}, "both 'architectures' and"),
+        ({"syscalls": [{"name": "a", "names": ["b"], "action": "x"}]}, "both 'name' and 'names'"),
+        ({"syscalls": [{"action": "x"}]}, "names no system call"),
+        ({"syscalls": ["mkdir"]}, "Decoding seccomp profile failed"),
+        ({"syscalls": [{"name": "a", "action": "x", "includes": {"minKernel": "y"}}]}, "failed"),
+    ],
+)
+def test_a_profile_that_contradicts_itself_is_refused(more, text):
+    with pytest.raises(InvalidArgument, match=text):
+        check_profile(json.dumps({"defaultAction": "SCMP_ACT_ALLOW", **more}))
+
+
+def test_nothing_that_a_profile_says_is_lost():
+    rule = {"names": ["mkdir"], "action": "SCMP_ACT_ERRNO", "errnoRet": 0}
+    more = {"defaultErrnoRet": 38, "flags": ["SECCOMP_FILTER_FLAG_LOG"], "listenerPath": "/x"}
+    profile = parse_profile(
+        json.dumps({"defaultAction": "SCMP_ACT_ERRNO", "syscalls": [rule], **more})
+    )
+    found = resolve(profile, machine="x86_64", capabilities=(), kernel=(6, 1))
+    assert found["syscalls"] == [rule]
+    assert {key: found[key] for key in more} == more
+
+
+def test_programs_are_whole_instructions_and_differ_by_profile():
+    one, two = compile_filter(resolved()), compile_filter(resolved(more=("CAP_SYS_ADMIN",)))
+    assert len(one) % 8 == 0
+    assert one != two
+
+
+def test_annotate_adds_the_program_once_and_only_where_there_is_a_profile(tmp_path):
+    programs = SeccompPrograms()
+    config = tmp_path / "config.json"
+    config.write_text(json.dumps({"linux": {"seccomp": resolved()}}))
+    programs.annotate(config)
+    first = config.read_bytes()
+    assert CRUN_ANNOTATION in json.loads(first)["annotations"]
+    programs.annotate(config)
+    assert config.read_bytes() == first
+    config.write_text(json.dumps({"linux": {}}))
+    programs.annotate(config)
+    assert json.loads(config.read_text()) == {"linux": {}}
+
+
+def test_what_cannot_be_compiled_is_left_to_the_runtime(tmp_path):
+    config = tmp_path / "config.json"
+    profile = {"defaultAction": "SCMP_ACT_NOTIFY", "syscalls": []}
+    config.write_text(json.dumps({"linux": {"seccomp": profile}}))
+    SeccompPrograms().annotate(config)
+    assert json.loads(config.read_text()) == {"linux": {"seccomp": profile}}
+
+
+X86_64, X86, ARM64, ARM = 0xC000003E, 0x40000003, 0xC00000B7, 0x40000028  # <linux/audit.h>
+ALLOW, ERRNO = 0x7FFF0000, 0x00050000  # <linux/seccomp.h>
+
+
+def answer(program: bytes, architecture: int, number: int) -> int:
+    """What the kernel would answer to a system call with zeros as arguments."""
+    steps = list(struct.iter_unpack("=HBBI", program))
+    at = word = 0
+    while True:
+        code, if_true, if_false, value = steps[at]
+        at += 1
+        match code:
+            case 0x20:
+                word = {0: number, 4: architecture}.get(value, 0)
+            case 0x54:
+                word &= value
+            case 0x05:
+                at += value
+            case 0x06:
+                return value
+            case _:
+                compare = {0x15: operator.eq, 0x25: operator.gt, 0x35: operator.ge}[code]
+                at += if_true if compare(word, value) else if_false
+
+
+@pytest.mark.parametrize(
+    ("machine", "architecture", "read", "refused"),
+    [
+        ("x86_64", X86_64, 0, 175),
+        ("x86_64", X86_64, 1 << 30, (1 << 30) + 175),  # x32
+        ("x86_64", X86, 3, 128),
+        ("aarch64", ARM64, 63, 105),
+        ("aarch64", ARM, 3, 128),
+    ],
+)
+def test_system_calls_newer_than_the_profile_are_not_implemented(
+    machine, architecture, read, refused
+):
+    program = compile_filter(resolved(machine))
+    newest = (read & 1 << 30) + 600
+    assert answer(program, architecture, read) == ALLOW
+    assert answer(program, architecture, refused) == ERRNO | errno.EPERM  # init_module
+    assert answer(program, architecture, newest) == ERRNO | errno.ENOSYS
+
+
+def test_a_profile_that_allows_what_it_does_not_name_allows_newer_system_calls():
+    rule = {"names": ["mkdir"], "action": "SCMP_ACT_ERRNO"}
+    profile = {"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule]}
+    program = compile_filter({**profile, "architectures": ["SCMP_ARCH_X86_64"]})
+    assert answer(program, X86_64, 600) == ALLOW

@@ -1,0 +1,62 @@
+import pytest
+
+from sampan.linux.cgroups import CgroupLayout, CgroupVersion
+from sampan.runtime.spec.supported_limits import discard, find_unsupported
+from sampan.wire.containers import HostSettings, Resources
+
+ALWAYS_GONE_ON_V2 = {
+    *("MemorySwappiness", "OomKillDisable", "CpuRealtimePeriod", "CpuRealtimeRuntime"),
+}
+
+
+def test_what_can_be_set_stays_without_a_word():
+    host = HostSettings(Memory=1, BlkioWeight=5)
+    assert discard(host, {"CpuShares"}) == (host, [])
+
+
+@pytest.mark.parametrize(
+    ("wanted", "left", "beginnings"),
+    [
+        ({"Memory": 5, "MemorySwap": 10}, {}, ["Your kernel does not support memory limit"]),
+        ({"MemorySwap": -1}, {}, []),
+        ({"CpuPeriod": 5, "CpuQuota": 6}, {}, ["Your kernel does not support CPU CFS scheduler"]),
+        ({"PidsLimit": 3, "CpuShares": 2}, {"CpuShares": 2}, ["Your kernel does not support PIDs"]),
+    ],
+)
+def test_the_rest_goes_with_one_warning_each(wanted, left, beginnings):
+    unsupported = {"Memory", "MemorySwap", "CpuPeriod", "CpuQuota", "PidsLimit"}
+    found, warnings = discard(Resources(**wanted), unsupported)
+    assert found == Resources(**left)
+    assert [text.startswith(start) for text, start in zip(warnings, beginnings, strict=True)] == [
+        True
+    ] * len(beginnings)
+
+
+def test_version_one_tells_by_its_files(tmp_path):
+    for name in ("memory/memory.limit_in_bytes", "cpu/cpu.shares", "pids/tasks"):
+        (tmp_path / name).parent.mkdir()
+        (tmp_path / name).touch()
+    folders = {name: tmp_path / name for name in ("memory", "cpu", "pids")}
+    found = find_unsupported(CgroupLayout(CgroupVersion.V1, folders, None))
+    assert found.isdisjoint({"Memory", "CpuShares", "PidsLimit"})
+    assert {"MemorySwap", "CpuQuota", "CpusetCpus", "BlkioWeight"} <= found
+
+
+@pytest.mark.parametrize(
+    ("scheduler", "cost_model", "gone"),
+    [
+        ("[none] bfq", False, set()),
+        ("[none] mq-deadline", True, {"BlkioWeightDevice"}),
+        ("[none]", False, {"BlkioWeightDevice", "BlkioWeight"}),
+    ],
+)
+def test_version_two_tells_by_its_controllers(tmp_path, scheduler, cost_model, gone):
+    root, queue = tmp_path / "cgroup", tmp_path / "block/sda/queue"
+    root.mkdir()
+    queue.mkdir(parents=True)
+    (queue / "scheduler").write_text(scheduler)
+    (root / "cgroup.controllers").write_text("cpuset cpu io pids\n")
+    if cost_model:
+        (root / "io.cost.qos").touch()
+    found = find_unsupported(CgroupLayout(CgroupVersion.V2, {}, root), tmp_path / "block")
+    assert found == ALWAYS_GONE_ON_V2 | {"Memory", "MemorySwap", "MemoryReservation"} | gone

@@ -1,0 +1,50 @@
+"""The group's file is a pipe here: what is written to it can be counted."""
+
+import os
+
+import pytest
+
+from sampan.runtime.cgroup_warmup import GroupWarmth, rejoin
+
+
+@pytest.fixture
+def procs_file(tmp_path):
+    path = tmp_path / "cgroup.procs"
+    os.mkfifo(path)
+    return path
+
+
+def read_moves(moves, count: int) -> None:
+    """Waits until there have been so many; between two of them the pipe has no writer."""
+    found = b""
+    while len(found) < count:
+        found += moves.read(1)
+    assert found == b"0" * count
+
+
+def test_moves_are_made_again_and_again_while_one_is_expected(procs_file, monkeypatch):
+    monkeypatch.setattr("sampan.runtime.cgroup_warmup.EXPECTED_S", 600)
+    warmth = GroupWarmth(procs_file)
+    warmth.expect_moves()
+    with procs_file.open("rb", buffering=0) as moves:
+        read_moves(moves, 3)
+        warmth.close()
+
+
+def test_the_work_of_a_runtime_is_accompanied_to_its_end(procs_file, monkeypatch):
+    monkeypatch.setattr("sampan.runtime.cgroup_warmup.EXPECTED_S", 0)
+    monkeypatch.setattr("sampan.runtime.cgroup_warmup.LONGEST_S", 600)
+    warmth = GroupWarmth(procs_file)
+    with warmth.keep_warm(), procs_file.open("rb", buffering=0) as moves:
+        read_moves(moves, 2)
+        warmth.close()  # while the pipe has a reader, or the thread would wait for one
+
+
+def test_without_a_group_nothing_happens():
+    warmth = GroupWarmth(None)
+    warmth.expect_moves()
+    warmth.close()
+
+
+def test_a_group_that_refuses_is_no_error(tmp_path):
+    rejoin(tmp_path / "missing")

@@ -1,0 +1,49 @@
+"""POST /sampan/containers: what reaches the engine, and what the wire shows."""
+
+import json
+
+from sampan.engine.containers.create.create import CreatedContainer
+from sampan.engine.containers.run.batch import BringUpEvent
+from sampan.errors import Conflict, NotFound
+from sampan.server.routers.batch import BatchRouter
+
+BODY = {"Containers": [{"Name": "web", "After": [], "Config": {"Image": "busybox"}}]}
+
+
+class Engine:
+    def __init__(self, news):
+        self._news = news
+        self.wanted = []
+
+    async def bring_up(self, wanted):
+        self.wanted = wanted
+        for one in self._news:
+            if isinstance(one, Exception):
+                raise one
+            yield [one]
+
+
+async def ask(served, *news):
+    engine = Engine(news)
+    async with served(BatchRouter(together=engine).routes()) as client:
+        return engine, await client.ask("POST /sampan/containers", json.dumps(BODY).encode())
+
+
+async def test_news_come_as_json_objects(served):
+    engine, answer = await ask(
+        served,
+        BringUpEvent("web", CreatedContainer("c1", [])),
+        BringUpEvent("web"),
+        BringUpEvent("web", failure=Conflict("no")),
+    )
+    assert [(one.name, one.request.Image) for one in engine.wanted] == [("web", "busybox")]
+    rows = [json.loads(row) for row in answer.body.splitlines() if row.startswith(b"{")]
+    assert rows == [
+        {"Name": "web", "Id": "c1", "Warnings": []},
+        {"Name": "web", "Started": True},
+        {"Name": "web", "Error": {"Status": 409, "Message": "no"}},
+    ]
+
+
+async def test_a_refusal_of_the_whole_is_a_status(served):
+    assert (await ask(served, NotFound("No such image: x")))[1].status == 404

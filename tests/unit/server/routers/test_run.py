@@ -1,0 +1,106 @@
+"""POST /sampan/run: what reaches the engine, and what the wire shows."""
+
+import json
+import struct
+
+import pytest
+
+from sampan.engine.containers.create.create import CreatedContainer
+from sampan.engine.containers.live import WaitOutcome
+from sampan.errors import Conflict, NotFound
+from sampan.server.routers.run import RunRouter
+
+SEVEN = WaitOutcome(7)
+HEAD = "POST /sampan/run?stdout=1&stderr=1&name=web"
+
+
+class Session:
+    def __init__(self, *output: bytes, tty: bool) -> None:
+        self._output = list(output)
+        self.tty = tty
+
+    async def read(self) -> bytes:
+        return self._output.pop(0) if self._output else b""
+
+
+class Run:
+    """Of a container that was made, and the engine that makes it."""
+
+    def __init__(self, *, session=None, start_error=None, outcome=SEVEN) -> None:
+        self.created = CreatedContainer("c1", ["careful"])
+        self.session = session
+        self.steps = []
+        self._start_error = start_error
+        self._outcome = outcome
+
+    async def make(self, request, options, *, name, **_more):
+        self.steps.append(f"make {name} of {request.Image}")
+        assert options.stdout
+        return self
+
+    async def start(self) -> None:
+        self.steps.append("start")
+        if self._start_error is not None:
+            raise self._start_error
+
+    async def outcome(self) -> WaitOutcome:
+        return self._outcome
+
+    async def aclose(self) -> None:
+        self.steps.append("close")
+
+
+def frames(body: bytes):
+    while body:
+        stream, size = struct.unpack_from(">BxxxL", body)
+        payload, body = body[8 : 8 + size], body[8 + size :]
+        yield json.loads(payload) if stream == 4 else (stream, payload)
+
+
+async def ask(served, run, head=HEAD):
+    async with served(RunRouter(attendance=run).routes()) as client:
+        return await client.ask(head, b'{"Image": "busybox"}', Upgrade="tcp")
+
+
+@pytest.mark.parametrize(
+    ("tty", "output"), [(False, struct.pack(">BxxxL", 2, 2) + b"hi"), (True, b"hi")]
+)
+async def test_news_and_output_come_in_frames(served, tty, output):
+    run = Run(session=Session(output, tty=tty))
+    answer = await ask(served, run)
+    assert answer.status == 101
+    assert list(frames(answer.body)) == [
+        {"Id": "c1", "Warnings": ["careful"]},
+        {"Started": True},
+        (1 if tty else 2, b"hi"),
+        {"StatusCode": 7},
+    ]
+    assert run.steps == ["make web of busybox", "start", "close"]
+
+
+async def test_a_client_that_detaches_hears_nothing_after_the_start(served):
+    answer = await ask(served, Run(), f"{HEAD}&detach=1")
+    assert list(frames(answer.body))[1:] == [{"Started": True}]
+
+
+async def test_a_failed_start_is_the_last_news(served):
+    run = Run(start_error=Conflict("port is taken"))
+    told = list(frames((await ask(served, run)).body))
+    assert told[1:] == [{"Error": {"Status": 409, "Message": "port is taken"}}]
+    assert run.steps[-1] == "close"
+
+
+async def test_a_removal_that_fails_is_told_with_the_status(served):
+    run = Run(outcome=WaitOutcome(0, "disk full"))
+    assert list(frames((await ask(served, run)).body))[-1] == {
+        "StatusCode": 0,
+        "Error": {"Message": "disk full"},
+    }
+
+
+async def test_what_can_not_be_made_is_a_status(served):
+    class Refusing:
+        async def make(self, *_, **__):
+            raise NotFound("No such image: x")
+
+    assert (await ask(served, Refusing())).status == 404

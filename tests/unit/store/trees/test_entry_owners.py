@@ -1,0 +1,20 @@
+from sampan.lib.tar.reader import TarEntry
+from sampan.linux.idmap import IdMap, IdRange
+from sampan.store.trees.entry_owners import CAPABILITY, from_machine, to_machine
+
+RANGES = (IdRange(0, 100000, 65536),)
+IDS = IdMap(RANGES, RANGES)
+# cap_net_raw=ep, and the same for the namespace of user 100000
+PLAIN = bytes.fromhex("0100000200200000000000000000000000000000")
+OWNED = bytes.fromhex("0100000300200000000000000000000000000000a0860100")
+
+
+def test_owners_and_capabilities_are_the_containers_in_an_archive():
+    here = TarEntry(name="ping", uid=100033, gid=100000, xattrs={CAPABILITY: OWNED, "user.a": b"1"})
+    there = TarEntry(name="ping", uid=33, gid=0, xattrs={CAPABILITY: PLAIN, "user.a": b"1"})
+    assert from_machine(IDS)(here) == there
+    assert to_machine(IDS)(there) == here
+
+
+def test_what_the_container_cannot_own_is_nobodys():
+    assert from_machine(IDS)(TarEntry(name="x", uid=0, gid=0)).uid == 65534

@@ -1,0 +1,133 @@
+"""One tree made equal to another: what is copied, what is left, what is never shared."""
+
+import os
+import stat
+import time
+
+import pytest
+
+from sampan.linux.idmap import IdMap, IdRange
+from sampan.takeover.tree_copy import TreeCopy, translate_owners
+
+
+@pytest.fixture
+def trees(tmp_path):
+    source, target = tmp_path / "source", tmp_path / "target"
+    source.mkdir()
+    target.mkdir()
+    return source, target
+
+
+def names_in(folder):
+    return sorted(path.name for path in folder.iterdir())
+
+
+def mirror(trees):
+    seen = []
+    TreeCopy(*trees, seen.append).run()
+    return sum(seen)
+
+
+def test_a_tree_is_copied_with_its_attributes(trees):
+    source, target = trees
+    (source / "sub").mkdir(mode=0o750)
+    (source / "sub/file").write_text("text")
+    (source / "sub/file").chmod(0o640)
+    (source / "sub/link").symlink_to("/etc/passwd")
+    os.link(source / "sub/file", source / "again")
+    os.mkfifo(source / "pipe")
+    os.utime(source / "sub/file", (1, 2))
+    os.utime(source / "sub", (3, 4))
+    assert mirror(trees) == 4
+    assert (target / "sub/file").read_text() == "text"
+    assert stat.S_IMODE((target / "sub/file").stat().st_mode) == 0o640
+    assert (target / "sub/file").stat().st_mtime == 2
+    assert (target / "sub").stat().st_mtime == 4
+    assert stat.S_IMODE((target / "sub").stat().st_mode) == 0o750
+    assert str((target / "sub/link").readlink()) == "/etc/passwd"
+    assert (target / "again").samefile(target / "sub/file")
+    assert (target / "pipe").is_fifo()
+
+
+def test_later_writes_stay_on_their_side(trees):
+    source, target = trees
+    (source / "db").write_text("before")
+    mirror(trees)
+    with (source / "db").open("r+") as file:
+        file.write("AFTER!")
+    assert (target / "db").read_text() == "before"
+
+
+def test_the_next_pass_brings_changes_and_removals_only(trees):
+    source, target = trees
+    for name in ("same", "changed", "removed"):
+        (source / name).write_text(name)
+    (source / "folder").mkdir()
+    (source / "folder/deep").write_text("x")
+    time.sleep(0.05)  # file times are as coarse as the kernel's tick
+    mirror(trees)
+    kept = (target / "same").stat().st_ino
+    times = (source / "changed").stat()
+    (source / "changed").write_text("CHANGED")  # of the same size
+    os.utime(source / "changed", ns=(times.st_atime_ns, times.st_mtime_ns))  # and time
+    (source / "removed").unlink()
+    (source / "folder/deep").unlink()
+    (source / "folder").rmdir()
+    (source / "folder").write_text("a file now")
+    mirror(trees)
+    assert (target / "same").stat().st_ino == kept
+    assert (target / "changed").read_text() == "CHANGED"
+    assert names_in(target) == ["changed", "folder", "same"]
+    assert (target / "folder").read_text() == "a file now"
+
+
+def test_what_an_interrupted_pass_left_is_cleared(trees):
+    source, target = trees
+    (source / "file").write_text("whole")
+    (target / "file.sampan-part").write_text("wh")
+    mirror(trees)
+    assert names_in(target) == ["file"]
+    assert (target / "file").read_text() == "whole"
+
+
+def test_holes_stay_holes(trees):
+    source, target = trees
+    with (source / "sparse").open("wb") as file:
+        file.write(b"start")
+        file.seek(50 << 20)
+        file.write(b"end")
+    mirror(trees)
+    copied = (target / "sparse").stat()
+    assert copied.st_size == (50 << 20) + 3
+    assert copied.st_blocks * 512 < 1 << 20
+    assert (target / "sparse").read_bytes().endswith(b"end")
+
+
+def test_a_link_in_the_target_is_replaced_and_not_followed(trees, tmp_path):
+    source, target = trees
+    (tmp_path / "outside").mkdir()
+    (tmp_path / "outside/kept").write_text("kept")
+    (source / "name").mkdir()
+    (source / "name/new").write_text("new")
+    (target / "name").symlink_to(tmp_path / "outside")
+    mirror(trees)
+    assert not (target / "name").is_symlink()
+    assert names_in(tmp_path / "outside") == ["kept"]
+
+
+def test_owners_change_between_an_engine_that_shifts_them_and_one_that_does_not(tmp_path):
+    ranges = (IdRange(0, 100000, 65536),)
+    source, target, back = (tmp_path / name for name in ("source", "target", "back"))
+    for folder in (source, target, back):
+        folder.mkdir()
+    (source / "file").write_text("x")
+    (source / "link").symlink_to("file")
+    os.chown(source / "file", 100033, 100034)
+    os.chown(source / "link", 100005, 100005, follow_symlinks=False)
+    ids = IdMap(ranges, ranges)
+    TreeCopy(source, target, lambda _: None, translate_owners(ids, None)).run()
+    TreeCopy(target, back, lambda _: None, translate_owners(None, ids)).run()
+    found = [(one.lstat().st_uid, one.lstat().st_gid) for one in sorted(target.iterdir())]
+    assert found == [(33, 34), (5, 5)]
+    assert (back / "file").stat().st_uid == 100033
+    assert translate_owners(ids, ids) is translate_owners(None, None)
