@@ -8,7 +8,7 @@ positions, one bit each, that moves over the name a character at a time.
     loops      `*` and `**` let a position stay: on all but "/", on everything
     skips      `**/` is nothing at all, or anything that ends in "/"
 
-How a pattern is spelled is for its readers: builder/dockerfile/glob.py, engine/images/pattern.py.
+How a pattern is spelled is for its readers, such as builder/dockerfile/glob.py.
 """
 
 import re

@@ -42,7 +42,7 @@ PARTIAL_TOTAL_BYTES = 10 << 30
 
 
 @dataclass(frozen=True, slots=True)
-class StoredBlob:
+class ContentBlob:
     digest: Digest
     size_bytes: int
 
@@ -153,7 +153,7 @@ class BlobWriter:
 
     def commit(
         self, expected: Digest | None = None, expected_size: int | None = None
-    ) -> StoredBlob:
+    ) -> ContentBlob:
         """Make the blob visible, durably. Raises WrongDigest or WrongSize, and then doesn't."""
         if not self._open:
             raise Internal("the content writer is closed")
@@ -167,7 +167,7 @@ class BlobWriter:
             os.fsync(self._descriptor)
             self._publish(self._path, self.digest)
         self._close()
-        return StoredBlob(self.digest, self._size)
+        return ContentBlob(self.digest, self._size)
 
     def _close(self) -> None:
         self._open = False
@@ -252,11 +252,11 @@ class ContentStore:
             os.truncate(descriptor, 0)
         return PartialWriter(self.publish, path, descriptor)
 
-    def put(self, data: bytes, expected: Digest | None = None) -> StoredBlob:
+    def put(self, data: bytes, expected: Digest | None = None) -> ContentBlob:
         with self.writer() as writer:
             writer.write(data)
             if self.has(writer.digest) and expected in {None, writer.digest}:
-                return StoredBlob(writer.digest, writer.size_bytes)
+                return ContentBlob(writer.digest, writer.size_bytes)
             return writer.commit(expected)
 
     def publish(self, written: Path, digest: Digest) -> None:

@@ -25,7 +25,7 @@ from sampan.errors import Cancelled, DataLoss
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import CHUNK, Bytes, Readable
 from sampan.oci.digest import Digest
-from sampan.store.content import ContentStore, StoredBlob
+from sampan.store.content import ContentBlob, ContentStore
 from sampan.store.leases import Lease
 from sampan.store.snapshots import LayerStage, Snapshotter, Usage
 from sampan.store.trees.apply import Unpacked, extract
@@ -147,7 +147,7 @@ class LayerIngest:
         self._suspended = False
         self._to_blob, self._to_tree, self._decompressed = _Pipe(), _Pipe(), _Pipe()
         self._expected: tuple[Digest | None, int | None] = (None, None)
-        self._info: StoredBlob | None = None
+        self._info: ContentBlob | None = None
         self._unpacked: Unpacked | None = None
         self._failure: BaseException | None = None
         self._handed_over = False

@@ -1,6 +1,6 @@
 """Sources that no tree has: here-documents, downloads and repositories of one COPY or ADD.
 
-Contents of the Dockerfile and downloads become files of one small tree (given.py); a repository is
+Contents of the Dockerfile and downloads become files of one small tree; a repository is
 a directory of its own. Everything lies in the build's scratch directory and goes away with it.
 """
 

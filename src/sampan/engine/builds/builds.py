@@ -70,7 +70,7 @@ from sampan.store.unpack import Unpacker
 
 _PREFIX = "build-"
 _STEP_SNAPSHOTS = "build-"
-LEFT_LAYERS = "left-"  # of failed steps: buildkit/left_steps.py
+LEFT_LAYERS = "left-"  # of failed steps
 
 
 class EmptyDockerfile(InvalidArgument):

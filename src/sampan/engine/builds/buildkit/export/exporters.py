@@ -5,7 +5,7 @@
     docker, oci    the image, as an archive or a directory of the client's (delivery.py)
 
 Without an exporter the result stays in the build cache. The keys of the answer are BuildKit's;
-clients take the image's id from them. Files of builds with an epoch (builder/epoch.py) aren't
+clients take the image's id from them. Files of builds with an epoch aren't
 younger than it.
 """
 
