@@ -9,6 +9,7 @@ import pytest
 from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
 from integration.harness import ROOT, docker_cli
 from integration.registry.registry_parts import Server
+from programs import program
 
 PROGRAMS = {
     "docker-buildx": ROOT / ".cache/tools/cli-plugins/docker-buildx",
@@ -75,9 +76,8 @@ def docker(engine, context, tmp_path):
     """docker(*args) -> what it printed, with the plugins that Docker CE brings."""
     plugins = tmp_path / "config" / "cli-plugins"
     plugins.mkdir(parents=True)
-    for name, path in PROGRAMS.items():
-        assert path.exists(), f"no {name}: run scripts/setup --tests"
-        (plugins / name).symlink_to(path)
+    for name in PROGRAMS:  # the newest of each
+        (plugins / name).symlink_to(program(name))
 
     def run(*args):
         done = subprocess.run(

@@ -23,8 +23,8 @@ def test_run_of_nothing_is_the_images_own_command(built):
 def test_commands_can_be_taken_away(engine, built):
     built('FROM busybox\nMAINTAINER "A $B"\nCMD []\nENTRYPOINT []\n', "-t", "t-no-command")
     (found,) = json.loads(engine.docker("inspect", "t-no-command").stdout)
-    assert found["Config"]["Cmd"] is None
-    assert found["Config"]["Entrypoint"] is None
+    assert found["Config"].get("Cmd") is None  # absent since API 1.52
+    assert found["Config"].get("Entrypoint") is None
     assert found["Author"] == '"A $B"'
 
 
@@ -62,7 +62,7 @@ def test_an_event_tells_of_the_image(engine, context, client):
     image = (context / "iid").read_text()
     until = engine.docker("info", "-f", "{{.SystemTime}}").stdout.strip()
     window = ("--since", since, "--until", until, "--filter", "type=image")
-    told = engine.docker("events", *window, "--format", "{{.Action}} {{.ID}}").stdout
+    told = engine.docker("events", *window, "--format", "{{.Action}} {{.Actor.ID}}").stdout
     assert told == f"create {image}\n"
 
 

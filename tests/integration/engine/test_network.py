@@ -1,6 +1,5 @@
 """Published ports, links, network modes, through both clients."""
 
-import json
 import os
 import re
 import socket
@@ -38,7 +37,9 @@ def test_published_port_answers_on_loopback(cli):
 def test_container_reaches_itself_and_others_through_a_published_port(cli):
     cli("run", "-d", "--name", "web", "-p", "0:80", *SERVE)
     port = cli("port", "web", "80").stdout.splitlines()[0].rsplit(":", 1)[1]
-    gateway = json.loads(cli("inspect", "web").stdout)[0]["NetworkSettings"]["Gateway"]
+    gateway = cli(
+        "inspect", "-f", "{{.NetworkSettings.Networks.bridge.Gateway}}", "web"
+    ).stdout.strip()
     assert _get(f"127.0.0.1:{port}") == "served\n"
     inside = ["wget", "-qO-", f"http://{gateway}:{port}/"]
     assert cli("exec", "web", *inside).stdout == "served\n"

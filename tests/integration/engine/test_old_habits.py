@@ -13,8 +13,10 @@ pytestmark = pytest.mark.integration
 @pytest.mark.parametrize("version", ["1.24", "1.30", "1.41"])
 def test_a_client_of_an_old_version_runs_and_lists(engine: Engine, monkeypatch, version):
     monkeypatch.setenv("DOCKER_API_VERSION", version)
-    ran = engine.docker("run", "--rm", "busybox", "sh", "-c", "echo hi; exit 3", check=False)
-    assert (ran.stdout, ran.returncode) == ("hi\n", 3)
+    # since 29 the CLI waits only by conditions, which came with API 1.30
+    if version != "1.24" or engine.docker("-v").stdout < "Docker version 29":
+        ran = engine.docker("run", "--rm", "busybox", "sh", "-c", "echo hi; exit 3", check=False)
+        assert (ran.stdout, ran.returncode) == ("hi\n", 3)
     engine.docker("run", "-d", "--name", "old", "busybox", "true")
     assert engine.docker("wait", "old").stdout == "0\n"
     assert engine.docker("ps", "-a", "--format", "{{.Names}}").stdout == "old\n"
