@@ -81,7 +81,7 @@ check_upgrade() { # from the last release: its containers run on, and are stoppe
 }
 
 check_install() {
-    sampan setup
+    sampan setup | grep -v ^ok
     ensure_service
     equal "$(systemctl is-enabled sampan.socket sampan.service | xargs)" "enabled enabled"
     equal "$(stat -c '%G %a' /run/sampan.sock)" "sampan 660"

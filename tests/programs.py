@@ -1,5 +1,6 @@
 """Programs that tests run beside Sampan. One that is missing is a missing step of the set-up: the
-test fails and says so. Skips are for what a kernel or a user can't do.
+test fails and says so. Skips are for what a kernel or a user can't do, and for programs that only
+conda-forge has.
 """
 
 import os
@@ -7,14 +8,15 @@ import shutil
 from pathlib import Path
 
 TOOLS = Path(__file__).parents[1] / ".cache" / "tools"
-# what scripts/setup unpacked (the machine has none, or an old one), and where Debian keeps servers
-_PLACES = (TOOLS, os.environ["PATH"], "/usr/local/sbin", "/usr/sbin", "/sbin", "/lib/systemd")
+CONDA = TOOLS / "conda/bin"  # scripts/setup fills it where micromamba reaches conda-forge
+_UNPACKED = (TOOLS / "cli-plugins", TOOLS)  # by scripts/setup; the newest Compose is a plugin
+_SERVERS = ("/usr/local/sbin", "/usr/sbin", "/sbin", "/lib/systemd")
 
 
 def program(*names: str) -> str:
-    """The path of the first of these that is there."""
+    """Return the path of the first of these programs that is installed."""
     postgresql = sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)
-    path = os.pathsep.join(map(str, (*_PLACES, *postgresql)))
+    path = os.pathsep.join(map(str, (*_UNPACKED, os.environ["PATH"], *_SERVERS, *postgresql)))
     found = next(filter(None, (shutil.which(name, path=path) for name in names)), None)
     assert found, f"no {' or '.join(names)}: run scripts/setup --tests"
     return found

@@ -1,4 +1,4 @@
-"""What a whole run does by turns, since all of it each time takes long.
+"""Choose the tests that a whole run takes by turns, since all of them each time take too long.
 
 scripts/test gives every commit's run a number in SAMPAN_TEST_TURN; without one (`--full`, or pytest
 by hand) everything runs. Random tests have new examples each time, so fewer of them find the same
@@ -12,14 +12,23 @@ from typing import TypeVar
 
 Choice = TypeVar("Choice")
 _NUMBER = os.environ.get("SAMPAN_TEST_TURN")
+IS_FULL_RUN = _NUMBER is None
 
 
 def has_turn(choice: Choice, choices: Sequence[Choice], key: str) -> bool:
-    """Whether it's this one's turn at `key`, a story that is told with one of them per run."""
+    """Return whether this run takes `choice` for `key`, which takes one of `choices` per run."""
     if _NUMBER is None:
         return True
     return choices[(int(_NUMBER) + zlib.crc32(key.encode())) % len(choices)] == choice
 
 
 def count_examples(full: int) -> int:
-    return full if _NUMBER is None else max(full // 4, 30)
+    return full if IS_FULL_RUN else max(full // 4, 30)
+
+
+def choose_by_turn(
+    choices: Sequence[Choice], key: str, slow: Sequence[Choice] = ()
+) -> list[Choice]:
+    """Return the choice whose turn it is; in a full run all choices, and the `slow` ones too."""
+    chosen = [choice for choice in choices if has_turn(choice, choices, key)]
+    return [*chosen, *slow] if IS_FULL_RUN else chosen

@@ -20,7 +20,7 @@ services:
       MYSQL_USER: microblog
       MYSQL_PASSWORD: change-me
     # the image says how; its half a minute between two looks is long for a first start
-    healthcheck: {interval: 3s, start_period: 2m}
+    healthcheck: {interval: 3s, start_period: 5m}
     volumes: [database:/var/lib/mysql]
   elasticsearch:
     image: docker.elastic.co/elasticsearch/elasticsearch-oss:6.1.1

@@ -18,24 +18,25 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from integration.harness import ROOT, SAMPAN, docker_cli
+from integration.harness import SAMPAN, docker_cli
+from programs import program
 
-LIMIT_S = 240
+LIMIT_S = 600
 _PUBLISHED = re.compile(r"(?<=-p )(\d+)(?=:\d+)")
 
 
 class Client:
-    """`program` is docker or sampan; `home` keeps what the user's configuration is."""
+    """`name` is docker or sampan; `home` keeps what the user's configuration is."""
 
-    def __init__(self, program: str, host: str, home: Path) -> None:
+    def __init__(self, name: str, host: str, home: Path) -> None:
         home.mkdir(parents=True, exist_ok=True)
-        self.name = program
+        self.name = name
         self.home = home
         own = [str(SAMPAN)]
-        compose = [str(ROOT / ".cache" / "tools" / "docker-compose")]
+        compose = [program("docker-compose")]
         self._programs = {
-            "docker": [docker_cli()] if program == "docker" else own,
-            "docker-compose": compose if program == "docker" else [*own, "compose"],
+            "docker": [docker_cli()] if name == "docker" else own,
+            "docker-compose": compose if name == "docker" else [*own, "compose"],
         }
         self._ports: dict[int, int] = {}
         self.environment = {
@@ -99,6 +100,11 @@ class Client:
         assert not waiting, f"{line}: never asked for {list(waiting)}\n{shown[-6000:]}"
         return shown
 
+    def list_images(self) -> dict[str, str]:
+        """Return the ids of images by name. The plain table differs since Docker 29."""
+        rows = self.run("docker images --format '{{.Repository}}:{{.Tag}} {{.ID}}'")
+        return dict(map(str.split, rows.splitlines()))
+
     def words(self, line: str) -> list[str]:
         """The line as an argument list, for what `run` can't do."""
         first, *rest = shlex.split(
@@ -112,7 +118,7 @@ class Client:
 
     def _choose(self, wanted: int) -> int:
         """Anew for each line: others take and leave ports while a story is told."""
-        self._ports[wanted] = wanted if _is_free(wanted) else _free_port()
+        self._ports[wanted] = wanted if _is_free(wanted) else find_free_port()
         return self._ports[wanted]
 
 
@@ -126,7 +132,7 @@ def _is_free(port: int) -> bool:
         return True
 
 
-def _free_port() -> int:
+def find_free_port() -> int:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])

@@ -18,8 +18,8 @@ from acceptance.client import Client
 from acceptance.public import Public
 from acceptance.summary import Summary
 from acceptance.table import CLIENTS
-from integration.harness import Engine
-from turns import has_turn
+from integration.harness import Engine, running_engine
+from turns import IS_FULL_RUN, has_turn
 
 HERE = Path(__file__).parent
 MEMORY = Path("/dev/shm")
@@ -41,6 +41,8 @@ def _has_turn(item: pytest.Item) -> bool:
     call = getattr(item, "callspec", None)
     if call is None or item.path.parent != HERE:
         return True
+    if item.originalname == "test_microblog_with_opensearch":  # takes a minute
+        return IS_FULL_RUN
     if "bring_up" in call.params:
         return has_turn(call.params["bring_up"], CLIENTS, item.originalname)
     return "cli" not in call.params or has_turn(call.params["cli"], CLIENTS, item.path.name)
@@ -76,13 +78,8 @@ def _available_bytes() -> int:
 
 
 def _machine(public: Public) -> Iterator[Engine]:
-    engine = Engine(*public.options(), folder=_quick_folder())
-    engine.start()
-    try:
+    with running_engine(*public.options(), busybox=False, folder=_quick_folder()) as engine:
         yield engine
-    finally:
-        engine.destroy()
-    engine.check_nothing_is_left()
 
 
 @pytest.fixture(scope="module")

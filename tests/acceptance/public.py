@@ -16,8 +16,11 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from integration.harness import ROOT, SAMPAN, Engine
-from integration.hub.hubs import Hub
+import pytest
+
+from integration.harness import ROOT, SAMPAN, Engine, running_engine
+from integration.hub.hubs import Hub, running_hub
+from programs import CONDA
 
 CACHE = ROOT / ".cache" / "offline"
 OFFLINE_IMAGES = ROOT / "scripts" / "offline-images"
@@ -36,6 +39,7 @@ IMAGES = (
     "busybox",
     "hello-world",
 )
+needs_conda = pytest.mark.skipif(not CONDA.exists(), reason="scripts/setup found no conda-forge")
 
 
 class Public(Hub):
@@ -53,14 +57,10 @@ class Public(Hub):
 
     def options(self) -> list[str]:
         """Of a daemon that has this hub in the place of the public registries."""
-        return engine_options(self.home, self.address)
-
-
-def engine_options(folder: Path, address: str) -> list[str]:
-    settings = folder / "daemon.json"
-    mirrors = {"docker.elastic.co": {"mirrors": [f"http://{address}"]}}
-    settings.write_text(json.dumps({"default-registry": address, "registries": mirrors}))
-    return ["--config-file", str(settings)]
+        settings = self.home / "daemon.json"
+        mirrors = {"docker.elastic.co": {"mirrors": [f"http://{self.address}"]}}
+        settings.write_text(json.dumps({"default-registry": self.address, "registries": mirrors}))
+        return ["--config-file", str(settings)]
 
 
 def copy_root(target: Path) -> None:
@@ -74,6 +74,14 @@ def copy_root(target: Path) -> None:
     shutil.copytree(made, target, copy_function=_copy)
 
 
+def make_images(engine: Engine, *words: str) -> None:
+    """Run scripts/offline-images against the engine."""
+    client = {"DOCKER_HOST": engine.host, "DOCKER_CONFIG": str(engine.home / "client")}
+    subprocess.run(
+        [OFFLINE_IMAGES, *words], env=os.environ | client, stdin=subprocess.DEVNULL, check=True
+    )
+
+
 def _copy(source: str, target: str) -> None:
     """Blobs never change: where the file system allows it they are the same files."""
     if "/blobs/" in source:
@@ -85,7 +93,7 @@ def _copy(source: str, target: str) -> None:
 
 def _key() -> str:
     """Changes with what the images are made of, and with how the hub keeps them."""
-    found = hashlib.sha256(" ".join(IMAGES).encode())
+    found = hashlib.sha256(f"{IMAGES} {shutil.which('micromamba')}".encode())
     kept = [OFFLINE_IMAGES, *(ROOT / "scripts" / "offline").rglob("*")]
     kept += [*(ROOT / "src/sampan/hub/db").rglob("*.py")]
     for path in sorted(path for path in kept if path.is_file()):
@@ -97,23 +105,12 @@ def _make(made: Path) -> None:
     """Needs Debian's mirror, and a minute or two."""
     part = made.with_name(f"{made.name}.part-{os.getpid()}")
     part.mkdir()
-    hub, engine = Hub(part), Engine()
     try:
-        hub.start()
-        engine.start()
-        subprocess.run(
-            [OFFLINE_IMAGES, "--push", hub.address, *IMAGES],
-            env={**os.environ, "DOCKER_HOST": engine.host, "DOCKER_CONFIG": str(part)},
-            stdin=subprocess.DEVNULL,
-            check=True,
-        )
-        hub.stop()
+        with running_hub(part) as hub, running_engine(busybox=False) as engine:
+            make_images(engine, "--push", hub.address, *IMAGES)
         hub.root.rename(made)
-        for old in CACHE.glob("hub-*"):  # sessions work on copies
-            if old.stat().st_mtime < time.time() - KEPT_S:
-                shutil.rmtree(old)
     finally:
-        hub.stop()
-        engine.destroy()
         shutil.rmtree(part)
-    engine.check_nothing_is_left()
+    for old in CACHE.glob("hub-*"):  # sessions work on copies
+        if old.stat().st_mtime < time.time() - KEPT_S:
+            shutil.rmtree(old)

@@ -89,10 +89,10 @@ def test_mongodb_image(client: Client) -> None:
 
 @row("B25", "B30")
 def test_images_are_listed(client: Client) -> None:
-    listed = [line.split() for line in client.run("docker images").splitlines()]
-    assert listed[0][:3] == ["REPOSITORY", "TAG", "IMAGE"]
-    found = {tuple(line[:2]) for line in listed[1:]}
-    assert found == {("mongodb", "ms-packtpub-mongodb"), ("ubuntu", "latest")}
+    assert re.search(
+        r"^mongodb(:| +)ms-packtpub-mongodb ", client.run("docker images"), re.MULTILINE
+    )
+    assert client.list_images().keys() == {MONGODB, "ubuntu:latest"}
 
 
 @row("B31")
@@ -140,9 +140,8 @@ def test_login(client: Client) -> None:
 @row("B25", "B40", "B41", "B42")
 def test_tag_push_and_pull_without_a_tag(client: Client, public: Public) -> None:
     client.run(f"docker tag {MONGODB} {REPOSITORY}")
-    ids = {line.split()[2] for line in client.run("docker images").splitlines()[1:]}
-    assert len(ids) == 2, "a tag is no image of its own"
-    assert re.search(rf"{REPOSITORY}\s+latest", client.run("docker images"))
+    images = client.list_images()
+    assert images[f"{REPOSITORY}:latest"] == images[MONGODB], "a tag is no image of its own"
 
     pushed = client.run(f"docker push {REPOSITORY}")
     assert "Using default tag: latest" in pushed
@@ -190,7 +189,8 @@ def test_add_does_what_copy_does(client: Client, app_folder: Path) -> None:
         look = "find /app -printf '%y %p %m %U\\n' -type f -printf '%s %T@\\n' | sort"
         trees.append(client.run(f'docker run --rm by-{word.lower()} sh -c "{look}"'))
         (app_folder / word).unlink()
-    assert "f /app/templates/page.html 644 0\n" in trees[0]
+    mode = (app_folder / "cloud-native-app/templates/page.html").stat().st_mode & 0o777
+    assert f"f /app/templates/page.html {mode:o} 0\n" in trees[0]
     assert trees[0] == trees[1]
     client.run("docker rmi by-copy by-add")
 
@@ -257,7 +257,7 @@ def test_an_application_that_looks_for_mongodb_on_localhost(client: Client) -> N
         "docker run -d --name=twin --network container:mongodb "
         "-e MONGO_URL=mongodb://localhost:27017/ cloud-native-app:latest"
     )
-    look = "docker inspect --format '{{ .NetworkSettings.IPAddress }}' mongodb"
+    look = "docker inspect --format '{{ .NetworkSettings.Networks.bridge.IPAddress }}' mongodb"
     address = client.run(look).strip()
     await_site(5000, lambda: client.run("docker logs twin"), host=address)
     browser = Browser(5000, host=address)
@@ -267,7 +267,9 @@ def test_an_application_that_looks_for_mongodb_on_localhost(client: Client) -> N
 
 
 @row("B54")
-def test_addresses_of_several_containers(client: Client, subnet: IPv4Network) -> None:
+def test_addresses_of_several_containers(client: Client, subnet: IPv4Network, monkeypatch) -> None:
+    """API 1.52 has dropped the text's `.NetworkSettings.IPAddress`."""
+    monkeypatch.setitem(client.environment, "DOCKER_API_VERSION", "1.44")
     ids = " ".join(client.run("docker ps -q").split())
 
     def addresses(field: str) -> list[IPv4Address]:
@@ -307,14 +309,16 @@ def test_a_second_tag_of_the_repository(client: Client, public: Public) -> None:
 
 @row("B55")
 def test_compose_is_there(client: Client) -> None:
-    assert re.match(r"Docker Compose version v2\.\d+", client.run("docker-compose version"))
+    assert re.match(
+        r"Docker Compose version (v?\d+\.\d+|dev)", client.run("docker-compose version")
+    )
 
 
 @row("B56")
 def test_a_compose_file_that_is_misindented(client: Client, app_folder: Path) -> None:
     printed = FILES / "docker-compose-as-printed.yml"
     shown = client.run(f"docker-compose -f {printed} up", folder=app_folder, status=1)
-    assert re.search("line 6.*: mapping values are not allowed in this context", shown)
+    assert re.search("(line |L)6.*: mapping values are not allowed in this context", shown)
 
 
 @row("B56", "B57", "B58", "B59")

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 def test_version_in_a_line(client: Client) -> None:
     """As ever, but for the name of the program that says it; Debian adds to Docker's number."""
     shown = client.run("docker -v")
-    assert re.fullmatch(r"(Docker|Sampan) version \d+\.\d+\.\d+\S*(, build \w+)?\n", shown), shown
+    assert re.fullmatch(r"(Docker|Sampan) version \d+\.\d+\.\d+\S*(, build \S+)?\n", shown), shown
 
 
 @row("B12")

@@ -81,12 +81,10 @@ def test_the_image_is_built_in_16_steps(client: Client, source: Path) -> None:
 
 @row("A09")
 def test_both_images_are_listed(client: Client) -> None:
-    heading, *listed = client.run("docker images").splitlines()
-    assert heading.split() == ["REPOSITORY", "TAG", "IMAGE", "ID", "CREATED", "SIZE"]
-    names = {tuple(line.split()[:2]) for line in listed}
-    assert {("microblog", "latest"), ("python", "3.6-alpine")} <= names
-    size = next(line for line in listed if line.startswith("microblog")).split()[-1]
-    assert re.fullmatch(r"[1-9][\d.]+MB", size)
+    assert client.list_images().keys() == {"microblog:latest", "python:3.6-alpine"}
+    shown = client.run("docker images")
+    assert re.match("(REPOSITORY +TAG +IMAGE ID +CREATED +SIZE|IMAGE +ID +DISK USAGE)", shown)
+    assert re.search(r"^microblog(:| +)latest +[0-9a-f]{12} .* [1-9][\d.]+MB", shown, re.MULTILINE)
 
 
 @row("A02")
@@ -159,7 +157,7 @@ def test_mysql_with_a_root_password_of_its_own(client: Client) -> None:
     assert "Starting the server" not in client.run("docker logs mysql")
     ports = client.run("docker ps --filter name=mysql --format '{{.Ports}}'")
     assert ports == "3306/tcp, 33060/tcp\n", "not published"
-    assert "mysql/mysql-server" in client.run("docker images")
+    assert "mysql/mysql-server:5.7" in client.list_images()
 
 
 @row("A16", "A17")
@@ -173,8 +171,9 @@ def test_the_second_build_begins_at_what_changed(client: Client, source: Path) -
     assert cached == [2, 3, 4, 5, 6], "FROM needs none"
     assert steps[6].startswith(DRIVER)
     assert client.run("docker images -q microblog").strip() != old
-    line = next(line for line in client.run("docker images").splitlines() if old in line)
-    assert line.split()[:3] == ["<none>", "<none>", old]
+    assert re.search(
+        rf"^(<none> +<none>|<untagged>) +{old} ", client.run("docker images -a"), re.MULTILINE
+    )
     assert client.run("docker images -q --filter dangling=true").split() == [old]
 
 
@@ -203,7 +202,7 @@ def test_the_site_waits_for_its_database(client: Client) -> None:
 @row("A18")
 def test_the_link_is_in_hosts_and_environment(client: Client) -> None:
     server, address = client.run(
-        "docker inspect --format '{{.Id}} {{.NetworkSettings.IPAddress}}' mysql"
+        "docker inspect --format '{{.Id}} {{.NetworkSettings.Networks.bridge.IPAddress}}' mysql"
     ).split()
     hosts = client.run("docker exec microblog cat /etc/hosts")
     assert re.search(rf"^{address}\s+dbserver {server[:12]} mysql$", hosts, re.MULTILINE)
@@ -235,7 +234,7 @@ def test_what_mysql_has_outlives_the_site(client: Client) -> None:
 def test_elasticsearch_of_another_registry(client: Client) -> None:
     shown = client.run(ELASTICSEARCH)
     assert "Pulling from elasticsearch/elasticsearch-oss" in shown
-    assert "docker.elastic.co/elasticsearch/elasticsearch-oss" in client.run("docker images")
+    assert "docker.elastic.co/elasticsearch/elasticsearch-oss:6.1.1" in client.list_images()
     await_site(client.port(9200), lambda: client.run("docker logs elasticsearch"))
     assert Browser(client.port(9200)).json("/")["version"]["number"] == "6.1.1"
     assert client.run("docker port elasticsearch 9300").startswith(f"0.0.0.0:{client.port(9300)}")
@@ -309,10 +308,8 @@ def test_login_on_a_terminal(client: Client, account: str) -> None:
 @row("A26")
 def test_a_second_name(client: Client, account: str) -> None:
     assert client.run(f"docker tag microblog:latest {account}/microblog:latest") == ""
-    lines = [line.split() for line in client.run("docker images").splitlines()]
-    ids = {words[0]: words[2] for words in lines if words[0].endswith("microblog")}
-    assert ids.keys() == {"microblog", f"{account}/microblog"}
-    assert len(set(ids.values())) == 1
+    images = client.list_images()
+    assert images[f"{account}/microblog:latest"] == images["microblog:latest"]
 
 
 @row("A27", "A25")

@@ -5,97 +5,76 @@
 Needs Debian's mirror and PyPI from inside containers: the images are built as the files say.
 """
 
-import os
 import shutil
-import socket
-import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
 from acceptance.browser import Browser, await_site
+from acceptance.client import Client, find_free_port
+from acceptance.microblog import poll, sign_in
+from acceptance.public import make_images, needs_conda
 from acceptance.table import CLIENTS
-from integration.harness import ROOT, SAMPAN, Engine
+from integration.harness import ROOT, Engine
 
 # with empty caches the first one makes a root file system and every image
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 
-PROGRAMS = {
-    "docker": [str(ROOT / ".cache" / "tools" / "docker-compose")],
-    "sampan": [str(SAMPAN), "compose"],
-}
+OPENSEARCH = """
+services:
+  elasticsearch:
+    image: elasticsearch:8
+    healthcheck:
+      test: [CMD, python3, -c, "import urllib.request as r; r.urlopen('http://localhost:9200')"]
+      start_period: 15m
+  web:
+    depends_on: {elasticsearch: {condition: service_healthy}}
+"""
 
 
-class Stack:
-    """An example of the tree, as a compose project in a folder of its own."""
+class Stack(Client):
+    """A client that works on a copy of an example, as a compose project."""
 
-    def __init__(self, engine: Engine, program: str, folder: Path) -> None:
-        self._program = PROGRAMS[program]
-        self._folder = folder
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            self.port = free.getsockname()[1]
-        self._environment = {
-            **os.environ,
-            "DOCKER_HOST": engine.host,
-            "DOCKER_CONFIG": str(engine.home / "client"),
-            "COMPOSE_PROJECT_NAME": f"{folder.name}-{program}",
-            "PORT": str(self.port),
-        }
+    def __init__(self, engine: Engine, name: str, folder: Path) -> None:
+        super().__init__(name, engine.host, engine.home / "client")
+        self._folder, self.site = folder, find_free_port()
+        del self.environment["DOCKER_BUILDKIT"]
+        self.environment.update(COMPOSE_PROJECT_NAME=f"{folder.name}-{name}", PORT=str(self.site))
 
-    def compose(self, *words: str) -> str:
-        done = subprocess.run(
-            [*self._program, *words],
-            cwd=self._folder,
-            env=self._environment,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            timeout=300,
-            check=False,
-        )
-        assert done.returncode == 0, f"{words}: {done.returncode}\n{done.stdout[-4000:]}"
-        return done.stdout
+    def compose(self, words: str) -> str:
+        return self.run(f"docker-compose {words}", folder=self._folder)
 
     def up(self) -> None:
-        self.compose("up", "-d", "--build")
-        await_site(self.port, lambda: self.compose("logs", "--no-color")[-4000:])
+        self.compose("up -d --build")
+        await_site(self.site, lambda: self.compose("logs --no-color")[-4000:])
 
 
 @pytest.fixture(params=CLIENTS)
 def bring_up(
     request: pytest.FixtureRequest, equipped_engine: Engine, tmp_path: Path
-) -> Iterator[Callable[[str], Stack]]:
+) -> Iterator[Callable[..., Stack]]:
     stacks: list[Stack] = []
 
-    def bring(example: str) -> Stack:
+    def bring(example: str, override: str = "") -> Stack:
         # times and all, so that the second program finds the first one's build cache
         folder = shutil.copytree(ROOT / "examples" / example, tmp_path / example)
+        if override:
+            (folder / "compose.override.yaml").write_text(override)
         stacks.append(Stack(equipped_engine, request.param, folder))
         stacks[0].up()
         return stacks[0]
 
     yield bring
     for stack in stacks:
-        stack.compose("down", "-v")
+        stack.compose("down -v")
 
 
-def _member(port: int, name: str) -> Browser:
-    """Somebody who has made an account of microblog and logged in."""
-    browser = Browser(port)
-    who = {"username": name, "email": f"{name}@example.com"}
-    browser.submit("/auth/register", **who, password="pw", password2="pw")
-    assert f"Hi, {name}!" in browser.submit("/auth/login", username=name, password="pw")
-    return browser
-
-
-def test_microblog_with_mysql_and_elasticsearch(bring_up: Callable[[str], Stack]) -> None:
+def test_microblog_with_mysql_and_elasticsearch(bring_up: Callable[..., Stack]) -> None:
     stack = bring_up("microblog")
-    assert "Sign in" in Browser(stack.port).get("/")
-    assert "Iniciar sesión" in Browser(stack.port, language="es").get("/")
-    ann, bob = _member(stack.port, "ann"), _member(stack.port, "bob")
+    assert "Sign in" in Browser(stack.site).get("/")
+    assert "Iniciar sesión" in Browser(stack.site, language="es").get("/")
+    ann, bob = (sign_in(stack.site, name, register=True) for name in ("ann", "bob"))
 
     assert "Your post is now live" in ann.submit("/index", post="Ships in the harbour")
     ann.submit("/index", post="Trains at the station")
@@ -107,29 +86,39 @@ def test_microblog_with_mysql_and_elasticsearch(bring_up: Callable[[str], Stack]
     assert "Ships in the harbour" in bob.get("/index")
 
     rows = "select body from post order by id"
-    query = ("mysql", "-umicroblog", "-pchange-me", "-N", "-e", rows, "microblog")
-    listed = stack.compose("exec", "-T", "mysql", *query)
+    listed = stack.compose(f"exec -T mysql mysql -umicroblog -pchange-me -N -e '{rows}' microblog")
     assert listed.splitlines()[-2:] == ["Ships in the harbour", "Trains at the station"]
 
     stack.compose("down")
     stack.up()
-    again = Browser(stack.port)
+    again = Browser(stack.site)
     page = again.submit("/auth/login", username="ann", password="pw")
     assert "Ships in the harbour" in page, "the volume keeps MySQL's files"
 
 
-def test_tweets_on_mongodb(bring_up: Callable[[str], Stack]) -> None:
+@needs_conda
+@pytest.mark.parametrize("bring_up", ["sampan"], indirect=True)
+def test_microblog_with_opensearch(bring_up: Callable[..., Stack], equipped_engine: Engine) -> None:
+    make_images(equipped_engine, "elasticsearch:8")
+    stack = bring_up("microblog", OPENSEARCH)
+    assert "this is OpenSearch" in stack.compose("logs elasticsearch")
+    ann = sign_in(stack.site, "ann", register=True)
+    ann.submit("/index", post="Ships in the harbour")
+    poll(lambda: ann.get("/search?q=harbour"), "Ships in the harbour")
+
+
+def test_tweets_on_mongodb(bring_up: Callable[..., Stack]) -> None:
     stack = bring_up("cloud-native-app")
-    browser = Browser(stack.port)
+    browser = Browser(stack.site)
     assert browser.json("/api/v1/users") == {"user_list": []}
     browser.submit("/register", username="ann", password="pw")
     assert "Ahoy &lt;all&gt;" in browser.submit("/tweets", body="Ahoy <all>")
 
-    other = Browser(stack.port)
+    other = Browser(stack.site)
     assert "Wrong name" in other.submit("/login", username="ann", password="wrong")
     assert "Ahoy" in other.submit("/login", username="ann", password="pw")
 
     stack.compose("down")
     stack.up()
-    (tweet,) = Browser(stack.port).json("/api/v1/tweets")["tweets_list"]
+    (tweet,) = Browser(stack.site).json("/api/v1/tweets")["tweets_list"]
     assert (tweet["user"], tweet["body"]) == ("ann", "Ahoy <all>"), "the volume keeps the tweets"
