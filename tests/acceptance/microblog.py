@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import time
 from collections.abc import Callable
 from urllib.parse import urlsplit
@@ -42,6 +43,17 @@ def poll(ask: Callable[[], str], wanted: str) -> str:
         assert time.monotonic() < deadline, f"{wanted!r} never came\n{answer[-4000:]}"
         time.sleep(0.2)
     return answer
+
+
+def read_steps(shown: str) -> list[str]:
+    """Return each step's instruction with its output, from a classic or a BuildKit build."""
+    if steps := re.split(r"^Step \d+/\d+ : ", shown, flags=re.MULTILINE)[1:]:
+        return steps
+    begun = re.findall(r"^(#\d+) \[ *(\d+)/\d+\] (.*)", shown, re.MULTILINE)
+    return [
+        "\n".join([instruction, *re.findall(f"^{mark} .*", shown, re.MULTILINE)])
+        for mark, _, instruction in sorted(set(begun), key=lambda step: int(step[1]))
+    ]
 
 
 def first_answers(port: int) -> list[tuple[int, str]]:

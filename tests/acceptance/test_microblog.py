@@ -24,6 +24,7 @@ from acceptance.microblog import (
     first_answers,
     layers,
     poll,
+    read_steps,
     sign_in,
 )
 from acceptance.pictures import take_picture
@@ -71,10 +72,16 @@ def test_the_image_is_built_in_16_steps(client: Client, source: Path) -> None:
     (source / "boot.sh").write_text(FIRST_BOOT)
     assert client.run("docker images -q") == ""
     shown = client.run("docker build -t microblog:latest .", folder=source)
+    words = [step.split()[0] for step in read_steps(shown)]
+    if client.name == "sampan":  # BuildKit's protocol shows only the steps that make files
+        assert words == [
+            word for word in WORDS.split() if word in {"FROM", "RUN", "WORKDIR", "COPY"}
+        ]
+        assert "naming to docker.io/library/microblog:latest done" in shown
+        return
+    assert words == WORDS.split()
     assert "Pulling from library/python" in shown
     assert "Downloaded newer image for python:3.6-alpine" in shown
-    for number, word in enumerate(WORDS.split(), start=1):
-        assert f"Step {number}/16 : {word} " in shown
     assert re.search(r"^Successfully built [0-9a-f]{12}$", shown, re.MULTILINE)
     assert "Successfully tagged microblog:latest" in shown
 
@@ -166,9 +173,9 @@ def test_the_second_build_begins_at_what_changed(client: Client, source: Path) -
     shutil.copy(ROOT / "examples/microblog/boot.sh", source / "boot.sh")
     old = client.run("docker images -q microblog").strip()
     shown = client.run("docker build -t microblog:latest .", folder=source)
-    steps = re.split(r"^Step \d+/16 : ", shown, flags=re.MULTILINE)[1:]
-    cached = [number for number, text in enumerate(steps, start=1) if "Using cache" in text]
-    assert cached == [2, 3, 4, 5, 6], "FROM needs none"
+    steps = read_steps(shown)
+    cached = [n for n, text in enumerate(steps[1:], 2) if re.search("Using cache|CACHED", text)]
+    assert cached == [2, 3, 4, 5, 6]
     assert steps[6].startswith(DRIVER)
     assert client.run("docker images -q microblog").strip() != old
     assert re.search(
