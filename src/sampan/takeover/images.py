@@ -7,8 +7,8 @@ from pathlib import Path
 from sampan.client.api import Client
 from sampan.client.exchange import quote
 from sampan.errors import Internal
+from sampan.store.trees.tree_copy import Progress
 from sampan.takeover.inventory import ImageItem, find_object
-from sampan.takeover.tree_copy import Progress
 
 _LOADED_ID = re.compile(r"Loaded image ID: (sha256:[0-9a-f]{64})")
 _ID = re.compile(r"sha256:[0-9a-f]{64}")

@@ -23,9 +23,9 @@ from sampan.linux.idmap import IdMap
 from sampan.runtime.placeholders import find_placeholders
 from sampan.store.trees.entry_owners import OwnerTranslation, to_machine
 from sampan.store.trees.extractor import Extractor
+from sampan.store.trees.tree_copy import AS_IT_IS, Progress, TreeCopy, remove_entry
 from sampan.takeover.bodies import Json
 from sampan.takeover.processes import find_server
-from sampan.takeover.tree_copy import AS_IT_IS, Progress, TreeCopy, remove_entry
 
 _DELETED = 2  # Kind of GET /containers/{id}/changes
 _WHITEOUT = ".wh."

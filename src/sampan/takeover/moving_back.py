@@ -11,6 +11,7 @@ import msgspec
 
 from sampan.client.api import Client
 from sampan.errors import Conflict, Unavailable
+from sampan.store.trees.tree_copy import TreeCopy, translate_owners
 from sampan.takeover import layers, processes
 from sampan.takeover.bodies import name_container, order_to_start
 from sampan.takeover.containers import keep_stopped, recall_state, start_again, stop_containers
@@ -32,7 +33,6 @@ from sampan.takeover.inventory import (
 from sampan.takeover.journal import JournalFile, TakeOverStage
 from sampan.takeover.recreation import Maker, MoveReporter
 from sampan.takeover.settings import withdraw_settings
-from sampan.takeover.tree_copy import TreeCopy, translate_owners
 
 
 class NothingMoved(Conflict):

@@ -14,6 +14,7 @@ from sampan.client.api import Client
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.errors import Conflict
+from sampan.store.trees.tree_copy import Progress, TreeCopy, translate_owners
 from sampan.takeover import layers
 from sampan.takeover.bodies import (
     IdTranslation,
@@ -38,7 +39,6 @@ from sampan.takeover.inventory import (
     has_own_folder,
 )
 from sampan.takeover.journal import JournalFile, NoRoom, is_full
-from sampan.takeover.tree_copy import Progress, TreeCopy, translate_owners
 
 
 class SuccessorNameTaken(Conflict):

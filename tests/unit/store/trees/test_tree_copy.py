@@ -7,7 +7,7 @@ import time
 import pytest
 
 from sampan.linux.idmap import IdMap, IdRange
-from sampan.takeover.tree_copy import TreeCopy, translate_owners
+from sampan.store.trees.tree_copy import TreeCopy, translate_owners
 
 
 @pytest.fixture
