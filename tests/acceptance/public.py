@@ -46,7 +46,7 @@ class Public(Hub):
     """Serves on `address`; each of ACCOUNTS has PASSWORD."""
 
     def __init__(self, home: Path) -> None:
-        super().__init__(home, "--log-level", "info")
+        super().__init__(home, "--public-by-default")
         copy_root(self.root)
 
     def start(self) -> None:

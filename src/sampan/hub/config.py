@@ -82,7 +82,8 @@ class HubConfig:
     account_quota: int = 0  # bytes that an account may keep; 0: unlimited
     organisation_quota: int = 0  # the same for organisations
     private_repositories_per_account: int | None = None  # also per organisation; None: unlimited
-    private_by_default: bool = False  # repositories that a push creates
+    private_by_default: bool = False  # repositories that a push creates, whatever owners chose
+    public_by_default: bool = False  # see accounts/visibility.py
     gc_interval_s: int = HOUR_S  # 0: never by itself
     lease_s: int = DAY_S  # how long a push may rely on what nothing refers to yet
     untagged_age_s: int = 30 * DAY_S  # manifests without a tag; 0: kept for ever
@@ -213,7 +214,10 @@ def make_hub_parser() -> argparse.ArgumentParser:
     add("--tls-cert", metavar="FILE", help="certificate chain (PEM)")
     add("--tls-key", metavar="FILE", help="private key (PEM)")
     _add_account_flags(found)
-    add("--private-by-default", action="store_true", help="a push creates private repositories")
+    add("--private-by-default", action="store_true",
+        help="a push creates private repositories, whatever their owner chose")  # fmt: skip
+    add("--public-by-default", action="store_true",
+        help="new accounts and organisations begin with public pushes (remembered)")  # fmt: skip
     add("--gc-interval", dest="gc_interval_s", type=parse_duration_s, metavar="TIME",
         help="time between garbage collections (default 1h; 0: none)")  # fmt: skip
     add("--audit-age", dest="audit_age_s", type=parse_duration_s, metavar="TIME",
@@ -346,6 +350,8 @@ def check(config: HubConfig) -> None:
         raise BadHubUsage("--s3-redirect needs --storage")
     if config.logins and not config.accounts:
         raise BadHubUsage("--logins needs accounts")
+    if config.private_by_default and config.public_by_default:
+        raise BadHubUsage("give either --private-by-default or --public-by-default")
     if config.builds_at_once < 1:
         raise BadHubUsage("--builds-at-once must be at least 1")
     if config.mirror_credentials and not config.mirrors:

@@ -17,7 +17,7 @@ PASSWORD = "ahoy-ahoy-7"
 @pytest.fixture(scope="module")
 def port(tmp_path_factory):
     """A hub with accounts; users are made while it runs."""
-    with running_hub(tmp_path_factory.mktemp("hub"), "--log-level", "info") as found:
+    with running_hub(tmp_path_factory.mktemp("hub"), "--public-by-default") as found:
         for words in ("--admin harbour-master", "alice", "bob"):
             more = ("--password-stdin", *words.split())
             made = _hub(found, "user", "add", *more, stdin=PASSWORD + "\n")

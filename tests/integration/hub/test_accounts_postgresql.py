@@ -61,7 +61,7 @@ def test_an_older_hub_gets_the_tables_of_log_ins(postgresql):
     database = HubDatabase(postgresql.make_database(), Workers())
     try:
         migrate(database, PARTS)
-        named = [table.name for table in login_tables.TABLES]
+        named = ["hub_defaults", *(table.name for table in login_tables.TABLES)]
 
         def strip(connection):
             for name in reversed(named):

@@ -23,7 +23,7 @@ MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 
 @pytest.fixture
 def hub(tmp_path):
-    with running_hub(tmp_path, "--log-level", "info") as found:
+    with running_hub(tmp_path, "--public-by-default") as found:
         added = found.sampan("user", "add", "--password-stdin", "bob", stdin=PASSWORD + "\n")
         assert added.returncode == 0, added.stderr
         yield found

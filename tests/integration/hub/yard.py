@@ -61,7 +61,7 @@ class Yard:
         self.hub = hub or Hub(
             home,
             "--webhook-allow", "127.0.0.1/32", "--git-folder", str(home / "git"),
-            "--gc-interval", "0", *options,
+            "--gc-interval", "0", "--public-by-default", *options,
         )  # fmt: skip
         if hub is None:
             self.hub.start()

@@ -25,10 +25,13 @@ def basic(name: str, secret: str = PASSWORD) -> str:
 
 
 class WholeHub(HubThread):
-    """A hub with the accounts named in `users` and an administrator `admin`, if given."""
+    """A hub with the accounts named in `users` and an administrator `admin`, if given. Pushes are
+    public unless the settings say otherwise.
+    """
 
     def __init__(self, root: Path, users: str = "", admin: str = "", **settings) -> None:
         self.root, self._users, self._admin = root, users, admin
+        settings.setdefault("public_by_default", not settings.get("private_by_default"))
         self._config = HubConfig(root=root, gc_interval_s=0, **settings)
 
     def __enter__(self):

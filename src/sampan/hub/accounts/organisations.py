@@ -28,6 +28,7 @@ from sampan.hub.accounts.schema import (
     teams,
 )
 from sampan.hub.accounts.users import Account, Principal, list_by_ids
+from sampan.hub.accounts.visibility import select_is_private
 from sampan.hub.audit.entries import note
 from sampan.hub.db.rows import get_namespace_name, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces
@@ -88,7 +89,11 @@ def create(
 ) -> Organisation:
     """Raises BadName, NameTaken."""
     namespace_id = claim_name(connection, name, ORGANISATION)
-    connection.execute(insert(organisations).values(id=namespace_id, full_name=full_name[:100]))
+    connection.execute(
+        insert(organisations).values(
+            id=namespace_id, full_name=full_name[:100], private_by_default=select_is_private()
+        )
+    )
     connection.execute(
         insert(organisation_members).values(
             organisation_id=namespace_id, account_id=owner.id, role=OrgRole.OWNER.value

@@ -163,6 +163,9 @@ sessions = Table(
     Index("sessions_by_account", "account_id"),
 )
 
+# at most one row: see visibility.py
+hub_defaults = Table("hub_defaults", metadata, Column("is_private", Boolean, nullable=False))
+
 
 def _add_maker(connection: Connection) -> None:
     connection.exec_driver_sql(
@@ -187,6 +190,11 @@ def _add_limits(connection: Connection) -> None:
     )
 
 
+def _keep_public(connection: Connection) -> None:
+    connection.exec_driver_sql("CREATE TABLE hub_defaults (is_private BOOLEAN NOT NULL)")
+    connection.exec_driver_sql("INSERT INTO hub_defaults VALUES (false)")
+
+
 PART = SchemaPart(
     "accounts",
     (
@@ -201,7 +209,14 @@ PART = SchemaPart(
         access_tokens,
         organisation_tokens,
         sessions,
+        hub_defaults,
         *login_tables.TABLES,
     ),
-    steps=(_add_maker, _add_limits, login_tables.add_logins, login_tables.add_issuers),
+    steps=(
+        _add_maker,
+        _add_limits,
+        login_tables.add_logins,
+        login_tables.add_issuers,
+        _keep_public,
+    ),
 )

@@ -39,6 +39,7 @@ from sampan.hub.accounts.ownership import (
 )
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import accounts
+from sampan.hub.accounts.visibility import select_is_private
 from sampan.hub.audit.entries import note
 from sampan.hub.db.rows import get_namespace_name, list_page, make_record
 from sampan.hub.db.schema import USER, namespaces
@@ -171,6 +172,7 @@ def create(
             id=namespace_id,
             password_hash=password_hash,
             stamp=make_stamp(),
+            private_by_default=select_is_private(),
             email=email,
             full_name=full_name[:100],
             is_admin=is_admin,

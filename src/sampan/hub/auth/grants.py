@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from sqlalchemy import Connection, or_, select, update
+from sqlalchemy import Connection, func, select, update
 
 from sampan.hub.accounts.permissions import NEEDS, Right, Standing, decide, find_level
 from sampan.hub.accounts.quota_settings import DefaultQuotas, check_private, check_storage
@@ -10,6 +10,7 @@ from sampan.hub.accounts.repository_access import read_standing
 from sampan.hub.accounts.schema import accounts, organisations
 from sampan.hub.accounts.scopes import CATALOG, DELETE, PULL, PUSH, REGISTRY, Grant
 from sampan.hub.accounts.users import Principal
+from sampan.hub.accounts.visibility import select_is_private
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces
 from sampan.hub.db.schema import repositories as rows
@@ -61,7 +62,8 @@ def list_allowed_actions(facts: Standing, actions: Iterable[str]) -> tuple[str, 
 
 
 async def ensure_repository(database: HubDatabase, repository: str, creation: Creation) -> None:
-    """Make a repository at its first push, private where its owner's settings say so.
+    """Make a repository at its first push, private if its owner's setting says so, or the hub's
+    for a `library` without an owner.
 
     Until its first manifest is there, each request decides anew. Raises StorageFull, PrivateFull.
     """
@@ -71,18 +73,14 @@ async def ensure_repository(database: HubDatabase, repository: str, creation: Cr
 
 def _make(connection: Connection, repository: str, creation: Creation) -> None:
     namespace = split(repository)[0]
-    asked = connection.execute(
-        select(
-            or_(
-                select(accounts.c.private_by_default)
-                .where(accounts.c.id == namespaces.c.id)
-                .scalar_subquery(),
-                select(organisations.c.private_by_default)
-                .where(organisations.c.id == namespaces.c.id)
-                .scalar_subquery(),
-            )
-        ).where(namespaces.c.name == namespace)
-    ).scalar_one_or_none()
+    owners = (
+        select(table.c.private_by_default)
+        .join(namespaces, namespaces.c.id == table.c.id)
+        .where(namespaces.c.name == namespace)
+        .scalar_subquery()
+        for table in (accounts, organisations)
+    )
+    asked = connection.scalar(select(func.coalesce(*owners, select_is_private())))
     private = creation.private or bool(asked)
     if repositories.is_known(connection, repository):
         return

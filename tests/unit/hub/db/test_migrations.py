@@ -135,6 +135,7 @@ def check_that_links_are_kept(database):
                 "INSERT INTO outside_logins (provider, subject, account_id, seen_ns, is_gone) "
                 f"VALUES ('{('oidc', 'ldap')[number]}', '5', {made.id}, 7, {number == 1})"
             )
+        connection.exec_driver_sql("DROP TABLE hub_defaults")
 
     migrate(database, [PART, ACCOUNTS])
     database.write_now(go_back)
@@ -163,6 +164,21 @@ def test_links_with_the_company_are_kept(database):
     check_that_links_are_kept(database)
 
 
+def test_only_a_new_hub_is_private(database):
+    def add(name):
+        return database.write_now(lambda c: users.create(c, name, password_hash="x"))
+
+    def go_back(connection):
+        connection.exec_driver_sql("DROP TABLE hub_defaults")
+        connection.exec_driver_sql("UPDATE schema_versions SET version = 4 WHERE part = 'accounts'")
+
+    migrate(database, [PART, ACCOUNTS])
+    assert add("anna").private_by_default
+    database.write_now(go_back)
+    migrate(database, [PART, ACCOUNTS])
+    assert not add("bert").private_by_default
+
+
 def test_a_hub_of_the_first_release_gets_every_column(database):
     added = {
         "namespaces": ["quota_bytes", "retention"],
@@ -179,7 +195,7 @@ def test_a_hub_of_the_first_release_gets_every_column(database):
 
     def strip(connection):
         newer = [table.name for table in login_tables.TABLES]
-        for table in (*newer, "former_names", "audit_log", "organisation_tokens"):
+        for table in (*newer, "former_names", "audit_log", "organisation_tokens", "hub_defaults"):
             connection.exec_driver_sql(f"DROP TABLE {table}")
         connection.exec_driver_sql("DROP INDEX access_tokens_by_maker")
         connection.exec_driver_sql("DROP TABLE access_tokens")  # a key's column can't be dropped
