@@ -5,7 +5,7 @@ point. Types, actions and attributes are those of the Engine API (events since A
 """
 
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 
 from sampan.lib.concurrency.broadcast import Broadcaster, Subscription
@@ -34,6 +34,7 @@ class EventLog:
         self._history: deque[EngineEvent] = deque(maxlen=kept)
         self._live: Broadcaster[EngineEvent] = Broadcaster()
         self.published = 0
+        self.observers: list[Callable[[EngineEvent], None]] = []  # the engine's own; lose nothing
 
     def publish(
         self,
@@ -51,6 +52,8 @@ class EventLog:
         self._history.append(event)
         self.published += 1
         self._live.publish(event)
+        for observer in self.observers:
+            observer(event)
 
     @property
     def listeners(self) -> int:

@@ -139,6 +139,17 @@ class ContainerLink:
 
 
 @dataclass(frozen=True, slots=True)
+class NetworkShare:
+    """`--network container:`: the owner's names, by which its replacement is recognised.
+
+    `reconnecting`: the container is to be restarted in the owner's present network.
+    """
+
+    owner_names: tuple[str, ...] = ()
+    reconnecting: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class Container:
     id: ContainerId
     name: str  # without the leading slash of the API
@@ -158,6 +169,7 @@ class Container:
     driver: str = "overlay2"
     restart_count: int = 0
     asked_labels: tuple[str, ...] | None = None  # names; None: made when nobody kept them
+    share: NetworkShare | None = None
     version: int = VERSION
 
     @property

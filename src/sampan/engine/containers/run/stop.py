@@ -79,6 +79,15 @@ class Stopper(ContainerVerb):
     ) -> None:
         """Stop, if it runs, and start; AutoRemove and policies don't act in between."""
         container = await self.wait_settled(text)
+        await self.interrupt(container, timeout_s, signal_name)
+        with suppress(NotModified):  # somebody else has started it
+            await self.starter.start(container.id)
+        self._publish(container.id, "restart")
+
+    async def interrupt(
+        self, container: Container, timeout_s: int | None = None, signal_name: str | None = None
+    ) -> None:
+        """Stop a container that is to be started again; AutoRemove and policies don't act."""
         number = parse_signal(signal_name) if signal_name else choose_stop_signal(container)
         self.restarts.hold(container.id)
         try:
@@ -87,9 +96,6 @@ class Stopper(ContainerVerb):
                 self._publish(container.id, "stop")
         finally:
             self.restarts.let_go(container.id)
-        with suppress(NotModified):  # somebody else has started it
-            await self.starter.start(container.id)
-        self._publish(container.id, "restart")
 
     async def end_by_force(self, identifier: ContainerId) -> None:
         """Send SIGKILL and wait until the end is handled; do nothing if it doesn't run."""

@@ -1,0 +1,1 @@
+"""Automatic image updates, and the reconnection of containers that share a network."""

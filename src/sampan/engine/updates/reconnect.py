@@ -1,0 +1,154 @@
+"""Keep containers with `--network container:` in the network of its owner.
+
+Each run of the owner has a new network namespace, and no process can be moved into another one. So
+the sharer is restarted, as soon as the owner runs and its health check has given a verdict. If the
+owner was removed, a container with its name or of its Compose service becomes the owner.
+
+The sharer's record has the owner's names and the decision to restart, both committed before
+anything is stopped: the next daemon completes what a killed one began. A user's stop always wins.
+"""
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.record import HEALTH_STARTING, Container, NetworkShare
+from sampan.engine.containers.registry import NoSuchContainer
+from sampan.engine.containers.run.dependencies import needs
+from sampan.engine.containers.run.stop import Stopper
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.errors import NotModified, SampanError
+from sampan.lib.dataclass import dataclass, field, replace
+from sampan.lib.go import gotime
+from sampan.lib.ids import ContainerId
+from sampan.lib.log import fields
+
+log = logging.getLogger(__name__)
+
+COMPOSE = "com.docker.compose."  # labels
+SETTLE_NS = gotime.NANOS  # a client that restarts the sharers itself begins in this time
+VERDICT_NS = 60 * gotime.NANOS  # the owner's health may depend on its sharers
+LOOK_AGAIN_S = 0.2
+NAMES_KEPT = 8
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class Reconnector(ContainerVerb):
+    stopper: Stopper
+    _due: set[ContainerId] = field(default_factory=set)
+    _active: set[ContainerId] = field(default_factory=set)
+
+    def wake(self) -> None:
+        """Check all sharers in the background, each in a task of its own."""
+        for one in self.registry.list():
+            if parse_container_mode(one.host.NetworkMode) is not None:
+                self._due.add(one.id)
+                if one.id not in self._active:
+                    self._active.add(one.id)
+                    self.background.spawn(self._attend(one.id), what=f"reconnect {one.id}")
+
+    async def _attend(self, identifier: ContainerId) -> None:
+        try:
+            while identifier in self._due:
+                self._due.discard(identifier)
+                try:
+                    await self._reconcile(self.registry.get(identifier))
+                except NoSuchContainer:
+                    continue
+                except SampanError as error:
+                    log.warning(fields("reconnect.failed", id=identifier, why=error.message))
+        finally:
+            self._active.discard(identifier)
+
+    async def _reconcile(self, sharer: Container) -> None:
+        owner = self._find_owner(sharer)
+        if owner is None or sharer.state.removing:
+            return
+        sharer = await self.registry.update(sharer.id, partial(self._note_owner, owner=owner))
+        if not (sharer.share and sharer.share.reconnecting and owner.state.pid):
+            return
+        is_busy = sharer.id in self.live.starts or self.stopper.restarts.is_held(sharer.id)
+        if is_busy or not _is_ready(owner):
+            await asyncio.sleep(LOOK_AGAIN_S)
+            self._due.add(sharer.id)
+        elif not sharer.state.paused:
+            await self._restart(sharer, owner)
+
+    def _find_owner(self, sharer: Container) -> Container | None:
+        """Return the owner of the sharer's network, or the replacement of a removed owner."""
+        owner = self.registry.find(parse_container_mode(sharer.host.NetworkMode) or "")
+        if owner is not None or sharer.share is None:
+            return owner
+        heirs = (
+            one
+            for name in sharer.share.owner_names
+            for one in self.registry.list()
+            if name in list_names(one) and one.id != sharer.id and not one.state.removing
+        )
+        return next((one for one in heirs if not needs(one, sharer.id, self.registry.find)), None)
+
+    def _note_owner(self, sharer: Container, owner: Container) -> Container:
+        """Return the sharer's record with the owner's id and names, and the decision to restart."""
+        share, host, state = sharer.share or NetworkShare(), sharer.host, sharer.state
+        is_heir = self.registry.find(parse_container_mode(host.NetworkMode) or "") is None
+        if is_heir:
+            modes = ("NetworkMode", "IpcMode", "PidMode")
+            shared = [mode for mode in modes if getattr(host, mode) == host.NetworkMode]
+            host = msgspec.structs.replace(host, **dict.fromkeys(shared, f"container:{owner.id}"))
+        names = dict.fromkeys([*list_names(owner), *(() if is_heir else share.owner_names)])
+        is_due = share.reconnecting
+        if state.manually_stopped or (sharer.auto_remove and sharer.config.AttachStdout):
+            is_due = False  # a restart would take a foreground `run --rm` from its client
+        elif state.pid and (is_due or is_heir or owner.state.started_ns > state.started_ns):
+            is_due = not _have_same_network(sharer, owner)
+        return replace(sharer, host=host, share=NetworkShare(tuple(names)[:NAMES_KEPT], is_due))
+
+    async def _restart(self, sharer: Container, owner: Container) -> None:
+        log.info(fields("container.reconnecting", id=sharer.id, owner=owner.id))
+        await self.stopper.interrupt(sharer)
+        present = self.registry.find(owner.id)
+        if self.registry.get(sharer.id).state.manually_stopped or not (
+            present and present.state.pid
+        ):
+            self._due.add(sharer.id)
+            return
+        try:
+            with suppress(NotModified):
+                await self.stopper.starter.start(sharer.id)
+        except SampanError:
+            await self.registry.update(sharer.id, _end_reconnecting)
+            raise
+        self.publish(await self.registry.update(sharer.id, _end_reconnecting), "restart")
+
+
+def list_names(container: Container) -> Sequence[str]:
+    """Return the container's name and, if it has one, its Compose service as `project/service`."""
+    labels = container.own_labels
+    service = labels.get(f"{COMPOSE}service")
+    if not service or labels.get(f"{COMPOSE}oneoff") == "True":
+        return [container.name]
+    return [container.name, f"{labels.get(f'{COMPOSE}project', '')}/{service}"]
+
+
+def _end_reconnecting(sharer: Container) -> Container:
+    return replace(sharer, share=sharer.share and replace(sharer.share, reconnecting=False))
+
+
+def _is_ready(owner: Container) -> bool:
+    health = owner.state.health
+    wait_ns = VERDICT_NS if health and health.status == HEALTH_STARTING else SETTLE_NS
+    return not 0 <= gotime.now_ns() - owner.state.started_ns < wait_ns
+
+
+def _have_same_network(sharer: Container, owner: Container) -> bool:
+    try:
+        first, second = (Path(f"/proc/{one.state.pid}/ns/net") for one in (sharer, owner))
+        return first.readlink() == second.readlink()
+    except OSError:  # a process has ended
+        return False
