@@ -13,6 +13,7 @@ from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring, make_registry_settings
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.daemon.swarm_seat import SwarmRouteBackend, SwarmSeat
+from sampan.daemon.updates import UpdateWiring
 from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.changes import Changes, ImageFromContainer
 from sampan.engine.containers.io.rootview import RootViews
@@ -53,6 +54,7 @@ async def make_late_parts(
     registries = Registries(make_registry_settings(core.config, dict(os.environ)))
     images = ImageWiring(core, registries)
     builds = await make_builds(core, parts, images, registries)
+    UpdateWiring(core, containers)
     routes = [
         *images.make_routes(),
         *builds.routes,
