@@ -33,6 +33,7 @@ class _Pipeline(msgspec.Struct, frozen=True):
     name: str = ""
     expect_final_callback: bool = False
     webhooks: list[_Target] = []
+    secret: str = ""
 
 
 def _get_webhook(connection: Connection, call: ApiCall) -> Webhook:
@@ -125,6 +126,7 @@ class WebhookEndpoints:
                 url=target.hook_url,
                 creator=name_webhook_holder(seen, call.caller),
                 sealer=self._automation.sealer,
+                secret=given.secret,
             )
 
         made, secret = await call.write(work)

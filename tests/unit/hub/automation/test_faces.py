@@ -123,6 +123,11 @@ def test_a_webhook_by_the_api(yard):
         assert alice.call("GET", f"{one}/deliveries").json["count"] == 2
         assert alice.call("DELETE", f"{one}/").status == 204
         assert alice.call("DELETE", f"{one}/").status == 404
+        own = {"name": "own", "webhooks": [target]}
+        assert alice.call("POST", f"{base}/webhook_pipeline/", secret="short", **own).status == 400
+        made = alice.call("POST", f"{base}/webhook_pipeline/", secret="s" * 16, **own)
+        assert made.json["secret"] == "s" * 16
+        assert alice.call("DELETE", f"{base}/webhook_pipeline/own").status == 204
 
 
 def test_a_webhook_to_this_machine_is_refused_where_no_network_is_open(tmp_path):

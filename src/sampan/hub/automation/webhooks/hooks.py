@@ -54,17 +54,21 @@ def create(
     url: str,
     creator: str,
     sealer: SecretSealer,
+    secret: str = "",
 ) -> tuple[Webhook, str]:
-    """Create a webhook and return it with its secret. Raises InvalidArgument, Conflict,
-    WebhookExists.
+    """Create a webhook and return it with its secret, a random one unless the receiver has its own.
+
+    Raises InvalidArgument, Conflict, WebhookExists.
     """
+    secret = secret.strip() or make_secret()
+    if not (16 <= len(secret) <= 200 and secret.isascii() and secret.isprintable()):
+        raise InvalidArgument("a webhook's secret has 16 to 200 printable ASCII characters")
     name, url = check_name(name), check_url(url)
     held = list_webhooks(connection, repository_id)
     if any(each.name == name for each in held):
         raise WebhookExists(name)
     if len(held) >= HOOKS_MOST:
         raise Conflict(f"a repository has at most {HOOKS_MOST} webhooks")
-    secret = make_secret()
     made = connection.execute(
         insert(webhooks).values(
             repository_id=repository_id,

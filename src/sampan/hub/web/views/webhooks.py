@@ -111,6 +111,7 @@ class WebhookPages:
                 seen.repository.id,
                 creator=name_webhook_holder(seen, visit.caller),
                 sealer=self._automation.sealer,
+                secret=form.get("secret", ""),
                 **given,
             )
 
