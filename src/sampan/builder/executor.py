@@ -80,7 +80,8 @@ class HeldProgram(Protocol):
     def close_input(self) -> None: ...
     async def resize(self, rows: int, columns: int) -> None: ...
     async def kill(self, number: int) -> None: ...
-    async def wait(self) -> int: ...
+    async def wait(self) -> int:
+        """Wait for the program to end and return its exit code."""
 
 
 class HeldContainer(Protocol):
@@ -108,4 +109,5 @@ class StepSession(Protocol):
 class StepExecutor(Protocol):
     """`host` carries the limits, the network mode and the extra hosts that the client asked for."""
 
-    def session(self, host: HostSettings) -> AbstractAsyncContextManager[StepSession]: ...
+    def session(self, host: HostSettings) -> AbstractAsyncContextManager[StepSession]:
+        """Open a session that runs build steps with the given host settings."""

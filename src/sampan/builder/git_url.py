@@ -62,7 +62,7 @@ def is_commit(ref: str) -> bool:
 def parse_git_url(text: str) -> GitUrl | None:
     """Parse the address of a repository; return None if it is none. Raises BadGitUrl."""
     address, _, fragment = text.partition("#")
-    if not _is_git(address):
+    if not _is_git_url(address):
         return None
     ref, _, subdir = fragment.partition(":")
     if address.startswith(_BARE_HOST):
@@ -127,7 +127,7 @@ def check_git_url(url: GitUrl) -> GitUrl:
     return url
 
 
-def _is_git(address: str) -> bool:
+def _is_git_url(address: str) -> bool:
     if address.startswith(("git://", "ssh://", _BARE_HOST)):
         return True
     if address.startswith(("http://", "https://")):

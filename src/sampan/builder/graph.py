@@ -58,6 +58,7 @@ class StepLabel:
     digest: str = ""
 
     def started(self) -> StepStarted:
+        """Build the progress event that announces the start of this step."""
         return StepStarted(self.number, self.total, self.text, self.place, self.where, self.digest)
 
 

@@ -47,14 +47,17 @@ class NamedSources:
         self._named = {_normalise_name(name): meaning for name, meaning in named.items()}
 
     def find(self, name: str) -> Named | None:
+        """Return the `--build-context` with this name, in any spelling of an image name."""
         return self._named.get(_normalise_name(name)) if self._named else None
 
 
 def is_same_name(one: str, other: str) -> bool:
+    """Tell whether two names are equal once normalised as image references."""
     return _normalise_name(one) == _normalise_name(other)
 
 
 def _normalise_name(name: str) -> str:
+    """Lower-case a name and, if it is an image reference, give it its canonical form."""
     try:
         return str(parse_reference(name.lower()).with_default_tag())
     except InvalidArgument:
@@ -68,7 +71,9 @@ class KnownState:
         self._state = state
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Return None: a state that exists already needs no cache key."""
         return None
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Return the existing state."""
         return self._state

@@ -169,7 +169,8 @@ class Emit(Protocol):
 
     def __call__(self, event: Event) -> None: ...
 
-    async def ready(self) -> None: ...
+    async def ready(self) -> None:
+        """Wait while the reader of the progress events is far behind."""
 
 
 class BuildEmit(Emit, Protocol):

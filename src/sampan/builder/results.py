@@ -13,7 +13,8 @@ class VertexResult(Protocol):
     """The result of a vertex. Results with equal identities are interchangeable."""
 
     @property
-    def identity(self) -> str: ...
+    def identity(self) -> str:
+        """Return the id that stands for this result in cache keys."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +25,7 @@ class ImageState:
 
     @property
     def identity(self) -> str:
+        """Return the image's id, or "" for the empty state."""
         return self.image.id if self.image is not None else ""
 
     @property
@@ -47,6 +49,7 @@ class LeftState(ImageState):
 
     @property
     def chain_id(self) -> ChainId | None:
+        """Return the chain id of the snapshot that the failed step left behind."""
         return self.left
 
 
@@ -58,6 +61,7 @@ class SourceFiles:
 
     @property
     def identity(self) -> str:
+        """Return "", because source files have no image id."""
         return ""
 
 

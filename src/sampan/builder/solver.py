@@ -67,6 +67,7 @@ class Solver:
     async def _solve_once(
         self, vertex: Vertex, emit: Emit, step: StepPlace, *, use_cache: bool
     ) -> VertexResult:
+        """Solve a vertex, sharing the result or error with other callers through a future."""
         future = self._solved[vertex] = asyncio.get_running_loop().create_future()
         try:
             use_cache = use_cache and vertex.use_cache and self._use_cache
@@ -84,6 +85,7 @@ class Solver:
     async def _solve(
         self, vertex: Vertex, emit: Emit, step: StepPlace, *, use_cache: bool
     ) -> VertexResult:
+        """Solve the vertex's inputs, then take its result from the cache or run it."""
         inputs = [await self.solve(vertex.inputs[0], emit)] if vertex.inputs else []
         if vertex.label is not None:
             emit(vertex.label.started())
@@ -127,6 +129,7 @@ class Solver:
         return result
 
     def _note(self, key: CacheKey | None, step: StepPlace, result: VertexResult) -> None:
+        """Remember a newly made result for the cache, unless the step has no key."""
         if key is not None:
             made = SolvedStep(key, step, result)
             self.steps.append(made)
@@ -147,10 +150,12 @@ class _Held:
             self._emit(event)
 
     async def ready(self) -> None:
+        """Wait while the events' reader is behind; return at once before `release`."""
         if self._emit is not None:
             await self._emit.ready()
 
     def release(self, emit: Emit) -> None:
+        """Send the held-back events to `emit`, and pass later events straight on."""
         if self._emit is None:
             self._emit = emit
             kept, self._kept = self._kept, []
@@ -176,6 +181,7 @@ async def solve_side_by_side(
 
 
 async def _solve(solver: Solver, vertex: Vertex, emit: Emit, failed: list[Vertex]) -> VertexResult:
+    """Solve a vertex; on failure emit StepFailed, add the vertex to `failed` and raise."""
     try:
         return await solver.solve(vertex, emit)
     except asyncio.CancelledError:

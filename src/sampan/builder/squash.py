@@ -90,6 +90,7 @@ class Squasher:
 
 
 def _make_history(image: Image, base: Image | None, created: str) -> tuple[History, ...]:
+    """Build a squashed image's history: steps above `base` marked empty, then a merge."""
     kept = len(base.spec.history) if base is not None else 0
     merged = [
         msgspec.structs.replace(entry, empty_layer=True) for entry in image.spec.history[kept:]
@@ -105,6 +106,7 @@ def merge(layers: Sequence[Path], into: Path) -> None:
 
 
 def _merge(layers: Sequence[Path], into: Path) -> None:
+    """Merge overlay layer directories, topmost first, into `into` by hard links."""
     for name in sorted({path.name for layer in layers for path in layer.iterdir()}):
         found = [layer / name for layer in layers if os.path.lexists(layer / name)]
         if not _is_directory(found[0]):

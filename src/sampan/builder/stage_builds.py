@@ -78,6 +78,7 @@ class _Shared:
     need: Callable[[int], object]
 
     def label(self, number: int, step: kinds.Instruction) -> StepLabel:
+        """Build the progress label of the instruction that is step `number` of the build."""
         where = step.where if step.where.first_line else None
         return StepLabel(number, self.total, step.text, self.places.of(step), where)
 
@@ -143,6 +144,7 @@ class StageBuilds:
         return BuiltStage(state=self._sources.ends[self._target].state.result(), base=target.base)
 
     def _lint(self) -> None:
+        """Emit the Dockerfile's lint warnings; raise LintFailed if they count as errors."""
         spec = self._spec
         given = spec.build_args.get("BUILDKIT_SYNTAX")
         syntax = given or self._file.directives.get("syntax", "")
@@ -204,6 +206,7 @@ class StageBuilds:
             self._group.create_task(self._build_stage(build))
 
     def _begin(self, vertex: Vertex) -> None:
+        """Start solving a vertex early, in a background task."""
         self._group.create_task(self._solver.begin(vertex))
 
     async def _build_stage(self, build: "_StageBuild") -> None:
@@ -313,12 +316,14 @@ class _StageBuild:
         return not names & self._shared.spec.no_cache_stages
 
     def _count_step(self, instruction: kinds.Instruction) -> StepLabel:
+        """Advance the step counter and return the instruction's progress label."""
         self._number += 1
         return self._shared.label(self._number, instruction)
 
     def _lower(
         self, lowering: Lowering, instruction: kinds.Instruction, *, triggered: bool = False
     ) -> None:
+        """Add an instruction's vertices to the stage; `triggered` means it is from ONBUILD."""
         index, shared = self.stage.index, self._shared
 
         def find_source(name: str) -> Vertex:

@@ -47,9 +47,11 @@ class StageEnd:
         self.state: asyncio.Future[ImageState] = asyncio.get_running_loop().create_future()
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Return None: waiting for another stage is never cached."""
         return None
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Wait for the other stage and return its final state."""
         return await asyncio.shield(self.state)
 
 
@@ -116,6 +118,7 @@ class StageSources:
         return self._images[key]
 
     def _lower_named(self, named: Named, *, whole: bool = True) -> Vertex:
+        """Return the vertex for a named build context: an image, files or a known state."""
         match named:
             case ContextImage():
                 return self._get_image(named.reference, self._spec.platform)

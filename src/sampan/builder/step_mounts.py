@@ -159,6 +159,7 @@ class StepMounts:
         return path
 
     async def _make_scratch(self, prefix: str, stack: AsyncExitStack) -> Path:
+        """Create a temporary directory that is removed when `stack` closes."""
         scratch = self._workspaces.scratch
         path = Path(await self._workers.run(tempfile.mkdtemp, prefix=prefix, dir=scratch))
         stack.push_async_callback(
@@ -207,6 +208,7 @@ class StepMounts:
         own: Path,
         stack: AsyncExitStack,
     ) -> StepMount:
+        """Prepare a mount of `source` whose changes are kept as an output of the step."""
         assert planned.output is not None
         mount, state = planned.mount, ImageState() if source is None else require_state(source)
         work = await stack.enter_async_context(self._workspaces.writable(state, shown=True))
@@ -223,6 +225,7 @@ class StepMounts:
         own: Path,
         stack: AsyncExitStack,
     ) -> Path:
+        """Make the source of a bind mount available, and return its path on the host."""
         if isinstance(source, SourceFiles):
             return await self._copy_context(mount, source.tree, stack)
         state = ImageState() if source is None else require_state(source)
@@ -286,6 +289,7 @@ class StepMounts:
     async def _prepare_secret(
         self, ready: ReadyMounts, mount: RunMount, own: Path
     ) -> StepMount | None:
+        """Provide a secret as a variable or as the file `own`; return the file's mount."""
         value = await self._lent.secrets.get(mount.id)
         if value is None:
             if mount.required:
@@ -302,6 +306,7 @@ class StepMounts:
         return StepMount(target=mount.target, source=own, readonly=True, guarded=True, shifted=True)
 
     async def _prepare_agent(self, ready: ReadyMounts, mount: RunMount) -> StepMount | None:
+        """Return the mount of an ssh agent's socket, or None if an optional one is absent."""
         socket = await self._lent.ssh.open(mount.id)
         if socket is None:
             if mount.required:

@@ -86,6 +86,7 @@ class Workspace:
         self._committed = True
 
     def open(self, below: tuple[str, ...]) -> None:
+        """Prepare and mount the snapshot, with the directories `below` as lowest layers."""
         self._owner.snapshots.prepare(self.key, self._state.chain_id)
         self._mount(below)
 
@@ -103,6 +104,7 @@ class Workspace:
             self._add_mount_points(points)
 
     def _add_mount_points(self, points: Sequence[tuple[str, bool]]) -> None:
+        """Create stubs for the missing mount points, given as (path, is a directory)."""
         missing = [point for point in points if not _exists(self.path, point[0])]
         if not missing:
             return
@@ -117,6 +119,7 @@ class Workspace:
                 self._stubs += _make_stub(self.path, path, is_directory=is_directory)
 
     def _mount(self, below: tuple[str, ...]) -> None:
+        """Mount the snapshot, with the directories `below` as extra lowest overlay layers."""
         self._below = below
         # volatile: a step of a crashed build is swept, a finished one's layer is synced
         snapshots = self._owner.snapshots
@@ -133,11 +136,13 @@ class Workspace:
         mounts.mount_all(wanted, self.path)
 
     def close(self) -> None:
+        """Unmount the snapshot, and remove it unless it was committed."""
         mounts.unmount(self.path, lazy=True)
         if not self._committed:
             self._owner.snapshots.remove(self.key)
 
     def _commit(self, later: NewFolders | None) -> NewLayer | None:
+        """Unmount the snapshot and store its changes as a layer; None if it has none."""
         mounts.unmount(self.path, lazy=True)  # a backup may have a file open
         snapshots, content = self._owner.snapshots, self._owner.content
         upper = snapshots.upper(self.key)
@@ -196,6 +201,7 @@ def _remove_stubs(upper: Path, made: Sequence[str]) -> None:
 
 
 def _open_folder(root: Path, path: str) -> int:
+    """Open a directory below `root` without following links; return its descriptor."""
     flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
     current = os.open(root, flags)
     for part in filter(None, path.split("/")):
@@ -273,6 +279,7 @@ class Workspaces:
         return await self.workers.run(self._restack, state, layer)
 
     def _restack(self, state: ImageState, layer: LocalLayer) -> NewLayer:
+        """Unpack an existing layer on top of `state`, and return it with its size."""
         self.lease.add_content(layer.blob.digest)
         image = state.image
         diff_ids = image.spec.rootfs.diff_ids if image is not None else ()
@@ -314,6 +321,8 @@ class Workspaces:
             await self._put_away(path, lambda: mounts.unmount(path, lazy=True))
 
     async def _put_away(self, path: Path, close: Callable[[], None]) -> None:
+        """Call `close` and remove the empty directory `path`, even if cancelled."""
+
         def work() -> None:
             close()
             path.rmdir()
@@ -337,6 +346,7 @@ class Workspaces:
             return self._scaffold
 
     def _make_scaffold(self) -> Path:
+        """Create a directory with the mount points that every container needs."""
         root = self.scratch / "scaffold"
         for folder in ("dev", "etc", "proc", "sys"):
             (root / folder).mkdir(parents=True, mode=0o755)

@@ -75,6 +75,7 @@ class AttachSession:
         self._stream.close()
 
     def _copy(self) -> None:
+        """Copy the container's output to ours until it ends, sending stdin in a thread."""
         if self._stdin:
             _thread.start_new_thread(self._send_input, ())
         data = self._early
@@ -92,6 +93,7 @@ class AttachSession:
                 return
 
     def _send_input(self) -> None:
+        """Forward stdin to the container until it ends or the detach keys are pressed."""
         keys = self._make_detach_keys()
         try:
             while data := os.read(STDIN, CHUNK):

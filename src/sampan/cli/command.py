@@ -62,15 +62,15 @@ class Command:
         if most == 0:
             return "accepts no arguments"
         if most is None:
-            return f"requires at least {_format_count(least)}"
+            return f"requires at least {_format_argument_count(least)}"
         if least == most:
-            return f"requires {_format_count(least)}"
+            return f"requires {_format_argument_count(least)}"
         if least == 0:
-            return f"requires at most {_format_count(most)}"
-        return f"requires at least {least} and at most {_format_count(most)}"
+            return f"requires at most {_format_argument_count(most)}"
+        return f"requires at least {least} and at most {_format_argument_count(most)}"
 
 
-def _format_count(count: int) -> str:
+def _format_argument_count(count: int) -> str:
     return f"{count} argument" if count == 1 else f"{count} arguments"
 
 

@@ -99,6 +99,7 @@ class Context:
 
     @staticmethod
     def out(text: str) -> None:
+        """Write the text to stdout without adding a newline."""
         sys.stdout.write(text)
 
     @staticmethod

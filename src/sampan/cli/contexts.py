@@ -50,6 +50,7 @@ class StoredContext:
 
     @property
     def engine(self) -> dict[str, Any]:
+        """Return the settings of the context's Docker endpoint, or an empty dict."""
         found = (self.values.get("Endpoints") or {}).get(ENGINE)
         return found if isinstance(found, dict) else {}
 

@@ -68,6 +68,7 @@ def list_registries(name: str) -> list[str]:
 
 
 def _call(name: str, verb: str, action: str, given: str) -> bytes:
+    """Run `docker-credential-NAME VERB` with `given` as stdin, and return its stdout."""
     import subprocess
 
     program = f"docker-credential-{name}"

@@ -40,6 +40,8 @@ def for_each(context: Context, names: Sequence[str], act: Act, *, together: bool
 
 
 def _catch_failure(act: Act) -> Callable[[str], Result]:
+    """Wrap `act` so that it returns a SampanError instead of raising it."""
+
     def attempt(name: str) -> Result:
         try:
             return act(name)
@@ -50,6 +52,7 @@ def _catch_failure(act: Act) -> Callable[[str], Result]:
 
 
 def _act_in_threads(names: Sequence[str], act: Act) -> list[Result]:
+    """Call `act` for all names at once; return the results or errors in their order."""
     from threading import Thread
 
     outcomes: list[Result] = [None] * len(names)

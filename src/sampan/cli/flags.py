@@ -64,6 +64,7 @@ class Flag:
 
     @property
     def spelling(self) -> str:
+        """Return the flag as "-s, --name", or "--name" if it has no short form."""
         return f"-{self.short}, --{self.name}" if self.short else f"--{self.name}"
 
 
@@ -142,6 +143,7 @@ class Flags:
 
 
 def _read(flag: Flag, raw: str) -> object:
+    """Convert a flag's raw text with its own check, or else by its kind."""
     if flag.check is not None:
         return flag.check(raw)
     reader = READERS.get(flag.kind)
@@ -177,16 +179,19 @@ def _read_uint16(raw: str) -> int:
 
 
 def _read_bytes(raw: str) -> int:
+    """Parse a size such as "512m" to a number of bytes."""
     from sampan.lib.units import parse_size_bytes
 
     return parse_size_bytes(raw)
 
 
 def _read_swap(raw: str) -> int:
+    """Parse a swap limit to bytes; "-1" (unlimited) gives -1."""
     return -1 if raw == "-1" else _read_bytes(raw)
 
 
 def _read_duration(raw: str) -> int:
+    """Parse a Go duration such as "1m30s" to nanoseconds."""
     from sampan.lib.go.goduration import parse_duration_ns
 
     return parse_duration_ns(raw)
@@ -203,6 +208,7 @@ def _read_decimal(raw: str) -> int:
 
 
 def _read_filter(raw: str) -> str:
+    """Return a filter unchanged; raise ValueError unless it has the form `name=value`."""
     if "=" not in raw:
         raise ValueError("bad format of filter (expected name=value)")
     return raw
@@ -234,12 +240,14 @@ class _Scan:
         self.long.setdefault("help", HELP)
 
     def _take_value(self, complaint: str) -> str:
+        """Consume the next word as a flag's value; raise `complaint` if there is none."""
         if self.position >= len(self.words):
             raise FlagError(complaint)
         self.position += 1
         return self.words[self.position - 1]
 
     def take_long(self, word: str) -> None:
+        """Store a `--name[=value]` flag, consuming the next word if it needs a value."""
         name, equals, value = word[2:].partition("=")
         flag = self.long.get(name)
         if not name or name.startswith("-"):
@@ -252,6 +260,7 @@ class _Scan:
         self.flags.store(flag, value)
 
     def take_short(self, word: str) -> None:
+        """Store a cluster of short flags such as `-it`, consuming a value if one is needed."""
         cluster = word[1:]
         while cluster:
             letter, cluster = cluster[0], cluster[1:]

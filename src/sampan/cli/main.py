@@ -98,6 +98,7 @@ def load(words: str) -> Command:
 
 
 def find_tls_files(flags: Flags, environment: dict[str, str]) -> TlsFiles | None:
+    """Return the client's TLS files from flags and environment; None if TLS is off."""
     verify = flags.on("tlsverify") or bool(environment.get("DOCKER_TLS_VERIFY"))
     if not (verify or flags.on("tls")):
         return None
@@ -147,6 +148,7 @@ def _report_flag_error(words: str, usage: str, error: FlagError) -> int:
 
 
 def _report_argument_count(words: str, command: Command, complaint: str) -> int:
+    """Print the usage error for a wrong number of arguments, and return status 1."""
     path = f"{PROGRAM} {words}"
     look = "See" if command.most is None else "Run"
     sys.stderr.write(
@@ -173,6 +175,7 @@ def _report_failure(words: str, command: Command, error: SampanError) -> int:
 
 
 def _run_verb(context: Context, words: str, arguments: list[str]) -> int:
+    """Parse the arguments of the command named `words`, run it, and return its status."""
     command = load(words)
     try:
         if command.raw:

@@ -89,11 +89,13 @@ class Listing:
         return align(lines)
 
     def _make_records(self, items: Iterable[object]) -> list[TemplateRow]:
+        """Wrap each item so that a Go template can read its columns."""
         from sampan.lib.gotemplate.values import TemplateRow
 
         return [TemplateRow(self.type_name, self.columns, item) for item in items]
 
     def _render_template(self, items: Iterable[object], format_text: str, *, strict: bool) -> str:
+        """Render the items with a Go template; `strict` tries it even without items."""
         is_table = format_text.startswith("table ")
         body = format_text[5:].strip() if is_table else format_text
         template = parse_template(unescape(body), offset=6 if is_table else 0)
@@ -106,6 +108,7 @@ class Listing:
         return align([row.split("\t") for row in [heading, *rows]])
 
     def _make_heading_record(self) -> TemplateRow:
+        """Build the template row in which each column yields its heading."""
         from sampan.lib.gotemplate.values import TemplateRow
 
         columns = {
@@ -115,6 +118,7 @@ class Listing:
 
 
 def _make_constant(value: object) -> Callable[[object], object]:
+    """Return a function that ignores its argument and returns `value`."""
     return lambda _item: value
 
 

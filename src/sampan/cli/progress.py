@@ -55,6 +55,7 @@ class Screen:
         self._rows: dict[str, int] = {}
 
     def show(self, message: dict[str, Any]) -> None:
+        """Redraw the line of a progress message's id; print a new line if it has no id."""
         identity = message.get("id") or ""
         detail = message.get("progressDetail") or {}
         if not identity:
@@ -106,6 +107,7 @@ def show_progress(
 
 
 def _show(message: dict[str, Any], out: TextIO, screen: Screen | None) -> None:
+    """Write a progress message's stream text or status, on `screen` if there is one."""
     if message.get("stream"):
         out.write(message["stream"])
     elif "status" in message:
@@ -116,6 +118,7 @@ def _show(message: dict[str, Any], out: TextIO, screen: Screen | None) -> None:
 
 
 def _fail(message: dict[str, Any]) -> None:
+    """Raise Exit with the code and text of an error in the progress stream."""
     detail = message.get("errorDetail") or {}
     text = detail.get("message") or message.get("error") or ""
     sys.stdout.flush()

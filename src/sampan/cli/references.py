@@ -65,6 +65,7 @@ def split_domain(name: str) -> tuple[str, str]:
 
 
 def _check_path(path: str) -> None:
+    """Raise BadReference unless the text is a valid repository path of an image."""
     if path.lower() != path:
         raise BadReference(f"invalid reference format: repository name ({path}) must be lowercase")
     parts = path.split("/")

@@ -147,6 +147,7 @@ IMAGE_CONFIG = (
 
 
 def _make_nil(key: str) -> object:
+    """Return Go's nil for the JSON member `key`: a nil list, a nil map, or None."""
     if key in LISTS:
         return NilList()
     return NilMap() if key in MAPS else None
@@ -178,5 +179,6 @@ def _convert_image_config(config: Mapping[str, object]) -> GoStruct:
 
 
 def _list_defaults(key: str, members: Mapping[str, object]) -> dict[str, object]:
+    """Return a template's extra fields for an object: zero values and Go spellings."""
     spelled = {go: members[name] for go, name in SPELLINGS.items() if name in members}
     return {**ABSENT.get(key, {}), **spelled}

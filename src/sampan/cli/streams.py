@@ -61,6 +61,7 @@ class FrameWriter:
             self._deliver(part)
 
     def _deliver(self, part: bytes) -> None:
+        """Write part of a frame to stdout or stderr; raise Exit for an error frame."""
         if self._stream == SYSTEM_ERROR:
             self._error += part
             if not self._left:

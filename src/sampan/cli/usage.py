@@ -57,6 +57,7 @@ def format_usage_line(words: str, command: Command) -> str:
 
 
 def _format_explanation(flag: Flag) -> str:
+    """Return a flag's help text, followed by its default if it has one."""
     if flag.shown:
         return f"{flag.text} (default {flag.shown})"
     if flag.default in (None, "", False, 0):
@@ -74,11 +75,13 @@ def format_flag_lines(flags: Sequence[Flag]) -> list[str]:
 
 
 def _format_head(flag: Flag) -> str:
+    """Format a flag's names and value type for the left column of the help."""
     kind = {"bool": "", "swap": "bytes"}.get(flag.kind, flag.kind)
     return format_option(flag.name, flag.short, kind)
 
 
 def _list_spellings_of(row: str) -> list[str]:
+    """Return all names by which the command `row` can be called, aliases included."""
     mains = [words for words, verb in list_spellings().items() if verb == row]
     managed = [words for words in mains if " " in words]
     aliases = [words for words, main in ALIASES.items() if main in mains]
@@ -98,6 +101,7 @@ def format_verb_help(words: str, command: Command) -> str:
 
 
 def _format_command_lines(verbs: Sequence[tuple[str, str]]) -> list[str]:
+    """Format (name, summary) pairs as the aligned lines of a help text."""
     width = max(11, max(len(name) for name, _ in verbs) + 1)
     return [f"  {name.ljust(width)} {summary}" for name, summary in verbs]
 

@@ -131,6 +131,7 @@ class Client:
         return decode(answer) if answer.strip() else None
 
     def post_raw(self, path: str, query: Query = (), body: object = None) -> Response:
+        """POST the body as JSON and return the response unread."""
         if body is None:
             return self.call("POST", path, query=query)
         data = encode_body(body)

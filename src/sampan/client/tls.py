@@ -72,6 +72,7 @@ class TlsStream:
             self._fill()
 
     def _shake_hands(self) -> bool:
+        """Advance the TLS handshake; return False if it needs more data from the peer."""
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
@@ -85,6 +86,7 @@ class TlsStream:
             self._socket.sendall(data)
 
     def _fill(self) -> None:
+        """Receive once from the socket and feed the bytes, or EOF, to the TLS layer."""
         data = self._socket.recv(_CHUNK)
         with self._lock:
             if data:

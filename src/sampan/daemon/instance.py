@@ -37,6 +37,7 @@ class Instance:
 
     @property
     def content(self) -> Path:
+        """Return the directory of the content store."""
         return self.data_root / "content"
 
     @property
@@ -57,14 +58,17 @@ class Instance:
 
     @property
     def lock(self) -> Path:
+        """Return the path of the lock file in the data root."""
         return self.data_root / "sampan.lock"
 
     @property
     def exec_lock(self) -> Path:
+        """Return the path of the lock file in the exec root."""
         return self.exec_root / "exec.lock"
 
     @property
     def identity(self) -> Path:
+        """Return the path of the file that holds the engine's id."""
         return self.data_root / "engine-id"
 
     @property
@@ -74,10 +78,12 @@ class Instance:
 
     @property
     def tasks(self) -> Path:
+        """Return the directory with the runtime state of containers' tasks."""
         return self.exec_root / "tasks"
 
     @property
     def rootfs(self) -> Path:
+        """Return the directory below which containers' root file systems are mounted."""
         return self.exec_root / "rootfs"
 
     @property

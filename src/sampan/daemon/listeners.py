@@ -49,6 +49,7 @@ class Listeners:
         ]
 
     def close(self) -> None:
+        """Delete the unix sockets' files and close all sockets."""
         for path in self.files:
             path.unlink(missing_ok=True)
         for listener in self.sockets:
@@ -113,6 +114,7 @@ def find_own_socket(hosts: tuple[str, ...]) -> Path | None:
 
 
 def _open_unix(path: Path, group: str) -> socket.socket:
+    """Listen on a unix socket that root and `group` may use, replacing a stale one."""
     path.parent.mkdir(parents=True, exist_ok=True)
     _clear_stale(path)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)

@@ -173,6 +173,7 @@ class _ApiSockets:
     tls: tls.Certificates | None
 
     async def open(self, server: "ApiServer") -> None:
+        """Have the server accept connections on each socket, with TLS on TCP if set."""
         for listener in self.listeners.sockets:
             certificates = None if listener.family == socket.AF_UNIX else self.tls
             await server.listen(listener, certificates.current if certificates else None)
@@ -183,6 +184,7 @@ class _ApiSockets:
 async def _serve(
     config: DaemonConfig, instance: Instance, api: _ApiSockets, words: list[str]
 ) -> None:
+    """Run the daemon until SIGTERM or SIGINT; SIGHUP reloads with the flags `words`."""
     gc.disable()  # what a start makes stays: with a thousand containers, searching it takes seconds
     with skip_roots():  # each request of the engine has a context of its own
         from sampan.daemon.wiring import Daemon  # imported once the claims are ours
@@ -208,12 +210,14 @@ async def _serve(
 
 
 async def _report_ready(daemon: "Daemon", instance: Instance) -> None:
+    """Wait until the daemon has settled, then notify systemd and log that it is ready."""
     await daemon.settle()
     notify("READY=1")
     log.info(fields("daemon ready", data_root=instance.data_root, bridge=instance.bridge))
 
 
 def _stop(stop: asyncio.Event, number: int) -> None:
+    """Log the signal with this number and set the `stop` event."""
     log.info(fields("stopping", signal=signal.Signals(number).name))
     stop.set()
 

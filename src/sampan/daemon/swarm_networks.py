@@ -48,6 +48,7 @@ class AllNetworks:
         self._swarm = swarm
 
     def _find_control(self) -> ManagerApi | None:
+        """Return the swarm manager's API, or None if it isn't available on this node."""
         try:
             return self._swarm.control
         except SampanError:
@@ -78,6 +79,7 @@ class AllNetworks:
         return await self._local.inspect(text, scope=scope)
 
     async def _view_shared(self, network: Network) -> NetworkView:
+        """Describe a swarm network, with the containers that this node has on it."""
         try:
             here = await self._local.inspect(network.id)
         except NotFound:

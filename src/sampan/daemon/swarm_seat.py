@@ -74,6 +74,7 @@ class SwarmSeat:
     # --- what answers without a swarm, too --------------------------------------------------------
 
     def standing(self) -> SwarmStanding:
+        """Return this node's swarm status, as `/info` shows it."""
         return self._taken.api.standing() if self._taken else SwarmStanding()
 
     async def settle(self) -> None:
@@ -87,6 +88,7 @@ class SwarmSeat:
             await self._taken.api.refresh()
 
     def networks(self, local: NetworksBackend) -> NetworksBackend:
+        """Wrap the node's networks in a backend that adds the swarm's, if there is one."""
         return _Networks(self, local)
 
     def find_networks(self, local: NetworksBackend) -> NetworksBackend:
@@ -104,6 +106,7 @@ class SwarmSeat:
         return self._taken.api.control
 
     async def init(self, request: InitRequest) -> str:
+        """Create a swarm with this node as its manager, and return the node's id."""
         return await (await self.take()).api.init(request)
 
     async def join(self, request: JoinRequest) -> None:
@@ -127,6 +130,7 @@ class SwarmRouteBackend:
         self._seat = seat
 
     async def refresh(self) -> None:
+        """Load the swarm's parts if needed, and wait until the local replica is current."""
         await (await self._seat.take()).api.refresh()
 
 
@@ -138,6 +142,7 @@ class _Networks:
         self._local = local
 
     def _all(self) -> NetworksBackend:
+        """Return the backend to forward to: with the swarm's networks, or only local ones."""
         return self._seat.find_networks(self._local)
 
     async def list(self, filters: Filters) -> Sequence[NetworkView]:

@@ -89,9 +89,11 @@ class SwarmWiring:
         await self._node.close()
 
     def networks(self, local: NetworksBackend) -> NetworksBackend:
+        """Return a backend that combines the node's own networks with the swarm's."""
         return AllNetworks(local, self.api)
 
     def _make_service_name(self) -> str:
+        """Generate a random name that no service of the swarm has."""
         tables = self._node.store().tables
         return random_name(lambda name: tables.find_named(Service, name) is not None)
 

@@ -93,6 +93,7 @@ def make_server_context(config: DaemonConfig) -> ssl.SSLContext | None:
 
 
 def _load_pair(context: ssl.SSLContext, certificate: str, key: str) -> None:
+    """Load a certificate and its key from files, or raise UnusableTls."""
     try:
         context.load_cert_chain(
             _check_readable(certificate), _check_readable(key), password=_refuse_password
@@ -104,6 +105,7 @@ def _load_pair(context: ssl.SSLContext, certificate: str, key: str) -> None:
 
 
 def _require_clients(context: ssl.SSLContext, authority: str) -> None:
+    """Require client certificates signed by the CA in the file `authority`."""
     context.verify_mode = ssl.CERT_REQUIRED
     try:
         context.load_verify_locations(_check_readable(authority))
@@ -120,10 +122,12 @@ def _check_readable(path: str) -> str:
 
 
 def _refuse_password() -> str:
+    """Raise ValueError when OpenSSL asks for the password of an encrypted key."""
     raise ValueError("encrypted private keys are not supported")
 
 
 def _explain(error: Exception) -> str:
+    """Return an error's text, in Go's `open FILE: reason` form for a file error."""
     if isinstance(error, OSError) and error.filename is not None:
         return f"open {error.filename}: {str(error.strerror).lower()}"
     return str(error)

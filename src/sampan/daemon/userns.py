@@ -87,6 +87,7 @@ def _mount_view(core: Core, userns: UserNamespace, view: Path) -> None:
 
 
 def _remove_view(view: Path) -> None:
+    """Unmount the snapshots' id-shifted view, and remove its directory and the parent."""
     unmount_below(view)
     with suppress(FileNotFoundError):
         view.rmdir()

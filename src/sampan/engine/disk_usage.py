@@ -120,6 +120,7 @@ class DiskUsages:
     # --- containers, build cache: block ---------------------------------------------------------
 
     def _fill_container_rows(self, found: Iterable[ContainerSummary]) -> list[ContainerSummary]:
+        """Add the disk sizes to container summaries, leaving out removed containers."""
         rows = []
         for row in found:
             with suppress(NotFound):  # removed meanwhile
@@ -129,6 +130,7 @@ class DiskUsages:
         return rows
 
     def _measure_lowers(self, key: str) -> int:
+        """Return the bytes of all layers below the snapshot `key`."""
         total = 0
         following = self.snapshots.parent(key)
         while following is not None:

@@ -192,14 +192,14 @@ class SystemInfo:
             ContainersStopped=tally.stopped,
             Images=tally.images,
             Driver="overlay2",
-            DriverStatus=_driver_status(facts),
+            DriverStatus=_list_storage_driver_status(facts),
             Plugins=PluginsInfo(
                 Volume=list(facts.volume_drivers),
                 Network=list(facts.network_drivers),
                 Log=list(facts.log_drivers),
             ),
             OomKillDisable=facts.cgroup_version == "1",
-            IPv4Forwarding=_is_forwarding(),
+            IPv4Forwarding=_is_ipv4_forwarding_on(),
             Debug=facts.debug,
             NFd=len(os.listdir("/proc/self/fd")),  # noqa: PTH208 - names only
             NGoroutines=len(sys._current_frames()),  # noqa: SLF001 - the documented way to count
@@ -219,7 +219,7 @@ class SystemInfo:
             HttpsProxy=hide_in_address(proxies.https),
             NoProxy=proxies.no_proxy,
             Labels=list(facts.labels),
-            RegistryConfig=_registry_config(facts),
+            RegistryConfig=_make_registry_config(facts),
             Runtimes={
                 name: RuntimeInfo(path=path, runtimeArgs=list(arguments))
                 for name, (path, arguments) in facts.runtimes.items()
@@ -230,7 +230,7 @@ class SystemInfo:
             InitBinary=facts.init_binary,
             Swarm=self.swarm(),
             RuncCommit=Commit(ID=_describe_runtime(facts)),
-            SecurityOptions=_security_options(facts),
+            SecurityOptions=_list_security_options(facts),
             DefaultAddressPools=[
                 AddressPool(Base=base, Size=size) for base, size in facts.address_pools
             ],
@@ -246,7 +246,7 @@ def _describe_runtime(facts: EngineFacts) -> str:
     return f"{name} {version}" if version and name != "runc" else version
 
 
-def _driver_status(facts: EngineFacts) -> list[tuple[str, str]]:
+def _list_storage_driver_status(facts: EngineFacts) -> list[tuple[str, str]]:
     return [
         ("Backing Filesystem", facts.backing_filesystem),
         ("Supports d_type", "true"),
@@ -255,19 +255,19 @@ def _driver_status(facts: EngineFacts) -> list[tuple[str, str]]:
     ]
 
 
-def _security_options(facts: EngineFacts) -> list[str]:
+def _list_security_options(facts: EngineFacts) -> list[str]:
     apparmor = ["name=apparmor"] if facts.apparmor else []
     return [*apparmor, *facts.security_options, "name=cgroupns"]
 
 
-def _is_forwarding() -> bool:
+def _is_ipv4_forwarding_on() -> bool:
     try:
         return Path("/proc/sys/net/ipv4/ip_forward").read_text().strip() == "1"
     except OSError:
         return False
 
 
-def _registry_config(facts: EngineFacts) -> RegistryServiceConfig:
+def _make_registry_config(facts: EngineFacts) -> RegistryServiceConfig:
     networks = [entry for entry in facts.insecure_registries if "/" in entry]
     hosts = [entry for entry in facts.insecure_registries if "/" not in entry]
     mirrors = [f"{mirror.rstrip('/')}/" for mirror in facts.registry_mirrors]

@@ -47,11 +47,13 @@ class _BuildTokens:
         self._signer = signer
 
     def to_pull(self, caller: Principal, life_s: int) -> str:
+        """Sign a read-only refresh token with which a build pulls images as the caller."""
         return self._signer.refresh_token(
             caller.name, scope=TokenScope.READ, stamp=caller.stamp, life_s=life_s
         )
 
     def to_push(self, caller: Principal, repository: str, life_s: int) -> str:
+        """Sign a registry token with which a build pushes to the repository as the caller."""
         grant = Grant(REPOSITORY, repository, (PULL, PUSH))
         return self._signer.registry_token(
             caller.name, SERVICE, [grant], life_s=life_s, token_id=caller.token_id

@@ -84,6 +84,7 @@ class HubRequest:
         return self.request.match_info[name].replace("~", "/")
 
     def query(self, name: str, default: str = "") -> str:
+        """Return the value of the URL's query parameter `name`, or `default`."""
         return self.request.query.get(name, default)
 
     @property

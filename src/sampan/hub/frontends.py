@@ -81,6 +81,7 @@ class Faces:
         return caller.account is not None and caller.account.is_admin
 
     def add_to(self, router: web.UrlDispatcher) -> None:
+        """Add the routes of the HTTP API, its OpenAPI description and the web pages."""
         router.add_routes([web.get("/api/openapi.json", self._describe)])
         router.add_routes(self._api.routes())
         router.add_routes(self._site.routes())
@@ -90,5 +91,6 @@ class Faces:
         router.add_get("/{path:(?!v[12](?:/|$)).*}", self._site.not_found)
 
     async def _describe(self, request: web.Request) -> web.Response:
+        """Answer with the API's OpenAPI description."""
         server = self.services.base_url(request)
         return answer(describe(self._api.endpoints, version=API_VERSION, server=server))

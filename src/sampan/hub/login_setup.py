@@ -66,6 +66,7 @@ class LogIns:
         return CompanyPages(renewer.provider, renewer.rules, self.sealer).routes()
 
     def _make_renewer(self, oidc: Oidc) -> "Renewer":
+        """Build the part that checks by OIDC refresh tokens who is still with the company."""
         from sampan.hub.company.oidc import OidcProvider
         from sampan.hub.company.oidc_refresh import Renewer
 
@@ -118,6 +119,7 @@ def _spell(issuer: str) -> str:
 
 
 def make_door(ldap: Ldap, teams: tuple[TeamRule, ...], database: HubDatabase) -> DirectoryDoor:
+    """Build the part that signs people in through the LDAP directory."""
     from sampan.hub.company.directory import LdapDirectory
 
     rules = AdmissionRules(LDAP, ldap.link, ldap.make_accounts, teams)

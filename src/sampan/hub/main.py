@@ -67,6 +67,7 @@ def entry(words: list[str]) -> int:
 
 
 def _run(config: HubConfig) -> int:
+    """Lock the hub's root, bind its address and serve until stopped; return the exit code."""
     os.umask(0o077)
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # two for each transfer

@@ -89,6 +89,7 @@ class HubMetrics:
         return web.Response(text="ok\n")
 
     async def _show(self, request: web.Request) -> web.Response:
+        """Answer with the metrics for Prometheus, or with 401 if the caller isn't allowed."""
         try:
             allowed = await self.may_look(request)
         except SampanError:
@@ -104,6 +105,7 @@ class HubMetrics:
         return web.Response(text=text, content_type="text/plain", charset="utf-8")
 
     def _format_lines(self, figures: dict[str, float]) -> Iterator[str]:
+        """Yield the figures and the request counters in Prometheus's text format."""
         for name, (kind, title) in _HELP.items():
             yield f"# HELP {name} {title}\n# TYPE {name} {kind}\n"
             if name == "sampan_hub_requests_total":
@@ -126,6 +128,8 @@ def _name_part(request: web.Request) -> str:
 
 
 def _read_figures(connection: Connection) -> dict[str, float]:
+    """Return the database's totals (pulls, repositories, bytes and so on) by metric name."""
+
     def one(query: Select[Any]) -> float:
         return float(connection.execute(query).scalar_one() or 0)
 

@@ -34,23 +34,29 @@ class Elsewhere(AbstractResource):
 
     @property
     def canonical(self) -> str:
+        """Return the URL path below which this aiohttp resource takes requests."""
         return self._path
 
     async def resolve(self, request: web.Request) -> Found:
+        """Look the request up in the other router; return the match and an empty method set."""
         found: AbstractMatchInfo = await self._router.resolve(request)
         assert isinstance(found, UrlMappingMatchInfo)
         return found, set()
 
     def url_for(self, **_: str) -> URL:
+        """Return this aiohttp resource's path as a URL, ignoring the arguments."""
         return URL(self._path)
 
     def add_prefix(self, prefix: str) -> None:
+        """Put `prefix` before this aiohttp resource's path."""
         self._path = prefix + self._path
 
     def get_info(self) -> "dict[str, str]":  # type: ignore[override]  # aiohttp's is a TypedDict
+        """Return this aiohttp resource's path, for introspection."""
         return {"path": self._path}
 
     def raw_match(self, path: str) -> bool:
+        """Return whether `path` is exactly this aiohttp resource's path."""
         return path == self._path
 
     def __len__(self) -> int:
@@ -69,13 +75,16 @@ class Later(Elsewhere):
         self._opened = asyncio.Event()
 
     def open(self) -> None:
+        """Let the waiting and all future requests through to the routes."""
         self._opened.set()
 
     @property
     def is_open(self) -> bool:
+        """Return whether the routes are ready, so that requests no longer wait."""
         return self._opened.is_set()
 
     async def resolve(self, request: web.Request) -> Found:
+        """Wait until `open` is called, then look up the request's route."""
         await self._opened.wait()
         return await super().resolve(request)
 
@@ -103,6 +112,7 @@ class _Below(Elsewhere):
     """Serves all routes of the application once more below the path."""
 
     async def resolve(self, request: web.Request) -> Found:
+        """Look up the request's route with the path prefix removed; match nothing outside it."""
         rest = strip(self.canonical, request.rel_url)
         if rest is None:
             return None, set()

@@ -45,6 +45,7 @@ class StallWatch:
 
     @web.middleware
     async def note_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Remember the request as its connection's current one while the handler runs."""
         self._requests[request.protocol] = request
         try:
             return await handler(request)

@@ -109,6 +109,7 @@ class Hub:
         await self._undo.aclose()
 
     async def _build(self, undo: AsyncExitStack) -> None:
+        """Open the database and storage, add the registry's routes, and start periodic tasks."""
         config, workers = self._config, Workers()
         database = await workers.run(open_database, config, workers)
         undo.callback(database.close)
@@ -163,9 +164,11 @@ class Hub:
 
     @property
     def is_complete(self) -> bool:
+        """Return whether the hub serves all its routes, not only the registry's."""
         return self._later.is_open
 
     def _make_rest(self, guard: Guard) -> "HubExtras":
+        """Build the parts besides the registry: pages, HTTP API, webhooks, builds and scans."""
         from sampan.hub.extras import make_rest  # half of the modules, as that says
 
         async def collect() -> str:
@@ -191,6 +194,7 @@ class Hub:
         self._tasks.create_task(take_turns(Turn(ground.database, JOBS), ground.workers, start))
 
     def _choose_access(self) -> Access:
+        """Return the accounts' access control, or, with a warning, one that allows everything."""
         if self._guard is not None:
             return self._guard.access
         log.warning(fields("no accounts: whoever connects may do everything"))

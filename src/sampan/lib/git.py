@@ -107,6 +107,7 @@ def _compose_ssh(home: Path) -> str:
 
 
 def _make_environment(home: Path, protocols: Sequence[str], config_file: str) -> dict[str, str]:
+    """Build an environment for git without prompts or system config, for `protocols` only."""
     return {
         **{name: value for name, value in os.environ.items() if _PASSED_ON.fullmatch(name)},
         "HOME": str(home),

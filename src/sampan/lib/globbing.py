@@ -49,6 +49,7 @@ class Positions:
     moves: dict[str, int] = field(default_factory=dict)
 
     def add(self, part: str) -> None:
+        """Append one part of a glob: a wildcard, or the regex for a single character."""
         here = 1 << len(self.elements)
         if part == STAR:
             self.narrow |= here
@@ -62,6 +63,7 @@ class Positions:
             self.elements.append(re.compile(part, re.DOTALL))
 
     def match(self, name: str, *, below: bool) -> bool:
+        """Return whether the glob matches `name` or, with `below`, a folder above it."""
         accepting = 1 << len(self.elements)
         present = self._follow_skips(1)
         for char in name:

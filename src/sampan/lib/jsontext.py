@@ -76,6 +76,7 @@ def decode_stream(chunks: Iterator[bytes]) -> Iterator[Any]:
 
 
 def _decode_line(line: bytes) -> Iterator[Any]:
+    """Yield each JSON value in the line; raise NotJson at invalid text."""
     text = line.decode("utf-8", "replace")
     position = _skip_blank(text, 0)
     while position < len(text):
@@ -88,6 +89,7 @@ def _decode_line(line: bytes) -> Iterator[Any]:
 
 
 def _refuse_value(value: object) -> Any:
+    """Raise TypeError for a value that has no JSON form."""
     raise TypeError(f"{type(value).__name__} has no JSON form")
 
 

@@ -34,11 +34,11 @@ def wrap(text: str, width: int) -> list[str]:
     """Break a text into lines of at most `width`, keeping its own line breaks."""
     lines: list[str] = []
     for paragraph in text.split("\n"):
-        lines += _fill(paragraph.split(" "), width)
+        lines += _wrap_words(paragraph.split(" "), width)
     return lines
 
 
-def _fill(words: Iterable[str], width: int) -> list[str]:
+def _wrap_words(words: Iterable[str], width: int) -> list[str]:
     lines, line = [], ""
     for word in words:
         if line and len(line) + 1 + len(word) > width:

@@ -52,6 +52,7 @@ def parse_published(spec: str) -> list[PortMapping]:
 
 
 def _read_address(text: str) -> str:
+    """Return the IP address, which may be empty, without brackets; raise BadPort if invalid."""
     bare = text.removeprefix("[").removesuffix("]")
     if bare:
         from ipaddress import ip_address
@@ -64,6 +65,7 @@ def _read_address(text: str) -> str:
 
 
 def _read_named(text: str, word: str) -> tuple[int, int]:
+    """Parse a port or range into its first and last port; errors call it `word`."""
     try:
         return read_range(text)
     except ValueError as error:

@@ -46,6 +46,7 @@ def read_stamp(package: Path = _PACKAGE) -> tuple[int, int]:
 
 
 def _read_head(git: Path) -> str:
+    """Return the commit id of HEAD from the files of this `.git`, or ""."""
     if git.is_file():
         git = git.parent / git.read_text().removeprefix("gitdir:").strip()
     head = (git / "HEAD").read_text().strip()

@@ -71,6 +71,7 @@ class LightRecord:
 def _name_values(
     cls: type[LightRecord], values: tuple[object, ...], more: dict[str, object]
 ) -> dict[str, object]:
+    """Merge positional `values`, keyed by the record's field names, with the keywords `more`."""
     names = cls.__fields__[: len(values)]
     if len(values) > len(names) or cls.__kw_only__ or not more.keys().isdisjoint(names):
         raise TypeError(f"{cls.__name__} doesn't take {len(values)} positional values here")

@@ -23,6 +23,7 @@ def parse_size_bytes(text: str) -> int:
 
 
 def _format(value: float, base: float, units: list[str], digits: int) -> str:
+    """Format the value in the largest fitting unit, to `digits` significant digits."""
     index = 0
     while value >= base and index < len(units) - 1:
         value /= base
@@ -61,6 +62,7 @@ def human_duration(seconds: float) -> str:
 
 
 def _format_hours(hours: int) -> str:
+    """Format the hours as a rough number of hours, days, weeks, months or years."""
     if hours < 48:
         return f"{hours} hours"
     if hours < 24 * 7 * 2:

@@ -12,6 +12,7 @@ from sampan.lib.latepattern import LatePattern
 
 
 def _load() -> Any:
+    """Import and return PyYAML, putting off the compilation of its regular expressions."""
     compile_now = re.compile
     re.compile = LatePattern  # type: ignore[assignment]  # while the package is loaded
     try:

@@ -27,6 +27,7 @@ def is_emulated(architecture: str, handlers: Path = HANDLERS) -> bool:
 
 
 def _list_emulated_machines(handlers: Path) -> Iterator[int]:
+    """Yield the ELF machine number of each enabled binfmt_misc handler with the flag F."""
     try:
         files = list(handlers.iterdir())
     except OSError:  # not mounted

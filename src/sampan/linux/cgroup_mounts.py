@@ -50,6 +50,7 @@ class HierarchyMounts:
         self._seen = found if is_complete else ""
 
     def _complete(self, names: str) -> None:
+        """Mount the cgroup v1 hierarchy of the controllers `names` if its folder is unmounted."""
         target = self._root / _RENAMED.get(names, names).removeprefix("name=")
         if not target.exists():  # crun leaves it out
             return

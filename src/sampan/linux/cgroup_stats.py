@@ -88,6 +88,7 @@ def _read_number(path: Path) -> int:
 
 
 def _read_rows(path: Path) -> dict[str, int]:
+    """Parse a cgroup file of `name number` lines; a missing file gives an empty result."""
     try:
         rows = (row.split() for row in path.read_text().splitlines())
         return {row[0]: int(row[1]) for row in rows if len(row) == 2}
@@ -167,6 +168,7 @@ def _parse_io_rows(text: str) -> Iterator[IoEntry]:
 
 
 def _read_io_v2(folder: Path, wanted: dict[str, str]) -> tuple[IoEntry, ...]:
+    """Read the counters of `io.stat` by device; `wanted` maps their keys to operation names."""
     try:
         lines = (folder / "io.stat").read_text().splitlines()
     except FileNotFoundError:

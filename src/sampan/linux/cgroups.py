@@ -190,6 +190,7 @@ class CgroupLayout:
                 raise Internal(f"this kernel has no cgroup setting {name}")
 
     def _find_setting(self, group: str, name: str) -> Path | None:
+        """Return the path of the group's file `name`, like `memory.max`, or None."""
         folder = self.folder(group, name.partition(".")[0])
         return folder / name if folder is not None and (folder / name).exists() else None
 

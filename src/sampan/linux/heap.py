@@ -20,6 +20,7 @@ M_ARENA_MAX = -8  # malloc.h
 
 
 def find_trim() -> Callable[[], object] | None:
+    """Return a function that gives freed heap memory back (malloc_trim), or None without one."""
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     return None if trim is None else partial(trim, ctypes.c_size_t(0))
 

@@ -66,14 +66,17 @@ def _parse(text: str) -> tuple[IdRange, ...]:
 
 
 def _map_outward(ranges: Sequence[IdRange]) -> Iterable[tuple[int, int, int]]:
+    """Return the id ranges as (inside, outside, count), to translate to the host's ids."""
     return ((one.inside, one.outside, one.count) for one in ranges)
 
 
 def _map_inward(ranges: Sequence[IdRange]) -> Iterable[tuple[int, int, int]]:
+    """Return the id ranges as (outside, inside, count), to translate to the namespace's ids."""
     return ((one.outside, one.inside, one.count) for one in ranges)
 
 
 def _translate(number: int, ranges: Iterable[tuple[int, int, int]]) -> int:
+    """Map an id through (start, target, count) ranges; an unmapped one becomes OVERFLOW."""
     for start, target, count in ranges:
         if start <= number < start + count:
             return target + number - start

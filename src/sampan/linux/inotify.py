@@ -48,6 +48,7 @@ class FolderWatch:
         self._changed.clear()
 
     def _on_ready(self) -> None:
+        """Discard the pending inotify events, and signal that the folder changed."""
         try:
             os.read(self._fd, _READ_BYTES)
         except BlockingIOError:

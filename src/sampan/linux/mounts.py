@@ -204,6 +204,7 @@ def _convert_flags(flags: int) -> int:
 
 
 def _escape(path: str) -> str:
+    """Escape backslashes, colons and commas in a path for overlayfs's mount options."""
     return re.sub(r"([\\:,])", r"\\\1", path)
 
 
@@ -225,6 +226,7 @@ def _mount_overlay(mount: KernelMount, parsed: ParsedOptions, target: Path) -> N
 
 
 def _mount_overlay_stepwise(mount: KernelMount, parsed: ParsedOptions, target: Path) -> None:
+    """Mount an overlay by fsconfig, one lower layer a call, to avoid the length limit."""
     context = libc.fsopen("overlay")
     try:
         libc.fsconfig_string(context, "source", mount.source)
@@ -302,6 +304,7 @@ def list_mounts_below(path: Path) -> list[str]:
 
 
 def _unescape(field: bytes) -> str:
+    """Decode the octal escapes in a field of /proc's mountinfo."""
     plain = re.sub(rb"\\([0-7]{3})", lambda match: bytes([int(match[1], 8)]), field)
     return os.fsdecode(plain)
 

@@ -93,6 +93,7 @@ def create_netns(path: Path, prepare: Callable[[], None], make: MakeNetns | None
 
 
 def _enter_made(netns: int) -> None:
+    """Move this thread into the network namespace `netns`, and close that descriptor."""
     try:
         libc.setns(netns, libc.CLONE_NEWNET)
     finally:

@@ -14,6 +14,7 @@ _NEWUSER, _NEWNET = 0x10000000, 0x40000000  # <linux/sched.h>
 
 
 def serve(channel_fd: int, userns: int | None) -> None:
+    """Enter `userns` or a new user namespace, and send a new network namespace per request."""
     import ctypes
     import socket
 

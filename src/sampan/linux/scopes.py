@@ -47,6 +47,7 @@ def make_scope_path(slice_name: str, name: str) -> str:
 
 
 def is_scope(group: str) -> bool:
+    """Return whether the control group's path is that of a container's systemd scope."""
     return _PATH.fullmatch(group) is not None
 
 

@@ -61,7 +61,7 @@ class _Comparison(ctypes.Structure):
     )
 
 
-def _load_library() -> ctypes.CDLL:
+def _load_libseccomp() -> ctypes.CDLL:
     try:
         library = ctypes.CDLL(needs.SECCOMP.library)
     except OSError as error:
@@ -92,7 +92,7 @@ def compile_filter(profile: dict[str, Any]) -> bytes:
     """
     if profile.get("flags") or profile.get("listenerPath"):
         raise Unsupported("seccomp flags are left to the runtime")
-    library = _load_library()
+    library = _load_libseccomp()
     context = library.seccomp_init(
         _encode_action(profile["defaultAction"], profile.get("defaultErrnoRet"))
     )
@@ -139,6 +139,7 @@ def _refuse_newer(library: ctypes.CDLL, architectures: list[int], names: set[byt
 
 
 def _encode_action(name: str, number: int | None) -> int:
+    """Return libseccomp's value for the action, with the errno `number` (default EPERM)."""
     try:
         action = _ACTIONS[name]
     except KeyError:
@@ -149,6 +150,7 @@ def _encode_action(name: str, number: int | None) -> int:
 
 
 def _add(library: ctypes.CDLL, context: int, rule: dict[str, Any], default: str) -> None:
+    """Add a seccomp profile's rule to the filter, unless it repeats the `default` action."""
     if rule["action"] == default and "errnoRet" not in rule:
         return  # the library refuses rules that change nothing
     action = _encode_action(rule["action"], rule.get("errnoRet"))
@@ -167,6 +169,7 @@ def _add(library: ctypes.CDLL, context: int, rule: dict[str, Any], default: str)
 
 
 def _export(library: ctypes.CDLL, context: int) -> bytes:
+    """Return the seccomp filter as a compiled BPF program."""
     buffer = os.memfd_create("seccomp", os.MFD_CLOEXEC)
     try:
         failure = library.seccomp_export_bpf(context, buffer)

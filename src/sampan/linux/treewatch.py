@@ -101,6 +101,7 @@ class TreeWatch:
         return found
 
     def _find_changed(self, number: int, mask: int, name: str) -> set[Path]:
+        """Return the paths that one inotify event changes, and watch any new folders."""
         if mask & IN_Q_OVERFLOW:
             return set(self._roots)
         if mask & IN_IGNORED:

@@ -59,9 +59,11 @@ class _Maker:
 
     @property
     def home(self) -> Path:
+        """Return the /proc folder of the process that holds the user namespace."""
         return Path(f"/proc/{self._process.pid}")
 
     def close(self) -> None:
+        """Kill the process that holds the user namespace, and wait for it."""
         self._channel.close()
         self._process.kill()
         self._process.wait()
@@ -80,6 +82,7 @@ class _Maker:
 
 
 def _check(message: bytes, wanted: bytes) -> None:
+    """Raise Unavailable unless the namespace maker's answer is `wanted`; others are errnos."""
     if message == wanted:
         return
     reason = os.strerror(int(message)).lower() if message else "its process ended"

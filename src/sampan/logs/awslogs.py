@@ -103,12 +103,14 @@ def _choose_region(options: Mapping[str, str]) -> str:
 
 
 def _make_pattern(options: Mapping[str, str]) -> str:
+    """Return the regex that starts a multi-line log event, or "" if the options set none."""
     if dates := options.get(_DATES):
         return re.sub("%.", lambda found: _DATE_PARTS.get(found[0], ""), dates)
     return options.get(_PATTERN, "")
 
 
 def _choose_url(options: Mapping[str, str]) -> str:
+    """Return the CloudWatch Logs endpoint from the options, or else the region's."""
     region = _choose_region(options)
     suffix = ".cn" if region.startswith("cn-") else ""
     url = options.get("awslogs-endpoint") or f"https://logs.{region}.amazonaws.com{suffix}"
@@ -124,6 +126,7 @@ def _choose_url(options: Mapping[str, str]) -> str:
 
 
 def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
+    """Turn the `awslogs` driver's options into the log sender's settings."""
     stream = tags.render(options.get("tag") or "{{.FullID}}", facts)
     return {
         "url": _choose_url(options),

@@ -30,6 +30,7 @@ def find_keys() -> tuple[str, str, str]:
 
 
 def read_profile(path: str, profile: str) -> dict[str, str]:
+    """Return the settings of one section of an AWS credentials file; none if unreadable."""
     found: dict[str, str] = {}
     inside = False
     try:

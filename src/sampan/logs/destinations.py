@@ -73,6 +73,7 @@ class SocketDestination(Destination):
         """Handle a message that fits into no datagram: drop it, unless a driver knows better."""
 
     async def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
+        """Connect and write the lines, yielding each one once it is written."""
         await self.connect()
         for line in lines:
             for message in self.encode(line):

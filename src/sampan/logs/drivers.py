@@ -129,11 +129,11 @@ def parse_rotation(driver: str, options: Mapping[str, str]) -> RotationSettings:
         size = None if unlimited else _parse_size("max-size", options["max-size"], unit=1000)
         files = 1 if driver == DEFAULT else files
     if "max-file" in options:
-        files = _parse_count(options["max-file"])
+        files = _parse_max_file(options["max-file"])
     useful = size is not None and files > 1
     if "compress" not in options:
         return RotationSettings(max_size_bytes=size, max_files=files, compress=useful)
-    compress = _parse_flag(options["compress"])
+    compress = _parse_compress_flag(options["compress"])
     if compress and not useful and driver == DEFAULT:
         raise InvalidArgument(
             "compress cannot be true when max-file is less than 2 or max-size is not set"
@@ -142,6 +142,7 @@ def parse_rotation(driver: str, options: Mapping[str, str]) -> RotationSettings:
 
 
 def _parse_size(name: str, text: str, *, unit: int) -> int:
+    """Parse the option `name` as a positive size like `10m`; `unit` is 1000 or 1024."""
     match = _HUMAN_SIZE.fullmatch(text.strip().lower())
     if match is None:
         raise InvalidArgument(f"invalid size: '{text}'")
@@ -151,7 +152,7 @@ def _parse_size(name: str, text: str, *, unit: int) -> int:
     return found
 
 
-def _parse_count(text: str) -> int:
+def _parse_max_file(text: str) -> int:
     try:
         found = int(text)
     except ValueError as error:
@@ -161,7 +162,7 @@ def _parse_count(text: str) -> int:
     return found
 
 
-def _parse_flag(text: str) -> bool:
+def _parse_compress_flag(text: str) -> bool:
     if text.lower() in {"true", "1", "t"}:
         return True
     if text.lower() in {"false", "0", "f"}:

@@ -47,6 +47,7 @@ def _parse_address(text: str) -> dict[str, Any]:
 
 
 def _read_url(parts: SplitResult) -> dict[str, Any]:
+    """Turn a Fluentd address into settings: the network, and a path or a host and port."""
     if parts.scheme == "unix":
         if not parts.path.lstrip("/"):
             raise ValueError("path is empty")
@@ -87,6 +88,7 @@ def _read_buffer_bytes(options: Mapping[str, str]) -> int:
 
 
 def _read_renewal_s(options: Mapping[str, str]) -> float:
+    """Return the seconds between reconnections to Fluentd from the options, or 0."""
     found = read_duration_s(options.get(_RENEWAL, ""), f"invalid value for {_RENEWAL}: ")
     if found and not 0.1 <= found <= 10:
         shown = format_duration(int(found * 1e9))
@@ -97,6 +99,7 @@ def _read_renewal_s(options: Mapping[str, str]) -> float:
 
 
 def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
+    """Turn the `fluentd` driver's options into the log sender's settings."""
     chosen = tags.select_attributes(options, facts)
     own = {"container_id": facts.id, "container_name": f"/{facts.name}"}
     found: dict[str, Any] = {
@@ -117,6 +120,7 @@ def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[s
 
 
 def _pack_text(text: bytes) -> bytes:
+    """Encode the text as a MessagePack string."""
     size = len(text)
     if size < 32:
         return bytes([0xA0 | size]) + text
@@ -128,11 +132,13 @@ def _pack_text(text: bytes) -> bytes:
 
 
 def _pack_fields(fields: dict[str, str]) -> bytes:
+    """Encode the keys and values as MessagePack strings, without the map's header."""
     return b"".join(_pack_text(k.encode()) + _pack_text(v.encode()) for k, v in fields.items())
 
 
 class FluentdDestination(SocketDestination):
     async def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
+        """Send the lines, yielding each once it is written or, if required, acknowledged."""
         if not self.settings["answered"]:
             async for line in super().send(lines):
                 yield line

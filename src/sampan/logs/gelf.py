@@ -71,6 +71,7 @@ def check(options: Mapping[str, str]) -> None:
 
 
 def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
+    """Turn the `gelf` driver's options into the log sender's settings."""
     scheme, host, port = _parse_address(options["gelf-address"])
     chosen = tags.select_attributes(options, facts)
     extra = {

@@ -34,6 +34,7 @@ class Handover:
                 self._make()
 
     def _make(self) -> None:
+        """Create and lock the follower's folder beside the log."""
         folder = self._path.with_name(f"{self._path.name}.follower-{secrets.token_hex(6)}")
         folder.mkdir(mode=0o700)
         lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -86,6 +87,7 @@ class Handover:
         return found
 
     def _list_waiting(self) -> list[Path]:
+        """Return the rotated log files in the follower's folder, in order."""
         if self._folder is None:
             return []
         try:

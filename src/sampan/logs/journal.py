@@ -82,6 +82,7 @@ def _decode_value(value: object) -> bytes:
 
 
 def _format_seconds(time_ns: int) -> str:
+    """Format the time as seconds with six decimals."""
     return f"{time_ns // 1_000_000_000}.{time_ns % 1_000_000_000 // 1000:06d}"
 
 
@@ -198,6 +199,7 @@ async def _read_batches(
 
 
 async def _end(process: Process) -> None:
+    """Terminate the process, and kill it if it doesn't exit in time."""
     if process.returncode is None:
         process.terminate()
         try:

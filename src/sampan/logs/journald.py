@@ -21,6 +21,7 @@ _ALL_SEALS = 0xF  # <linux/fcntl.h>
 
 
 def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
+    """Turn the `journald` driver's options into the log sender's settings."""
     tag = tags.render_tag(options, facts)
     own = {
         "CONTAINER_ID": facts.id[:12],
@@ -44,6 +45,7 @@ def _spell_field_name(name: str) -> str:
 
 
 def _pack_field(name: str, value: bytes) -> bytes:
+    """Encode one field in the systemd journal's native protocol."""
     if b"\n" in value:
         return b"%b\n%b%b\n" % (name.encode(), len(value).to_bytes(8, "little"), value)
     return b"%b=%b\n" % (name.encode(), value)
@@ -62,6 +64,7 @@ class JournaldDestination(SocketDestination):
         return [packed + _pack_field("MESSAGE", line.data)]
 
     def send_large(self, sock: socket.socket, message: bytes) -> None:
+        """Pass a message that is too large for a datagram as a sealed memory file."""
         with os.fdopen(os.memfd_create("journal-entry", os.MFD_ALLOW_SEALING), "wb") as file:
             file.write(message)
             file.flush()

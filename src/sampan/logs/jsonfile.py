@@ -69,6 +69,7 @@ class JsonLogRecord(msgspec.Struct, frozen=True):
 
 @lru_cache(maxsize=16)
 def _parse_second_ns(text: str) -> int:
+    """Parse a timestamp into Unix nanoseconds, rounded down to the whole second."""
     return parse_ns(text) // NANOS * NANOS
 
 

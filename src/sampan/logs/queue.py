@@ -102,6 +102,7 @@ class LogQueue:
 
     @contextmanager
     def _try_lock(self) -> Iterator[bool]:
+        """Try to lock the queue's folder without waiting, and yield whether that worked."""
         lock = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY)
         is_locked = False
         try:

@@ -30,6 +30,7 @@ class _Selection:
     stderr: bool
 
     def is_wanted(self, record: JsonLogRecord) -> bool:
+        """Return whether the record is of a requested stream and not before `since_ns`."""
         if self.since_ns and record.time_ns < self.since_ns:
             return False
         return self.stdout if record.stream == "stdout" else self.stderr
@@ -47,6 +48,7 @@ class _Selection:
         return wanted, False
 
     def is_over(self, record: JsonLogRecord) -> bool:
+        """Return whether the record is later than the requested end, `until_ns`."""
         return bool(self.until_ns) and record.time_ns > self.until_ns
 
 
@@ -149,6 +151,7 @@ async def follow(
 
 
 def _watch(folder: Path) -> contextlib.AbstractContextManager[FolderWatch | None]:
+    """Return a watch of the folder, or a context that yields None if inotify is exhausted."""
     try:
         return FolderWatch(folder)
     except OSError:  # out of inotify instances

@@ -11,6 +11,7 @@ ATTRIBUTES = frozenset({"labels", "labels-regex", "env", "env-regex", "tag"})
 
 
 def _accept(options: Mapping[str, str]) -> None:
+    """Accept any options: the check for a log driver that needs none."""
     return
 
 

@@ -31,6 +31,7 @@ class Segment:
 
     @property
     def identity(self) -> tuple[int, int]:
+        """Return the open file's device and inode numbers."""
         facts = os.fstat(self._fd)
         return facts.st_dev, facts.st_ino
 
@@ -39,6 +40,7 @@ class Segment:
         return os.fstat(self._fd).st_size
 
     def is_file(self, path: Path) -> bool:
+        """Return whether `path` now names this segment's open file."""
         try:
             facts = path.stat()
         except FileNotFoundError:
@@ -156,6 +158,7 @@ class Segment:
         return b""
 
     def _read_first_lines(self) -> Iterator[list[bytes]]:
+        """Yield the whole lines of the file's first block as one batch, if there are any."""
         whole = os.pread(self._fd, BLOCK_BYTES, 0).split(b"\n")[:-1]
         if whole:
             yield whole

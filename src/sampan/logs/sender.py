@@ -95,6 +95,7 @@ class QueueDelivery:
         return True
 
     async def _choose_destination(self, settings: bytes) -> Destination:
+        """Return the destination for these JSON settings, replacing it if they changed."""
         if self._destination is None or settings != self._settings:
             if self._destination is not None:
                 await self._destination.close()
@@ -114,6 +115,7 @@ class QueueDelivery:
             await asyncio.sleep(TICK_S)
 
     async def _send(self, destination: Destination, lines: list[QueuedLine]) -> None:
+        """Send the lines, and commit the queue's position as the destination takes them."""
         self.is_sending = True
         count, committed = 0, time.monotonic()
         try:
@@ -178,6 +180,7 @@ class LogSender:
             await self._stop()
 
     def _wake(self, names: set[str]) -> None:
+        """Tell the named queues' deliveries about new lines, starting those not yet running."""
         for name in names:
             if name in self._running:
                 self._running[name][0].changed.set()
@@ -196,6 +199,7 @@ class LogSender:
             del self._running[name]
 
     async def _stop(self) -> None:
+        """Cancel all deliveries, giving those that are sending a short time to finish."""
         tasks = [task for _, task in self._running.values()]
         for delivery, task in self._running.values():
             delivery.is_stopped = True
@@ -209,6 +213,8 @@ class LogSender:
 
 
 async def _serve(root: Path, daemon: socket.socket) -> None:
+    """Deliver the log queues below `root` until replaced or no longer needed, then exit."""
+
     def report(text: str) -> None:
         with suppress(OSError):
             daemon.send(" ".join(text.split()).encode() + b"\n", socket.MSG_DONTWAIT)

@@ -89,6 +89,7 @@ def _parse_url(text: str) -> str:
 
 
 def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
+    """Turn the `splunk` driver's options into the log sender's settings."""
     common = {"host": facts.hostname} | {
         name: options[f"splunk-{name}"]
         for name in ("source", "sourcetype", "index")
@@ -125,6 +126,7 @@ def _is_json(text: str) -> bool:
 
 class SplunkDestination(HttpDestination):
     async def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
+        """Post the lines in batches, yielding the last line of each batch once it is posted."""
         for start in range(0, len(lines), _BATCH):
             batch = lines[start : start + _BATCH]
             if body := "".join(map(self._encode, batch)).encode():

@@ -75,6 +75,7 @@ def parse_facility(text: str) -> int:
 
 
 def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
+    """Turn the `syslog` driver's options into the log sender's settings."""
     return parse_address(options.get("syslog-address", "")) | {
         "facility": parse_facility(options.get("syslog-facility", "")),
         "format": options.get("syslog-format", ""),

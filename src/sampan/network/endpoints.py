@@ -68,6 +68,7 @@ def check_request(network: LocalNetwork, request: EndpointRequest) -> None:
 
 
 def _check_address(network: LocalNetwork, text: str) -> list[str]:
+    """Return the reasons why an endpoint can't request this IP address in the network."""
     try:
         address = parse_address(text)
     except ValueError:
@@ -107,6 +108,7 @@ def list_dns_names(
 def list_container_names(
     container_id: str, container_name: str, aliases: Iterable[str], hostname: str
 ) -> tuple[str, ...]:
+    """Return the container's DNS names, without repeats: name, aliases, short id, hostname."""
     names = [container_name, *aliases, short(container_id), hostname]
     return tuple({name: None for name in names if name})
 

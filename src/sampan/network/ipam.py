@@ -78,6 +78,7 @@ class SubnetAllocator:
         raise PoolExhausted(self.subnet)
 
     def _take(self, number: int) -> Address:
+        """Mark the address with this integer value as used, and return it."""
         self._used.add(number)
         self._released.pop(number, None)
         base = self.subnet.network_address
@@ -199,6 +200,7 @@ def check_pool(pool: Pool, *, ipv6: bool) -> list[str]:
 
 
 def _check_range(text: str, subnet: Net) -> list[str]:
+    """Return the reasons why `text` is no valid IP range of the subnet; "" is valid."""
     if not text:
         return []
     try:
@@ -217,6 +219,7 @@ def _check_range(text: str, subnet: Net) -> list[str]:
 
 
 def _check_inside(what: str, text: str, subnet: Net, *, called: str = "") -> list[str]:
+    """Return the reasons why the address `text` isn't in the subnet, naming it `what`."""
     if not text:
         return []
     what = f"{what} {called or text}"
@@ -250,6 +253,7 @@ class NetworkAddresses:
             pools.append(pool)
 
     def close(self, network_id: str) -> None:
+        """Forget the network's address pools."""
         self._pools.pop(network_id, None)
 
     def take(self, network_id: str, version: int, wanted: str = "", *, owner: str = "") -> str:

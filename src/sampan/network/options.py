@@ -88,6 +88,7 @@ def is_interface_name(text: str) -> bool:
 
 
 def parse_truth(option: str, text: str) -> bool:
+    """Parse the option's value as a Go boolean, or raise InvalidArgument."""
     if text not in BOOLEANS:
         raise InvalidArgument(
             f"failed to parse {option} value: {text} "
@@ -174,6 +175,7 @@ def _check_ipvlan(spec: NetworkSpec) -> None:
 
 
 def _check_parent(spec: NetworkSpec) -> None:
+    """Raise InvalidArgument if the `parent` option is `lo` or no valid interface name."""
     parent = spec.options.get(OPTION_PARENT)
     if parent is None:
         return

@@ -53,6 +53,7 @@ def check_spec(spec: NetworkSpec) -> None:
 
 
 def check_name(name: str) -> None:
+    """Refuse a new network's name if it is empty, too long or predefined."""
     if not name.strip():
         raise InvalidArgument("invalid network name: name is empty")
     if len(name) > _LONGEST_NAME:
@@ -62,6 +63,7 @@ def check_name(name: str) -> None:
 
 
 def _check_driver(driver: str) -> None:
+    """Refuse any driver for a new local network but bridge, macvlan and ipvlan."""
     if driver == "overlay":
         raise Unavailable(
             'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join"'
@@ -214,6 +216,7 @@ def complete_pool(pool: Pool, *, choose: bool = True) -> Pool:
 
 
 def _claim(addresses: SubnetAllocator, text: str, what: str) -> None:
+    """Reserve the IP address `text`; if it is in use, raise Internal, naming it `what`."""
     try:
         addresses.claim(ip_address(text))
     except AddressInUse as error:

@@ -25,6 +25,7 @@ class SocketSlots:
         return True
 
     def give(self) -> None:
+        """Return one slot to the budget, and call everybody who waits for one."""
         self._free += 1
         waiting, self._waiting = self._waiting, []
         for call in waiting:

@@ -68,6 +68,7 @@ def fill_in(spec: NetworkSpec, template: LocalNetwork | None) -> NetworkSpec:
 
 
 def check_unused(template: LocalNetwork, others: Iterable[LocalNetwork]) -> None:
+    """Raise Denied if another network takes its configuration from `template`."""
     if any(other.config_from == template.name for other in others):
         raise Denied(
             f'error while removing network: configuration network "{template.name}" is in use'

@@ -26,6 +26,7 @@ class UnsettledEndpoints:
         (self._root / container_id).write_bytes(msgspec.json.encode(endpoint))
 
     def find(self, container_id: str) -> SandboxEndpoint | None:
+        """Return the endpoint that the container was noted as gaining or losing, or None."""
         with suppress(FileNotFoundError, msgspec.DecodeError):  # torn: nothing was changed yet
             return msgspec.json.decode(
                 (self._root / container_id).read_bytes(), type=SandboxEndpoint
@@ -37,5 +38,6 @@ class UnsettledEndpoints:
         (self._root / container_id).unlink(missing_ok=True)
 
     def settle_all(self) -> None:
+        """Delete all notes of endpoints that were being connected or disconnected."""
         for path in self._root.iterdir() if self._root.exists() else ():
             path.unlink(missing_ok=True)

@@ -125,24 +125,26 @@ def decode(data: bytes) -> ImageSpec:
     if not isinstance(document, dict):
         raise InvalidImageConfig("invalid image config: not a JSON object")
     try:
-        return msgspec.convert(_normalised(document), ImageSpec)
+        return msgspec.convert(_normalise_document(document), ImageSpec)
     except msgspec.ValidationError as error:
         raise InvalidImageConfig(f"invalid image config: {error}") from error
 
 
-def _normalised(document: dict[str, Any]) -> dict[str, Any]:
-    found = _without_nulls(document)
+def _normalise_document(document: dict[str, Any]) -> dict[str, Any]:
+    """Return an image's config document without nulls and with old forms updated."""
+    found = _drop_null_values(document)
     config = found.get("config")
     if isinstance(config, dict):
-        found["config"] = _normalised_config(config)
+        found["config"] = _normalise_config(config)
     for key in ("history", "rootfs"):
         if isinstance(found.get(key), dict | list):
             found[key] = drop_nulls(found[key])
     return found
 
 
-def _normalised_config(config: dict[str, Any]) -> dict[str, Any]:
-    found = _without_nulls(config)
+def _normalise_config(config: dict[str, Any]) -> dict[str, Any]:
+    """Return an image's `config` section without nulls, and with lone strings as lists."""
+    found = _drop_null_values(config)
     for key in _WORD_LISTS:
         if isinstance(found.get(key), str):  # images of Docker 1.0 times: a lone string
             found[key] = [found[key]]
@@ -151,9 +153,9 @@ def _normalised_config(config: dict[str, Any]) -> dict[str, Any]:
             found[key] = {name: value or {} for name, value in found[key].items()}
     for key in ("Labels", "Healthcheck"):
         if isinstance(found.get(key), dict):
-            found[key] = _without_nulls(found[key])
+            found[key] = _drop_null_values(found[key])
     return found
 
 
-def _without_nulls(document: dict[str, Any]) -> dict[str, Any]:
+def _drop_null_values(document: dict[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in document.items() if value is not None}

@@ -66,6 +66,7 @@ def parse_manifest(
 
 
 def _is_foreign(entry: Any) -> bool:
+    """Return whether the descriptor's digest uses an unsupported algorithm."""
     try:
         parse_digest(entry["digest"])
     except ForeignAlgorithm:
@@ -76,6 +77,7 @@ def _is_foreign(entry: Any) -> bool:
 
 
 def _document(data: bytes) -> dict[str, Any]:
+    """Decode a manifest's bytes as a JSON object, or raise InvalidManifest."""
     try:
         document = msgspec.json.decode(data)
     except (msgspec.DecodeError, RecursionError) as error:
@@ -86,6 +88,7 @@ def _document(data: bytes) -> dict[str, Any]:
 
 
 def _kind(document: dict[str, Any], said: str | None) -> type[Manifest] | type[Index]:
+    """Tell a manifest from an index, checking it against the served media type `said`."""
     inside = document.get("mediaType")
     known = mediatypes.INDEXES | mediatypes.MANIFESTS | mediatypes.SCHEMA1
     declared = said if said in known else inside

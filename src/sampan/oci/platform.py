@@ -109,6 +109,7 @@ def parse_platform(text: str) -> Platform:
 
 
 def _parse_single(word: str) -> Platform:
+    """Parse a lone operating system or architecture, and fill in the rest by default."""
     host = host_platform()
     if word in _SYSTEMS:
         return Platform(os=word, architecture=host.architecture, variant=host.variant)

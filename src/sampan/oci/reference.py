@@ -87,6 +87,7 @@ class Reference:
         return self.name + self._suffix()
 
     def _suffix(self) -> str:
+        """Return `:tag` and `@digest`, as far as the reference has them."""
         tag = f":{self.tag}" if self.tag is not None else ""
         return f"{tag}@{self.digest}" if self.digest is not None else tag
 
@@ -106,6 +107,7 @@ class Reference:
         return replace(self, digest=digest)
 
     def without_tag(self) -> "Reference":
+        """Return the reference with neither tag nor digest."""
         return replace(self, tag=None, digest=None)
 
 

@@ -179,6 +179,7 @@ class Authorizer:
         *,
         offline: bool,
     ) -> Token:
+        """Fetch a token from `realm` by GET; `offline` also asks for a refresh token."""
         query = query + [("scope", scope) for scope in scopes]
         headers = {}
         if credentials.username:
@@ -192,6 +193,7 @@ class Authorizer:
     async def _post(
         self, realm: str, scopes: Sequence[str], refresh_token: str, query: list[tuple[str, str]]
     ) -> Token:
+        """Exchange the refresh token for a token at `realm`, by an OAuth2 POST."""
         form = [
             ("grant_type", "refresh_token"),
             ("refresh_token", refresh_token),

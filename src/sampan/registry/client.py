@@ -105,6 +105,7 @@ class Registries:
         return known.challenges
 
     def is_remembered(self, endpoint: RegistryEndpoint) -> bool:
+        """Return whether the endpoint's discovery result is cached and not yet expired."""
         known = self._discovered.get(endpoint.base)
         return known is not None and known.expires_s >= self._clock()
 
@@ -272,6 +273,7 @@ class Repository:
     async def _send_with_renewal(
         self, stack: AsyncExitStack, exchange: "_Exchange"
     ) -> aiohttp.ClientResponse:
+        """Send the request; if it fails, discover the endpoint anew where possible and retry."""
         renewals = self._renewals
         try:
             return await self._send(stack, exchange)
@@ -291,6 +293,7 @@ class Repository:
             return self._renewals > seen
 
     async def _send(self, stack: AsyncExitStack, exchange: "_Exchange") -> aiohttp.ClientResponse:
+        """Send the request with authorization, and once more with a fresh token after a 401."""
         url = self.url(exchange.path)
         for fresh in (False, True):
             value = await self._make_authorization(exchange, url, fresh=fresh)
@@ -337,6 +340,7 @@ class Repository:
         return url.startswith(f"{self.endpoint.base}/")
 
     def _learn(self, response: aiohttp.ClientResponse) -> None:
+        """Keep the response's authentication challenges, if any, for later requests."""
         found = parse_challenges(response.headers.getall("WWW-Authenticate", []))
         if found:
             self._challenges = found

@@ -40,6 +40,7 @@ class RegistryLogins:
 async def _login_at(
     registries: Registries, endpoint: RegistryEndpoint, credentials: Credentials
 ) -> str:
+    """Check the credentials at the endpoint; return its identity token, or "" for none."""
     url = f"{endpoint.base}/v2/"
     headers = {}
     identity = ""
@@ -67,4 +68,5 @@ async def _login_at(
 
 
 def _by_scheme(values: list[str]) -> dict[str, Challenge]:
+    """Parse WWW-Authenticate headers into challenges, keyed by scheme."""
     return {challenge.scheme: challenge for challenge in parse_challenges(values)}

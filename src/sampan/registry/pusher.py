@@ -152,6 +152,7 @@ class BlobPusher:
             raise
 
     async def _open_session(self) -> str:
+        """Start a blob upload, and return its URL."""
         async with self._repository.request(
             "POST", "blobs/uploads/", headers={"Content-Length": "0"}, expect=(202,), retry=False
         ) as response:

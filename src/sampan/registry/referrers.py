@@ -57,6 +57,7 @@ async def list_referrers(repository: Repository, digest: str) -> Referrers:
 
 
 async def _read_listing(repository: Repository, digest: str) -> tuple[Descriptor, ...]:
+    """Return the referrers of `digest` from the index under its fallback tag, if any."""
     headers = {"Accept": mediatypes.OCI_INDEX}
     try:
         path = f"manifests/{name_listing(digest)}"

@@ -176,6 +176,7 @@ class ManifestResolver:
 async def _select(
     reference: Reference, repository: Repository, top: ManifestBlob, platform: Platform | None
 ) -> ResolvedManifest:
+    """Follow indexes from `top` down to the image manifest for the platform, or the host's."""
     document = _parse(top)
     blob = top
     while isinstance(document, Index):  # an index of indexes is legal; digests can't loop

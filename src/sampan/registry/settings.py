@@ -131,6 +131,7 @@ def list_endpoints(
 
 
 def _holds(network: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+    """Return whether the CIDR `network` contains the address; False if it is no network."""
     try:
         return address in ipaddress.ip_network(network, strict=False)
     except ValueError:

@@ -57,6 +57,7 @@ class SharedTransfer(Generic[Progress, Result]):
         return await asyncio.shield(self._task)
 
     async def stop(self) -> None:
+        """Cancel the work, wait for its end, and release the resources that it holds."""
         assert self._task is not None
         self._task.cancel()
         with suppress(asyncio.CancelledError, Exception):  # whoever waited has seen it

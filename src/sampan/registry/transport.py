@@ -58,6 +58,7 @@ class GuardedResolver(AbstractResolver):
         return True
 
     def forget(self) -> None:
+        """Drop all restrictions of host names to insecure networks."""
         self._networks.clear()
 
     async def resolve(
@@ -155,6 +156,7 @@ class Transport:
     async def _follow(
         self, stack: AsyncExitStack, url: str, sending: "_Sending"
     ) -> aiohttp.ClientResponse:
+        """Send the request, following redirects of GET and HEAD; other origins get no token."""
         method, headers = sending.method, sending.headers
         for _ in range(REDIRECTS):
             response = await self._send(stack, url, sending)
@@ -217,6 +219,7 @@ class Transport:
         return response
 
     def _open(self) -> aiohttp.ClientSession:
+        """Return the HTTP session, creating it on first use."""
         if self._session is None:
             # no limit for all hosts together: those that stall would use it up
             self._connector = aiohttp.TCPConnector(
@@ -279,6 +282,7 @@ def _list_certificates(folder: Path) -> dict[Path, int]:
 
 
 def _context(settings: RegistrySettings, host: str, files: list[Path]) -> ssl.SSLContext | bool:
+    """Build the host's TLS context from certificate `files`; False if the host is insecure."""
     if is_insecure(settings, host):
         return False
     context = client_context()
@@ -288,6 +292,7 @@ def _context(settings: RegistrySettings, host: str, files: list[Path]) -> ssl.SS
 
 
 def _add_certificate(context: ssl.SSLContext, path: Path, files: list[Path]) -> None:
+    """Load a CA (.crt) or client certificate (.cert), whose key must be among `files`."""
     if path.suffix == ".crt":
         context.load_verify_locations(path)
     elif path.suffix == ".cert":

@@ -75,6 +75,7 @@ class UpgradedSocket(Protocol):
 
 
 def _log_unexpected(error: Exception, path: str) -> SampanError:
+    """Log an unexpected error of the call to `path`, and return it as Internal."""
     log.error("call failed path=%s", path, exc_info=error)
     return Internal(f"{type(error).__name__}: {error}")
 
@@ -171,6 +172,7 @@ class GrpcConnection(asyncio.Protocol):
     # --- what streams need ------------------------------------------------------------------
 
     async def wait_for_window(self, stream_id: int) -> int:
+        """Wait until the stream may send, and return how many bytes fit in one frame."""
         while True:
             await self._writable.wait()
             if self.lost:
@@ -199,6 +201,7 @@ class GrpcConnection(asyncio.Protocol):
         self._flush()
 
     def acknowledge(self, stream_id: int, size_bytes: int) -> None:
+        """Give the peer flow-control credit for bytes that the stream has consumed."""
         rest, update = self._inflow.settle(stream_id, size_bytes)
         with suppress(ProtocolError, KeyError):
             if rest:
@@ -277,6 +280,7 @@ class GrpcConnection(asyncio.Protocol):
             task.cancel()
 
     def _accept(self, stream_id: int, headers: Headers) -> None:
+        """Register an incoming call's stream, and start the task that serves it."""
         stream = self._streams[stream_id] = GrpcStream(self, stream_id)
         stream.on_headers(headers)
         task = asyncio.ensure_future(self._serve(stream))
@@ -284,10 +288,12 @@ class GrpcConnection(asyncio.Protocol):
         task.add_done_callback(lambda _: self._forget(stream_id))
 
     def _forget(self, stream_id: int) -> None:
+        """Drop a finished call's task and its stream."""
         del self._tasks[stream_id]
         self._drop(stream_id)
 
     def _drop(self, stream_id: int) -> None:
+        """Remove the stream, and give back the flow-control credit that it still owes."""
         self._streams.pop(stream_id).settle()
         self._flush(self._inflow.forget(stream_id))
 
@@ -319,6 +325,7 @@ class GrpcConnection(asyncio.Protocol):
         return Status(Code.OK)
 
     def _answer(self, stream: GrpcStream, status: Status) -> None:
+        """End the call with only a status, in a single header frame."""
         head = [(":status", "200"), ("content-type", CONTENT_TYPE), *make_trailers(status)]
         self.write_headers(stream.id, head, end=True)
 
@@ -332,6 +339,7 @@ class GrpcConnection(asyncio.Protocol):
         self._flush()
 
     def _flush(self, more: bytes = b"") -> None:
+        """Write h2's pending bytes, followed by `more`, unless the transport is closing."""
         data = self._h2.data_to_send() + more
         if data and not self._transport.is_closing():
             self._transport.write(data)
@@ -348,6 +356,7 @@ class GrpcConnection(asyncio.Protocol):
 
 
 def _start_h2(calls_out: bool) -> H2Connection:
+    """Create and initiate an HTTP/2 state machine, as the client if `calls_out`."""
     engine = H2Connection(
         H2Configuration(client_side=calls_out, header_encoding="utf-8", logger=None)
     )

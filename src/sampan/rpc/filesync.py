@@ -148,10 +148,12 @@ class FileReceiver:
             await asyncio.wait([sending])
 
     async def _send(self) -> None:
+        """Send the queued packets to the peer until None is queued."""
         while (packet := await self._outgoing.get()) is not None:
             await self._exchange.send(encode(packet))
 
     async def _receive(self) -> None:
+        """Process the peer's packets until the transfer ends; raise SessionLost if it breaks."""
         while (message := await self._exchange.receive()) is not None:
             self._size_bytes += len(message)
             if self._sink.recall(message):
@@ -184,6 +186,7 @@ class FileReceiver:
         return False
 
     def _announce(self, stat: Stat | None, said: bytes) -> None:
+        """Pass a file's stat to the sink and request its content if wanted; None ends the list."""
         if stat is None:
             self._announced = True
             return

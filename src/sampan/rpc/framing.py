@@ -29,6 +29,7 @@ class BadFrame(InvalidArgument):
 
 
 def frame(message: bytes) -> bytes:
+    """Put gRPC's five-byte length header before the message."""
     return _HEADER.pack(0, len(message)) + message
 
 

@@ -25,6 +25,7 @@ class Tunnel:
         self.gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def take_over(self, protocol: asyncio.Protocol) -> tuple[asyncio.Transport, bytes, bool]:
+        """Give `protocol` a new transport; return it, no early bytes, and "not ended"."""
         self._transport = _Transport(protocol)
         return self._transport, b"", False
 
@@ -55,11 +56,13 @@ class Tunnel:
         raise NotImplementedError
 
     async def _read(self, transport: "_Transport") -> None:
+        """Pass the carrier's bytes to the transport's protocol until the carrier ends."""
         with suppress(SampanError, OSError):  # what breaks off is the connection's end
             while (data := await self.receive()) is not None:
                 transport.protocol.data_received(data)
 
     async def _write(self, transport: "_Transport") -> None:
+        """Send the transport's queued bytes over the carrier until either ends."""
         with suppress(SampanError, OSError):
             while (data := await transport.next()) is not None:
                 for start in range(0, len(data), _PIECE_BYTES):
@@ -73,10 +76,12 @@ class Nested(Tunnel):
         self._exchange = exchange
 
     async def receive(self) -> bytes | None:
+        """Return the bytes of the gRPC call's next message, or None at its end."""
         message = await self._exchange.receive()
         return None if message is None else decode(BytesMessage, message).data
 
     async def send(self, piece: bytes) -> None:
+        """Send the bytes as one message of the gRPC call that carries the tunnel."""
         await self._exchange.send(encode(BytesMessage(piece)))
 
 
@@ -122,9 +127,11 @@ class _Transport(asyncio.Transport):
             self._outgoing.put_nowait(None)
 
     async def next(self) -> bytes | None:
+        """Wait for the next bytes to send; return None once the transport is closed."""
         return await self._outgoing.get()
 
     def note_sent(self, size_bytes: int) -> None:
+        """Count the bytes as sent, and resume the protocol's writing if the queue is short."""
         self._waiting_bytes -= size_bytes
         if self._paused and self._waiting_bytes < HIGH_BYTES // 2:
             self._paused = False

@@ -123,6 +123,7 @@ class GrpcStream:
             rest = rest[size:]
 
     async def finish(self) -> None:
+        """End this side's sending, unless the call is already over."""
         if not self.over:  # a server that has answered may have closed our side too
             self._link.write_data(self.id, b"", end=True)
 
@@ -133,5 +134,6 @@ class GrpcStream:
             raise CallFailed(self._status) if self._status.code else SessionLost()
 
     def _acknowledge(self) -> None:
+        """Give back flow-control credit once enough is owed and few bytes wait unread."""
         if self._unacknowledged >= OWED_BYTES and self._waiting_bytes < WAITING_BYTES:
             self.settle()

@@ -59,6 +59,7 @@ class GroupWarmth:
         self._thread.shutdown()
 
     def _keep(self, procs_file: Path) -> None:
+        """Rejoin our own cgroup repeatedly while needed, which keeps other moves quick."""
         while self._is_still_needed():
             rejoin(procs_file)
             time.sleep(REST_S)

@@ -52,6 +52,7 @@ def extract_cause(text: str, command: str) -> str:
 
 
 def choose_exit_code(cause: str) -> int:
+    """Return 126 if the command can't be executed, 127 if it is missing, else 128."""
     lowered = cause.lower()
     if "permission denied" in lowered or "is a directory" in lowered:
         return 126

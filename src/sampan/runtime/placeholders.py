@@ -53,6 +53,7 @@ def create_placeholders(root: Path) -> None:
 
 
 def _lay(root: Path) -> None:
+    """Create /.dockerenv, the mount points in /etc and the link /etc/mtab below `root`."""
     flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
     with _closing(os.open(root, flags)) as top:
         _touch(".dockerenv", top)
@@ -73,6 +74,7 @@ def _closing(descriptor: int) -> Iterator[int]:
 
 
 def _touch(name: str, folder: int) -> None:
+    """Create an empty file in the open folder, unless the name exists."""
     flags = os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC
     with suppress(FileExistsError), _closing(os.open(name, flags, dir_fd=folder)) as made:
         os.fchmod(made, 0o755)
@@ -100,6 +102,7 @@ def find_placeholders(upper: Path, lowers: Sequence[Path]) -> frozenset[str]:
 
 
 def _is_idle_directory(upper: Path, lowers: Sequence[Path], path: str, found: set[str]) -> bool:
+    """Return whether the upper layer's directory only holds the placeholders in `found`."""
     here = _lstat(upper / path)
     if here is None or not stat.S_ISDIR(here.st_mode):
         return False

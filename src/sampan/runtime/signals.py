@@ -38,6 +38,7 @@ def parse_signal(text: str) -> int:
 
 
 def _check_real_time(number: int, text: str) -> int:
+    """Return the number if it is a real-time signal, else raise InvalidSignal for `text`."""
     if not signal.SIGRTMIN <= number <= signal.SIGRTMAX:
         raise InvalidSignal(text)
     return number

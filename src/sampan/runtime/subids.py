@@ -101,6 +101,7 @@ def list_warnings(ids: IdMap) -> list[str]:
 
 
 def _map_range(text: str, first: int, last: int) -> IdMap:
+    """Map container ids from 0 onto the host's ids `first` to `last`; `text` is for errors."""
     if not 0 < first <= last <= _LAST:
         raise InvalidArgument(f"userns-remap: {text} is no range of users above 0")
     ranges = (IdRange(0, first, last - first + 1),)
@@ -136,6 +137,7 @@ def _list_user_names(text: str) -> list[str]:
 
 
 def _list_group_names(text: str) -> list[str]:
+    """Return the name and the number of the host's group that `text` names or numbers."""
     try:
         found = grp.getgrgid(int(text)) if text.isdecimal() else grp.getgrnam(text)
     except (KeyError, OverflowError):

@@ -308,16 +308,19 @@ class ContainerTask:
         self._end_execs()
 
     def _note_running(self, facts: dict[str, Any]) -> None:
+        """Take the pid and start time from the monitor's answer, and open a pidfd."""
         self.pid = facts["pid"]
         self.started_ns = facts["started_ns"]
         with contextlib.suppress(ProcessLookupError):
             self._pidfd = PidFd.open(self.pid)
 
     def _learn_exit(self, ended: dict[str, Any]) -> None:
+        """Complete the task's exit status from the monitor's report."""
         facts = ended["code"], ended["exited_ns"], ended["oom_killed"]
         _resolve(self._exit, ExitStatus(*facts, oom_told=self._oom_told))
 
     def _end_execs(self) -> None:
+        """Report all execs that are still awaited as killed."""
         for future in self._exec_exits.values():
             _resolve(future, KILLED)
         self._exec_exits.clear()
@@ -380,6 +383,7 @@ class ContainerTask:
             log.warning(fields("runtime delete hangs", id=self.id))
 
     def _read_command(self) -> str:
+        """Return the program that the bundle's config.json runs, or ""."""
         try:
             config = json.loads((self.spec.bundle / "config.json").read_bytes())
             return str(config["process"]["args"][0])

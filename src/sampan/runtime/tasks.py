@@ -267,6 +267,7 @@ class TaskService:
         )
 
     def _render_task_file(self, spec: ContainerTaskSpec, program: RuntimeProgram) -> bytes:
+        """Render the JSON file that tells a monitor how to run the container."""
         oom_file = self._layout.oom_file(spec.cgroup_path) if spec.cgroup_path else None
         beside = spec.log.path.parent if isinstance(spec.log, LogTarget) else spec.state_dir
         task = {

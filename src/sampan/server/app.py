@@ -62,6 +62,7 @@ class _ConnectionServer(web.Server):
         self._timer = asyncio.get_running_loop().call_later(STALL_LIMIT_S / 60, self._check)
 
     def _check(self) -> None:
+        """Check all connections for stalls, and schedule the next check."""
         self._check_later()
         for connection in cast("list[ClientConnection]", self.connections):
             connection.check_progress(STALL_LIMIT_S / 60, STALL_LIMIT_S)

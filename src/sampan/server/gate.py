@@ -70,6 +70,7 @@ class UpgradeGate:
                 return self._feed_body(data)
 
     def _feed_head(self, data: bytes) -> bytes:
+        """Collect a request's head, then return the bytes that the HTTP parser may see."""
         searched = max(0, len(self._head) - len(_END))
         self._head += data
         end = self._head.find(_END, searched)
@@ -93,6 +94,7 @@ class UpgradeGate:
         return held[:cut] + self._feed_body(held[cut:])
 
     def _feed_body(self, data: bytes) -> bytes:
+        """Return the bytes of an upgrade request's body, and keep those that follow it."""
         body, rest = data[: self._body_left], data[self._body_left :]
         self._body_left -= len(body)
         if not self._body_left:

@@ -155,6 +155,7 @@ class RawStream(asyncio.Protocol):
 
 
 def choose_content_type(call: EngineCall, *, tty: bool) -> str:
+    """Return the multiplexed stream's media type, or the raw one for a tty or an old API."""
     return MULTIPLEXED if not tty and call.version >= MULTIPLEXED_SINCE else RAW
 
 

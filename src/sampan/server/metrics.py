@@ -86,6 +86,7 @@ class EngineMetrics:
         return made
 
     def _set_facts(self, info: Info) -> None:
+        """Register the gauge whose labels describe the engine and its operating system."""
         facts = {
             "architecture": info.Architecture,
             "daemon_id": info.ID,

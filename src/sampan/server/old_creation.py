@@ -71,6 +71,7 @@ def _drop_mac_addresses(request: CreateRequest) -> CreateRequest:
 
 
 def _adapt_host(host: HostSettings, version: ApiVersion) -> HostSettings:
+    """Return the host settings as a client of this API version means them."""
     changes: dict[str, object] = {}
     if version < (1, 43):
         changes["Annotations"] = None

@@ -26,6 +26,7 @@ class SocketOutlet:
         self._connection = call.connection
 
     async def open(self) -> bool:
+        """Send the headers and duplicate the socket; return False for TLS or HTTP/1.0."""
         if self._request.version < HttpVersion11 or self._connection.ssl_context:
             return False
         await self.response.prepare(self._request)
@@ -33,6 +34,7 @@ class SocketOutlet:
         return True
 
     def write(self, pieces: list[bytes | memoryview]) -> None:
+        """Send the pieces as one HTTP chunk, blocking while the socket is full."""
         size = b"%x\r\n" % sum(map(len, pieces))
         left = [memoryview(piece) for piece in (size, *pieces, b"\r\n")]
         while left:
@@ -55,6 +57,7 @@ class SocketOutlet:
         self._connection.note_progress()
 
     def interrupt(self) -> None:
+        """Shut the socket down, so that a blocked `write` fails."""
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 

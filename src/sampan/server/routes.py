@@ -34,6 +34,7 @@ class EngineRoute:
 
 
 def _compile_template(template: str) -> re.Pattern[str]:
+    """Turn a path like `/containers/{id}` into a regex with a named group for each hole."""
     parts, position = [], 0
     for hole in _HOLE.finditer(template):
         parts.append(re.escape(template[position : hole.start()]))
@@ -44,10 +45,12 @@ def _compile_template(template: str) -> re.Pattern[str]:
 
 
 def _is_greedy(route: EngineRoute) -> bool:
+    """Return whether a parameter in the route's path can span slashes."""
     return any(hole[2] for hole in _HOLE.finditer(route.template))
 
 
 def _cut_first_segment(path: str) -> str:
+    """Return the path's first segment, like `/images` of `/images/json`."""
     end = path.find("/", 1)
     return path if end < 0 else path[:end]
 

@@ -51,6 +51,7 @@ async def send_progress(call: EngineCall, items: AsyncIterator[Progress]) -> web
 
 
 async def _write_progress(call: EngineCall, items: AsyncIterator[Progress]) -> web.StreamResponse:
+    """Stream the items as JSON; an error after the first item is sent as a last message."""
     try:
         first = await anext(items, None)
         response = call.stream(JSON)
@@ -95,6 +96,7 @@ async def send_bytes(
 async def _write_chunks(
     call: EngineCall, chunks: AsyncIterator[bytes], response: web.StreamResponse, *, at_once: bool
 ) -> web.StreamResponse:
+    """Stream the chunks; `at_once` sends the headers without waiting for the first chunk."""
     try:
         first = b"" if at_once else await anext(chunks, b"")
         await response.prepare(call.request)

@@ -83,6 +83,7 @@ class TlsLink(asyncio.Protocol):
     # --- inside -------------------------------------------------------------------------------
 
     def _shake_hands(self) -> None:
+        """Advance the TLS handshake, and start the protocol above once it is complete."""
         if self._lower.is_closing():
             return
         try:
@@ -154,6 +155,7 @@ class TlsTransport(asyncio.Transport):
             self.close()
 
     def _send(self) -> None:
+        """Write the pending encrypted bytes to the socket."""
         if self._outgoing.pending and not self._lower.is_closing():
             self._lower.write(self._outgoing.read())
 

@@ -68,6 +68,7 @@ class WebSocketStream:
         self._draining = asyncio.ensure_future(self._drain())
 
     async def _drain(self) -> None:
+        """Read and discard the client's input until it ends."""
         while await self.read():
             continue
 
@@ -77,6 +78,7 @@ class WebSocketStream:
             await self._socket.close()
 
     def close(self) -> None:
+        """Stop discarding the client's input; the socket itself stays open."""
         if self._draining is not None:
             self._draining.cancel()
 

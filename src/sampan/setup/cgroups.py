@@ -48,6 +48,7 @@ def _describe_layout(layout: CgroupLayout, lacking: list[str]) -> str:
 
 
 def _check_limits(layout: CgroupLayout) -> Finding:
+    """Report which cgroup controllers for resource limits are missing, if any."""
     absent = [entry for entry in _CONTROLLERS if not _has_controller(layout, *entry[:2])]
     names = [two if layout.version is CgroupVersion.V2 else one for one, two, _ in absent]
     return Finding(

@@ -34,6 +34,7 @@ class Finding:
 
 
 def rate_absence(*, required: bool) -> FindingStatus:
+    """Return the status of an absent feature: MISSING if it is required, else OPTIONAL."""
     return FindingStatus.MISSING if required else FindingStatus.OPTIONAL
 
 

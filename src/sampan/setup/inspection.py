@@ -46,6 +46,7 @@ def inspect(place: EnginePlaces, family: str) -> list[Finding]:
 
 
 def _report_container(runtime: str, answers: Mapping[str, str]) -> Finding:
+    """Turn the trial's result of starting a container with `runtime` into a finding."""
     said = answers["container"]
     return Finding(
         name="a container",

@@ -124,6 +124,7 @@ def check_feature(
 
 
 def _suggest_remedy(status: FindingStatus, absent: list[str]) -> str:
+    """Return advice for a lacking feature: a kernel with the `absent` options, or root."""
     if status is FindingStatus.OK:
         return ""
     if absent:
@@ -132,6 +133,7 @@ def _suggest_remedy(status: FindingStatus, absent: list[str]) -> str:
 
 
 def check_features(answers: Mapping[str, str]) -> list[Finding]:
+    """Judge each kernel feature by the trial's `answers` and the kernel's configuration."""
     options = read_configuration()
     if answers.get("overlay") and "\toverlay\n" in Path("/proc/filesystems").read_text():
         answers = {**answers, "overlay": ""}  # the kernel has it: it's the disk that hasn't

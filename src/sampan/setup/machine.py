@@ -19,6 +19,7 @@ UID_MAP = Path("/proc/self/uid_map")
 
 
 def check_machine() -> list[Finding]:
+    """Check the kernel's version, Python, privileges, AppArmor and network settings."""
     return [
         _check_kernel_version(platform.release()),
         Finding(
@@ -106,6 +107,7 @@ def _check_network_settings() -> list[Finding]:
 
 
 def _read_setting(path: str) -> str:
+    """Return the value of the sysctl, or "" if it can't be read."""
     try:
         return read_sysctl(path)
     except OSError:

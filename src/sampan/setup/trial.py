@@ -97,10 +97,12 @@ def try_overlay(folder: Path) -> None:
 
 
 def try_bridge(netlink: Netlink) -> None:
+    """Test the kernel's support for bridges by creating one; raise if that fails."""
     netlink.execute(rt.set_up(1), rt.create_bridge("trial0", mac=_MAC))
 
 
 def try_veth(netlink: Netlink) -> None:
+    """Test the kernel's support for veth pairs by adding one to the trial's bridge."""
     master = netlink.get_link("trial0").index
     netlink.execute(*rt.create_veth_pair("trial1", "trial2"))
     netlink.execute(rt.set_master(netlink.get_link("trial1").index, master))
@@ -108,6 +110,7 @@ def try_veth(netlink: Netlink) -> None:
 
 
 def try_vxlan(netlink: Netlink) -> None:
+    """Test the kernel's support for VXLAN by adding a device to the trial's bridge."""
     master = netlink.get_link("trial0").index
     tunnel = rtneigh.Vxlan("trial3", 4097, "127.0.0.1", 4789, master, 1450)
     netlink.execute(rtneigh.create_vxlan(tunnel))
@@ -130,6 +133,7 @@ def try_interface(kind: str, netlink: Netlink) -> None:
 
 
 def try_nat() -> None:
+    """Test IPv4 NAT by loading our nftables table and turning on forwarding."""
     with Nft() as nft:
         nft.run(render_table(IPV4, _TABLE))
         nft.run(f"add element ip {_TABLE} ports {{ tcp . 80 : 10.0.0.2 . 80 }}\n")
@@ -138,6 +142,7 @@ def try_nat() -> None:
 
 
 def try_nat6() -> None:
+    """Test IPv6 NAT by loading our nftables table and turning on forwarding."""
     with Nft() as nft:
         nft.run(render_table(IPV6, _TABLE))
     write_sysctl("net/ipv6/conf/all/forwarding", "1")
@@ -182,6 +187,7 @@ def try_container(folder: Path, runtime: str) -> None:
 
 
 def _render_config(name: str) -> dict[str, object]:
+    """Return the OCI config of a trial container that runs `true` in the cgroup `name`."""
     namespaces = ("pid", "mount", "ipc", "uts", "network")
     return {
         "ociVersion": "1.0.0",
@@ -221,6 +227,7 @@ def try_seccomp() -> None:
 
 
 def _list_steps(folder: Path, runtime: str, netlink: Netlink) -> dict[str, Callable[[], None]]:
+    """Return the trials of kernel features by name, in the order in which they must run."""
     return {
         "mounts": partial(try_mount_calls, folder),
         "overlay": partial(try_overlay, folder),

@@ -136,6 +136,7 @@ class BlobWriter:
         self._write(data)
 
     def _write_gathered(self) -> None:
+        """Write out the small writes that were buffered."""
         if self._gathered:
             gathered, self._gathered = self._gathered, bytearray()
             self._write(gathered)
@@ -202,9 +203,11 @@ class PartialWriter(BlobWriter):
 
     @property
     def kept_bytes(self) -> int:
+        """Return the number of bytes that an earlier download left in the file."""
         return self._kept
 
     def keep(self) -> None:
+        """Close the file and leave it for a later download, if it is large enough."""
         if self._open and max(self._size, self._kept) >= PARTIAL_LEAST_BYTES:
             self._close()
 

@@ -86,6 +86,7 @@ class GarbageCollector:
     def _sweep_snapshots(
         self, everything: Mapping[str, Snapshot], marked: set[str]
     ) -> tuple[int, int]:
+        """Remove snapshots that nothing marked or leased needs; return their number and bytes."""
         kept: set[str] = set()
         for key, snapshot in everything.items():
             if key in marked or self._is_leased(snapshot):
@@ -107,12 +108,14 @@ class GarbageCollector:
         return self._leases.covers_snapshot(snapshot.key, snapshot.created_ns)
 
     def _unlink(self, doomed: Sequence[Snapshot]) -> dict[str, Path]:
+        """Unregister the snapshots that aren't leased; return their folders to delete, by key."""
         with self._leases.lock:
             return self._snapshotter.unlink(
                 [snapshot.key for snapshot in doomed if not self._is_leased(snapshot)]
             )
 
     def _sweep_content(self, digests: Iterable[Digest], marked: set[str]) -> tuple[int, int]:
+        """Remove the blobs that are neither marked nor leased; return their number and bytes."""
         removed = freed = 0
         for digest in digests:
             if digest not in marked:
@@ -122,6 +125,7 @@ class GarbageCollector:
         return removed, freed
 
     def _remove_blob(self, digest: Digest) -> int | None:
+        """Remove the blob and return its size, or None if it is leased or already gone."""
         with self._leases.lock, suppress(BlobNotFound):
             if self._leases.covers_content(digest, self._content.committed_ns(digest)):
                 return None

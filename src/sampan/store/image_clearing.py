@@ -50,6 +50,7 @@ def clear_images(
 
 
 def _clear(cursor: sqlite3.Cursor, identifier: Digest, *, untagged: bool) -> Cleared:
+    """Delete the image's names and, if childless, the image; `untagged` spares a tagged one."""
     names = read_names(cursor, identifier)
     if untagged and any(name.tag is not None for name in names):
         return Cleared((), is_removed=False)

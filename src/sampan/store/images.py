@@ -255,6 +255,7 @@ class ImageStore(ImageRows):
 
 
 def _choose_for_host(images: Images) -> Digest:
+    """Return the id of the image that best fits this host's platform, or else the first."""
     place = best([image.spec.platform for image in images], host_platform())
     return images[place or 0].id
 

@@ -118,7 +118,7 @@ class IndexWriter:
         With `as_artifacts` these name their images as subject; else they have the form of images.
         """
         media_type = mediatypes.OCI_INDEX if is_oci else mediatypes.DOCKER_INDEX
-        entries = [_entry(part) for part in parts]
+        entries = [_make_index_entry(part) for part in parts]
         entries += [
             self._attest(part, lease, as_artifact=as_artifacts)
             for part in parts
@@ -146,6 +146,7 @@ class IndexWriter:
         )
 
     def _attest(self, part: IndexPart, lease: Lease, *, as_artifact: bool) -> Descriptor:
+        """Write the manifest of an image's attestations, and return its entry for the index."""
         layers = [
             msgspec.structs.replace(
                 self._write(one.statement, STATEMENT, lease),
@@ -179,7 +180,8 @@ class IndexWriter:
         return Descriptor(mediaType=media_type, digest=digest, size=len(data))
 
 
-def _entry(part: IndexPart) -> Descriptor:
+def _make_index_entry(part: IndexPart) -> Descriptor:
+    """Return the image's descriptor for the index, with its platform and annotations."""
     return msgspec.structs.replace(
         part.manifest,
         platform=part.platform or part.image.spec.platform,

@@ -236,6 +236,7 @@ class LayerIngest:
         self.abort()
 
     def _check(self) -> None:
+        """Raise the first failure of the worker threads, if there was one."""
         if self._failure is not None:
             raise self._failure
 
@@ -244,6 +245,7 @@ class LayerIngest:
             thread.join()
 
     def _guard(self, work: Callable[[], None], pipe: _Pipe) -> None:
+        """Run `work`, record its failure for the caller, and close the pipe that it reads."""
         try:
             work()
         except BaseException as error:  # noqa: BLE001 - raised again by the caller's next call
@@ -261,6 +263,7 @@ class LayerIngest:
             pipe.abort()
 
     def _store(self) -> None:
+        """Write the incoming bytes to the content store; commit the blob unless suspended."""
         with self._writer as writer:
             writer.take_kept(lambda: self._to_blob.aborted or self._suspended)
             while chunk := self._to_blob.read(CHUNK):
@@ -281,6 +284,8 @@ class LayerIngest:
 
     @contextmanager
     def _read_ahead(self, plain: Readable) -> Iterator[Readable]:
+        """Yield a reader of `plain` that another thread fills in advance."""
+
         def work() -> None:
             while piece := plain.read(CHUNK):
                 self._decompressed.write(piece)
@@ -300,6 +305,7 @@ class LayerIngest:
             thread.join()
 
     def _forget_writer(self) -> None:
+        """Close the kept bytes' file, and end the blob's writer without committing."""
         self._kept.close()
         with self._writer:
             pass  # leaving it uncommitted is its end

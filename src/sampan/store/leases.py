@@ -48,6 +48,7 @@ class Lease:
         return key in self._snapshots
 
     def covers_age(self, created_ns: int) -> bool:
+        """Return whether something created at this time is as new as the lease, and so kept."""
         return created_ns >= self.begun_ns - CLOCK_SLACK_NS
 
 

@@ -61,6 +61,7 @@ class SharedCommits:
             raise write.error
 
     def _commit(self, writes: Sequence[_Write]) -> None:
+        """Commit the writes in one transaction; if that fails, commit each one on its own."""
         try:
             with self._transaction() as cursor:
                 for write in writes:

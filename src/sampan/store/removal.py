@@ -27,6 +27,7 @@ def remove_tree(path: Path | str, *, dir_fd: int | None = None) -> None:
 
 
 def _remove(folder: int, name: str, top: int) -> None:
+    """Remove the tree `name` in the open folder, moving too deep subtrees up into `top`."""
     stack = _enter(folder, name, [])
     try:
         while stack:

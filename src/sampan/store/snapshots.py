@@ -151,6 +151,7 @@ class Snapshotter:
 
     @property
     def shifted_ids(self) -> IdMap | None:
+        """Return the user namespace's id map by which layers are shifted, or None."""
         return self._view.ids if self._view else None
 
     def check(self) -> None:
@@ -190,6 +191,7 @@ class Snapshotter:
     # --- layers -----------------------------------------------------------------------------
 
     def stage(self) -> LayerStage:
+        """Create an empty folder to unpack a layer into, before it is committed."""
         if self._unfit:
             raise self._unfit
         name = secrets.token_hex(4)
@@ -229,6 +231,7 @@ class Snapshotter:
         self._stages.difference_update(layer.stage.key for layer in layers)
 
     def prepare(self, key: SnapshotKey, parent: ChainId | None) -> None:
+        """Create the writable snapshot `key` on top of the layers `parent`."""
         self.prepare_all({key: parent})
 
     def prepare_all(self, parents: Mapping[SnapshotKey, ChainId | None]) -> None:
@@ -384,6 +387,7 @@ class Snapshotter:
         return found
 
     def _discard(self, directory: str) -> None:
+        """Move a snapshot's directory aside and delete it, ignoring errors of the deletion."""
         doomed = self._set_aside(directory)
         if doomed is not None:
             with suppress(OSError):
@@ -398,6 +402,7 @@ class Snapshotter:
         return None
 
     def _sync(self) -> None:
+        """Flush the file system that holds the snapshots to disk."""
         descriptor = os.open(self._root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             syncfs(descriptor)
@@ -422,6 +427,7 @@ def _insert(
     *,
     committed: Usage | None = None,
 ) -> None:
+    """Insert a snapshot's row: a committed one with its usage `committed`, else an active one."""
     usage = committed or Usage(0, 0)
     row = (key, parent, committed is not None, directory, usage.size_bytes, usage.inodes)
     cursor.execute("INSERT INTO snapshots VALUES (?, ?, ?, ?, ?, ?, ?)", (*row, gotime.now_ns()))

@@ -174,6 +174,7 @@ class Tops:
                     yield found
 
     def _read_links(self, digest: Digest) -> _Links:
+        """Return the manifests and blobs that the document with this digest refers to, cached."""
         known = self._links.get(digest)
         if known is None:
             try:
@@ -183,11 +184,12 @@ class Tops:
                 return known
             if document is None:
                 return _Links()  # it may come later
-            known = self._links[digest] = _links_of(document)
+            known = self._links[digest] = _extract_links(document)
         return known
 
 
-def _links_of(document: Manifest | Index) -> _Links:
+def _extract_links(document: Manifest | Index) -> _Links:
+    """Return the digests of the manifests and of the other blobs that the document refers to."""
     if isinstance(document, Manifest):
         return _Links((), (document.config.digest, *(layer.digest for layer in document.layers)))
     known = mediatypes.MANIFESTS | mediatypes.INDEXES  # the index of a build cache has layers

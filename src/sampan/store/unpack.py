@@ -108,7 +108,7 @@ class Unpacker:
     def _stage(
         self, layer: Descriptor, diff_id: Digest, name: ChainId, parent: ChainId | None
     ) -> StagedLayer:
-
+        """Extract the layer's blob into a new staging folder, and verify its diff id."""
         stage = self._snapshotter.stage()
         try:
             with self._content.open(layer.digest) as blob:

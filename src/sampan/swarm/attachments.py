@@ -66,6 +66,7 @@ class AttachmentTasks:
         return task.id
 
     def _find_task(self, node_id: str, container_id: str, network_id: str) -> Task | None:
+        """Return the node's live task that attaches the container to the network, or None."""
         for task in self._store.tables.tasks_on(node_id):
             attached = task.spec.NetworkAttachmentSpec
             if attached is None or attached.ContainerID != container_id:
@@ -81,6 +82,7 @@ class AttachmentTasks:
 
 
 def _make_task(node_id: str, network: Network, wanted: AttachmentWanted) -> Task:
+    """Build the task, without a service, that attaches a plain container to the network."""
     place = NetworkAttachmentConfig(Target=network.id, Aliases=list(wanted.names) or None)
     return Task(
         id=generate_id(),

@@ -76,6 +76,7 @@ def has_name_of(root: bytes, cross: bytes) -> bool:
 
 
 def _sign_itself(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: datetime | None) -> KeyPair:
+    """Create a self-signed root CA certificate, and return it with the key, both as PEM."""
     begin = (now or datetime.now(UTC)) - CLOCK_SKEW
     certificate = (
         x509.CertificateBuilder()

@@ -92,6 +92,7 @@ def _list_holders(tables: Tables, task: Task) -> Iterator[tuple[Task, ImageHolde
 
 
 def _has_image(task: Task) -> bool:
+    """Return whether the task has come far enough that its node must have its image."""
     state = task.status.state
     return TaskState.READY <= state <= TaskState.RUNNING or task.status.container is not None
 
@@ -109,6 +110,7 @@ def check_private(tables: Tables, task: Task) -> None:
 
 
 def _get_auth(tables: Tables, task: Task) -> str:
+    """Return the registry credentials of the task's service, or ""."""
     service = tables.find(Service, task.service_id)
     return service.registry_auth if service is not None else ""
 

@@ -84,6 +84,7 @@ class Crew:
 
 
 async def _keep_running(component: SwarmComponent, name: str) -> None:
+    """Run the component until it returns, restarting it after each failure."""
     while True:
         try:
             await component.run()
@@ -145,6 +146,7 @@ class Leadership:
             await crew.stop()
 
     async def _ask(self) -> None:
+        """Refresh `status` from etcd, or set it to None if that fails."""
         try:
             self.status = await self._members.status()
         except (EtcdSilent, EtcdRefused):

@@ -41,6 +41,7 @@ class NetworkIndex:
         return touched
 
     def _enter(self, item: Object) -> Iterable[str]:
+        """Add the object to the index, and return the ids of the networks that it affects."""
         if isinstance(item, Task):
             places = [place.network_id for place in item.networks] if is_placed(item) else []
             for each in places:
@@ -55,6 +56,7 @@ class NetworkIndex:
         return _list_networks(item)
 
     def _drop(self, item: Object) -> Iterable[str]:
+        """Remove the object from the index, and return the ids of its networks."""
         found = list(_list_networks(item))
         for each in found:
             for index in (self.members, self.users, self.services):
@@ -81,6 +83,7 @@ def is_placed(task: Task) -> bool:
 
 
 def map_node_addresses(node: Node) -> dict[str, str]:
+    """Return the node's own address in each of its networks, by network id."""
     return {place.network_id: place.addresses[0] for place in node.attachments if place.addresses}
 
 

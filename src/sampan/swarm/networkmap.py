@@ -92,6 +92,7 @@ class NetworkStates:
         )
 
     def _forget(self, touched: set[str]) -> None:
+        """Drop the cached states of the networks with these ids, and of the ingress ports."""
         for each in touched:
             self._states.pop(each, None)
         for key in [key for key in self._placed if key[1] in touched]:
@@ -100,6 +101,7 @@ class NetworkStates:
             self._ingress = None
 
     def _get_node_state(self, node_id: str, network_id: str, address: str) -> OverlayState | None:
+        """Return the network's state with the node's own `address` filled in, or None."""
         common = self._get_state(network_id)
         if common is None or not address:
             return common
@@ -143,6 +145,7 @@ class NetworkStates:
         )
 
     def _map_keys(self, ends: set[str]) -> dict[str, str]:
+        """Return the WireGuard keys of the nodes with these tunnel ends, by tunnel end."""
         return {
             node.data_path_addr: node.description.encryption_key
             for node in self._tables.all(Node)
@@ -212,6 +215,7 @@ class NetworkStates:
         return node is None or node.status.state != NodeState.DOWN
 
     def _list_ports(self) -> Iterator[IngressPort]:
+        """Yield all services' published ports of the routing mesh, with their backends."""
         mesh = next((each for each in self._tables.all(Network) if each.ingress), None)
         for service in self._tables.all(Service) if mesh else ():
             ports = service.endpoint.ports if service.endpoint else ()
@@ -260,6 +264,7 @@ def _find_vips(service: Service | None, network_id: str) -> tuple[str, str]:
 
 
 def _strip_prefix(address: str) -> str:
+    """Return the address without its prefix length, like `/24`."""
     return address.partition("/")[0]
 
 

@@ -110,12 +110,14 @@ class Reconciler(ABC, Generic[Key]):
                 await self._listen(commits)
 
     async def _listen(self, commits: AsyncIterator[StoreCommit]) -> None:
+        """Queue the keys that each event of the store's commits affects."""
         async for commit in commits:
             for event in commit.events:
                 for key in self.keys(event):
                     self.ask(key)
 
     async def _work(self) -> None:
+        """Plan and write the pending keys as they come or fall due, until cancelled."""
         while True:
             self._wake.clear()
             self._collect_due()
@@ -126,11 +128,13 @@ class Reconciler(ABC, Generic[Key]):
                 await self._wait()
 
     def _collect_due(self) -> None:
+        """Move the keys whose time has come to the pending ones."""
         now_ns = self.clock.now_ns()
         while self._due and self._due[0][0] <= now_ns:
             self._pending[heapq.heappop(self._due)[2]] = None
 
     async def _wait(self) -> None:
+        """Wait until a key is queued or the next delayed one is due."""
         async with tasks_beside() as group:
             if self._due:
                 group.create_task(self._wake_at(self._due[0][0]))
@@ -141,6 +145,7 @@ class Reconciler(ABC, Generic[Key]):
         self._wake.set()
 
     async def _settle(self, keys: Iterable[Key]) -> None:
+        """Plan the keys in the order of their ranks, and write the changes in batches."""
         by_rank: dict[int, list[Key]] = {}
         for key in keys:
             by_rank.setdefault(self.rank(key), []).append(key)
@@ -157,6 +162,7 @@ class Reconciler(ABC, Generic[Key]):
             await self._write(batch)
 
     def _decide(self, key: Key) -> list[Group]:
+        """Return the key's planned changes; if planning fails, log that and retry later."""
         self.planned += 1
         try:
             return [group for group in self.plan(key) if group]
@@ -166,6 +172,7 @@ class Reconciler(ABC, Generic[Key]):
             return []
 
     async def _write(self, batch: Sequence[tuple[Key, Group]]) -> None:
+        """Apply the batch in one transaction, or singly after a conflict; retry failures later."""
         if not batch:
             self._unwritten_ns = 0
             return

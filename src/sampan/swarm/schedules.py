@@ -70,13 +70,16 @@ class CronSchedule:
         return None
 
     def _local(self, moment_s: int) -> datetime:
+        """Convert a Unix time to the schedule's time zone."""
         return datetime.fromtimestamp(moment_s, self.zone)
 
     def _fits(self, local: datetime) -> bool:
+        """Return whether the time matches; an hour repeated by DST only does if all hours do."""
         again = local.fold == 1 and self.hours != ALL_HOURS
         return self._fits_wall(local) and not again
 
     def _fits_wall(self, local: datetime) -> bool:
+        """Return whether the wall-clock time matches the fields, regardless of DST."""
         return local.minute in self.minutes and local.hour in self.hours and self._fits_day(local)
 
     def _fits_day(self, local: datetime) -> bool:
@@ -137,6 +140,8 @@ def parse_schedule(text: str, zone: str = "") -> CronSchedule:
 def _parse_field(
     text: str, field: str, least: int, most: int, names: Mapping[str, int] | None = None
 ) -> frozenset[int]:
+    """Return the numbers that one `field` of the cron schedule `text` selects."""
+
     def number(word: str) -> int:
         found = (names or {}).get(word.lower())
         if found is None and not (word.isascii() and word.isdecimal()):

@@ -68,8 +68,9 @@ def get_rebalance_ns(spec: ServiceSpec) -> int:
 
 
 def _parse_pace_ns(spec: ServiceSpec) -> int:
+    """Return the time between task moves from the service's rebalance label, or 0."""
     text = (spec.Labels or {}).get(REBALANCE, "")
-    return _parse_duration(REBALANCE, text) if text else 0
+    return _parse_label_duration_ns(REBALANCE, text) if text else 0
 
 
 def find_scaling(spec: ServiceSpec) -> Scaling | None:
@@ -98,7 +99,7 @@ def _parse_scaling(spec: ServiceSpec) -> Scaling | None:
         raise InvalidArgument(f"{REQUESTS} must be at least 1")
     if requests and any(each.Target == "host" for each in list_networks(spec)):
         raise InvalidArgument(f"{REQUESTS}: connections in the host's network aren't one task's")
-    calm_ns = _parse_duration(CALM, labels[CALM]) if labels.get(CALM) else CALM_NS
+    calm_ns = _parse_label_duration_ns(CALM, labels[CALM]) if labels.get(CALM) else CALM_NS
     limits = spec.TaskTemplate.Resources.Limits if spec.TaskTemplate.Resources else None
     return Scaling(least, most, cpu, calm_ns, requests, bool(limits and limits.NanoCPUs))
 
@@ -165,6 +166,7 @@ def _check_ports(spec: ServiceSpec) -> None:
 
 @lru_cache(maxsize=1000)
 def _read_ports(label: str, text: str) -> frozenset[tuple[int, str]]:
+    """Parse a label's list like `80,53/udp` into (port, protocol) pairs."""
     found = set()
     for part in text.split(","):
         number, _, protocol = part.strip().partition("/")
@@ -215,7 +217,7 @@ def list_label_warnings(spec: ServiceSpec) -> list[str]:
     return [f"service {spec.Name}: {text}" for text in found]
 
 
-def _parse_duration(key: str, text: str) -> int:
+def _parse_label_duration_ns(key: str, text: str) -> int:
     try:
         found = parse_duration_ns(text)
     except ValueError as error:

@@ -57,6 +57,7 @@ def strip_move(mount: Mount) -> Mount:
 
 
 def _list_moving_mounts(spec: TaskSpec) -> Iterator[Mount]:
+    """Return the mounts of volumes that move with their task to another node."""
     container = spec.ContainerSpec
     return (
         (each for each in (container.Mounts or ()) if get_move_mode(each))
@@ -66,6 +67,7 @@ def _list_moving_mounts(spec: TaskSpec) -> Iterator[Mount]:
 
 
 def has_moving_volumes(spec: TaskSpec) -> bool:
+    """Return whether the task mounts a volume that moves with it to another node."""
     return next(_list_moving_mounts(spec), None) is not None
 
 

@@ -155,6 +155,7 @@ class VolumePlaces:
         return await self._store.apply(Update(changed))
 
     def _check_free(self, volume: Volume, task: Task) -> None:
+        """Raise VolumeBusy if another task that has started on a live node holds the volume."""
         holder = self._store.tables.find(Task, volume.task_id)
         if holder is None or holder.id == task.id or not is_on_node(holder):
             return
@@ -175,6 +176,7 @@ class VolumePlaces:
         raise OutOfDate
 
     def _plan_copy(self, node_id: str, asked: VolumeQuestion) -> list[Change]:
+        """Plan the changes that record the node's new copy of a moving volume."""
         tables = self._store.tables
         changes: list[Change] = []
         if asked.task:

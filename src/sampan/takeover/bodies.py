@@ -16,6 +16,7 @@ _PREDEFINED = frozenset({"default", "bridge", "host", "none", "nat", ""})
 
 
 def name_container(inspect: Json) -> str:
+    """Return the container's name from its `inspect` answer, without the leading slash."""
     return str(inspect["Name"]).removeprefix("/")
 
 

@@ -259,6 +259,7 @@ class MovingBack:
                 self._journal.save()
 
     def _retire_one(self, identifier: str, names: set[str]) -> None:
+        """Stop Docker's old container for good, and rename it if `names` has its name."""
         container = find_object(self._docker, f"/containers/{identifier}/json")
         if container is None:
             return

@@ -168,6 +168,7 @@ def is_made_by_engine(network: Json) -> bool:
 
 
 def name_bridge(network: Json) -> str:
+    """Return the name of the bridge device of a network, given its `inspect` answer."""
     options = network.get("Options") or {}
     return str(options.get("com.docker.network.bridge.name") or f"br-{network['Id'][:12]}")
 

@@ -105,6 +105,7 @@ class Maker:
                 )
 
     def _bring_volume(self, volume: Json, *, last: bool) -> None:
+        """Create the volume on the new engine and copy its files; `last` marks it as done."""
         name, done = volume["Name"], self._journal.data.volumes
         if done.get(name):
             return
@@ -171,6 +172,7 @@ class Maker:
         self._fill(container, self._made[container["Id"]])
 
     def _connect(self, identifier: str, container: Json) -> None:
+        """Connect the new container to the old one's networks that its creation left out."""
         for network, endpoint in render_later_endpoints(container, self._names).items():
             request = {"Container": identifier, "EndpointConfig": endpoint}
             self._client.post(f"/networks/{quote(network)}/connect", body=request)
@@ -217,6 +219,7 @@ class Maker:
                 self._try(f"container {name}", partial(self._start, identifier, container))
 
     def _start(self, identifier: str, container: Json) -> None:
+        """Start the new container, pause it if the old one was paused, and note that."""
         self._client.post(f"/containers/{identifier}/start")
         if container["State"].get("Paused"):
             self._client.post(f"/containers/{identifier}/pause")

@@ -69,6 +69,7 @@ def try_settings(text: str, program: list[str], folder: Path) -> None:
 
 @contextmanager
 def _run_engine(program: list[str], folder: Path) -> Iterator[Client]:
+    """Run a temporary daemon without networking in `folder`, and yield a client for it."""
     socket = f"unix://{folder}/sock"
     places = ("--data-root", folder / "data", "--exec-root", folder / "exec", "-H", socket)
     own = ("--config-file", folder / "daemon.json", "--pidfile", folder / "pid", *places)
@@ -88,6 +89,7 @@ def _run_engine(program: list[str], folder: Path) -> Iterator[Client]:
 
 
 def _run_container(client: Client) -> None:
+    """Run the host's `true` in a trial container; raise NothingStarts if it fails."""
     headers = {"Content-Type": "application/x-tar"}
     query = [("fromSrc", "-"), ("repo", "trial")]
     client.call("POST", "/images/create", query=query, headers=headers, body=_EMPTY_TAR).read()

@@ -152,17 +152,17 @@ class _Data:
 
     def __init__(self, descriptor: int, runs: tuple[tuple[int, int], ...]) -> None:
         self._descriptor = descriptor
-        self._find_data_runs = list(reversed(runs))
+        self._runs = list(reversed(runs))
 
     def read(self, size: int, /) -> bytes:
         """Return the next bytes, or zeros where the file was cut off meanwhile."""
-        while self._find_data_runs:
-            offset, length = self._find_data_runs.pop()
+        while self._runs:
+            offset, length = self._runs.pop()
             if not length:
                 continue
             wanted = min(size, length)
             piece = os.pread(self._descriptor, wanted, offset) or bytes(wanted)
-            self._find_data_runs.append((offset + len(piece), length - len(piece)))
+            self._runs.append((offset + len(piece), length - len(piece)))
             return piece
         return b""
 

@@ -139,12 +139,14 @@ def _choose_cleaner(kind: Any) -> Callable[[Any], Any]:
 
 @cache
 def _choose_field_cleaners(kind: type) -> dict[str, Callable[[Any], Any]]:
+    """Return the function that normalises each field's JSON value, by the field's JSON name."""
     return {
         field.encode_name: _choose_cleaner(field.type) for field in msgspec.structs.fields(kind)
     }
 
 
 def _clean_struct(kind: type, value: Any) -> Any:
+    """Normalise a JSON object for the struct as Go would: drop nulls, ignore the keys' case."""
     if not isinstance(value, dict):
         return value
     wanted = _choose_field_cleaners(kind)
@@ -164,24 +166,28 @@ def _clean_struct(kind: type, value: Any) -> Any:
 
 
 def _clean_map(clean: Callable[[Any], Any], empty: Any, value: Any) -> Any:
+    """Apply `clean` to a JSON object's values, and replace nulls by `empty`."""
     if not isinstance(value, dict):
         return value
     return {name: empty if entry is None else clean(entry) for name, entry in value.items()}
 
 
 def _clean_list(clean: Callable[[Any], Any], takes_text: bool, value: Any) -> Any:
+    """Apply `clean` to a list's items, dropping nulls; `takes_text` wraps a lone string."""
     if isinstance(value, list):
         return [clean(entry) for entry in value if entry is not None]
     return [value] if takes_text and isinstance(value, str) else value
 
 
 def _check_int(value: Any) -> Any:
+    """Return the value; raise InvalidBody if it is an integer beyond int64."""
     if isinstance(value, int) and value not in _INT64:
         raise InvalidBody(f"invalid JSON: {value} is out of range of type int64")
     return value
 
 
 def _keep(value: Any) -> Any:
+    """Return the value unchanged."""
     return value
 
 

@@ -52,6 +52,7 @@ def _read_volume_size(volume: Plain) -> int:
 def _make_total(
     items: Iterable[Any], active: int, size: int, reclaimable: int, verbose: bool
 ) -> Plain:
+    """Return the disk usage totals for one kind of object, with its items if `verbose`."""
     listed = list(items)
     found: Plain = {
         "ActiveCount": active,

@@ -80,6 +80,7 @@ class Filters:
 
 
 def _is_found(pattern: str, value: str) -> bool:
+    """Search the value for the regex `pattern`, or for its plain text if it is invalid."""
     try:
         return re.search(pattern, value) is not None
     except re.error:

@@ -49,4 +49,5 @@ def adapt_stats(plain: Plain) -> Plain:
 
 
 def _drop_empty(plain: Mapping[str, Any], empty: tuple[str, ...]) -> Plain:
+    """Return the object without those of the fields named in `empty` that have no value."""
     return {name: value for name, value in plain.items() if value or name not in empty}

@@ -94,6 +94,7 @@ def make_cache_document(
 
 
 def _find_own_layer(step: SolvedStep) -> LocalLayer | None:
+    """Return the top layer of the step's image, or None if there is no such layer."""
     image = step.result.image if isinstance(step.result, ImageState) else None
     return None if image is None else top_layer(image)
 

@@ -57,7 +57,8 @@ class ImportedCache(Protocol):
         """Return the step with this key, or None. May block."""
         ...
 
-    def find_apart(self, apart: str) -> ExportedStep | None: ...
+    def find_apart(self, apart: str) -> ExportedStep | None:
+        """Find the step whose layer has the key `apart`, which ignores the base's config."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +72,7 @@ class DocumentCache:
         return next((step for step in self.document.steps if step.key == key.digest), None)
 
     def find_apart(self, apart: str) -> ExportedStep | None:
+        """Find the step whose layer has the key `apart`, which ignores the base's config."""
         return next((step for step in self.document.steps if step.apart == apart), None)
 
 
@@ -87,6 +89,7 @@ class CacheWithImports:
     workers: Workers
 
     async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
+        """Find a step's result locally, or else import it into the local cache."""
         found = await self.cache.find(key, step)
         if found is not None:
             return found
@@ -104,6 +107,7 @@ class CacheWithImports:
         return None
 
     async def find_layer(self, apart: str) -> LocalLayer | None:
+        """Find the layer with the layer key `apart` locally, or else import it."""
         found = await self.cache.find_layer(apart)
         if found is not None:
             return found
@@ -118,12 +122,14 @@ class CacheWithImports:
         return None
 
     async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        """Return the reasons why the local cache has no result for the step."""
         return await self.cache.why(key, step)
 
     async def record(self, made: Sequence[SolvedStep]) -> None:
         await self.cache.record(made)
 
     def running(self) -> AbstractContextManager[None]:
+        """Return a context that marks a build as running in the local cache."""
         return self.cache.running()
 
     async def _take(self, source: ImportedCache, step: ExportedStep, key: CacheKey) -> ImageState:
@@ -152,6 +158,7 @@ class CacheWithImports:
         return LocalLayer(rootfs.diff_ids[0], here)
 
     def _get_base(self, step: ExportedStep, key: CacheKey) -> Image | None:
+        """Return the image that an imported step builds on; raise if `key` has another."""
         if step.base != key.parts.base:
             raise BadCacheDocument("a step continues another image")
         return self.images.get(Digest(step.base)) if step.base else None
@@ -164,6 +171,7 @@ class CacheWithImports:
         base: Image | None,
         lease: Lease,
     ) -> ImageState:
+        """Unpack an imported step's layers and add its image to the image store."""
         usage = self.unpacker.ensure_unpacked(spec.rootfs.diff_ids, layers, lease=lease)
         image = self.images.add(
             config,

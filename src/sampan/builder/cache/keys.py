@@ -102,10 +102,12 @@ def make_cache_key(
 
 
 def _shorten_all(values: Mapping[str, object]) -> dict[str, str]:
+    """Convert each value to text, or to a short hash where the text is long."""
     return {name: _shorten(value) for name, value in values.items()}
 
 
 def _shorten(value: object) -> str:
+    """Return the value as text, or `#` and a short hash if the text is long."""
     text = value if isinstance(value, str) else msgspec.json.encode(value).decode()
     return text if len(text) <= _SHOWN else f"#{_hash_json(value)[:_HASH_DIGITS]}"
 

@@ -28,6 +28,7 @@ class StepInputs(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
 
 
 def remember_inputs(key: CacheKey, step: StepPlace) -> StepInputs:
+    """Collect a step's inputs in a record that can explain a later cache miss."""
     return StepInputs(
         text=step.text,
         base=step.base,
@@ -63,6 +64,7 @@ def list_reasons(before: StepInputs | None, now: StepInputs) -> tuple[Reason, ..
 
 
 def _compare_files(before: Mapping[str, str], now: Mapping[str, str]) -> Iterator[Reason]:
+    """Yield a cache miss reason for each added, removed or changed file."""
     for path in sorted(before.keys() | now.keys()):
         if path not in before:
             yield Reason(Changed.FILE_ADDED, path)
@@ -83,10 +85,12 @@ def _compare_arguments(before: StepInputs, now: StepInputs) -> list[Reason]:
 
 
 def _select_one(values: Mapping[str, str], name: str) -> dict[str, str]:
+    """Return a dict with only the entry `name`, or an empty dict if it is absent."""
     return {name: values[name]} if name in values else {}
 
 
 def _explain_base(before: StepInputs, now: StepInputs) -> Reason:
+    """Blame a cache miss on the base image (for a first step) or on the parent step."""
     if now.first:
         names = "" if before.base == now.base else before.base
         return Reason(
@@ -101,6 +105,7 @@ def _explain_base(before: StepInputs, now: StepInputs) -> Reason:
 def _compare_values(
     changed: Changed, before: Mapping[str, str], now: Mapping[str, str]
 ) -> Iterator[Reason]:
+    """Yield a cache miss reason of kind `changed` for each name whose value differs."""
     for name in sorted(before.keys() | now.keys()):
         old, new = before.get(name, ""), now.get(name, "")
         if old != new or (name in before) != (name in now):

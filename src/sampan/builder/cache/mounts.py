@@ -71,6 +71,7 @@ class CacheWish:
 
     @property
     def key(self) -> str:
+        """Return the hash of namespace, id and origin that identifies this cache mount."""
         parts = (self.namespace, self.id, self.origin)
         return hashlib.sha256(msgspec.json.encode(parts)).hexdigest()
 
@@ -129,6 +130,7 @@ class CacheMounts:
     # --- who holds what ---------------------------------------------------------------------
 
     async def _take(self, wish: CacheWish) -> int:
+        """Wait for a usable instance of the cache, hold it, and return its number."""
         async with self._changed:
             while (number := self._find_free(wish)) is None:
                 await self._changed.wait()
@@ -152,6 +154,7 @@ class CacheMounts:
         return number
 
     async def _give_back(self, key: str, number: int, sharing: Sharing) -> None:
+        """Release a hold on instance `number` of a cache, and wake the waiting steps."""
         async with self._changed:
             held = self._held[key]
             held[number].remove(sharing)
@@ -178,6 +181,7 @@ class CacheMounts:
         return path
 
     def _make(self, path: Path, wish: CacheWish, fill: Fill | None) -> None:
+        """Create a cache directory atomically, with the initial content from `fill`."""
         new = Path(tempfile.mkdtemp(prefix=_NEW, dir=self._root))
         try:
             if fill is not None:
@@ -195,6 +199,7 @@ class CacheMounts:
             raise
 
     def _list(self, in_use: frozenset[str]) -> CacheMountInfos:
+        """Describe the caches on disk; `in_use` has the keys of the held caches."""
         found = []
         for folder in sorted(self._root.iterdir()) if self._root.exists() else ():
             try:
@@ -217,6 +222,7 @@ class CacheMounts:
         return found
 
     def _remove(self, key: str) -> int:
+        """Delete a cache's directory and return the number of bytes freed."""
         folder = self._root / key
         if not _KEY.fullmatch(key) or not folder.is_dir():
             return 0

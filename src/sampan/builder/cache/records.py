@@ -94,6 +94,7 @@ class BuildCache:
 
     @contextmanager
     def running(self) -> Iterator[None]:
+        """Mark a build as running, with its start time, while the context lasts."""
         token = object()
         with self._lock:
             self._running[id(token)] = gotime.now_ns()
@@ -113,6 +114,7 @@ class BuildCache:
         return await self._workers.run(self._find_layer, apart, among)
 
     async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        """Explain a cache miss by comparing the step's inputs with its last build's."""
         return await self._workers.run(self._why, key, step)
 
     async def record(self, made: Sequence[SolvedStep]) -> None:
@@ -192,12 +194,14 @@ class BuildCache:
     # --- in a worker ------------------------------------------------------------------------
 
     def _find(self, key: CacheKey, step: StepPlace) -> ImageState | None:
+        """Return a step's cached image, if any, and note the entry's use."""
         state = self._use_entry(key.digest)
         if state is not None and step.text:
             self._note_places(key, step)
         return state
 
     def _find_layer(self, apart: str, among: frozenset[str] | None) -> LocalLayer | None:
+        """Find a cached layer by its layer key, only in the images `among` if given."""
         state = self._use_entry(self._get_place(f"{_APART}{apart}"))
         if state is None or state.image is None:
             return None
@@ -238,6 +242,7 @@ class BuildCache:
             return ""
 
     def _why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        """Explain a cache miss by comparing the step's inputs with its last build's."""
         before = None
         for place in step.places():
             last = self._get_place(f"{_AT}{place}")
@@ -248,6 +253,7 @@ class BuildCache:
         return list_reasons(before, remember_inputs(key, step))
 
     def _record(self, made: Sequence[SolvedStep]) -> None:
+        """Store a cache entry, and its lookup keys, for each step that made an image."""
         now_ns = gotime.now_ns()
         bodies: dict[str, bytes] = {}
         for one in made:
@@ -268,6 +274,7 @@ class BuildCache:
         self._write_uses(bodies)
 
     def _keep_result(self, image: Digest) -> None:
+        """Record the image as the final result of a build."""
         self._images.reclaim(image)
         name = f"{_RESULT}{image}"
         try:
@@ -313,27 +320,33 @@ class CacheFrom:
     _known: frozenset[str] | None = None
 
     async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
+        """Return a step's cached result if it is a `--cache-from` image or an ancestor."""
         found = await self.cache.find(key, step)
         return found if found is not None and found.identity in await self._get_allowed() else None
 
     async def find_layer(self, apart: str) -> LocalLayer | None:
+        """Find a layer by its layer key in the `--cache-from` images and their ancestors."""
         return await self.cache.find_layer(apart, await self._get_allowed())
 
     async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        """Return the underlying cache's reasons for missing the step."""
         return await self.cache.why(key, step)
 
     async def record(self, made: Sequence[SolvedStep]) -> None:
         await self.cache.record(made)
 
     def running(self) -> AbstractContextManager[None]:
+        """Return a context that marks a build as running in the underlying cache."""
         return self.cache.running()
 
     async def _get_allowed(self) -> frozenset[str]:
+        """Return the ids of the `--cache-from` images and their ancestors, listed once."""
         if self._known is None:
             self._known = await self.workers.run(self._list_ancestors)
         return self._known
 
     def _list_ancestors(self) -> frozenset[str]:
+        """List the ids of the `--cache-from` images and of all their ancestors."""
         found: set[str] = set()
         for name in self.names:
             try:

@@ -33,9 +33,11 @@ class CacheSpace:
         return await self._cache.find(self._convert_key(key), self._convert_step(step))
 
     async def find_layer(self, apart: str) -> LocalLayer | None:
+        """Find a cached layer by its layer key `apart`, within this space only."""
         return await self._cache.find_layer(self._hash_with_space(apart))
 
     async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        """Return the reasons why this space has no cached result for the step."""
         return await self._cache.why(self._convert_key(key), self._convert_step(step))
 
     async def record(self, made: Sequence[SolvedStep]) -> None:
@@ -46,12 +48,14 @@ class CacheSpace:
         await self._cache.record(own)
 
     def running(self) -> AbstractContextManager[None]:
+        """Return a context that marks a build as running in the underlying cache."""
         return self._cache.running()
 
     def _hash_with_space(self, digest: str) -> str:
         return hashlib.sha256(f"{self._space}\0{digest}".encode()).hexdigest()
 
     def _convert_key(self, key: CacheKey) -> CacheKey:
+        """Hash the key's digests with the space's name, making the key private to it."""
         return replace(
             key,
             digest=self._hash_with_space(key.digest),
@@ -59,4 +63,5 @@ class CacheSpace:
         )
 
     def _convert_step(self, step: StepPlace) -> StepPlace:
+        """Prefix the step's build name with the space's name."""
         return replace(step, build=f"{self._space}\0{step.build}")

@@ -48,6 +48,7 @@ class InstructionFlags:
             self._values.setdefault(name, []).append(value)
 
     def _parse_switch(self, name: str, value: str) -> str:
+        """Return a boolean flag's value as "true" or "false"; refuse any other value."""
         lower = value.lower()
         if lower not in {"true", "false"}:
             raise BadInstruction(
@@ -56,6 +57,7 @@ class InstructionFlags:
         return lower
 
     def text(self, name: str) -> str:
+        """Return the flag's first value, or "" if the flag is absent."""
         return self._values.get(name, [""])[0]
 
     def texts(self, name: str) -> tuple[str, ...]:
@@ -84,23 +86,25 @@ def _fail(node: ParsedLine, reason: str) -> NoReturn:
     raise BadInstruction(reason, node.where)
 
 
-def _require_some(node: ParsedLine) -> None:
+def _require_arguments(node: ParsedLine) -> None:
     if not node.words:
         _fail(node, f"{node.keyword} requires at least one argument")
 
 
-def _require_one(node: ParsedLine) -> str:
+def _require_one_argument(node: ParsedLine) -> str:
     if len(node.words) != 1:
         _fail(node, f"{node.keyword} requires exactly one argument")
     return node.words[0]
 
 
 def _make_command(node: ParsedLine) -> kinds.ProgramLine:
+    """Convert an instruction's arguments to a command in shell or exec form."""
     return kinds.ProgramLine(node.words, shell_form=not node.is_json)
 
 
 def _list_pairs(node: ParsedLine) -> tuple[tuple[str, str], ...]:
-    _require_some(node)
+    """Return the name and value pairs of an ENV or LABEL line; refuse blank names."""
+    _require_arguments(node)
     pairs = tuple(zip(node.words[::2], node.words[1::2], strict=True))
     if not all(name for name, _ in pairs):
         _fail(node, f"{node.keyword} names can not be blank")
@@ -130,7 +134,7 @@ def _decode_from(node: ParsedLine) -> kinds.Instruction:
 
 
 def _decode_arg(node: ParsedLine) -> kinds.Instruction:
-    _require_some(node)
+    _require_arguments(node)
     names: list[tuple[str, str | None]] = []
     for word in node.words:
         name, equals, value = word.partition("=")
@@ -221,42 +225,42 @@ def _decode_entrypoint(node: ParsedLine) -> kinds.Instruction:
 
 
 def _decode_maintainer(node: ParsedLine) -> kinds.Instruction:
-    return kinds.Maintainer(text=node.text, where=node.where, author=_require_one(node))
+    return kinds.Maintainer(text=node.text, where=node.where, author=_require_one_argument(node))
 
 
 def _decode_expose(node: ParsedLine) -> kinds.Instruction:
-    _require_some(node)
+    _require_arguments(node)
     return kinds.Expose(text=node.text, where=node.where, ports=node.words)
 
 
 def _decode_volume(node: ParsedLine) -> kinds.Instruction:
-    _require_some(node)
+    _require_arguments(node)
     if not all(path.strip() for path in node.words):
         _fail(node, "VOLUME specified can not be an empty string")
     return kinds.VolumeInstruction(text=node.text, where=node.where, paths=node.words)
 
 
 def _decode_user(node: ParsedLine) -> kinds.Instruction:
-    return kinds.UserInstruction(text=node.text, where=node.where, user=_require_one(node))
+    return kinds.UserInstruction(text=node.text, where=node.where, user=_require_one_argument(node))
 
 
 def _decode_workdir(node: ParsedLine) -> kinds.Instruction:
-    return kinds.Workdir(text=node.text, where=node.where, path=_require_one(node))
+    return kinds.Workdir(text=node.text, where=node.where, path=_require_one_argument(node))
 
 
 def _decode_stop_signal(node: ParsedLine) -> kinds.Instruction:
-    return kinds.StopSignal(text=node.text, where=node.where, signal=_require_one(node))
+    return kinds.StopSignal(text=node.text, where=node.where, signal=_require_one_argument(node))
 
 
 def _decode_shell(node: ParsedLine) -> kinds.Instruction:
-    _require_some(node)
+    _require_arguments(node)
     if not node.is_json:
         _fail(node, "SHELL requires the arguments to be in JSON form")
     return kinds.Shell(text=node.text, where=node.where, words=node.words)
 
 
 def _decode_onbuild(node: ParsedLine) -> kinds.Instruction:
-    _require_some(node)
+    _require_arguments(node)
     trigger = node.words[0].split(maxsplit=1)[0].upper()
     if trigger == "ONBUILD":
         _fail(node, "Chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed")
@@ -267,11 +271,11 @@ def _decode_onbuild(node: ParsedLine) -> kinds.Instruction:
     return kinds.OnBuild(text=node.text, where=node.where, expression=expression + bodies)
 
 
-def _decode_health(node: ParsedLine) -> kinds.Instruction:
+def _decode_healthcheck(node: ParsedLine) -> kinds.Instruction:
     flags = InstructionFlags(
         node, "interval", "timeout", "start-period", "start-interval", "retries"
     )
-    _require_some(node)
+    _require_arguments(node)
     kind = node.words[0].upper()
     if kind == "NONE":
         if len(node.words) > 1:
@@ -294,6 +298,7 @@ def _decode_health(node: ParsedLine) -> kinds.Instruction:
 
 
 def _parse_duration(node: ParsedLine, flags: InstructionFlags, name: str) -> int:
+    """Parse the duration flag `name` to nanoseconds; return 0 if it is absent."""
     text = flags.text(name)
     if not text:
         return 0
@@ -328,7 +333,7 @@ _DECODERS: Mapping[str, Callable[[ParsedLine], kinds.Instruction]] = {
     "ENV": _decode_env,
     "EXPOSE": _decode_expose,
     "FROM": _decode_from,
-    "HEALTHCHECK": _decode_health,
+    "HEALTHCHECK": _decode_healthcheck,
     "LABEL": _decode_label,
     "MAINTAINER": _decode_maintainer,
     "ONBUILD": _decode_onbuild,

@@ -70,11 +70,13 @@ class WatchedVariables(dict[str, str]):
         return ""
 
     def find(self, name: str) -> str | None:
+        """Return a variable's value, or note the name as missing and return None."""
         if name not in self:
             self._note(name)
         return self.get(name)
 
     def _note(self, name: str) -> None:
+        """Record an undeclared variable as missed, with a suggestion of a similar name."""
         if not name.isidentifier() or name in self._declared or name in _UNDECLARED:
             return
         if name not in self._missed:
@@ -90,10 +92,12 @@ class _Words:
         self._started = False
 
     def quoted(self, text: str) -> None:
+        """Append quoted text to the current word, without splitting at whitespace."""
         self._open += text
         self._started = True
 
     def unquoted(self, text: str) -> None:
+        """Append unquoted text, starting a new word at whitespace."""
         for char in text:
             if char.isspace():
                 self.finish()
@@ -102,6 +106,7 @@ class _Words:
                 self._started = True
 
     def finish(self) -> None:
+        """End the current word, if one was begun, and add it to `done`."""
         if self._started:
             self.done.append(self._open)
         self._open, self._started = "", False
@@ -132,7 +137,7 @@ class _Expansion:
     def _peek(self) -> str:
         return self._word[self._at : self._at + 1]
 
-    def _take(self) -> str:
+    def _take_char(self) -> str:
         char = self._peek()
         self._at += 1
         return char
@@ -160,7 +165,7 @@ class _Expansion:
                 piece = self._read_escaped(keep=raw_escapes)
                 words.quoted(piece)
             else:
-                piece = self._take()
+                piece = self._take_char()
                 words.unquoted(piece)
             text += piece
         if stop:
@@ -168,7 +173,8 @@ class _Expansion:
         return text
 
     def _read_escaped(self, *, keep: bool) -> str:
-        escape = self._take()
+        """Consume an escape and return the character after it; with `keep`, return both."""
+        escape = self._take_char()
         following = self._peek()
         self._at += 1
         return escape + following if keep else following
@@ -193,11 +199,12 @@ class _Expansion:
                 continue
             self._at += 1
             if char == self._escape and self._peek() in {'"', "$", self._escape}:
-                char = self._take()
+                char = self._take_char()
             text += char
         raise _Reason("unexpected end of statement while looking for matching double-quote")
 
     def _read_variable(self) -> str:
+        """Consume `$name` or `${...}` and return its expanded value."""
         self._at += 1
         if self._peek() != "{":
             name = self._read_name()
@@ -222,17 +229,18 @@ class _Expansion:
             if match:
                 self._at = match.end()
                 return match[0]
-        return self._take() if self._peek() in _SPECIAL and self._peek() else ""
+        return self._take_char() if self._peek() in _SPECIAL and self._peek() else ""
 
     def _substitute(self, name: str) -> str:
+        """Consume the rest of `${name...}` and return the value with its modifier applied."""
         if name and self._peek() == "}":
             self._at += 1
             return self._look_up(name)
         known = self._variables
         value = known.find(name) if isinstance(known, WatchedVariables) else known.get(name)
-        match self._take():
+        match self._take_char():
             case ":":
-                operator = self._take()
+                operator = self._take_char()
                 if operator not in {"-", "+", "?"}:
                     raise _Reason(f"unsupported modifier ({operator}) in substitution")
                 return self._apply_default(operator, name, value or None, "empty")
@@ -248,6 +256,7 @@ class _Expansion:
                 raise _Reason("missing ':' in substitution")
 
     def _apply_default(self, operator: str, name: str, value: str | None, lacking: str) -> str:
+        """Evaluate `${name-word}`, `+word` or `?word`; `lacking` is "unset" or "empty"."""
         word = self._expand_until("}")
         if operator == "-":
             return word if value is None else value
@@ -258,6 +267,7 @@ class _Expansion:
         return value
 
     def _trim(self, operator: str, value: str) -> str:
+        """Read a pattern and strip it from the value's start (`#`) or end (`%`)."""
         longest = self._peek() == operator
         if longest:
             self._at += 1
@@ -272,6 +282,7 @@ class _Expansion:
         return value
 
     def _replace(self, value: str) -> str:
+        """Read the rest of `${name/pattern/replacement}` and apply it to the value."""
         every = self._peek() == "/"
         if every:
             self._at += 1
@@ -284,6 +295,7 @@ class _Expansion:
         )
 
     def _compile_pattern(self, text: str, *, greedy: bool) -> str:
+        """Translate a shell pattern with `*` and `?` to a regular expression."""
         out = ""
         position = 0
         while position < len(text):

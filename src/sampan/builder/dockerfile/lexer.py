@@ -77,6 +77,7 @@ def lex(text: str) -> Lexed:
 
 
 def _read_directives(physical: list[str]) -> dict[str, str]:
+    """Parse the parser directives (`# escape=`, ...) in a Dockerfile's first lines."""
     found: dict[str, str] = {}
     for number, line in enumerate(physical, 1):
         match = _DIRECTIVE.fullmatch(line.lstrip())
@@ -108,6 +109,7 @@ class _Reader:
         self.gaps: list[SourceRange] = []
 
     def logical_lines(self) -> Iterator[LogicalLine]:
+        """Yield each instruction with its continuation lines joined and heredocs read."""
         while self._next < len(self._physical):
             start = self._next
             line = self._physical[start].lstrip()
@@ -157,6 +159,7 @@ class _Reader:
         return line[: match.start()] + (match["kept"] or ""), True
 
     def _read_heredocs(self, text: str, start: int) -> tuple[Heredoc, ...]:
+        """Consume the heredocs that the instruction `text`, at line index `start`, opens."""
         if "<<" not in text or not _TAKES_HEREDOC.match(text):
             return ()
         found = []

@@ -118,6 +118,7 @@ def lint(
 
 
 def make_warning(rule: LintRule, where: SourceRange, *facts: object) -> LintWarning:
+    """Build a rule's warning, with `facts` filled into the rule's message."""
     return LintWarning(rule, rule.text.format(*facts), where)
 
 
@@ -125,6 +126,7 @@ def make_warning(rule: LintRule, where: SourceRange, *facts: object) -> LintWarn
 
 
 def _check_lines(file: Dockerfile) -> Iterator[LintWarning]:
+    """Lint a Dockerfile's continuations, keyword casing, single lines and comments."""
     for where in file.gaps:
         yield make_warning(LintRule.NoEmptyContinuation, where)
     first = next(index for index, node in enumerate(file.nodes) if node.keyword == "FROM")
@@ -153,6 +155,7 @@ def _check_casing(nodes: tuple[ParsedLine, ...]) -> Iterator[LintWarning]:
 
 
 def _check_node(node: ParsedLine) -> Iterator[LintWarning]:
+    """Warn of MAINTAINER, the legacy ENV and LABEL format, and bad EXPOSE ports."""
     match node.keyword:
         case "MAINTAINER":
             yield make_warning(LintRule.MaintainerDeprecated, node.where)
@@ -164,6 +167,7 @@ def _check_node(node: ParsedLine) -> Iterator[LintWarning]:
 
 
 def _check_port(node: ParsedLine, word: str) -> Iterator[LintWarning]:
+    """Warn if an EXPOSE port has an upper-case protocol, a host port or an address."""
     proto = word.rpartition("/")[2] if "/" in word else ""
     if proto and "$" not in proto and not proto.islower():
         yield make_warning(LintRule.ExposeProtoCasing, node.where, word)
@@ -190,6 +194,7 @@ def _check_description(node: ParsedLine, stage_name: str) -> Iterator[LintWarnin
 
 
 def _check_froms(file: Dockerfile, defaults: Mapping[str, str]) -> Iterator[LintWarning]:
+    """Lint the stage name, platform and base image of each FROM line."""
     declared = {name: "" for arg in file.global_args for name, _ in arg.names}
     known = {**dict.fromkeys(PLATFORM_ARGUMENTS, "x"), **defaults}
     seen: set[str] = set()
@@ -207,6 +212,7 @@ def _list_froms(file: Dockerfile) -> Iterator[ParsedLine]:
 def _check_stage_name(
     node: ParsedLine, stage: DockerfileStage, seen: set[str]
 ) -> Iterator[LintWarning]:
+    """Warn of wrong casing in `FROM .. AS name`, and of a reserved or repeated name."""
     if not stage.name:
         return
     _, keyword, written = node.words
@@ -222,6 +228,7 @@ def _check_stage_name(
 
 
 def _check_platform(stage: DockerfileStage) -> Iterator[LintWarning]:
+    """Warn if the stage's `FROM --platform` is redundant or a constant."""
     text, where = stage.base.platform, stage.base.where
     if text in {"$TARGETPLATFORM", "${TARGETPLATFORM}"}:
         yield make_warning(LintRule.RedundantTargetPlatform, where, text)
@@ -235,6 +242,7 @@ def _check_platform(stage: DockerfileStage) -> Iterator[LintWarning]:
 def _check_base(
     stage: DockerfileStage, declared: Mapping[str, str], defaults: Mapping[str, str], escape: str
 ) -> Iterator[LintWarning]:
+    """Warn if FROM uses undefined ARGs, or names no valid image with their defaults."""
     base = stage.base
     for word in (base.base, base.platform):
         missed: dict[str, str] = {}
@@ -289,6 +297,7 @@ def _check_workdirs(file: Dockerfile) -> Iterator[LintWarning]:
 
 
 def _check_stage(stage: DockerfileStage, excluded: Excluded | None) -> Iterator[LintWarning]:
+    """Warn of secrets in ARG or ENV, ignored COPY sources and repeated instructions."""
     for step in stage.instructions:
         match step:
             case kinds.Arg():
@@ -304,12 +313,14 @@ def _check_stage(stage: DockerfileStage, excluded: Excluded | None) -> Iterator[
 
 
 def _check_secrets(keyword: str, where: SourceRange, names: list[str]) -> Iterator[LintWarning]:
+    """Warn of each ARG or ENV name that looks like a secret's."""
     for name in names:
         if _SECRET.search(name) and not _HARMLESS.search(name):
             yield make_warning(LintRule.SecretsUsedInArgOrEnv, where, keyword, name)
 
 
 def _check_ignored(step: kinds.CopyInstruction, excluded: Excluded) -> Iterator[LintWarning]:
+    """Warn of each COPY or ADD source that `.dockerignore` excludes."""
     inline = {heredoc.word for heredoc in step.heredocs}
     for source in step.sources:
         path = posixpath.normpath(source).strip("/")

@@ -110,6 +110,7 @@ def _find_json_list(arguments: _Arguments) -> list[str] | None:
 
 
 def _keep_whole(arguments: _Arguments) -> Shaped:
+    """Return an instruction's argument text as a single word, marked as not JSON."""
     return ([arguments.rest] if arguments.rest else []), False
 
 
@@ -123,6 +124,7 @@ def _split_json_or_words(arguments: _Arguments) -> Shaped:
 
 
 def _split_command(arguments: _Arguments) -> Shaped:
+    """Split a command in JSON form into words; keep shell form as a single word."""
     value = _find_json_list(arguments)
     return _keep_whole(arguments) if value is None else (value, True)
 
@@ -150,10 +152,12 @@ def _split_pairs(arguments: _Arguments) -> Shaped:
 
 
 def _split_names(arguments: _Arguments) -> Shaped:
+    """Split the arguments into words, respecting quotes and escapes."""
     return split_words(arguments.rest, arguments.escape), False
 
 
 def _split_health(arguments: _Arguments) -> Shaped:
+    """Split HEALTHCHECK's arguments into the type (CMD or NONE) and the command."""
     pieces = arguments.rest.split(maxsplit=1)
     if len(pieces) < 2:
         return pieces, False

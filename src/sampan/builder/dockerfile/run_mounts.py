@@ -133,6 +133,8 @@ def resolve_mount(raw: MountFields, expand: Expand) -> RunMount:
 
 
 def _make_mount(values: dict[str, tuple[str, str, str]]) -> RunMount:
+    """Build a `RUN --mount` from its fields, each given as (key, value, "=" or "")."""
+
     def text(name: str) -> str:
         return values[name][1] if name in values else ""
 
@@ -199,6 +201,7 @@ def _complete_secret(mount: RunMount) -> RunMount:
 
 
 def _split(field: str) -> tuple[str, str, str]:
+    """Split `key=value` into the canonical key, the equals sign if any, and the value."""
     name, equals, value = field.partition("=")
     name = name.lower()
     return _ALIASES.get(name, name), equals, value
@@ -221,6 +224,7 @@ def _parse_sharing(text: str, kind: MountKind) -> Sharing:
 
 
 def _require_kind(key: str, kind: MountKind, allowed: Sequence[MountKind]) -> None:
+    """Raise BadMount unless the mount's type is one that allows the option `key`."""
     if kind not in allowed:
         raise BadMount(f"unexpected key '{key}' for mount type '{kind}'")
 

@@ -76,6 +76,7 @@ class Dockerfile:
         return self.find_earlier(name, before)
 
     def _list_inputs(self, stage: DockerfileStage, base: str) -> set[int]:
+        """Return the indexes of the stages that a stage builds on, copies or mounts."""
         found = [self.find_earlier(base, stage.index)]
         found += [
             self.find_source(name, stage.index)

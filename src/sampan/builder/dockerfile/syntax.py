@@ -27,6 +27,7 @@ def find_syntax(text: str) -> tuple[str, str] | None:
 
 
 def _find_in_json(text: str) -> tuple[str, str] | None:
+    """Return the first word and the whole value of a JSON file's "syntax" member."""
     if not text.lstrip("\ufeff \t\r\n").startswith("{"):
         return None
     try:

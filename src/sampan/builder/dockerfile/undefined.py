@@ -85,6 +85,7 @@ def _check_stage(
 
 
 def _read(step: kinds.Instruction, scope: _Scope, variables: WatchedVariables, escape: str) -> None:
+    """Expand an instruction's words and heredocs, so `variables` notes missing names."""
     for word in _list_words(step):
         expand(word, variables, escape)
     for body in _list_bodies(step):
@@ -136,5 +137,6 @@ def _list_words(step: kinds.Instruction) -> Iterator[str]:
 
 
 def _list_bodies(step: kinds.Instruction) -> Iterator[str]:
+    """Yield the bodies of a COPY's or ADD's heredocs in which variables are expanded."""
     if isinstance(step, kinds.CopyInstruction):
         yield from (heredoc.body for heredoc in step.heredocs if heredoc.expand)

@@ -89,12 +89,14 @@ class ContextTree:
         return self._entries.get(path)
 
     def names(self, path: str) -> list[str]:
+        """Return the names in the directory `path`."""
         return self._names.get(path, [])
 
     def digest(self, entry: TarEntry) -> str:
         return self._blobs[entry.name].digest
 
     def data(self, entry: TarEntry) -> Iterator[bytes]:
+        """Yield a file's content in chunks."""
         at = self._blobs[entry.name].offset
         end = at + entry.size_bytes
         while at < end:
@@ -252,6 +254,7 @@ def _index(
 
 
 def _spool_file(reader: TarReader, entry: TarEntry, spool: _Spooling, scratch: Path) -> SpooledFile:
+    """Append a tar member's content to the spool; return its offset and SHA-256."""
     offset = spool.size_bytes
     digest = hashlib.sha256()
     if entry.sparse is not None:

@@ -66,6 +66,7 @@ class _File(msgspec.Struct, frozen=True, array_like=True):
     digest: str
 
     def copied(self) -> CopiedFile:
+        """Convert this stored record back to a CopiedFile."""
         entry = TarEntry(
             name=self.name,
             kind=TarKind[self.kind],
@@ -80,6 +81,7 @@ class _File(msgspec.Struct, frozen=True, array_like=True):
 
 
 def _encode_file(said: bytes, copied: CopiedFile) -> _File:
+    """Convert a copied file and the client's announcement of it to a stored record."""
     entry, blob = copied.entry, copied.blob or SpooledFile(0, "")
     return _File(
         said=said,
@@ -203,6 +205,7 @@ class ContextCopies:
             return copy
 
     async def _open_new(self, key: str, title: str) -> ContextCopy:
+        """Load or create the copy of a context directory, and register it as open."""
         made: list[ContextCopy] = []
         try:
             await self._workers.run(lambda: made.append(self._load(self._root / key, title)))
@@ -221,12 +224,14 @@ class ContextCopies:
             copy.expiry = loop.call_later(_IN_MEMORY_S, self._drop, copy)
 
     def _drop(self, copy: ContextCopy) -> None:
+        """Close an open copy and forget it; its files stay on disk."""
         del self._open[copy.folder.name]
         os.close(copy.descriptor)
 
     async def keep(
         self, copy: ContextCopy, selection: str, found: Mapping[bytes, CopiedFile | None]
     ) -> None:
+        """Merge a transfer's files into the copy, and save its index if anything changed."""
         index = copy.folder / _INDEX
         if not copy.take(selection, found):
             await self._workers.run(_touch, index)
@@ -257,6 +262,7 @@ class ContextCopies:
     # --- in a worker ------------------------------------------------------------------------
 
     def _load(self, folder: Path, title: str) -> ContextCopy:
+        """Open the copy in `folder`; start an empty copy if it has no valid index."""
         index = self._read(folder)
         if index is None:
             shutil.rmtree(folder, ignore_errors=True)
@@ -274,6 +280,7 @@ class ContextCopies:
         return copy
 
     def _read(self, folder: Path) -> _Index | None:
+        """Read a copy's index; return None if unreadable or of another format or boot."""
         try:
             index = msgspec.msgpack.decode((folder / _INDEX).read_bytes(), type=_Index)
         except (OSError, msgspec.DecodeError):
@@ -304,6 +311,7 @@ class ContextCopies:
             log.warning("the copy of a build context is not kept: %s", error)
 
     def _list(self, in_use: frozenset[str]) -> CopyInfos:
+        """Describe the copies on disk; `in_use` has the keys of those that builds use."""
         found = []
         for folder in sorted(self._root.iterdir()) if self._root.exists() else ():
             index = self._read(folder)
@@ -323,6 +331,7 @@ class ContextCopies:
 
 
 def _touch(path: Path) -> None:
+    """Set the file's times to now; ignore a missing file."""
     with suppress(FileNotFoundError):  # a prune was faster
         os.utime(path)
 

@@ -41,6 +41,7 @@ class DirectoryTree:
         )
 
     def names(self, path: str) -> list[str]:
+        """Return the sorted names in the directory `path`."""
         return sorted(os.listdir(f"{self._root}/{path}"))  # noqa: PTH208 - hot, and no Path
 
     def digest(self, entry: TarEntry) -> str:
@@ -50,6 +51,7 @@ class DirectoryTree:
         return digest.hexdigest()
 
     def data(self, entry: TarEntry) -> Iterator[bytes]:
+        """Yield a file's content in chunks."""
         flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC
         descriptor = os.open(f"{self._root}/{entry.name}", flags)
         try:
@@ -59,6 +61,7 @@ class DirectoryTree:
             os.close(descriptor)
 
     def inode(self, entry: TarEntry) -> tuple[int, int] | None:
+        """Return a file's device and inode number, or None if it has a single link."""
         found = os.lstat(f"{self._root}/{entry.name}")
         return (found.st_dev, found.st_ino) if found.st_nlink > 1 else None
 

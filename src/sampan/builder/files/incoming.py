@@ -117,7 +117,7 @@ class IncomingContext:
         if file is None:
             raise UnknownFile(index)
         fits = max(min(len(chunk), file.room - file.size_bytes), 0)
-        _write(self._spool, chunk[:fits], file.offset + file.size_bytes)
+        _write_all_at(self._spool, chunk[:fits], file.offset + file.size_bytes)
         file.excess += chunk[fits:]
         if len(file.excess) > _GROWTH_LIMIT_BYTES:
             raise InvalidArgument(f"{file.path} changed while it was sent")
@@ -133,7 +133,7 @@ class IncomingContext:
         if file.excess:
             whole = os.pread(self._spool, file.room, file.offset) + file.excess
             file.offset = self._place(len(whole))
-            _write(self._spool, whole, file.offset)
+            _write_all_at(self._spool, whole, file.offset)
         blob = self._blobs[file.path] = SpooledFile(file.offset, file.digest.hexdigest())
         entry = self._entries[file.path]
         if file.size_bytes == entry.size_bytes:
@@ -159,7 +159,7 @@ class IncomingContext:
         return offset
 
 
-def _write(descriptor: int, data: bytes, offset: int) -> None:
+def _write_all_at(descriptor: int, data: bytes, offset: int) -> None:
     rest = memoryview(data)
     while rest:
         written = os.pwrite(descriptor, rest, offset)

@@ -52,6 +52,7 @@ def parse_mode(text: str) -> ModeChange:
 
 
 def _apply(mode: int, who: set[str], operator: str, letters: str, *, is_directory: bool) -> int:
+    """Apply one symbolic chmod clause, such as `ug+rX`, and return the new mode."""
     wanted = covered = 0
     for one in who:
         shift = _SHIFTS[one]
@@ -73,6 +74,7 @@ def _apply(mode: int, who: set[str], operator: str, letters: str, *, is_director
 
 
 def _parse_bits(mode: int, letters: str, *, is_directory: bool) -> int:
+    """Convert chmod letters to three rwx bits; `X`, `u`, `g` and `o` consult `mode`."""
     bits = 0
     for letter in letters:
         if letter in _BITS:

@@ -94,6 +94,7 @@ class _Filling:
     root_fd: int
 
     def add_all(self, folder: NewFolder, path: str) -> None:
+        """Write the folder's source files below `path`, both to disk and to the archive."""
         tree, cut = folder.tree, len(folder.source) + 1 if folder.source else 0
         for entry in walk(tree, folder.source):
             placed = folder.change(entry, f"{path}/{entry.name[cut:]}")
@@ -106,6 +107,7 @@ class _Filling:
                 self._add_other(placed)
 
     def _add_file(self, tree: FileTree, entry: TarEntry, placed: TarEntry) -> None:
+        """Write a regular file to disk and archive, as a hard link if its inode was seen."""
         path, inode = placed.name, tree.inode(entry)
         first = path if inode is None else self.firsts.setdefault(inode, path)
         if first == path:
@@ -120,6 +122,7 @@ class _Filling:
             self._add_other(link)
 
     def _add_other(self, placed: TarEntry) -> None:
+        """Create an entry without content on disk, then archive it; refuse whiteouts."""
         if placed.kind is TarKind.CHARACTER and placed.device == _WHITEOUT:
             # in a layer it would hide a file; overlay doesn't let anybody make one either
             raise BadEntry("mknod", placed.name, "operation not permitted")
@@ -139,10 +142,12 @@ class _Archiving(TarReader):
         self._descriptor = -1
 
     def copy_to(self, descriptor: int) -> None:
+        """Write the file's content both to `descriptor` and to the archive."""
         self._descriptor = descriptor
         self._archive.add_known(self._placed, self)
 
     def read(self, size: int = CHUNK) -> memoryview:
+        """Return the file's next chunk, after also writing the chunk to the disk."""
         piece = rest = memoryview(next(self._data, b""))  # CHUNK at most, as is asked for
         while rest:
             rest = rest[os.write(self._descriptor, rest) :]

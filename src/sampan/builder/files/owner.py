@@ -41,6 +41,7 @@ def resolve_owner(root: Path, text: str) -> tuple[int, int]:
 
 
 def _parse_id(text: str) -> int | None:
+    """Parse a numeric uid or gid; return None for a name, and raise if too large."""
     if not text.isdecimal():
         return None
     value = int(text[:_MAX_DIGITS])

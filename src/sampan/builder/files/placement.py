@@ -68,6 +68,7 @@ class CopyRules:
         return name not in self.downloads if self.unpack is None else self.unpack
 
     def mode_of(self, entry: TarEntry) -> int:
+        """Return the mode that a copied entry gets, with `--chmod` applied."""
         if self.chmod is None or entry.kind is TarKind.SYMLINK:
             return entry.mode
         return self.chmod(entry.mode, entry.kind is TarKind.DIRECTORY)
@@ -121,6 +122,7 @@ def _place_one(
     *,
     is_alone: bool,
 ) -> None:
+    """Copy or unpack one COPY or ADD source to its destination below `root`."""
     into_folder = placement.destination.endswith("/")
     change = partial(_adapt_entry, placement=placement, owner=owner)
     if one.merges:
@@ -149,6 +151,7 @@ def _place_one(
 
 
 def _ensure_destination(root: Path, placement: CopyRules, owner: tuple[int, int] | None) -> Path:
+    """Create a copy's destination directory below `root` if missing, and return it."""
     folder = resolve_beneath(root, placement.destination)
     _make_parents(root, folder, placement, owner)
     return folder
@@ -157,6 +160,7 @@ def _ensure_destination(root: Path, placement: CopyRules, owner: tuple[int, int]
 def _make_parents(
     root: Path, folder: Path, placement: CopyRules, owner: tuple[int, int] | None
 ) -> None:
+    """Create `folder` and its missing parents below `root`, with the copy's mode."""
     path = "/" + str(folder.relative_to(root))
     make_dirs_beneath(root, path, mode=placement.folder_mode, owner=owner or (0, 0))
 
@@ -213,6 +217,7 @@ class _Data(TarReader):
         self._member = entry
 
     def copy_to(self, descriptor: int) -> None:
+        """Write the member's content to the file descriptor."""
         for piece in self._tree.data(self._member):
             rest = memoryview(piece)
             while rest:

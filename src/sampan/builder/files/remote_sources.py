@@ -95,6 +95,7 @@ class FetchedSources:
             await self._fetch_one(source)
 
     async def _fetch_one(self, source: str) -> None:
+        """Clone or download a remote source of ADD; list any other source as local."""
         wanted = self._wanted
         git = parse_git_url(source) if wanted.is_add else None
         try:
@@ -125,6 +126,7 @@ class FetchedSources:
         self.downloads.add(found.name)
 
     def _check_checksum(self) -> None:
+        """Raise BadChecksum unless `--checksum` is well-formed and has one remote source."""
         wanted = self._wanted
         if len(wanted.sources) + len(wanted.inline) != 1:
             raise BadChecksum("checksum can't be specified for multiple sources")

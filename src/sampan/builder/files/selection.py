@@ -60,6 +60,7 @@ class Selected:
 
     @property
     def is_filtered(self) -> bool:
+        """Tell whether include or exclude patterns apply to this source."""
         return self.excluded is not None or self.included is not None
 
     @property
@@ -87,6 +88,7 @@ class Selected:
                 waiting.append((path, entry))
 
     def _list_entries(self, closed: Container[str] = ()) -> Iterator[tuple[str, TarEntry]]:
+        """Yield the non-excluded entries with relative paths, not entering `closed` folders."""
         if not self.merges:
             if not self._is_excluded(self.name):
                 yield "", self.entry
@@ -162,6 +164,7 @@ def match_paths(tree: FileTree, pattern: str) -> list[str]:
 
 
 def _select_path(tree: FileTree, path: str) -> Selected | None:
+    """Resolve a path in the tree to a COPY source, or None if it doesn't exist."""
     found = resolve(tree, path)
     if found is None:
         return None
@@ -227,6 +230,7 @@ def hash_selection(selected: Sequence[Selected], files: dict[str, str] | None = 
 
 
 def _hash_one(selected: Selected, files: dict[str, str]) -> str:
+    """Hash one COPY source, and add each of its files' hashes to `files` by path."""
     tree = selected.tree
     if not selected.merges:
         hashed = files[selected.path] = _hash_entry(tree, selected.name, selected.entry)
@@ -241,6 +245,7 @@ def _hash_one(selected: Selected, files: dict[str, str]) -> str:
 
 
 def _hash_directory(selected: Selected) -> tuple[str, dict[str, str]]:
+    """Return the hash of a directory source, and its entries' hashes by path."""
     digest = hashlib.sha256()
     prefix = f"{selected.path}/" if selected.path else ""
     files = {}

@@ -33,6 +33,7 @@ class JoinedTree:
         return None if found is None else msgspec.structs.replace(found, name=path)
 
     def names(self, path: str) -> list[str]:
+        """Return the names in the directory `path`; the root lists the subtrees' names."""
         folder, _, below = path.partition("/")
         return self._trees[folder].names(below) if folder else sorted(self._trees)
 
@@ -41,14 +42,17 @@ class JoinedTree:
         return tree.digest(own)
 
     def data(self, entry: TarEntry) -> Iterator[bytes | memoryview]:
+        """Yield a file's content in chunks."""
         tree, own = self._split_entry(entry)
         return tree.data(own)
 
     def inode(self, entry: TarEntry) -> Hashable | None:
+        """Return the identity that a file's hard links share, or None if it has none."""
         tree, own = self._split_entry(entry)
         return tree.inode(own)
 
     def _split_entry(self, entry: TarEntry) -> tuple[FileTree, TarEntry]:
+        """Return the subtree that holds the entry, and the entry as named in that subtree."""
         folder, _, below = entry.name.partition("/")
         return self._trees[folder], msgspec.structs.replace(entry, name=below)
 
@@ -84,15 +88,18 @@ class MergedTree:
         return None if owner is None else owner.find(path)
 
     def names(self, path: str) -> list[str]:
+        """Return the sorted names in the directory `path`."""
         return sorted(self._below[path])
 
     def digest(self, entry: TarEntry) -> str:
         return self._owners[entry.name].digest(entry)
 
     def data(self, entry: TarEntry) -> Iterator[bytes | memoryview]:
+        """Yield a file's content in chunks."""
         return self._owners[entry.name].data(entry)
 
     def inode(self, entry: TarEntry) -> Hashable | None:
+        """Return the identity that a file's hard links share, or None if it has none."""
         return self._owners[entry.name].inode(entry)
 
 
@@ -114,6 +121,7 @@ class FlatTree:
         return self._entries.get(path)
 
     def names(self, path: str) -> list[str]:
+        """Return the sorted file names for the root, and no names for any other path."""
         return sorted(self._contents) if not path else []
 
     def digest(self, entry: TarEntry) -> str:
@@ -123,6 +131,7 @@ class FlatTree:
         return digest.hexdigest()
 
     def data(self, entry: TarEntry) -> Iterator[bytes]:
+        """Yield a file's content in chunks."""
         content = self._contents[entry.name]
         if isinstance(content, bytes):
             yield content
@@ -132,4 +141,4 @@ class FlatTree:
                 yield piece
 
     def inode(self, entry: TarEntry) -> None:
-        return None
+        """Return None, because this tree has no hard links."""

@@ -68,6 +68,7 @@ class ActionLowering:
         return row
 
     def _find_source(self, number: int, place: int) -> Vertex:
+        """Resolve input `number` of action `place`: scratch, an input or an earlier action."""
         if number < 0:
             return self.scratch
         if number < len(self.inputs):
@@ -77,6 +78,7 @@ class ActionLowering:
 
 
 def _check_order(before: int, place: int) -> None:
+    """Raise BadDefinition unless action `before` precedes action `place`, its user."""
     if before >= place:
         raise BadDefinition("an input that its action can't have")
 

@@ -68,7 +68,8 @@ class TreeDifference:
             self._compare(f"{path}/{name}", is_inside=is_inside)
 
     def _compare(self, path: str, *, is_inside: bool) -> None:
-        was, now = _find(self._lower + path), _find(self._upper + path)
+        """Record the changes at and below `path` between the lower and the upper tree."""
+        was, now = _lstat_or_none(self._lower + path), _lstat_or_none(self._upper + path)
         if now is None:
             if was is not None:
                 self._changes[path] = _GONE
@@ -90,6 +91,7 @@ class TreeDifference:
         ) and _read_xattrs(self._lower + path) == _read_xattrs(self._upper + path)
 
     def _is_same(self, path: str, was: os.stat_result, now: os.stat_result) -> bool:
+        """Tell whether a file has the same metadata and content in both trees."""
         if not self._has_same_attributes(path, was, now) or was.st_rdev != now.st_rdev:
             return False
         old, new = self._lower + path, self._upper + path
@@ -117,6 +119,7 @@ def has_opaque_folder(layer: Path) -> bool:
 
 
 def _copy(source: str, target: str, found: os.stat_result) -> None:
+    """Copy a file, link or special file with its attributes; `found` is its lstat."""
     if stat.S_ISREG(found.st_mode):
         shutil.copyfile(source, target)
     elif stat.S_ISLNK(found.st_mode):
@@ -126,7 +129,7 @@ def _copy(source: str, target: str, found: os.stat_result) -> None:
     _copy_attributes(source, target)
 
 
-def _find(path: str) -> os.stat_result | None:
+def _lstat_or_none(path: str) -> os.stat_result | None:
     try:
         return os.lstat(path)
     except (FileNotFoundError, NotADirectoryError):
@@ -134,7 +137,8 @@ def _find(path: str) -> os.stat_result | None:
 
 
 def _list(path: str) -> list[str]:
-    found = _find(path)
+    """Return the names in a directory, or no names if `path` isn't a directory."""
+    found = _lstat_or_none(path)
     if found is None or not stat.S_ISDIR(found.st_mode):
         return []
     with os.scandir(path) as entries:

@@ -61,6 +61,7 @@ class LlbFileOp:
     parts: StepTools
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Compute the cache key from the base state, the actions and the copied files."""
         parts = []
         for action in self.actions:
             hashed = ""
@@ -72,6 +73,7 @@ class LlbFileOp:
         return make_cache_key("llb-files", inputs[0].identity, *parts)
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Apply the file actions to the first input and commit them as one layer."""
         base = inputs[0]
         state = ImageState() if isinstance(base, SourceFiles) else require_state(base)
         async with AsyncExitStack() as stack:
@@ -161,12 +163,16 @@ def _make_directory(root: Path, folder: DirectoryMaking) -> None:
 
 
 def _copy(root: Path, copy: CopyAction, tree: FileTree) -> None:
+    """Carry out an LLB copy action, from `tree` into the file system at `root`."""
     chosen = _select(tree, copy)
     target = resolve_beneath(root, copy.dest)
     destination = copy.dest or "/"
     if not copy.dirCopyContents and (copy.dest.endswith("/") or target.is_dir()):
-        chosen = [replace(one, above=(one.name,)) if _has_name(one) else one for one in chosen]
-    elif not copy.dirCopyContents and len(chosen) == 1 and _has_name(chosen[0]):
+        chosen = [
+            replace(one, above=(one.name,)) if _is_non_root_directory(one) else one
+            for one in chosen
+        ]
+    elif not copy.dirCopyContents and len(chosen) == 1 and _is_non_root_directory(chosen[0]):
         # the folder itself gets the new name
         chosen = [replace(chosen[0], above=(target.name,))]
         destination = f"/{target.parent.relative_to(root)}/"
@@ -185,11 +191,12 @@ def _copy(root: Path, copy: CopyAction, tree: FileTree) -> None:
     place(root, chosen, placement)
 
 
-def _has_name(one: Selected) -> bool:
+def _is_non_root_directory(one: Selected) -> bool:
     return one.is_directory and bool(one.path)
 
 
 def _remove_all(root: Path, removal: Removal) -> None:
+    """Remove the path of an LLB rm action below `root`, or all its wildcard matches."""
     if not (removal.allowWildcard and _MAGIC.search(removal.path)):
         _remove(root, removal.path, missing=removal.allowNotFound)
         return
@@ -217,6 +224,7 @@ def _resolve_parent(root: Path, path: str) -> Path:
 
 
 def _set_time(path: Path, time_ns: int) -> None:
+    """Set the path's access and modification times, unless `time_ns` is 0 or less."""
     if time_ns > 0:
         os.utime(path, ns=(time_ns, time_ns), follow_symlinks=False)
 

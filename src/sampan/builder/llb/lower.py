@@ -113,6 +113,7 @@ class LlbLowering:
         return self.parts.exporter.stack((), 0, self._make_record("scratch"))
 
     def _lower(self, one: _Lowered) -> Outputs:
+        """Convert one LLB operation to vertices, by output index."""
         op, inputs = one.op, one.inputs
         if op.source is not None:
             return {0: self._lower_source(op.source, parse_llb_platform(op.platform), one.told)}
@@ -186,6 +187,7 @@ class LlbLowering:
         return self._make_vertex(LlbDiffOp(self._make_stacks("diff")), states, "diff", told)
 
     def _pass_on(self, places: Sequence[int], inputs: Sequence[Vertex]) -> Outputs:
+        """Make outputs that forward the inputs at `places` once all inputs are solved."""
         if not all(0 <= place < len(inputs) for place in places):
             raise IndexError
         states = tuple(self._as_state(vertex) for vertex in inputs)
@@ -204,6 +206,8 @@ class LlbLowering:
     def _make_files(
         self, told: OpDescription
     ) -> Callable[[Sequence[PlannedAction], Sequence[Vertex], str], Vertex]:
+        """Return a function that turns planned file actions into one vertex."""
+
         def make(steps: Sequence[PlannedAction], inputs: Sequence[Vertex], text: str) -> Vertex:
             op = LlbFileOp(steps, self._make_record(text), self.parts)
             return self._make_vertex(op, inputs, text, told)
@@ -211,6 +215,7 @@ class LlbLowering:
         return make
 
     def _make_stacks(self, text: str) -> LayerStacker:
+        """Create the layer stacker for a merge or diff, with `text` as its history entry."""
         return LayerStacker(self._make_record(text), self.parts)
 
     def _make_vertex(
@@ -220,6 +225,7 @@ class LlbLowering:
         return Vertex(op, tuple(inputs), label, use_cache=use_cache)
 
     def _make_scratch(self) -> Vertex:
+        """Create a vertex for the empty state, as of FROM scratch."""
         return Vertex(ScratchSource(), shows_result=False)
 
     def _make_label(self, text: str, told: OpDescription) -> StepLabel:
@@ -233,6 +239,7 @@ class LlbLowering:
         return StepLabel(self._number, self._total, text, place, digest=told.digest)
 
     def _make_record(self, *command: str) -> StepRecord:
+        """Create a step's record with `command` for its history and an empty config."""
         platform = self.parts.platform
         return StepRecord(command=command, config=ImageRunConfig(), author="", platform=platform)
 
@@ -244,13 +251,16 @@ class PassOn:
     place: int
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Return None: forwarding an input is never cached."""
         return None
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Return the chosen input unchanged."""
         return inputs[self.place]
 
 
 def _describe_op(definition: Definition, digest: str) -> OpDescription:
+    """Return an operation's display name and cache setting from the LLB metadata."""
     found = definition.metadata.get(digest)
     if found is None:
         return OpDescription(digest)
@@ -258,6 +268,7 @@ def _describe_op(definition: Definition, digest: str) -> OpDescription:
 
 
 def _list_inputs(op: LlbOp, known: dict[str, Outputs]) -> list[Vertex]:
+    """Look an operation's input vertices up in the `known` outputs, by digest."""
     try:
         return [known[one.digest][one.index] for one in op.inputs]
     except KeyError:

@@ -44,12 +44,14 @@ class SharedRun:
     _results: Mapping[int, ImageState] | None = None
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Return the program's cache key, computed only once."""
         async with self._lock:
             if self._key is None:
                 self._key = await self.op.key(inputs)
             return self._key
 
     async def results(self, inputs: Sequence[VertexResult], emit: Emit) -> Mapping[int, ImageState]:
+        """Run the program, only once, and return its resulting states by output number."""
         async with self._lock:
             if self._results is None:
                 self._results = await self.op.perform(inputs, emit)
@@ -64,6 +66,7 @@ class ProgramResult:
     number: int
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Return the cache key of this output of the program: its root or a mount."""
         key = await self.shared.key(inputs)
         if key is None or self.number == ROOT:
             return key
@@ -76,6 +79,7 @@ class ProgramResult:
         return inputs[source].identity if source else ""
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Run the shared program if it hasn't run yet, and return this output's state."""
         return (await self.shared.results(inputs, emit))[self.number]
 
 
@@ -144,6 +148,7 @@ def plan_settings(
 
 
 def _list_proxies(meta: ExecMeta) -> dict[str, str]:
+    """Return the proxy environment variables that are set, in lower and upper case."""
     given = meta.proxy_env
     if given is None:
         return {}
@@ -167,6 +172,7 @@ def name_network(number: int) -> str:
 
 
 def resolve_target(mount: ExecMount, cwd: str = "/") -> str:
+    """Return the mount's destination as a normalised absolute path, seen from `cwd`."""
     return posixpath.normpath(posixpath.join("/", cwd, mount.dest)).replace("//", "/")
 
 
@@ -201,6 +207,7 @@ def plan_mount(mount: ExecMount, cwd: str, kept: frozenset[int]) -> PlannedMount
 
 
 def _make_lent_mount(kind: MountKind, target: str, options: LentOptions) -> RunMount:
+    """Build the mount of a secret or an ssh agent from its LLB options."""
     return RunMount(
         kind=kind,
         target=target,

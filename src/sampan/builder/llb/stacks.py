@@ -36,6 +36,7 @@ class LayerStacker:
         return await self.parts.workers.run(self._commit, layers)
 
     def _commit(self, layers: Sequence[OwnedLayer]) -> ImageState:
+        """Lease and unpack the layers, and store an image that consists of them."""
         lease = self.parts.workspaces.lease
         for layer in layers:
             lease.add_content(layer.blob.digest)
@@ -97,10 +98,12 @@ class LlbMergeOp:
     stacks: LayerStacker
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Compute the cache key from the identities of the merged states."""
         first, *others = inputs
         return make_cache_key("llb-merge", first.identity, *(one.identity for one in others))
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Stack the layers of all input states into one image."""
         layers: list[OwnedLayer] = []
         for state in map(require_state, inputs):
             own = list_layers(state)
@@ -115,10 +118,12 @@ class LlbDiffOp:
     stacks: LayerStacker
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Compute the cache key from the identities of the lower and the upper state."""
         lower, upper = inputs
         return make_cache_key("llb-diff", "", lower.identity, upper.identity)
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Return a state that holds only the changes from the lower to the upper input."""
         lower, upper = map(require_state, inputs)
         if lower.image is None and upper.image is not None:
             return upper

@@ -68,6 +68,7 @@ def resolve_destination(text: str, workdir: str) -> str:
 
 
 def lower_workdir(lowering: Lowering, instruction: kinds.Workdir) -> None:
+    """Add a WORKDIR step to the stage: set the working directory and create it."""
     path = lowering.expand(instruction.path)
     path = posixpath.normpath(posixpath.join("/", lowering.config.WorkingDir, path))
     path = "/" + path.lstrip("/")

@@ -22,6 +22,7 @@ class InvalidProtocol(InvalidArgument):
 
 
 def lower_arg(lowering: Lowering, instruction: kinds.Arg) -> None:
+    """Add an ARG step to the stage, declaring its build arguments."""
     texts = []
     for name, default in instruction.names:
         name = lowering.expand(name)
@@ -43,6 +44,7 @@ def lower_env(lowering: Lowering, instruction: kinds.Env) -> None:
 
 
 def lower_label(lowering: Lowering, instruction: kinds.Label) -> None:
+    """Add a LABEL step to the stage, merging its labels into the image config."""
     pairs = instruction.pairs
     if not instruction.literal:
         pairs = tuple((lowering.expand(name), lowering.expand(value)) for name, value in pairs)
@@ -51,11 +53,13 @@ def lower_label(lowering: Lowering, instruction: kinds.Label) -> None:
 
 
 def lower_maintainer(lowering: Lowering, instruction: kinds.Maintainer) -> None:
+    """Add a MAINTAINER step to the stage, setting the image's author."""
     lowering.author = instruction.author  # as written: nothing is expanded, quotes stay
     lowering.nop(f"MAINTAINER {lowering.author}")
 
 
 def lower_expose(lowering: Lowering, instruction: kinds.Expose) -> None:
+    """Add an EXPOSE step to the stage, adding its ports to the image config."""
     words: list[str] = []
     for word in instruction.ports:
         words += lowering.expand_words(word)
@@ -82,6 +86,7 @@ def parse_ports(text: str) -> list[str]:
 
 
 def lower_volume(lowering: Lowering, instruction: kinds.VolumeInstruction) -> None:
+    """Add a VOLUME step to the stage, adding its paths to the image config."""
     paths = [lowering.expand(path).strip() for path in instruction.paths]
     if not all(paths):
         raise InvalidArgument("VOLUME specified can not be an empty string")
@@ -92,12 +97,14 @@ def lower_volume(lowering: Lowering, instruction: kinds.VolumeInstruction) -> No
 
 
 def lower_user(lowering: Lowering, instruction: kinds.UserInstruction) -> None:
+    """Add a USER step to the stage, setting the user in the image config."""
     user = lowering.expand(instruction.user)
     lowering.change(User=user)
     lowering.nop(f"USER {user}")
 
 
 def lower_stop_signal(lowering: Lowering, instruction: kinds.StopSignal) -> None:
+    """Add a STOPSIGNAL step to the stage, setting the signal in the image config."""
     signal = lowering.expand(instruction.signal)
     parse_signal(signal)
     lowering.change(StopSignal=signal)
@@ -105,5 +112,6 @@ def lower_stop_signal(lowering: Lowering, instruction: kinds.StopSignal) -> None
 
 
 def lower_onbuild(lowering: Lowering, instruction: kinds.OnBuild) -> None:
+    """Add an ONBUILD step to the stage, appending its trigger to the image config."""
     lowering.change(OnBuild=[*(lowering.config.OnBuild or ()), instruction.expression])
     lowering.nop(f"ONBUILD {instruction.expression}")

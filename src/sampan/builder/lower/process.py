@@ -26,6 +26,7 @@ _SCRIPTS = "/dev/pipes"  # where BuildKit has them
 
 
 def lower_run(lowering: Lowering, instruction: kinds.RunInstruction, source_of: SourceOf) -> None:
+    """Add a RUN step to the stage; `source_of` resolves the sources of its mounts."""
     insecure = _check_allowed(lowering, instruction)
     mounts, sources = _plan_mounts(lowering, instruction, source_of)
     argv, script = _make_argv(lowering, instruction), _find_script(instruction)
@@ -90,6 +91,7 @@ def _plan_mounts(
 
 
 def _resolve_target(lowering: Lowering, text: str) -> str:
+    """Resolve a mount target against the working directory; refuse the root."""
     target = posixpath.normpath(posixpath.join("/", lowering.config.WorkingDir, text))
     target = "/" + target.lstrip("/")
     if target == "/":
@@ -132,6 +134,7 @@ def _find_script(instruction: kinds.RunInstruction) -> Heredoc | None:
 
 
 def lower_cmd(lowering: Lowering, instruction: kinds.Cmd) -> None:
+    """Add a CMD step to the stage, setting the default command in the image config."""
     argv = _make_stored_argv(lowering, instruction.command)
     lowering.change(Cmd=argv)
     lowering.cmd_set = True
@@ -148,16 +151,19 @@ def lower_entrypoint(lowering: Lowering, instruction: kinds.Entrypoint) -> None:
 
 
 def _make_stored_argv(lowering: Lowering, command: kinds.ProgramLine) -> list[str] | None:
+    """Return the argv that the image config stores for CMD or ENTRYPOINT, or None."""
     return command.argv(lowering.shell) if command.words else None
 
 
 def lower_shell(lowering: Lowering, instruction: kinds.Shell) -> None:
+    """Add a SHELL step to the stage, setting the shell in the image config."""
     words = [lowering.expand(word) for word in instruction.words]
     lowering.change(Shell=words)
     lowering.nop(f"SHELL [{' '.join(words)}]")
 
 
 def lower_health(lowering: Lowering, instruction: kinds.HealthCheck) -> None:
+    """Add a HEALTHCHECK step to the stage, setting the check in the image config."""
     previous = lowering.config.Healthcheck
     notice = ""
     if previous is not None and previous.Test and previous.Test[0] != "NONE":

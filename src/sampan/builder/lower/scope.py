@@ -55,6 +55,7 @@ class GlobalScope:
     escape: str
 
     def declare(self, instruction: Arg) -> None:
+        """Declare a global ARG's names, with the client's values or else their defaults."""
         for name, default in instruction.names:
             name = expand(name, self.values, self.escape)
             value = self.given.get(name)
@@ -64,6 +65,7 @@ class GlobalScope:
                 self.values[name] = value
 
     def expand(self, word: str) -> str:
+        """Substitute the global build arguments in the word."""
         return expand(word, self.values, self.escape)
 
 

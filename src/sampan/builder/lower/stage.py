@@ -60,15 +60,19 @@ class Lowering:
         return tuple(self.config.Shell or DEFAULT_SHELL)
 
     def variables(self) -> dict[str, str]:
+        """Return the variables that an instruction sees: build arguments and ENV."""
         return self.scope.visible(self.environment)
 
     def expand(self, word: str) -> str:
+        """Substitute the stage's variables in a word, and note the undefined names."""
         return expand(word, self._watch_variables(), self.escape)
 
     def expand_words(self, word: str) -> list[str]:
+        """Substitute the stage's variables in a word, and split it at unquoted whitespace."""
         return expand_words(word, self.variables(), self.escape)
 
     def expand_body(self, text: str) -> str:
+        """Substitute the stage's variables in a heredoc's body, and note undefined names."""
         return expand_body(text, self._watch_variables(), self.escape)
 
     def take_undefined(self) -> list[tuple[str, str]]:
@@ -77,6 +81,7 @@ class Lowering:
         return sorted(found.items())
 
     def _watch_variables(self) -> dict[str, str]:
+        """Return the stage's variables in a dict that notes lookups of undefined names."""
         return WatchedVariables(self.variables(), self._undefined, self.scope.declared)
 
     # --- what they leave --------------------------------------------------------------------
@@ -101,6 +106,7 @@ class Lowering:
         self.add(Vertex(op, (self.last,), self.label, self.shows_result))
 
     def add(self, vertex: Vertex) -> None:
+        """Append a vertex to the stage's chain of steps."""
         self.last = vertex
         self.chain.append(vertex)
 

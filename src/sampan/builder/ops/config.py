@@ -23,10 +23,12 @@ class ConfigOp:
     notice: str = ""
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Compute the cache key from the parent state and the new image config."""
         record = msgspec.to_builtins(self.record)
         return replace(make_cache_key("config", inputs[0].identity, **record), record=self.record)
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Commit an image with the new config and no new layer."""
         if self.notice:
             emit(progress.UserNotice(self.notice))
         # The classic builder makes a container even for these, and clients expect its lines.

@@ -91,6 +91,7 @@ class RunOp:
     parts: StepTools
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Compute a RUN step's cache key from its parent, command, settings and mounts."""
         program = self.program
         files: dict[str, str] = {}
         mounted = [await self._hash_mount(one, inputs, files) for one in program.mounts]
@@ -139,6 +140,7 @@ class RunOp:
             return [*known, await self.parts.workers.run(_hash_source, tree, mount.source, files)]
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Run the step's program and return the resulting root file system state."""
         return (await self.perform(inputs, emit))[ROOT]
 
     async def perform(self, inputs: Sequence[VertexResult], emit: Emit) -> Mapping[int, ImageState]:
@@ -248,5 +250,6 @@ def _make_volumes(work: Workspace, volumes: Iterable[str]) -> None:
 
 
 async def _pass_output(emit: Emit, data: bytes, is_stderr: bool) -> None:
+    """Emit a program's output as a progress event, then wait if the reader is behind."""
     emit(progress.ProgramOutput(data, is_stderr))
     await emit.ready()

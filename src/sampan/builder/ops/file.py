@@ -61,6 +61,7 @@ class CopyOp:
         self._fetched = FetchedSources(transfer.wanted, parts.downloader, parts.workers)
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Fetch and hash the sources, and compute the step's cache key and layer key."""
         transfer = self._transfer
         await self._fetched.fetch()
         async with self.parts.workspaces.open_tree(inputs[1]) as tree:
@@ -99,11 +100,13 @@ class CopyOp:
         return replace(key, apart=apart.digest)
 
     async def put_on(self, inputs: Sequence[VertexResult], layer: LocalLayer) -> VertexResult:
+        """Commit a cached layer on top of the first input instead of copying again."""
         state = require_state(inputs[0])
         restacked = await self.parts.workspaces.restack(state, layer)
         return await self.parts.commit(state, restacked, self._record)
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Copy the sources into a new layer on top of the first input."""
         state = require_state(inputs[0])
         from_context = isinstance(inputs[1], SourceFiles)
         transfer = self._transfer
@@ -125,6 +128,7 @@ class CopyOp:
             return await self.parts.commit(state, layer, self._record)
 
     def _select(self, tree: FileTree, from_context: bool) -> list[Selected]:
+        """Select the local, inline, downloaded and cloned sources, with `--exclude` set."""
         transfer, fetched = self._transfer, self._fetched
         keyword = transfer.keyword
         choose = select_with_parents if transfer.parents else select

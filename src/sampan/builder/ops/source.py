@@ -43,9 +43,11 @@ class ImageSource:
     is_from_flag: bool = False
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Return None: resolving an image is never cached."""
         return None
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Resolve the image, pulling it if needed, and return it as a state."""
         try:
             image = await self.images.resolve(
                 self.reference, platform=self.platform, pull=self.pull, emit=emit
@@ -61,9 +63,11 @@ class ScratchSource:
     """Returns the empty state of FROM scratch."""
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Return None: the empty state needs no cache key."""
         return None
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Return the empty state of FROM scratch."""
         return ImageState()
 
 
@@ -82,6 +86,7 @@ class GivenContext:
         self._tree = tree
 
     async def tree(self, *, whole: bool) -> FileTree:
+        """Return the build context's files, which are all here regardless of `whole`."""
         return self._tree
 
 
@@ -91,7 +96,9 @@ class ContextSource:
         self._whole = whole
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Return None: loading the build context is never cached."""
         return None
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Load the build context and return its files."""
         return SourceFiles(await self._context.tree(whole=self._whole))

@@ -34,11 +34,13 @@ class WorkdirOp:
     parts: StepTools
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Compute the cache key from the parent state, the path and the image config."""
         record = msgspec.to_builtins(self.record)
         key = make_cache_key("workdir", inputs[0].identity, path=self.path, **record)
         return replace(key, record=self.record)
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        """Create the working directory if it is missing, and commit the image."""
         state = require_state(inputs[0])
         container = random_id()
         emit(progress.Running(container))
@@ -51,6 +53,7 @@ class WorkdirOp:
 
 
 def _make(root: Path, path: str, user: str) -> None:
+    """Create the directory `path` below `root`, owned by `user` or, if unknown, root."""
     try:
         owner = resolve_owner(root, user) if user else (0, 0)
     except InvalidArgument:  # nobody, until a step or a container wants to be that user

@@ -22,11 +22,13 @@ class UnknownTarget(NotFound):
 
 
 def _read_texts(value: object) -> list[str]:
+    """Convert a list value to strings, without nulls, empty strings and repeats."""
     texts = [to_text(item) for item in to_list(value) if item is not None]
     return [text for text in dict.fromkeys(texts) if text]
 
 
 def _read_members(value: object) -> dict[str, str]:
+    """Convert an object value to a dict of strings, without its null members."""
     members = to_object(value).items()
     return {name: to_text(member) for name, member in members if member is not None}
 
@@ -51,6 +53,7 @@ def _read_items(plain: Callable[[str], dict[str, Any]]) -> Callable[[object], li
 
 
 def _read_agent(item: object) -> dict[str, Any]:
+    """Parse an ssh entry `id[=path,...]` to a dict; return a dict unchanged."""
     if isinstance(item, dict):
         return item
     name, equals, paths = to_text(item).partition("=")
@@ -64,18 +67,22 @@ def _drop_repeated(items: Iterable[Any]) -> list[Any]:
 
 
 def _read_cache(text: str) -> dict[str, str]:
+    """Expand a bare image reference to a cache entry of type registry."""
     return {"type": "registry", "ref": text}
 
 
 def _read_output(text: str) -> dict[str, str]:
+    """Expand a bare destination to an output entry: tar for "-", else local."""
     return {"type": "tar" if text == "-" else "local", "dest": text}
 
 
 def _refuse(text: str) -> dict[str, str]:
+    """Raise ValueError for an entry's short form, where the attribute has none."""
     raise ValueError(f"invalid value {text}")
 
 
 def _read_secrets(value: object) -> list[Target]:
+    """Parse a bake target's secrets to dicts with `id` and `src` or `env`."""
     found = _read_items(_refuse)(value)
     return [
         {"src" if key == "source" else key: text for key, text in item.items() if key != "type"}

@@ -34,6 +34,7 @@ class BakeScope:
         self._more = more or {}
 
     def find(self, name: str) -> object:
+        """Return the value of a name: a local, `group`, `target` or a variable."""
         if name in self._more:
             return self._more[name]
         if name in {"group", "target"}:
@@ -43,6 +44,7 @@ class BakeScope:
         return self._file.find_variable(name)
 
     def call(self, name: str, arguments: Sequence[Expression]) -> object:
+        """Evaluate a call of a built-in function or of one that the bake file defines."""
         if name in SPECIAL:
             return SPECIAL[name](self, *arguments)
         values: list[object] = []
@@ -63,6 +65,7 @@ class BakeScope:
         return function["result"](BakeScope(self._file, more))
 
     def extend(self, names: Mapping[str, object]) -> BakeScope:
+        """Return a new scope that also has the given local names."""
         return BakeScope(self._file, {**self._more, **names})
 
 
@@ -80,12 +83,15 @@ class _Words:
     """A scope in which each bare name evaluates to itself, for lists of parameters."""
 
     def find(self, name: str) -> object:
+        """Return the name itself as its value."""
         return name
 
     def call(self, name: str, _arguments: Sequence[Expression]) -> object:
+        """Raise BadHcl, because a list of parameter names can't contain calls."""
         raise BadHcl(f"{name} can't be called here")
 
     def extend(self, _names: Mapping[str, object]) -> _Words:
+        """Return this scope unchanged, ignoring the names."""
         return self
 
 
@@ -141,6 +147,7 @@ class BakeFile:
         self.groups["default"] = {"targets": make_constant(list(targets))}
 
     def _add(self, file: HclBlock) -> None:
+        """Add the constants, variables, functions, groups and targets of a parsed file."""
         self._constants |= file.attributes
         for block in file.blocks:
             if block.kind == "variable":
@@ -169,6 +176,7 @@ class BakeFile:
         return self._values[name]
 
     def _evaluate(self, name: str) -> object:
+        """Compute a constant's or variable's value; the environment overrides a default."""
         if name in self._constants:
             return self._constants[name](BakeScope(self))
         if name not in self._variables:
@@ -271,6 +279,7 @@ _NAMING = frozenset(("matrix", "name"))
 
 
 def _compile_json(value: object) -> Expression:
+    """Convert a JSON value to an expression in which strings are HCL templates."""
     if isinstance(value, str):
         return parse_template(value)
     if isinstance(value, list):
@@ -319,6 +328,7 @@ def _expand_matrix(attributes: Mapping[str, Expression], names: BakeScope) -> li
 
 
 def _read_all(attributes: Mapping[str, Expression], names: BakeScope) -> Target:
+    """Evaluate a bake target's known attributes in the scope `names`."""
     return {key: read_attribute(key, attributes[key](names)) for key in attributes if key in FORMS}
 
 

@@ -15,6 +15,7 @@ def find_host(prefix: str, number: int) -> str:
 
 
 def find_mask(prefix: str) -> str:
+    """Return the dotted netmask of an IPv4 network in CIDR notation."""
     network = _parse_network(prefix)
     if network.version != 4:
         raise ValueError("IPv6 has no netmasks")
@@ -22,6 +23,7 @@ def find_mask(prefix: str) -> str:
 
 
 def find_subnet(prefix: str, more_bits: int, number: int) -> str:
+    """Return subnet `number` of a CIDR network whose prefix grows by `more_bits`."""
     network = _parse_network(prefix)
     if not 0 <= number < 1 << more_bits:
         raise ValueError(f"{more_bits} bits are too few for number {number}")

@@ -43,6 +43,7 @@ def read_services(names: list[str], environment: Mapping[str, str]) -> dict[str,
 
 
 def _make_relative(path: str) -> str:
+    """Make an absolute path relative to the current directory; keep any other."""
     return os.path.relpath(path) if path.startswith("/") else path
 
 

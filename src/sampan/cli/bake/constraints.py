@@ -46,22 +46,26 @@ class Kinds:
         raise BadHcl(f"{name} is no type, or not one of these")
 
     def extend(self, _names: Mapping[str, object]) -> Kinds:
+        """Return this scope unchanged, because type expressions have no local names."""
         return self
 
 
 def _convert_each(kinds: list[Convert], values: list[object]) -> list[object]:
+    """Convert each value with the converter at its position; the lengths must match."""
     if len(kinds) != len(values):
         raise BadHcl(f"{len(kinds)} elements are required")
     return [kind(value) for kind, value in zip(kinds, values, strict=True)]
 
 
 def _convert_members(kinds: dict[str, Convert], values: dict[str, object]) -> dict[str, object]:
+    """Convert each member that `kinds` requires with its converter; drop the others."""
     if missing := kinds.keys() - values.keys():
         raise BadHcl(f"attribute {min(missing)!r} is required")
     return {name: kind(values[name]) for name, kind in kinds.items()}
 
 
 def _pass_null(convert: Convert) -> Convert:
+    """Wrap a converter so that None passes through unconverted."""
     return lambda value: None if value is None else convert(value)
 
 

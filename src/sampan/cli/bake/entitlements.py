@@ -71,4 +71,5 @@ def list_missing(needed: Iterable[Privilege], granted: Iterable[Privilege]) -> l
 
 
 def _resolve(path: str) -> str:
+    """Return the absolute real path, after stripping a `cwd://` prefix."""
     return str(Path(path.removeprefix(HERE)).resolve())

@@ -42,6 +42,7 @@ def is_equal(one: object, other: object) -> bool:
 
 
 def _convert_operands(convert: Callable[[object], Any], act: Operator) -> Operator:
+    """Wrap the binary operator `act` so that both operands are converted first."""
     return lambda one, other: act(convert(one), convert(other))
 
 

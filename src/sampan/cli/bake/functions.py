@@ -67,6 +67,7 @@ def _merge(*objects: dict[str, Any] | None) -> dict[str, Any]:
 
 
 def _find_first(values: Sequence[Any], fits: Callable[[Any], bool]) -> Any:
+    """Return the first value that `fits` accepts; raise BadHcl if there is none."""
     for value in values:
         if fits(value):
             return value
@@ -79,6 +80,7 @@ def _keep(sets: Sequence[list[Any]], fits: Callable[[int], object]) -> list[Any]
 
 
 def _can_evaluate(act: Callable[[], object]) -> bool:
+    """Tell whether calling `act` succeeds without raising BadHcl."""
     try:
         act()
     except BadHcl:
@@ -109,11 +111,13 @@ def _make_range(*bounds: float) -> list[Any]:
 
 
 def _slice(whole: Any, start: int, size: int) -> Any:
+    """Return `size` items from `start`, or all the rest for a negative size."""
     start += len(whole) if start < 0 else 0
     return whole[start:] if size < 0 else whole[start : start + size]
 
 
 def _hash_password(password: str, cost: int = 10) -> str:
+    """Hash the password with bcrypt and a random salt."""
     import ctypes
 
     library = ctypes.CDLL("libcrypt.so.1")
@@ -123,6 +127,7 @@ def _hash_password(password: str, cost: int = 10) -> str:
 
 
 def _decrypt(text: str, key: str) -> str:
+    """Decrypt base64 text with an RSA private key in PEM form (PKCS #1 v1.5)."""
     from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
@@ -131,6 +136,7 @@ def _decrypt(text: str, key: str) -> str:
 
 
 def _make_hasher(name: str) -> Callable[[str], str]:
+    """Return a function that gives a text's hex digest by the algorithm `name`."""
     return lambda text: hashlib.new(name, text.encode(), usedforsecurity=False).hexdigest()
 
 
@@ -271,6 +277,7 @@ def _try(scope: Scope, *choices: Expression) -> object:
 
 
 def _convert(scope: Scope, value: Expression, kind: Expression) -> object:
+    """Evaluate `value` and convert it to the type that the expression `kind` names."""
     convert: Any = kind(Kinds())
     return convert(value(scope))
 

@@ -74,6 +74,7 @@ class HclParser(HclTokenizer):
             block.blocks.append(inner)
 
     def _parse_plain(self) -> str:
+        """Read a quoted string literally, without escapes or interpolation."""
         start = self._at
         self._at = self._text.find('"', start) + 1
         if not self._at:
@@ -94,6 +95,7 @@ class HclParser(HclTokenizer):
         return lambda scope: yes(scope) if to_boolean(condition(scope)) else no(scope)
 
     def _parse_binary(self, level: int) -> Expression:
+        """Parse binary operators of precedence `level` and tighter."""
         if level == len(LEVELS):
             return self._parse_unary()
         left = self._parse_binary(level + 1)
@@ -111,6 +113,7 @@ class HclParser(HclTokenizer):
         return self._parse_members(self._parse_term())
 
     def _parse_members(self, found: Expression) -> Expression:
+        """Parse the `.name`, `[key]` and splat accesses that follow the expression `found`."""
         while True:
             if self._take("."):
                 if self._take("*"):
@@ -127,6 +130,7 @@ class HclParser(HclTokenizer):
                 return found
 
     def _parse_splat(self, found: Expression) -> Expression:
+        """Parse the accesses after `.*` or `[*]`, to apply to each item of `found`."""
         return make_splat(found, self._parse_members(lambda scope: scope.find("*")))
 
     def _parse_term(self) -> Expression:
@@ -151,6 +155,7 @@ class HclParser(HclTokenizer):
         raise self._complain(f"unexpected {self._word or 'end'!r}")
 
     def _parse_name(self) -> Expression:
+        """Parse a keyword constant, a variable or a function call."""
         name = self._next()
         if name in _WORDS:
             return make_constant(_WORDS[name])

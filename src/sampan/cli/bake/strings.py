@@ -38,6 +38,7 @@ def _describe(match: re.Match[str]) -> object:
 
 
 def find_match(pattern: str, text: str) -> object:
+    """Return the first regex match, as its text or its groups; raise if there is none."""
     match = _compile(pattern).search(text)
     if match is None:
         raise BadHcl(f"{text!r} doesn't match {pattern!r}")
@@ -45,6 +46,7 @@ def find_match(pattern: str, text: str) -> object:
 
 
 def list_matches(pattern: str, text: str) -> list[object]:
+    """Return all regex matches, each as its text or its groups."""
     return [_describe(match) for match in _compile(pattern).finditer(text)]
 
 
@@ -64,6 +66,7 @@ def replace_matches(text: str, pattern: str, new: str) -> str:
 
 
 def capitalise(text: str) -> str:
+    """Upper-case the first letter of every word."""
     return re.sub(r"(?<!\w)\w", lambda match: match[0].upper(), text)
 
 
@@ -89,6 +92,7 @@ def format_values(form: str, *values: object) -> str:
 
 
 def _format(flags: str, width: str, precision: str, verb: str, value: Any) -> str:
+    """Format one value for a Go-style `%` directive, given in its parts."""
     if verb == "v" and ("#" in flags or value is None or isinstance(value, list | dict)):
         flags, value = flags.replace("#", ""), encode(value, sort_keys=True, escape_html=True)
     if verb in "vsqt":

@@ -114,6 +114,7 @@ def prepare_for_print(target: Mapping[str, Any], *, is_chosen: bool) -> dict[str
 
 
 def _escape(value: Any) -> Any:
+    """Escape HCL's template markers in all nested strings, and sort the dicts' keys."""
     if isinstance(value, dict):
         return {key: _escape(value[key]) for key in sorted(value)}
     if isinstance(value, list):

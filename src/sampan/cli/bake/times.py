@@ -60,6 +60,7 @@ def format_moment(form: str, moment: str | float) -> str:
 
 
 def describe_moment(moment: str | float) -> dict[str, object]:
+    """Split an RFC 3339 or Unix time into named parts: year, month, weekday and so on."""
     found = _parse_time(moment)
     iso = found.isocalendar()
     return {

@@ -44,6 +44,7 @@ class HclTokenizer:
                 return passed
 
     def _complain(self, what: str) -> BadHcl:
+        """Build, but don't raise, an error with the current line number."""
         return BadHcl(f"line {self._text.count(chr(10), 0, self._at) + 1}: {what}")
 
     def _take(self, sign: str) -> bool:

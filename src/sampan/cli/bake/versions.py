@@ -35,6 +35,7 @@ def _parse(text: str) -> tuple[list[int], str]:
 
 
 def _make_key(numbers: list[int], candidate: str = "") -> Key:
+    """Build the sort key of a semantic version; `candidate` is its pre-release part."""
     names = [
         (0, int(name), "") if name.isdigit() else (1, 0, name) for name in candidate.split(".")
     ]
@@ -42,6 +43,7 @@ def _make_key(numbers: list[int], candidate: str = "") -> Key:
 
 
 def _meets_bound(version: str, sign: str, bound: str) -> bool:
+    """Tell whether a semantic version meets one constraint, such as `>=` `1.2`."""
     numbers, candidate = _parse(bound)
     own = _parse(version)
     if own[1] and not candidate:

@@ -66,6 +66,7 @@ def _start_agent(keys: list[str]) -> Iterator[str]:
 
 
 def _wait_for(address: str, agent: subprocess.Popen[bytes]) -> None:
+    """Wait until the ssh-agent's socket exists; exit if the agent dies or is too slow."""
     deadline = time.monotonic() + _START_S
     while not os.path.exists(address):
         if agent.poll() is not None or time.monotonic() > deadline:
@@ -120,7 +121,7 @@ def make_add_request(content: bytes) -> bytes | None:
     if not data.startswith(_MAGIC):
         return None
     (cipher, _, _), rest = _take(data[len(_MAGIC) :], 3)
-    if cipher != _PLAIN or rest[:4] != _encode_number(1):
+    if cipher != _PLAIN or rest[:4] != _encode_uint32(1):
         return None
     (_, secret), _ = _take(rest[4:], 2)
     fields, _ = _take(secret[_CHECKS_BYTES:])
@@ -142,9 +143,10 @@ def _take(data: bytes, count: int = 0) -> tuple[list[bytes], bytes]:
     return found + [b""] * (count - len(found)), data
 
 
-def _encode_number(value: int) -> bytes:
+def _encode_uint32(value: int) -> bytes:
     return value.to_bytes(4, "big")
 
 
 def _encode_string(value: bytes) -> bytes:
-    return _encode_number(len(value)) + value
+    """Prefix the bytes with their 4-byte length, as the ssh protocol does."""
+    return _encode_uint32(len(value)) + value

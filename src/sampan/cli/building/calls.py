@@ -71,6 +71,7 @@ def read_check(text: str) -> FrontendCall | None:
 
 
 def find_call(flags: Flags) -> FrontendCall | None:
+    """Return the frontend request that `--call` asks for, or None for a plain build."""
     found = flags.value("call")
     return found if isinstance(found, FrontendCall) else None
 
@@ -87,6 +88,7 @@ def show_answer(question: FrontendCall, answer: Mapping[str, str]) -> int:
 
 
 def _show_findings(answer: Mapping[str, str]) -> None:
+    """Print the lint warnings of a build check, and how many there are."""
     text = answer.get("result.txt", "").rstrip("\n")
     results = json.loads(answer.get("result.json", "{}"))
     count = len(results.get("warnings") or ())

@@ -44,6 +44,7 @@ class LiveDisplay:
         """Do nothing: the next tick draws the trace."""
 
     def tick(self) -> None:
+        """Redraw the steps, so that their timers advance."""
         self._draw(finished=False)
 
     def finish(self) -> None:
@@ -59,6 +60,7 @@ class LiveDisplay:
         self._drawn = 0 if finished else len(block)
 
     def _render_block(self, columns: int, rows: int, *, finished: bool) -> list[str]:
+        """Return the lines of the build's progress, cut to the terminal unless finished."""
         steps = list(self._trace.steps.values())
         now_s = time.time()
         ended = sum(step.ended for step in steps)
@@ -98,6 +100,7 @@ class LiveDisplay:
         ]
 
     def _render_row(self, text: str, right: str, columns: int, colour: str) -> str:
+        """Fit the text to the terminal's width, with `right` at the right edge."""
         room = columns - len(right) - (1 if right else 0)
         row = fit_width(text, room) + (f" {right}" if right else "")
         return f"{colour}{row}{_PLAIN}" if colour and self._colours else row

@@ -25,6 +25,7 @@ _DEFAULT_FILE = "/Dockerfile"
 
 
 def _locate_folder(context: Context) -> str:
+    """Return the directory in which buildx keeps the local paths of past builds."""
     root = context.environment.get("BUILDX_CONFIG") or f"{context.directory}/buildx"
     return f"{root}/refs/{NODE}"
 
@@ -57,6 +58,7 @@ def recall(context: Context, reference: str) -> tuple[str, str]:
 
 
 def forget(context: Context, reference: str) -> None:
+    """Delete the file that records a past build's local paths, if it exists."""
     with suppress(OSError):
         os.unlink(f"{_locate_folder(context)}/{os.path.basename(reference)}")
 
@@ -79,6 +81,7 @@ def name_build(attributes: Mapping[str, str], source: str, dockerfile: str) -> s
 
 
 def _name_place(attributes: Mapping[str, str], source: str, dockerfile: str) -> str:
+    """Derive a build's display name from its context directory and Dockerfile path."""
     if source in {"", "-"} or source.startswith(REMOTE):
         file = attributes.get("filename", "")
         return "" if file == _DEFAULT_FILE[1:] else file

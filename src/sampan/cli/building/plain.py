@@ -36,6 +36,7 @@ class PlainDisplay:
         self._since_s = 0.0
 
     def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None:
+        """Queue an update's statuses, log lines and step ends, and print the due lines."""
         for status in update.statuses:
             step = self._trace.steps.get(status.vertex)
             if step is not None and status.completed is not None:
@@ -48,13 +49,16 @@ class PlainDisplay:
         self._print()
 
     def tick(self) -> None:
+        """Print the queued progress lines that are due."""
         self._print()
 
     def finish(self) -> None:
+        """Print all progress lines that are still queued."""
         for digest in list(self._waiting):
             self._show(digest)
 
     def _note_step(self, digest: str, step: TracedStep) -> None:
+        """Queue a step for printing, with its final line once it has ended."""
         if digest in self._told:
             return
         self._waiting.setdefault(digest, [])
@@ -82,6 +86,7 @@ class PlainDisplay:
         self._out.flush()
 
     def _show(self, digest: str) -> None:
+        """Switch the output to the step with this digest, and print its queued lines."""
         step = self._trace.steps[digest]
         if self._current != digest:
             last = self._trace.steps.get(self._current)
@@ -92,11 +97,13 @@ class PlainDisplay:
         self._flush(digest)
 
     def _flush(self, digest: str) -> None:
+        """Print and clear the queued lines of the step with this digest."""
         lines = self._waiting.pop(digest, [])
         self._out.write("".join(f"{line}\n" for line in lines))
 
 
 def _word_end(step: TracedStep) -> str:
+    """Return the text for a step's end: CANCELED, ERROR, CACHED, or DONE with its time."""
     if step.canceled:
         return "CANCELED"
     if step.error:

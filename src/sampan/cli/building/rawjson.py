@@ -22,6 +22,7 @@ class RawJson:
         self._out = out
 
     def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None:
+        """Print a build's status update as one line of JSON."""
         found = {
             "vertexes": [
                 {
@@ -52,7 +53,7 @@ class RawJson:
                 {
                     "vertex": one.vertex,
                     "stream": one.stream,
-                    "data": _encode_bytes(one.msg),
+                    "data": _encode_base64(one.msg),
                     "timestamp": _format_time(one.timestamp),
                 }
                 for one in update.logs
@@ -64,9 +65,11 @@ class RawJson:
         self._out.flush()
 
     def tick(self) -> None:
+        """Do nothing: JSON progress has no timers to redraw."""
         return
 
     def finish(self) -> None:
+        """Do nothing: every update was written when it arrived."""
         return
 
 
@@ -81,10 +84,10 @@ def _encode_warning(one: VertexWarning) -> dict[str, Any]:
     return {
         "vertex": one.vertex,
         "level": one.level,
-        "short": _encode_bytes(one.short),
-        "detail": [_encode_bytes(line) for line in one.detail],
+        "short": _encode_base64(one.short),
+        "detail": [_encode_base64(line) for line in one.detail],
         "url": one.url,
-        "sourceInfo": info and {"filename": info.filename, "data": _encode_bytes(info.data)},
+        "sourceInfo": info and {"filename": info.filename, "data": _encode_base64(info.data)},
         "range": [
             {"start": _encode_position(span.start), "end": _encode_position(span.end)}
             for span in one.ranges
@@ -96,7 +99,7 @@ def _encode_position(position: Position | None) -> dict[str, int]:
     return {"line": position.line if position is not None else 0}
 
 
-def _encode_bytes(data: bytes) -> str:
+def _encode_base64(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 

@@ -62,6 +62,7 @@ def list_targets(wanted: list[OutputFlag]) -> dict[int, ExportTarget]:
 
 
 def _make_target(one: OutputFlag) -> ExportTarget:
+    """Convert an `--output` flag to the local destination of the exported files."""
     is_layout = one.is_layout
     return ExportTarget(
         one.dest,
@@ -96,6 +97,7 @@ def make_request(
 
 
 def _list_attributes(context: Context, flags: Flags) -> dict[str, str]:
+    """Convert the build flags to the attributes of BuildKit's Dockerfile frontend."""
     platform = flags.text("platform") or context.environment.get("DOCKER_DEFAULT_PLATFORM", "")
     network, question = flags.text("network"), find_call(flags)
     found = {
@@ -139,6 +141,7 @@ def _list_arguments(context: Context, flags: Flags) -> dict[str, str]:
 
 
 def _format_limit(found: object) -> str:
+    """Format a parsed ulimit as `name=soft:hard`."""
     assert isinstance(found, dict)  # of checks.ulimit
     return f"{found['Name']}={found['Soft']}:{found['Hard']}"
 

@@ -99,7 +99,7 @@ def run(context: Context, flags: Flags, source: str) -> int:
     mode = choose_mode(context, flags)
     trace, reference = Trace(), make_reference()
     display = make_display(mode, trace, sys.stderr, context.environment)
-    _remove(flags.text("iidfile"))
+    _remove_if_present(flags.text("iidfile"))
     with ExitStack() as stack:
         sources = prepare(source, flags.text("file"), stack)
         wanted = list_outputs(flags)
@@ -181,6 +181,7 @@ def _print_endings(flags: Flags, mode: str, trace: Trace) -> None:
 
 
 def _write_results(context: Context, flags: Flags, mode: str, answer: Mapping[str, str]) -> None:
+    """Output a build's results as `--quiet`, `--iidfile` and `--metadata-file` ask."""
     image = answer.get("containerimage.config.digest", "")
     if flags.on("quiet") and image:
         context.say(image)
@@ -189,10 +190,10 @@ def _write_results(context: Context, flags: Flags, mode: str, answer: Mapping[st
             raise Exit(
                 1, f"ERROR: the result has no image ID: cannot write {flags.text('iidfile')}"
             )
-        _write(flags.text("iidfile"), image)
+        _write_atomically(flags.text("iidfile"), image)
     if flags.text("metadata-file"):
         told = {name: _read_answer(value) for name, value in sorted(answer.items())}
-        _write(flags.text("metadata-file"), json.dumps(told, indent=2) + "\n")
+        _write_atomically(flags.text("metadata-file"), json.dumps(told, indent=2) + "\n")
 
 
 def _read_answer(value: str) -> object:
@@ -204,12 +205,12 @@ def _read_answer(value: str) -> object:
     return found if found and isinstance(found, dict) else value
 
 
-def _remove(path: str) -> None:
+def _remove_if_present(path: str) -> None:
     if path and os.path.exists(path):
         os.unlink(path)
 
 
-def _write(path: str, text: str) -> None:
+def _write_atomically(path: str, text: str) -> None:
     temporary = f"{path}.{os.urandom(5).hex()}"
     with open(temporary, "w", encoding="utf-8") as file:
         file.write(text)

@@ -54,6 +54,7 @@ def prepare(source: str, dockerfile: str, stack: ExitStack) -> LocalSources:
 
 
 def _add_directory(source: str, dockerfile: str, found: LocalSources, stack: ExitStack) -> None:
+    """Add a local context directory and its Dockerfile to the sources in `found`."""
     if not os.path.isdir(source):
         kind = "not a directory" if os.path.exists(source) else "not found"
         raise Exit(1, f'ERROR: unable to prepare context: path "{source}" {kind}')
@@ -74,6 +75,7 @@ def _add_directory(source: str, dockerfile: str, found: LocalSources, stack: Exi
 
 
 def _add_stdin(dockerfile: str, found: LocalSources, stack: ExitStack) -> None:
+    """Add stdin to `found`: as the context if it is an archive, else as the Dockerfile."""
     if dockerfile == "-":
         raise Exit(
             1, "ERROR: invalid argument: can't use stdin for both build context and dockerfile"

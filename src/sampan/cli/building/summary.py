@@ -40,6 +40,7 @@ _SHOWN_LOG = 50
 
 
 def render_explanations(trace: Trace) -> str:
+    """Render the list of build steps that missed the cache, each with its reason."""
     found = [
         f"  #{step.number} {step.name}: {step.reason.removeprefix('not cached: ')}\n"
         for step in trace.explained()
@@ -67,6 +68,7 @@ def render_failure(trace: Trace, status: Status) -> str:
 
 
 def _render_log(trace: Trace) -> Iterator[str]:
+    """Yield the last log lines of the failed build step, between rules."""
     step = trace.failed()
     if step is None or not step.lines:
         return
@@ -77,6 +79,7 @@ def _render_log(trace: Trace) -> Iterator[str]:
 
 
 def _render_source(status: Status) -> Iterator[str]:
+    """Yield the Dockerfile excerpts in an error's details, with failed lines marked."""
     for detail in status.details:
         if not detail.type_url.endswith(_SOURCE):
             continue
@@ -88,6 +91,7 @@ def _render_source(status: Status) -> Iterator[str]:
 
 
 def _mark_lines(info: dict[str, Any], ranges: list[dict[str, Any]]) -> Iterator[str]:
+    """Yield an excerpt of the source file in `info`, with the lines in `ranges` marked."""
     lines = base64.b64decode(info["data"]).decode("utf-8", "replace").splitlines()
     failed = {
         number

@@ -72,9 +72,11 @@ class TracedStep:
         return CANCELED in self.error
 
     def took_s(self, now_s: float) -> float:
+        """Return the step's duration in seconds, up to `now_s` if it is still running."""
         return max(0.0, (self.completed_s or now_s) - self.started_s)
 
     def take(self, record: VertexRecord) -> None:
+        """Update the step's times, cached flag and error from a vertex record."""
         self.started_s = to_seconds(record.started) or self.started_s
         self.completed_s = to_seconds(record.completed) or self.completed_s
         self.cached = record.cached or self.cached
@@ -96,6 +98,7 @@ class TracedStep:
         return self._keep(rest, self.took_s(self.completed_s))
 
     def _keep(self, texts: list[bytes], after_s: float) -> list[TracedLine]:
+        """Decode and return log lines, and add them to the step's most recent lines."""
         lines = [
             TracedLine(max(0.0, after_s), text.rstrip(b"\r").decode("utf-8", "replace"))
             for text in texts

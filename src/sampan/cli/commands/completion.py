@@ -23,6 +23,7 @@ _HELP = f"""Print a script that completes command lines in a shell: {", ".join(S
 
 
 def run_completion(context: Context, _flags: Flags, words: list[str]) -> int:
+    """Print the completion script for the shell that the first word names."""
     from sampan.cli.completion.scripts import SCRIPTS
 
     shell = words[0]

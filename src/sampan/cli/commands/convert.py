@@ -28,6 +28,8 @@ DROPPED = 3  # the exit status of --strict
 
 
 def _make_choice_check(*known: str) -> Callable[[str], str]:
+    """Return a flag validator that raises ValueError for a value outside `known`."""
+
     def check(text: str) -> str:
         if text not in known:
             raise ValueError(f"must be one of {', '.join(known)}")
@@ -37,6 +39,7 @@ def _make_choice_check(*known: str) -> Callable[[str], str]:
 
 
 def run_convert(context: Context, flags: Flags, names: list[str]) -> int:
+    """Convert a Compose project to Kubernetes or ECS manifests, and report the losses."""
     if not flags.text("to"):
         raise Exit(1, f"--to is needed: one of {', '.join(TARGETS)}")
     source = _load_source(context, flags, names)
@@ -57,6 +60,7 @@ def _is_compose_file(word: str) -> bool:
 
 
 def _load_source(context: Context, flags: Flags, names: list[str]) -> ConversionSource:
+    """Load the Compose project to convert; `names` are Compose files or services."""
     from sampan.compose.convert.source import load_source
     from sampan.compose.load.load import LoadOptions
 
@@ -96,6 +100,7 @@ def _convert_to_kubernetes(
 
 
 def _convert_to_ecs(source: ConversionSource) -> tuple[dict[str, str], ConversionReport]:
+    """Return the ECS task definition's text by file name ("" for stdout), and a report."""
     from sampan.compose.convert.ecs import convert_to_ecs
     from sampan.compose.convert.report import format_task_definition
 
@@ -105,6 +110,7 @@ def _convert_to_ecs(source: ConversionSource) -> tuple[dict[str, str], Conversio
 
 
 def _write(context: Context, place: str, texts: dict[str, str]) -> None:
+    """Write the texts as files into the folder `place`; for "-", print the text at ""."""
     if place == "-":
         context.out(texts[""])
         return

@@ -26,6 +26,7 @@ OF_SWARM = frozenset({"service", "task", "node", "secret", "config"})
 
 
 def _make_getter(context: Context, kind: str, flags: Flags) -> Get:
+    """Return a function that fetches the JSON of an object of this kind by its name."""
     if kind == "container":
         query = [("size", "1")] if flags.on("size") else []
         return lambda name: context.client.get(
@@ -45,10 +46,12 @@ def _make_getter(context: Context, kind: str, flags: Flags) -> Get:
 
 
 def _format_kinds() -> str:
+    """Return the "must be one of ..." message that lists the inspectable types."""
     return "must be one of " + ", ".join(f'"{each}"' for each in sorted(KINDS))
 
 
 def _make_any_kind_getter(context: Context, flags: Flags) -> Get:
+    """Return a function that inspects a name, trying each kind of object in turn."""
     getters = [(kind, _make_getter(context, kind, flags)) for kind in KINDS]
 
     def get(name: str) -> Any:
@@ -137,6 +140,7 @@ def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def _make_inspect_verb(kind: str) -> Callable[[Context, Flags, list[str]], int]:
+    """Return the handler of the `inspect` command for one kind of object."""
     return lambda context, flags, names: show(
         context, flags.text("format"), _make_getter(context, kind, flags), names
     )

@@ -45,6 +45,7 @@ def _read_filters(context: Context, flags: Flags) -> Filters:
 
 
 def _post(context: Context, noun: str, filters: Filters) -> Any:
+    """Send the prune request for a kind of object, and return the engine's answer."""
     query = encode_filters(filters)
     return context.client.post(f"/{noun}/prune", query) or {}
 
@@ -60,23 +61,27 @@ def _format_section(title: str, lines: list[str]) -> str:
 
 
 def prune_containers(context: Context, filters: Filters) -> tuple[int, str]:
+    """Remove stopped containers; return the bytes freed and the text to print."""
     answer = _post(context, "containers", filters)
     text = _format_section("Deleted Containers", answer.get("ContainersDeleted") or [])
     return answer.get("SpaceReclaimed") or 0, text
 
 
 def prune_networks(context: Context, filters: Filters) -> tuple[int, str]:
+    """Remove unused networks; return 0 (bytes freed) and the text to print."""
     answer = _post(context, "networks", filters)
     return 0, _format_section("Deleted Networks", answer.get("NetworksDeleted") or [])
 
 
 def prune_volumes(context: Context, filters: Filters) -> tuple[int, str]:
+    """Remove unused volumes; return the bytes freed and the text to print."""
     answer = _post(context, "volumes", filters)
     text = _format_section("Deleted Volumes", answer.get("VolumesDeleted") or [])
     return answer.get("SpaceReclaimed") or 0, text
 
 
 def prune_images(context: Context, filters: Filters, *, whole: bool) -> tuple[int, str]:
+    """Remove dangling images, or all unused if `whole`; return bytes freed and a text."""
     answer = _post(context, "images", {**filters, "dangling": ["false" if whole else "true"]})
     lines = [
         f"untagged: {step['Untagged']}" if step.get("Untagged") else f"deleted: {step['Deleted']}"
@@ -147,6 +152,7 @@ def run_builder_prune(context: Context, flags: Flags, _arguments: list[str]) -> 
 
 
 def _format_system_warning(flags: Flags) -> str:
+    """Return the confirmation text that lists what `system prune` will remove."""
     whole = flags.on("all")
     lines = ["all stopped containers", "all networks not used by at least one container"]
     if flags.on("volumes"):

@@ -43,6 +43,7 @@ FIELDS = ("Status", "Name", "For", "Found", "Why")
 
 
 def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    """Report what this machine lacks for an engine, or install or migrate as flagged."""
     from sampan.setup.findings import can_engine_run
 
     if flags.on("from-docker") or flags.on("back"):
@@ -60,9 +61,10 @@ def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
 
 
 def _move(context: Context, flags: Flags) -> int:
+    """Migrate from Docker to this engine, or back with `--back`; this needs root."""
     from sampan.cli.commands import setup_docker
 
-    _need_root("--back" if flags.on("back") else "--from-docker")
+    _require_root("--back" if flags.on("back") else "--from-docker")
     if flags.on("back"):
         return setup_docker.move_back(context, flags)
     return setup_docker.move_in(context, flags)
@@ -99,6 +101,7 @@ def _format_advice(findings: Sequence[Finding]) -> str:
 
 
 def _format_verdict(findings: Sequence[Finding]) -> str:
+    """Name the missing, or else the undecidable, requirements for running an engine."""
     from sampan.setup.findings import FindingStatus
 
     missing = [each.name for each in findings if each.status is FindingStatus.MISSING]
@@ -109,6 +112,7 @@ def _format_verdict(findings: Sequence[Finding]) -> str:
 
 
 def _make_install_command(findings: Sequence[Finding], *statuses: FindingStatus) -> list[str]:
+    """Return the command that installs packages for the findings with these statuses."""
     from sampan.lib.needs import find_family, make_install_command
     from sampan.setup.findings import list_needs
 
@@ -124,7 +128,7 @@ def _install(context: Context, flags: Flags, findings: Sequence[Finding]) -> boo
     if not command:
         _explain_nothing(context, list_needs(findings, *statuses))
         return False
-    _need_root("--install")
+    _require_root("--install")
     if not flags.on("yes") and not context.confirm(f"This will run: {' '.join(command)}"):
         return False
     _carry_out(command)
@@ -132,6 +136,7 @@ def _install(context: Context, flags: Flags, findings: Sequence[Finding]) -> boo
 
 
 def _explain_nothing(context: Context, needs: Sequence[Need]) -> None:
+    """Say why nothing is installed: no package is missing, or none is known."""
     names = ", ".join(need.name for need in needs)
     context.err(
         f"No package of this distribution is known for: {names}\n"
@@ -140,7 +145,7 @@ def _explain_nothing(context: Context, needs: Sequence[Need]) -> None:
     )
 
 
-def _need_root(flag: str) -> None:
+def _require_root(flag: str) -> None:
     if os.geteuid():
         raise Exit(1, f"setup {flag} needs root privileges")
 
@@ -158,11 +163,12 @@ def _carry_out(command: list[str]) -> None:
 
 
 def _install_service(context: Context, *, yes: bool) -> int:
+    """Write the engine's init system files, and enable it once confirmed or if `yes`."""
     from sampan.client.transport import DEFAULT_HOST
     from sampan.setup import service
 
     init, runs = service.detect()
-    _need_root("--service")
+    _require_root("--service")
     command = service.find_own_command(sys.argv[0], sys.executable)
     if service.ensure_group():
         context.say(f"made the group {service.GROUP}: its members may use the socket")
@@ -186,6 +192,7 @@ def _install_service(context: Context, *, yes: bool) -> int:
 
 
 def _format_enabling(init: Init) -> str:
+    """Format the commands that enable the engine's service, one on each line."""
     return "".join(f"\n  {' '.join(step)}" for step in init.enabling)
 
 

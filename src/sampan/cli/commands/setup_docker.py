@@ -37,6 +37,7 @@ class CopyProgress:
         self._open = False
 
     def begin(self, what: str, total: int) -> Callable[[int], None]:
+        """Start the progress of copying `total` bytes; return a function that adds bytes."""
         self.say(what) if not self._terminal else self.end()
         done, drawn_s = 0, 0.0
 
@@ -54,10 +55,12 @@ class CopyProgress:
         return advance
 
     def say(self, text: str) -> None:
+        """End any open progress bar, then print a line."""
         self.end()
         self._context.say(text)
 
     def end(self) -> None:
+        """End the line of the open progress bar, if there is one."""
         if self._open:
             self._context.out("\n")
             self._open = False
@@ -86,6 +89,7 @@ def _resolve_socket_folder(client: Client) -> str:
 
 
 def _journal(ours: Client, data_root: str) -> JournalFile:
+    """Open the migration journal below the engine's data root, or below `data_root`."""
     from sampan.takeover.docker_socket import is_answering
     from sampan.takeover.journal import JournalFile
 
@@ -95,6 +99,7 @@ def _journal(ours: Client, data_root: str) -> JournalFile:
 
 
 def move_in(context: Context, flags: Flags) -> int:
+    """Migrate Docker's data and containers to this engine, which then replaces dockerd."""
     from sampan.takeover.docker_socket import is_other
     from sampan.takeover.journal import TakeOverStage
     from sampan.takeover.moving_back import MovingBack
@@ -238,6 +243,7 @@ def describe(new: Inventory, settings: Settings, free_bytes: int) -> str:
 
 
 def move_back(context: Context, flags: Flags) -> int:
+    """Undo the migration from Docker, so that dockerd runs everything again."""
     from sampan.takeover.journal import TakeOverStage
     from sampan.takeover.moving_back import MovingBack, NothingMoved
 
@@ -272,6 +278,7 @@ def move_back(context: Context, flags: Flags) -> int:
 
 
 def _report_outcome(bars: CopyProgress, failed: int, success: str, flag: str) -> int:
+    """Print the number of failures or the `success` text, and return the exit status."""
     if failed:
         bars.say(f"{failed} failed, see above; `sampan setup {flag}` tries them again")
         return 1

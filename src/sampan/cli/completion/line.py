@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 
 def _complete_verbs(group: str = "") -> Completion:
+    """Return the subcommands of `group`, or the top-level commands, as completions."""
     known = {**{words: VERBS[row][1] for words, row in list_spellings().items()}, **GROUPS}
     found = [(*words.rpartition(" "), text) for words, text in known.items() if words[0] != "_"]
     return Completion([(word, text) for before, _, word, text in found if before == group])
@@ -58,6 +59,7 @@ def complete(context: Context, flags: Sequence[Flag], words: Sequence[str]) -> C
 
 
 def _complete_in_verb(context: Context, row: str, words: Sequence[str], current: str) -> Completion:
+    """Complete the word `current` as a flag, value or argument of the command `row`."""
     if row == "compose":
         from sampan.cli.completion.compose import complete_compose
 

@@ -79,6 +79,8 @@ def _list_stacks(context: Context) -> Candidates:
 
 
 def _make_name_source(path: str) -> Callable[[Context], Candidates]:
+    """Return a completion source for the names of the objects at an API path."""
+
     def found(context: Context) -> Candidates:
         return [(row["Spec"]["Name"], "") for row in context.client.get(path)]
 

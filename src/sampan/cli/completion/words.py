@@ -35,6 +35,7 @@ class Completion:
 
 
 def complete_kind(context: Context, kind: str) -> Completion:
+    """Return the shell completions for a kind of value, such as containers or files."""
     also = next((name for name in ("files", "folders") if name in kind), "none")
     if also == "none" and (":" in kind or kind.endswith("=")):
         also = "nospace"
@@ -42,11 +43,13 @@ def complete_kind(context: Context, kind: str) -> Completion:
 
 
 def list_flags(flags: Sequence[Flag]) -> Completion:
+    """Return the visible flags and `--help` as shell completions."""
     shown = [flag for flag in (*flags, HELP) if flag is HELP or not flag.hidden]
     return Completion((f"--{flag.name}", flag.text.partition("\n")[0]) for flag in shown)
 
 
 def complete_value(context: Context, flag: Flag, row: str = "") -> Completion:
+    """Return the shell completions for the value of a flag of the command `row`."""
     return complete_kind(context, get_value_kind(row, flag.name))
 
 
@@ -66,6 +69,7 @@ class WordScan:
         return self._long.get(word[2:]) if word[:2] == "--" else self._short.get(word[-1:])
 
     def take(self, word: str) -> None:
+        """Classify the next word as an argument, a flag, or the value of a flag."""
         if self.waiting is not None:
             self.waiting = None
         elif self.only_arguments or not word.startswith("-") or word == "-":

@@ -21,6 +21,7 @@ MAX_SWAPPINESS = 100
 
 
 def _check_flags(flags: Flags) -> None:
+    """Refuse an invalid memory swappiness, namespace mode or MAC address."""
     swappiness = flags.number("memory-swappiness")
     if not -1 <= swappiness <= MAX_SWAPPINESS:
         raise InvalidArgument(
@@ -70,6 +71,7 @@ def _read_entrypoint(flags: Flags) -> list[str] | None:
 
 
 def _list_labels(flags: Flags) -> list[str]:
+    """Return the `--label` values, and the label that `--health-on-failure` sets."""
     found = flags.items("label")
     if reaction := flags.text("health-on-failure"):
         from sampan.lib.labels import HEALTH_ON_FAILURE
@@ -79,6 +81,7 @@ def _list_labels(flags: Flags) -> list[str]:
 
 
 def _make_config(flags: Flags, image: str, command: list[str], env: list[str]) -> Document:
+    """Build the container's `Config` part of a create request from the flags."""
     stdin, stdout, stderr = _choose_streams(flags)
     exposed, _ = read_ports(flags.items("publish"), flags.items("expose"))
     _, anonymous = split_volumes(flags.items("volume"))
@@ -183,6 +186,7 @@ def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Documen
 
 
 def _add_optional(host: Document, flags: Flags) -> None:
+    """Add StorageOpt, Tmpfs and Annotations to the host config, if their flags are set."""
     if options := flags.items("storage-opt"):
         host["StorageOpt"] = parse_storage_options(options)
     if specs := flags.items("tmpfs"):
@@ -192,6 +196,7 @@ def _add_optional(host: Document, flags: Flags) -> None:
 
 
 def _make_resources(flags: Flags) -> Document:
+    """Build the host config's resource limits and devices from the flags."""
     mappings, requests = split_devices(flags.items("device"))
     device_requests = [*flags.objects("gpus"), *requests]
     resources: Document = {

@@ -70,6 +70,7 @@ def parse_label(text: str) -> str:
 
 
 def parse_link(text: str) -> str:
+    """Validate a `--link` value of the form `name[:alias]`, and return it."""
     name, _, alias = text.partition(":")
     if not text:
         raise ValueError("empty string specified for links")
@@ -141,6 +142,7 @@ def parse_weight_device(text: str) -> dict[str, object]:
 
 
 def _split_device(text: str) -> tuple[str, str]:
+    """Split `/dev/NAME:VALUE` into the device's path and the value."""
     path, colon, value = text.partition(":")
     if not colon:
         raise ValueError(f"bad format: {text}")
@@ -150,6 +152,7 @@ def _split_device(text: str) -> tuple[str, str]:
 
 
 def parse_byte_rate(text: str) -> dict[str, object]:
+    """Parse `DEVICE:RATE`, such as "/dev/sda:1mb", to a path and bytes per second."""
     from sampan.lib.units import parse_size_bytes
 
     path, rate = _split_device(text)
@@ -165,6 +168,7 @@ def parse_byte_rate(text: str) -> dict[str, object]:
 
 
 def parse_operation_rate(text: str) -> dict[str, object]:
+    """Parse `DEVICE:RATE` to a device path and I/O operations per second."""
     path, rate = _split_device(text)
     if not rate.isdecimal():
         raise ValueError(
@@ -199,6 +203,7 @@ def parse_device_rule(text: str) -> str:
 
 
 def parse_health_reaction(text: str) -> str:
+    """Validate a `--health-on-failure` value, and return it."""
     from sampan.lib.labels import HEALTH_REACTIONS
 
     if text not in HEALTH_REACTIONS:

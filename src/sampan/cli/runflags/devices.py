@@ -10,6 +10,7 @@ _PERMISSIONS = frozenset("rwm")
 
 
 def _is_mode(text: str) -> bool:
+    """Tell whether the text is a device's permissions: distinct letters out of "rwm"."""
     return bool(text) and set(text) <= _PERMISSIONS and len(set(text)) == len(text)
 
 
@@ -121,6 +122,7 @@ def read_security_options(options: list[str]) -> tuple[list[str], bool]:
 
 
 def _read_profile(path: str) -> str:
+    """Read a seccomp profile's file and return it as compact JSON."""
     from sampan.lib.jsontext import NotJson, decode, encode
 
     try:

@@ -51,6 +51,7 @@ def read_environment(files: list[str], given: list[str]) -> list[str]:
 
 
 def read_labels(files: list[str], given: list[str]) -> dict[str, str]:
+    """Merge the `key=value` lines of label files with the `given` labels, which win."""
     lines: list[str] = []
     for path in files:
         lines += read_lines(path)

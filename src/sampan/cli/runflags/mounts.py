@@ -56,6 +56,7 @@ def split_fields(text: str) -> list[str]:
 
 
 def parse_bool(text: str, word: str) -> bool:
+    """Parse a Go boolean; `word` names the option in the error message."""
     if text in {"1", "true", "TRUE", "True", "t", "T"}:
         return True
     if text in {"0", "false", "FALSE", "False", "f", "F"}:
@@ -73,6 +74,7 @@ class _Mount:
         self.options: dict[str, dict[str, Any]] = {}
 
     def take(self, field: str) -> None:
+        """Apply one `key=value` field of a `--mount` flag."""
         name, equals, value = field.partition("=")
         key = name.lower()
         if not equals and key not in _FLAGS:
@@ -109,11 +111,12 @@ class _Mount:
         elif key == "tmpfs-size":
             held[name] = _parse_size(value)
         elif key == "tmpfs-mode":
-            held[name] = _parse_mode(value)
+            held[name] = _parse_octal_mode(value)
         else:
             held[name] = value
 
     def result(self) -> dict[str, object]:
+        """Validate the collected fields and return the mount in the API's form."""
         if not self.kind:
             raise ValueError("type is required")
         if not self.plain.get("Target"):
@@ -140,7 +143,7 @@ def _parse_size(text: str) -> int:
         raise ValueError(f"invalid value for tmpfs-size: {text}") from error
 
 
-def _parse_mode(text: str) -> int:
+def _parse_octal_mode(text: str) -> int:
     try:
         return int(text, 8)
     except ValueError as error:
@@ -173,4 +176,5 @@ def split_volumes(specs: list[str]) -> tuple[list[str], dict[str, object]]:
 
 
 def parse_tmpfs(specs: list[str]) -> dict[str, str]:
+    """Convert `path[:options]` values to a dict of mount options by path."""
     return {path: options for path, _, options in (spec.partition(":") for spec in specs)}

@@ -36,6 +36,7 @@ class RequestedNetwork:
         return self.implied or self.user_defined or any(asked)
 
     def endpoint(self) -> dict[str, object]:
+        """Build the API's endpoint settings for joining this network."""
         ipam = {
             "IPv4Address": self.ipv4,
             "IPv6Address": self.ipv6,
@@ -77,6 +78,7 @@ def parse_network(text: str) -> RequestedNetwork:
 
 
 def _set_field(attachment: RequestedNetwork, key: str, value: str, field: str) -> None:
+    """Apply one `key=value` field of `--network`'s long form to the attachment."""
     if key == "name":
         attachment.name = value
     elif key == "alias":
@@ -134,6 +136,7 @@ def list_networks(flags: Flags) -> list[RequestedNetwork]:
 
 
 def _apply_to_first(first: RequestedNetwork, flags: Flags) -> None:
+    """Add the alias, link and address flags to the first network; refuse conflicts."""
     if first.aliases and flags.items("network-alias"):
         raise InvalidArgument(
             "conflicting options: cannot specify both --network-alias and per-network alias"

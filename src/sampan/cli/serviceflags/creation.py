@@ -66,14 +66,17 @@ def make_service_spec(client: Client, flags: Flags, words: list[str]) -> Documen
 
 
 def _list_objects(flags: Flags, name: str) -> list[Document]:
+    """Return the values of the repeatable flag `name` that were parsed to dicts."""
     return [each for each in flags.objects(name) if isinstance(each, dict)]
 
 
 def _list_ports(flags: Flags, name: str) -> list[Document]:
+    """Return the ports of all values of the flag `name`, as one flat list."""
     return [port for ports in flags.objects(name) if isinstance(ports, list) for port in ports]
 
 
 def _make_mode(flags: Flags) -> Document:
+    """Build a new service's mode (replicated, global or a job) from the flags."""
     word = flags.text("mode") or ("replicated-job" if flags.text("schedule") else "replicated")
     if word not in _MODES:
         raise Exit(
@@ -108,6 +111,7 @@ def _apply_job_rules(spec: Document) -> None:
 
 
 def _make_container(flags: Flags, words: list[str]) -> Document:
+    """Build a service's ContainerSpec from the flags, the image and its arguments."""
     added, dropped = merge_capabilities(flags.items("cap-add"), flags.items("cap-drop"), {})
     dns = {
         "Nameservers": flags.items("dns"),

@@ -87,12 +87,14 @@ def ensure_member(document: Document, *names: str) -> Document:
 
 
 def _copy_given(document: Document, flags: Flags, table: dict[str, str]) -> None:
+    """Copy each given flag's value into the document, at the key that `table` names."""
     for name, key in table.items():
         if flags.given(name):
             document[key] = flags.value(name)
 
 
 def _is_any_given(flags: Flags, table: dict[str, str]) -> bool:
+    """Tell whether any flag that is a key of `table` was given."""
     return any(flags.given(name) for name in table)
 
 
@@ -172,6 +174,7 @@ def _update_port_label(
 
 
 def _set_health(container: Document, flags: Flags) -> None:
+    """Merge the health check flags into the container spec's present check."""
     check = read_healthcheck(flags)
     if check is None:
         return

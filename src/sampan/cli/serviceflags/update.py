@@ -53,6 +53,7 @@ def change_spec(client: Client, spec: Document, flags: Flags) -> None:
 
 
 def _change_maps(spec: Document, container: Document, flags: Flags) -> None:
+    """Apply the `-add` and `-rm` flags of labels, container labels and sysctls."""
     for owner, key, stem in (
         (spec, "Labels", "label"),
         (container, "Labels", "container-label"),
@@ -66,6 +67,7 @@ def _change_maps(spec: Document, container: Document, flags: Flags) -> None:
 
 
 def _change_container(container: Document, flags: Flags) -> None:
+    """Apply `service update`'s flags that add and remove items to the container spec."""
     for stem, key in _LISTS.items():
         _change_list(container, key, flags, stem)
     if any(flags.given(f"{stem}-{act}") for stem in _DNS for act in ("add", "rm")):
@@ -104,6 +106,7 @@ def _change_container(container: Document, flags: Flags) -> None:
 
 
 def _change_list(owner: Document, key: str, flags: Flags, stem: str) -> None:
+    """Apply `--STEM-add` and `--STEM-rm` to the list `owner[key]`, and sort it."""
     if flags.given(f"{stem}-add") or flags.given(f"{stem}-rm"):
         removed = flags.items(f"{stem}-rm")
         held = [each for each in owner.get(key) or () if each not in removed]
@@ -127,6 +130,7 @@ def _change_by_name(
 
 
 def _change_files(client: Client, container: Document, flags: Flags) -> None:
+    """Add and remove the container spec's secrets and configs as the flags say."""
     for kind, key in (("secret", "Secrets"), ("config", "Configs")):
         added, removed = flags.objects(f"{kind}-add"), flags.items(f"{kind}-rm")
         if not added and not removed:
@@ -139,6 +143,7 @@ def _change_files(client: Client, container: Document, flags: Flags) -> None:
 
 
 def _change_task(client: Client, task: Document, flags: Flags) -> None:
+    """Apply the constraint, preference, generic resource and network flags to a task."""
     if flags.given("constraint-add") or flags.given("constraint-rm"):
         _change_list(ensure_member(task, "Placement"), "Constraints", flags, "constraint")
     if flags.given("placement-pref-add") or flags.given("placement-pref-rm"):
@@ -177,6 +182,7 @@ def _change_networks(client: Client, task: Document, flags: Flags) -> None:
 
 
 def _change_ports(spec: Document, flags: Flags) -> None:
+    """Apply `--publish-add` and `--publish-rm` to the service's spec."""
     removed = [_parse_target_port(text) for text in flags.items("publish-rm")]
     added: list[Document] = []
     for ports in flags.objects("publish-add"):

@@ -23,6 +23,7 @@ _PROTOCOLS = frozenset({"tcp", "udp", "sctp"})
 
 
 def _parse_pairs(text: str) -> list[tuple[str, str]]:
+    """Split `key=value,...` into pairs with lower-case keys."""
     pairs = []
     for field in split_fields(text):
         key, equals, value = field.partition("=")
@@ -63,6 +64,7 @@ def parse_ports(text: str) -> list[Document]:
 
 
 def _parse_long_port(text: str) -> Document:
+    """Parse `--publish`'s long form, `published=80,target=8080,...`, to a port."""
     port: Document = {"Protocol": "tcp", "PublishMode": "ingress"}
     for key, value in _parse_pairs(text):
         if key == "protocol":

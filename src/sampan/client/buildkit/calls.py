@@ -45,6 +45,7 @@ async def _converse(
     kind: type[Answer],
     take: Callable[[Answer], object],
 ) -> None:
+    """Send one gRPC request and pass each answer, decoded as `kind`, to `take`."""
     connection = GrpcConnection(Switched(hijacked), calls_out=True, methods={})
     running = asyncio.ensure_future(connection.run())
     try:

@@ -50,6 +50,7 @@ class LayoutStores:
         self._paths = paths
 
     def _locate(self, stream: GrpcStream, digest: str) -> Path:
+        """Return a blob's path in the OCI layout that the call's header names."""
         path = self._paths.get(stream.headers.get(STORE_HEADER, ""))
         if path is None:
             raise InvalidArgument("no such directory")
@@ -89,6 +90,7 @@ class LayoutStores:
 
 
 async def _answer(stream: GrpcStream, request: WriteContentRequest, offset: int) -> None:
+    """Acknowledge a content write request, reporting the current offset."""
     told = WriteContentResponse(
         action=request.action, offset=offset, total=request.total, digest=request.expected
     )
@@ -133,6 +135,7 @@ def _enter(root: Path, top: Descriptor, names: list[dict[str, str]]) -> None:
 
 
 def _read(root: Path) -> tuple[Descriptor, ...]:
+    """Return the manifests in an OCI layout's index; none if the index is missing."""
     try:
         found = parse_manifest((root / INDEX).read_bytes(), mediatypes.OCI_INDEX)
     except FileNotFoundError:
@@ -141,10 +144,12 @@ def _read(root: Path) -> tuple[Descriptor, ...]:
 
 
 def _make_annotations(name: str) -> dict[str, str]:
+    """Build the annotations that give an index entry its image name and tag."""
     tag = parse_reference(name).with_default_tag().tag or ""
     return {NAME_ANNOTATION: name, REF_ANNOTATION: tag}
 
 
 def _select_names(entry: Descriptor) -> dict[str, str]:
+    """Return an index entry's image name and tag annotations."""
     told = entry.annotations or {}
     return {name: told[name] for name in (NAME_ANNOTATION, REF_ANNOTATION) if name in told}

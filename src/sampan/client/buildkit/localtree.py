@@ -77,6 +77,7 @@ class LocalTree:
         return False, any(one.startswith(f"{path}/") for one in self._wanted)
 
     def _make_entry(self, child: os.DirEntry[str], path: str) -> TarEntry | None:
+        """Describe a file as a tar entry owned by root; None if gone or unsupported."""
         try:
             found = child.stat(follow_symlinks=False)
             kind = find_kind(found)
@@ -101,6 +102,7 @@ class LocalTree:
         return found
 
     def _walk(self, folder: str, rest: list[str], found: set[str], links: int) -> None:
+        """Add to `found` the paths below `folder` that match the pattern parts in `rest`."""
         if not rest:
             found.add(folder)
             return
@@ -121,6 +123,7 @@ class LocalTree:
                 self._step(folder, name, rest, found, links)
 
     def _step(self, folder: str, name: str, rest: list[str], found: set[str], links: int) -> None:
+        """Continue the pattern walk into `name`, following at most `links` symbolic links."""
         path = f"{folder}/{name}" if folder else name
         try:
             target = os.readlink(os.path.join(self._root, path))

@@ -31,6 +31,7 @@ class DirectorySink:
         self._announced: set[str] = set()
 
     def recall(self, _said: bytes) -> bool:
+        """Return False: this sink has no earlier copy of any announced file."""
         return False
 
     def announce(self, entry: TarEntry, _said: bytes) -> int | None:
@@ -48,12 +49,14 @@ class DirectorySink:
             os.close(folder)
 
     def data(self, index: int, chunk: bytes, /) -> None:
+        """Append a chunk to the file with this index."""
         descriptor = self._open_file(index)
         rest = memoryview(chunk)
         while rest:
             rest = rest[os.write(descriptor, rest) :]
 
     def end(self, index: int) -> None:
+        """Set the mode and time of the file with this index, and close it."""
         descriptor = self._open_file(index)
         entry = self._files.pop(index)
         del self._open[index]
@@ -110,6 +113,7 @@ class DirectorySink:
         return self._open[index]
 
     def _open_folder(self, parts: Sequence[str]) -> int:
+        """Open a folder below the root without following links; return its descriptor."""
         folder = os.dup(self._root)
         for part in parts:
             try:
@@ -120,6 +124,7 @@ class DirectorySink:
         return folder
 
     def _make(self, folder: int, name: str, entry: TarEntry, index: int) -> int | None:
+        """Put an entry in `folder`; return `index` if it is a file that awaits content."""
         if entry.kind is TarKind.DIRECTORY:
             self._folders.append(entry)
             with suppress(FileExistsError):
@@ -139,6 +144,7 @@ class DirectorySink:
         return None
 
     def _make_special(self, folder: int, name: str, entry: TarEntry) -> None:
+        """Create a symbolic link, hard link, FIFO or device in the open `folder`."""
         match entry.kind:
             case TarKind.SYMLINK:
                 os.symlink(entry.link, name, dir_fd=folder)
@@ -185,11 +191,13 @@ class FileSink:
             rest = rest[os.write(self._descriptor, rest) :]
 
     def commit(self) -> None:
+        """Rename the temporary file, if one is used, to its final path."""
         if self._temporary:
             os.rename(self._temporary, self._path)
             self._temporary = ""
 
     def close(self) -> None:
+        """Close the file, and delete the temporary file unless it was committed."""
         os.close(self._descriptor)
         if self._temporary:
             os.unlink(self._temporary)

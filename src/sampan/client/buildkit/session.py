@@ -102,6 +102,7 @@ class SessionServices:
         return found
 
     async def _check_health(self, stream: GrpcStream) -> None:
+        """Answer the engine's gRPC health check with SERVING."""
         await stream.receive()
         await _answer(stream, HealthReply(SERVING))
 
@@ -130,6 +131,7 @@ class SessionServices:
         await FileSender(stream, tree.entries(), tree.content, _read_piece).run()
 
     async def _take_result(self, stream: GrpcStream) -> None:
+        """Receive a build's exported result into its local file or directory."""
         output = self._offer.outputs.get(int(stream.headers.get(wire.EXPORTER_HEADER, "0")))
         if output is None:
             raise NotFound("no such exporter")
@@ -145,6 +147,7 @@ class SessionServices:
             sink.close()
 
     async def _upload(self, stream: GrpcStream) -> None:
+        """Send the engine the offered upload that it names, such as a context from stdin."""
         name = stream.headers.get(wire.UPLOAD_PATH_HEADER, "").rpartition("/")[2]
         source = self._offer.uploads.get(name)
         if source is None:
@@ -154,13 +157,14 @@ class SessionServices:
                 await stream.send(encode(BytesMessage(piece[start : start + _CHUNK])))
 
     async def _check_agent(self, stream: GrpcStream) -> None:
+        """Confirm that the requested ssh agent is offered, or raise NoSuchAgent."""
         request = decode(wire.CheckAgentRequest, await stream.receive() or b"")
         self._get_agent(request.ID)
         await stream.send(b"")
 
     async def _forward_agent(self, stream: GrpcStream) -> None:
         path = self._get_agent(stream.headers.get(wire.SSH_ID_HEADER, ""))
-        async with _connect(path) as (reader, writer):
+        async with _open_unix_connection(path) as (reader, writer):
             asking = asyncio.ensure_future(_pass_to_agent(stream, writer))
             try:
                 while data := await reader.read(_AGENT_BYTES):
@@ -170,6 +174,7 @@ class SessionServices:
                 await asyncio.wait([asking])
 
     def _get_agent(self, name: str) -> str:
+        """Return the socket path of the named ssh agent, or raise NoSuchAgent."""
         path = self._offer.agents.get(name or "default")
         if path is None:
             raise NoSuchAgent(name)
@@ -181,6 +186,7 @@ async def _answer(stream: GrpcStream, message: Message) -> None:
 
 
 async def _read_piece(pieces: Iterator[bytes]) -> bytes:
+    """Return the next chunk, or b"" at the end."""
     return next(pieces, b"")
 
 
@@ -195,7 +201,7 @@ async def _receive_file(stream: GrpcStream, path: str) -> None:
 
 
 @asynccontextmanager
-async def _connect(
+async def _open_unix_connection(
     path: str,
 ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
     reader, writer = await asyncio.open_unix_connection(path)
@@ -208,6 +214,7 @@ async def _connect(
 
 
 async def _pass_to_agent(stream: GrpcStream, writer: asyncio.StreamWriter) -> None:
+    """Forward the stream's bytes to the ssh agent's socket, then send EOF."""
     with suppress(OSError):
         while (message := await stream.receive()) is not None:
             writer.write(decode(BytesMessage, message).data)
@@ -216,6 +223,7 @@ async def _pass_to_agent(stream: GrpcStream, writer: asyncio.StreamWriter) -> No
 
 
 def _list_values(stream: GrpcStream, name: str) -> list[str]:
+    """Return all values of a gRPC header, URL-decoded if they are marked as encoded."""
     values = stream.values(name)
     if stream.headers.get(f"{name}-encoded"):
         return [unquote_plus(value) for value in values]

@@ -65,6 +65,7 @@ def solve(
 def _make_headers(
     session: str, services: Mapping[str, Handler], offer: SessionOffer
 ) -> dict[str, str | list[str]]:
+    """Build the HTTP headers that announce a BuildKit session and its gRPC methods."""
     return {
         "X-Docker-Expose-Session-Uuid": session,
         "X-Docker-Expose-Session-Name": "",
@@ -88,6 +89,7 @@ async def _solve(
     on_status: OnStatus,
     tick: Tick,
 ) -> Mapping[str, str]:
+    """Run a build while serving its session; return the exporter's response."""
     session = GrpcConnection(
         Switched(serving),
         calls_out=False,
@@ -119,6 +121,7 @@ def _convert_failure(error: Exception, path: str) -> SampanError:
 
 
 async def _ask(control: GrpcConnection, request: SolveRequest) -> SolveResponse:
+    """Call Control.Solve and return its reply when the build has ended."""
     async with control.call(f"{CONTROL}Solve") as call:
         await call.send(encode(request))
         await call.finish()
@@ -129,6 +132,7 @@ async def _ask(control: GrpcConnection, request: SolveRequest) -> SolveResponse:
 
 
 async def _watch(control: GrpcConnection, reference: str, on_status: OnStatus) -> None:
+    """Pass each status update of the build to `on_status`, ignoring failures."""
     with suppress(SampanError):  # Solve tells what is wrong
         async with control.call(f"{CONTROL}Status") as call:
             await call.send(encode(StatusRequest(reference)))
@@ -138,6 +142,7 @@ async def _watch(control: GrpcConnection, reference: str, on_status: OnStatus) -
 
 
 async def _tick(tick: Tick) -> None:
+    """Call `tick` at a fixed interval until cancelled."""
     while True:
         await asyncio.sleep(TICK_S)
         tick()

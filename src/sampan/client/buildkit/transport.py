@@ -42,6 +42,7 @@ class BridgedTransport(asyncio.Transport):
         ]
 
     def start(self) -> None:
+        """Start the threads that read and write the blocking stream."""
         for thread in self._threads:
             thread.start()
 
@@ -64,6 +65,7 @@ class BridgedTransport(asyncio.Transport):
             self._outgoing.put(None)
 
     def _read(self) -> None:
+        """Hand the stream's data to the event loop until it ends; runs in a thread."""
         try:
             while data := self._stream.recv(_READ_BYTES):
                 self._call(self._received, data)
@@ -72,6 +74,7 @@ class BridgedTransport(asyncio.Transport):
         self._call(self._end)
 
     def _write(self) -> None:
+        """Send the queued data until closed, then abort the stream; runs in a thread."""
         try:
             while (data := self._outgoing.get()) is not None:
                 self._stream.sendall(data)
@@ -88,16 +91,19 @@ class BridgedTransport(asyncio.Transport):
             return
 
     def _received(self, data: bytes) -> None:
+        """Pass received data to the protocol, unless the connection is lost."""
         if not self._lost:
             self._protocol.data_received(data)
 
     def _written(self, size_bytes: int) -> None:
+        """Count sent bytes off the backlog, and resume the protocol once that is low."""
         self._waiting_bytes -= size_bytes
         if self._paused and self._waiting_bytes < HIGH_BYTES // 2:
             self._paused = False
             self._protocol.resume_writing()
 
     def _end(self) -> None:
+        """Close the transport and report the lost connection to the protocol, once."""
         self.close()
         if not self._lost:
             self._lost = True
@@ -112,6 +118,7 @@ class Switched:
         self.gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def take_over(self, protocol: asyncio.Protocol) -> tuple[asyncio.Transport, bytes, bool]:
+        """Run the protocol on the stream; return transport, early bytes and False (no EOF)."""
         transport = BridgedTransport(self._hijacked.stream, protocol)
         transport.start()
         return transport, self._hijacked.early, False

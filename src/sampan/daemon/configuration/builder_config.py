@@ -81,6 +81,7 @@ def _parse_entitlements(value: Any) -> frozenset[str]:
 
 
 def _parse_rule(value: Any) -> PruneWish:
+    """Parse one rule of the build cache's garbage collection policy in daemon.json."""
     rule = _parse_object(value, {"all", "filter", *_SIZES})
     sizes = {field: _parse_size(rule[name]) for name, field in _SIZES.items() if name in rule}
     filters = _parse_filters(rule.get("filter", []))
@@ -108,6 +109,7 @@ def _parse_filters(value: Any) -> dict[str, tuple[str, ...]]:
 
 
 def _parse_switch(value: Any) -> bool:
+    """Return a boolean unchanged; raise TypeError for any other value."""
     if not isinstance(value, bool):
         raise TypeError
     return value

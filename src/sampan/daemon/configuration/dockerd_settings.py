@@ -38,6 +38,7 @@ def _declare(
 
 
 def _accept_one_of(*values: str) -> Callable[[Any], bool]:
+    """Return a predicate that is true only for the given values."""
     return lambda value: value in values
 
 

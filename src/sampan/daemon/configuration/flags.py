@@ -88,6 +88,7 @@ def _take_value(setting: Setting, word: str, attached: str | None, rest: list[st
 
 
 def _read(setting: Setting, words: list[str]) -> Any:
+    """Convert the values given for a flag to the setting's type, or raise a usage error."""
     try:
         return read_text(setting.kind, words)
     except ValueError:

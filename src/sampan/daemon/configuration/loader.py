@@ -88,6 +88,7 @@ def _flatten(data: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _refuse_unknown(path: Path, unknown: Iterable[str]) -> None:
+    """Raise InvalidConfig if the file has unknown keys, suggesting similar ones."""
     if not (names := sorted(unknown)):
         return
     text = f"the following directives don't match any configuration option: {', '.join(names)}"
@@ -98,6 +99,7 @@ def _refuse_unknown(path: Path, unknown: Iterable[str]) -> None:
 
 
 def _refuse_conflicts(path: Path, given: Mapping[str, Any], from_file: Mapping[str, Any]) -> None:
+    """Raise InvalidConfig if an unmergeable setting is both a flag and in the file."""
     both = [
         f"{key}: (from flag: {_show(given[setting.field])}, from file: {_show(value)})"
         for key, value in sorted(from_file.items())
@@ -112,6 +114,7 @@ def _refuse_conflicts(path: Path, given: Mapping[str, Any], from_file: Mapping[s
 
 
 def _show(value: Any) -> str:
+    """Format a value as Go prints it: `true`, `[a b]`."""
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, list | tuple):
@@ -140,6 +143,7 @@ def _read_values(path: Path, data: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _check_fixed(path: Path, key: str, value: Any) -> None:
+    """Raise InvalidConfig if a dockerd setting that is fixed here has another value."""
     try:
         check_fixed(key, FIXED_BY_KEY[key], value)
     except InvalidArgument as error:
@@ -147,6 +151,7 @@ def _check_fixed(path: Path, key: str, value: Any) -> None:
 
 
 def _build(values: Mapping[str, Any]) -> DaemonConfig:
+    """Build the config from the settings' values, converting paths and hosts."""
     shaped = dict(values)
     for name in _PATHS:
         if name in shaped:

@@ -31,6 +31,7 @@ def _split_pairs(words: Sequence[str]) -> list[tuple[str, str]]:
 
 
 def _parse_runtime(text: str) -> tuple[str, RuntimeChoice]:
+    """Parse `NAME=PATH` to an OCI runtime's name and its program."""
     name, equals, path = text.partition("=")
     if not (name and equals and path):
         raise InvalidArgument(f"invalid runtime argument: {text}")
@@ -38,6 +39,7 @@ def _parse_runtime(text: str) -> tuple[str, RuntimeChoice]:
 
 
 def _parse_pool(text: str) -> tuple[str, int]:
+    """Parse an address pool, `base=CIDR,size=N`, to its network and prefix length."""
     parts = dict(part.partition("=")[::2] for part in text.split(","))
     if set(parts) != {"base", "size"} or not parts["size"].isdecimal():
         raise InvalidArgument(f"invalid default address pool: {text}")
@@ -106,6 +108,8 @@ def read_json(kind: SettingKind, value: Any) -> Any:
 
 
 def _require_type(wanted: type) -> Callable[[Any], Any]:
+    """Return a check that passes a value of this type on, and else raises TypeError."""
+
     def check(value: Any) -> Any:
         if not isinstance(value, wanted) or (wanted is int and isinstance(value, bool)):
             raise TypeError
@@ -132,17 +136,20 @@ def _read_runtime(item: Any) -> RuntimeChoice:
 
 
 def _read_ulimit(item: Any) -> tuple[int, int]:
+    """Return the soft and the hard limit of a ulimit object in daemon.json."""
     known = {name.lower(): value for name, value in _object(item).items()}
     return _number(known["soft"]), _number(known["hard"])
 
 
 def _read_mirrors(entry: Any) -> tuple[str, ...]:
+    """Return the mirrors of a registry's entry in daemon.json; refuse other keys."""
     if _object(entry).keys() != {"mirrors"}:
         raise KeyError
     return tuple(map(_text, _array(entry["mirrors"])))
 
 
 def _read_texts(value: Any) -> dict[str, str]:
+    """Return a JSON object whose values must all be strings, or raise NotTextual."""
     for name, item in _object(value).items():
         if not isinstance(item, str):
             raise NotTextual(name, item)
@@ -150,6 +157,7 @@ def _read_texts(value: Any) -> dict[str, str]:
 
 
 def _make_map_reader(read: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Return a function that applies `read` to each value of a JSON object."""
     return lambda value: {name: read(item) for name, item in _object(value).items()}
 
 

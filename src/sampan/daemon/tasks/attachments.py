@@ -77,6 +77,7 @@ class SwarmNetworkAttacher:
             await asyncio.sleep(AGAIN_S)
 
     def _expect(self, task_id: str) -> None:
+        """Set the deadline by which the attachment task's container must join its network."""
         self._expected[task_id] = asyncio.get_running_loop().time() + JOINING_S
 
     def left(self, container_id: str) -> None:
@@ -116,6 +117,7 @@ class SwarmNetworkAttacher:
                 continue
 
     def forget(self, task: Task) -> None:
+        """Drop the address and the joining deadline of an attachment task."""
         self._places.pop(task.id, None)
         self._expected.pop(task.id, None)
 
@@ -137,24 +139,30 @@ class AttachmentController:
         """Do nothing: the network has been set up already."""
 
     async def start(self) -> None:
+        """Make the task's address known to the container that is waiting to join."""
         self._attaching.note_address(self._task)
 
     async def wait(self) -> None:
+        """Wait until the container has left the network, then forget the task."""
         self._attaching.note_address(self._task)  # also after a restart
         await self._attaching.wait_for_departure(self._task, self._container_id)
         self._attaching.forget(self._task)
 
     async def measure_usage(self) -> TaskUsage:
+        """Return an empty usage, because an attachment task runs no process."""
         return TaskUsage()
 
     async def renew(self) -> None:
         """Do nothing: an attachment has no secrets or configs."""
 
     async def shutdown(self) -> None:
+        """Forget the attachment task; its container is left alone."""
         self._attaching.forget(self._task)
 
     async def remove(self) -> None:
+        """Forget the attachment task; its container is left alone."""
         self._attaching.forget(self._task)
 
     async def observe(self) -> ObservedTask:
+        """Return a status with only the attached container's id."""
         return ObservedTask(ContainerStatus(container_id=self._container_id))

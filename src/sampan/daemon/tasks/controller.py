@@ -97,6 +97,7 @@ class ContainerController:
     # --- prepare ----------------------------------------------------------------------------------
 
     async def prepare(self) -> None:
+        """Fetch the task's image and volumes and create its container, unless it exists."""
         image = container_spec.get_container_spec(self.task).Image
         if self._find() is not None:
             return
@@ -120,6 +121,7 @@ class ContainerController:
         )
 
     def _render_files(self) -> list[Payload]:
+        """Render the files of the task's secrets and configs, without writing them."""
         return render_payloads(self.task, self.dependencies, Expander(self.task, self.node()))
 
     async def _pull(self, image: str) -> None:
@@ -128,7 +130,7 @@ class ContainerController:
         """
         named = parse_reference(image)
         reference = named if named.digest or named.tag else named.with_tag("latest")
-        is_here = await self._is_here(image)
+        is_here = await self._is_image_present(image)
         if is_here and reference.digest is not None:
             return
         if not is_here and await self.engine.shared.fetch(self.task, reference):
@@ -145,10 +147,10 @@ class ContainerController:
             log.warning(
                 fields("task.pull_failed", task=self.task.id, image=image, why=error.message)
             )
-            if not await self._is_here(image):
+            if not await self._is_image_present(image):
                 await self.engine.shared.fetch_archive(self.task)
 
-    async def _is_here(self, image: str) -> bool:
+    async def _is_image_present(self, image: str) -> bool:
         try:
             await self.engine.workers.run(self.engine.images.resolve, image)
         except SampanError:
@@ -173,6 +175,7 @@ class ContainerController:
     # --- start, wait ------------------------------------------------------------------------------
 
     async def start(self) -> None:
+        """Start the task's container, and wait until it is healthy if it has a check."""
         container = self._get()
         if not container.state.started_ns:
             await self._check_networks()
@@ -218,6 +221,7 @@ class ContainerController:
                     continue
 
     async def measure_usage(self) -> TaskUsage:
+        """Return the container's total CPU time and its count of accepted connections."""
         container = self._get()
         samples = self.engine.lifecycle.stats.stream(container.id, follow=False, one_shot=True)
         cpu_ns = sum([each.cpu_stats.cpu_usage.total_usage async for each in samples])
@@ -236,6 +240,7 @@ class ContainerController:
                 await finish(asyncio.ensure_future(self._renew(container)))
 
     async def _renew(self, container: Container) -> None:
+        """Replace a running container's stale secret and config files, and signal it."""
         found, pid, placed = self._render_files(), container.state.pid, self.engine.files
         run = self.engine.workers.run
         changed = await run(list_stale, pid, found)
@@ -274,6 +279,7 @@ class ContainerController:
         await self.engine.workers.run(self.engine.files.remove, self.task.id)
 
     async def observe(self) -> ObservedTask:
+        """Return the container's id, pid, exit code and host ports, if it exists."""
         container = self._find()
         if container is None:
             return ObservedTask()
@@ -321,6 +327,7 @@ class ContainerController:
 
 
 async def _wait_for_event(events: AsyncIterator[EngineEvent], identifier: str) -> None:
+    """Wait for the next event of this container, forever if the stream ends."""
     async for event in events:
         if event.actor_id == identifier and event.type == "container":
             return

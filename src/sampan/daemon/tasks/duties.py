@@ -110,6 +110,7 @@ class SwarmWork:
     # --- the duties -------------------------------------------------------------------------------
 
     def _make_manager(self, context: ManagerContext) -> ManagerSide:
+        """Build a manager's dispatcher, log broker, peer routes and event publisher."""
         store = context.store
         dispatcher = NodeDispatcher(
             store,
@@ -131,6 +132,7 @@ class SwarmWork:
         return ManagerSide(routes, [Routine("dispatcher", dispatch), Routine("events", publish)])
 
     async def _dispatch(self, managing: _Managing) -> None:
+        """Run the dispatcher as the current one, and close its sessions when it ends."""
         self._managing = managing
         try:
             await managing.dispatcher.run()
@@ -140,6 +142,8 @@ class SwarmWork:
             await run_shielded(managing.dispatcher.close, what="sessions of nodes")
 
     def _make_leader(self, context: ManagerContext) -> Sequence[SwarmComponent]:
+        """Build the components that only the leader runs: liveness and orchestration."""
+
         def list_claimants() -> list[Claimant]:
             return [
                 *_list_other_managers(context),
@@ -150,6 +154,7 @@ class SwarmWork:
         return [liveness, *make_components(context.store, self._clock)]
 
     def _make_agent(self, context: AgentContext) -> SwarmComponent:
+        """Build the agent that runs the swarm's tasks on this engine."""
         reports = Reports()
         network = self._engine.network
         caller = self._engine.shared.managers = self._engine.moving.member = context.caller

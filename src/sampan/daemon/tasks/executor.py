@@ -42,13 +42,16 @@ class EngineExecutor:
     attaching: SwarmNetworkAttacher
 
     async def describe(self) -> NodeDescription:
+        """Describe this node to the managers, with its network encryption key."""
         key = await self.engine.network.encryption_key()
         return replace(describe_engine(self.system.info()), encryption_key=key)
 
     async def configure(self, node: Node) -> None:
+        """Remember this node's record as the managers last sent it."""
         self.node = node
 
     async def networks(self, networks: NodeNetworks) -> None:
+        """Apply the swarm's network state to this engine's networking."""
         await self.feed(networks)
 
     def controller(self, task: Task, dependencies: Dependencies) -> TaskController:
@@ -57,6 +60,7 @@ class EngineExecutor:
         return ContainerController(self.engine, task, lambda: self.node, dependencies)
 
     async def sweep(self, keep: frozenset[str]) -> None:
+        """Remove what is left of the tasks whose ids aren't in `keep`."""
         await sweep(self.engine, keep)
 
     async def logs(

@@ -38,6 +38,7 @@ def list_stale(pid: int, found: Sequence[Payload]) -> list[int]:
 
 
 def _has_content(root: int, payload: Payload) -> bool:
+    """Tell whether the payload's file below the open folder `root` has its content."""
     try:
         descriptor = open_regular_beneath(root, payload.target)
     except OSError:
@@ -111,6 +112,7 @@ def _clone(path: str) -> int:
 
 
 def _mount_instead(tree: int, target: Path) -> None:
+    """Replace the mount at `target` with the detached mount `tree`, or else cover it."""
     flags = libc.MOVE_MOUNT_F_EMPTY_PATH
     try:
         libc.move_mount(tree, "", libc.AT_FDCWD, target, flags | libc.MOVE_MOUNT_BENEATH)

@@ -112,6 +112,7 @@ class SharedImages:
     async def _pull(
         self, client: PeerClient, task: Task, reference: Reference, nodes: Sequence[ImageHolder]
     ) -> None:
+        """Pull a task's image from the given nodes instead of its registry."""
         pull = self.puller.pull_reference(
             reference,
             platform=None,
@@ -159,6 +160,7 @@ class SharedImages:
         return PeerRoute("POST", ARCHIVE, MEMBERS, send_archive)
 
     async def _serve_content(self, call: PeerCall) -> web.StreamResponse:
+        """Serve a manifest or blob of a task's image to a node that is allowed to have it."""
         parts = call.request.match_info
         shared = await self._get_permission(call.node_id, parts["task"])
         name = shared.top.digest if ":" not in parts["name"] else parse_digest(parts["name"])
@@ -222,6 +224,7 @@ class _Neighbours:
         actions: str,
         without: Collection[str] = (),
     ) -> AsyncIterator[Repository]:
+        """Yield each node as a repository, except those whose URL is in `without`."""
         for node in self.nodes:
             endpoint = RegistryEndpoint(f"https://{node.addr}", node.addr, mirror=True)
             if endpoint.base not in without:
@@ -250,6 +253,7 @@ class _Neighbour(Repository):
         return 1
 
     def url(self, path: str) -> str:
+        """Return the node's URL path for a manifest or blob of the task's image."""
         return f"/images/{self._task_id}/{path}"
 
     @asynccontextmanager
@@ -264,6 +268,7 @@ class _Neighbour(Repository):
         scopes: Sequence[str] = (),
         retry: bool = True,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
+        """GET a part of the image from the node; raise on a status outside `expect`."""
         try:
             async with self._client.request(
                 self._node.addr,

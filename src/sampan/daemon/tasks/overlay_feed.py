@@ -27,7 +27,8 @@ RETRY_S = 5.0
 class OverlayNetworking(Protocol):
     """The part of network.service.NetworkService that is needed here."""
 
-    async def apply(self, topology: Topology, *, thorough: bool = False) -> Sequence[str]: ...
+    async def apply(self, topology: Topology, *, thorough: bool = False) -> Sequence[str]:
+        """Bring the overlay networks in line with the topology; return the problems met."""
 
 
 class OverlayFeed:
@@ -61,6 +62,7 @@ class OverlayFeed:
                 await self.resync()
 
     async def _apply_last(self, *, thorough: bool) -> None:
+        """Apply the latest network state from the swarm, and log each new problem."""
         problems = await self._network.apply(make_topology(self._told), thorough=thorough)
         for problem in problems:
             if problem not in self.problems:

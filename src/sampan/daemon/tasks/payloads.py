@@ -65,6 +65,7 @@ class _PayloadRenderer:
         self._container = get_container_spec(task)
 
     def all(self) -> list[Payload]:
+        """Render each of the task's secrets and configs that is mounted as a file."""
         found = []
         for secret in self._container.Secrets or ():
             if secret.File is not None:
@@ -91,7 +92,8 @@ class _PayloadRenderer:
         )
 
     def _render_content(self, item: Secret | Config, kind: str) -> bytes:
-        data = _decode(item.spec.Data)
+        """Decode a secret's or config's data, and expand it if it is a template."""
+        data = _decode_base64(item.spec.Data)
         templating = item.spec.Templating
         if templating is None or not templating.Name:
             return data
@@ -119,15 +121,21 @@ class _PayloadRenderer:
         return found
 
     def _read_secret_at(self, target: str) -> str | None:
+        """Return the text of the task's secret with this target file name, or None."""
         for each in self._container.Secrets or ():
             if each.File is not None and each.File.Name == target:
-                return _decode(self._get_secret(each.SecretID, each.SecretName).spec.Data).decode()
+                return _decode_base64(
+                    self._get_secret(each.SecretID, each.SecretName).spec.Data
+                ).decode()
         return None
 
     def _read_config_at(self, target: str) -> str | None:
+        """Return the text of the task's config with this target file name, or None."""
         for each in self._container.Configs or ():
             if each.File is not None and each.File.Name == target:
-                return _decode(self._get_config(each.ConfigID, each.ConfigName).spec.Data).decode()
+                return _decode_base64(
+                    self._get_config(each.ConfigID, each.ConfigName).spec.Data
+                ).decode()
         return None
 
 
@@ -158,6 +166,7 @@ class PayloadFiles:
         (self._root / task_id / SIGNALS).write_text("\n".join(signals))
 
     def load_signals(self, task_id: str) -> list[str]:
+        """Return the names of the signals still due to a task after its files changed."""
         try:
             return (self._root / task_id / SIGNALS).read_text().split()
         except FileNotFoundError:
@@ -183,6 +192,7 @@ class PayloadFiles:
         return os.path.realpath(self._root) in list_mounts_below(self._root)
 
     def _ensure_mounted(self) -> None:
+        """Mount the tmpfs that holds the files, unless it is mounted already."""
         if self._is_mounted():
             return
         self._root.mkdir(parents=True, mode=0o700, exist_ok=True)
@@ -191,6 +201,7 @@ class PayloadFiles:
 
 
 def _write(path: Path, payload: Payload, ids: IdMap | None) -> str:
+    """Write a secret's or config's file with its owner and mode; return the path."""
     path.unlink(missing_ok=True)
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o400)
     with os.fdopen(descriptor, "wb") as out:
@@ -206,13 +217,14 @@ def _make_absolute(name: str, folder: str) -> str:
 
 
 def _parse_number(text: str, what: str) -> int:
+    """Parse a uid or gid, "" giving 0; `what` names it in the error."""
     try:
         return int(text or 0)
     except ValueError as error:
         raise InvalidArgument(f"{what} {text!r} isn't a number") from error
 
 
-def _decode(data: str) -> bytes:
+def _decode_base64(data: str) -> bytes:
     try:
         return base64.b64decode(data, validate=True)
     except binascii.Error as error:

@@ -56,6 +56,7 @@ class StoredBases:
     async def resolve(
         self, reference: str, *, platform: Platform | None, pull: bool, emit: Emit
     ) -> Image:
+        """Return a build's base image, pulled if it is missing or `pull` is set."""
         wanted = await self._choose(reference, platform, emit, pull=pull)
         image = self.found[reference] = await self._get(wanted, platform, emit, pull=pull)
         return image
@@ -78,12 +79,14 @@ class StoredBases:
         return reference if chosen == named else str(chosen)
 
     def _describe(self, image: Image) -> ImageFacts:
+        """Return the image's published digest, or else its id, and its encoded config."""
         published = self.images.tops.of_image(image.id)
         return ImageFacts(published or image.id, image_config.encode(image.spec))
 
     async def _get(
         self, reference: str, platform: Platform | None, emit: Emit, *, pull: bool
     ) -> Image:
+        """Return the stored image for the platform, pulled first if missing or if `pull`."""
         if not pull:
             found = await self._find(reference, platform)
             if found is not None and _is_for_platform(found, platform):

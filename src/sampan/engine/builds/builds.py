@@ -131,6 +131,7 @@ class Builds:
     async def _build(
         self, request: BuildRequest, body: AsyncIterator[bytes], messages: ClassicProgress
     ) -> None:
+        """Run a classic build from the context in `body`, reporting to `messages`."""
         async with self.scratch_directory() as scratch:
             downloader = UrlDownloader(scratch, self.workers)
             context, filename = await self._read_context(request, body, scratch, downloader)
@@ -335,6 +336,7 @@ def _read(context: ContextTree, name: str) -> tuple[Dockerfile, ContextTree, Ign
 
 
 def _read_lower_case(context: ContextTree, name: str) -> str:
+    """Read the lower-case fallback of the Dockerfile; an error names the usual file."""
     try:
         return context.read_text(name)
     except ContextFileMissing:

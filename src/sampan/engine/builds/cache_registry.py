@@ -153,6 +153,7 @@ class _RegistryLayers:
     async def fetch(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
+        """Download the layers that aren't here yet, and return all layers' descriptors."""
         present = await self.workers.run(self.here.find, spec, layers, lease)
         found = []
         async with AsyncExitStack() as stack:

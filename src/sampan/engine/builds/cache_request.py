@@ -64,6 +64,7 @@ def parse_terms(terms: Sequence[str]) -> Filters:
 
 
 def _parse_bytes(text: Callable[[str], str], name: str) -> int:
+    """Parse the parameter `name`, read with `text`, as a byte count of at least 0."""
     given = text(name)
     try:
         return max(int(given or "0"), 0)

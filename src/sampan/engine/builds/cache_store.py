@@ -38,7 +38,8 @@ _CHUNK = 1 << 20
 class BlobStore(Protocol):
     """The client's directory. Its methods raise the client's failures."""
 
-    def pieces(self, digest: Digest, /) -> AsyncIterator[bytes]: ...
+    def pieces(self, digest: Digest, /) -> AsyncIterator[bytes]:
+        """Yield a blob's content in chunks."""
 
     async def write(
         self, digest: Digest, size_bytes: int, data: AsyncIterator[bytes], /
@@ -94,6 +95,7 @@ async def _put(store: BlobStore, data: bytes, media_type: str) -> Descriptor:
 
 
 async def _get(store: BlobStore, digest: Digest) -> bytes:
+    """Read a whole blob from the store, checking its size limit and its digest."""
     data = bytearray()
     async for piece in store.pieces(digest):
         data += piece
@@ -125,6 +127,8 @@ class StoreLayers:
         return tuple(one or layer for one, layer in zip(present, layers, strict=True))
 
     async def _fetch(self, layer: Descriptor) -> None:
+        """Copy a layer's blob from the client's directory into the content store."""
+
         def take(source: BlockingSource) -> None:
             with self.content.writer() as writer:
                 while data := source.read(_CHUNK):

@@ -115,6 +115,7 @@ class BuildCacheUse:
         return await self.prune(wish)
 
     async def _remove(self, chosen: Sequence[CacheRecord]) -> list[CacheRecord]:
+        """Remove the chosen steps, mounts and context copies; return the removed records."""
         contained = self._select_in_containers(await self.workers.run(self.images.list))
         steps = [record for record in chosen if record.kind == REGULAR]
         removed = await self.workers.run(self._forget, steps, contained)
@@ -132,6 +133,7 @@ class BuildCacheUse:
     # --- in a worker ------------------------------------------------------------------------
 
     def _list_steps(self, contained: frozenset[str]) -> list[CacheRecord]:
+        """Describe the cached steps; `contained` has the images that containers use."""
         entries = self.cache.entries()
         images = {image.id: image for image in self.images.list()}
         kept = self._find_kept(images, contained)
@@ -251,6 +253,7 @@ _FILTERS = (
 
 
 def _check(filters: Filters) -> None:
+    """Refuse the filter keys that the build cache doesn't know."""
     filters.check_keys(_FILTERS)
 
 
@@ -270,14 +273,17 @@ def is_match(record: CacheRecord, filters: Filters) -> bool:
 
 
 def _has_prefix(wanted: Sequence[str], text: str) -> bool:
+    """Tell whether the text begins with any wanted prefix, or none is wanted."""
     return not wanted or any(text.startswith(one) for one in wanted)
 
 
 def _has_part(wanted: Sequence[str], text: str) -> bool:
+    """Tell whether the text contains any wanted substring, or none is wanted."""
     return not wanted or any(one in text for one in wanted)
 
 
 def _get_command(image: Image) -> str:
+    """Return the command of the image's last history entry, or ""."""
     return image.spec.history[-1].created_by if image.spec.history else ""
 
 

@@ -106,6 +106,7 @@ class CacheOption:
 
     @property
     def may_fail(self) -> bool:
+        """Tell whether `ignore-error` is set, so that a failure doesn't fail the build."""
         return BOOLEANS.get(self.options.get("ignore-error", ""), False)
 
     @property
@@ -217,6 +218,7 @@ class BuildCaches:
         return {}
 
     def _pack(self, layers: Sequence[LocalLayer], form: Form, lease: Lease) -> list[LocalLayer]:
+        """Return the layers with their blobs in the compression that `form` asks for."""
         return [
             LocalLayer(one.diff_id, pack(self.content, one.blob, lease, form)) for one in layers
         ]
@@ -224,6 +226,7 @@ class BuildCaches:
     async def _read_source(
         self, option: CacheOption, credentials: CredentialSource, stores: StoreOf | None
     ) -> Sequence[ImportedCache]:
+        """Load the caches of one `--cache-from`: a directory, a local image or a registry."""
         if option.kind == LOCAL and stores is not None:
             store = await stores(option.get("src"))
             if "digest" not in option.options:
@@ -270,6 +273,7 @@ class _StoredLayers:
     async def fetch(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
+        """Return the descriptors of the locally stored layers; raise if one is missing."""
         found = self._here.find(spec, layers, lease)
         missing = [layer.digest for one, layer in zip(found, layers, strict=True) if one is None]
         if missing:

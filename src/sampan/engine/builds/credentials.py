@@ -47,6 +47,7 @@ async def find_web_authorization(secrets: BuildSecrets, url: str) -> str:
 
 
 def _add_scheme(scheme: str, token: str) -> str:
+    """Build an Authorization header's value; a Basic token is base64-encoded."""
     if scheme.lower() != "basic":
         return f"{scheme} {token}"
     pair = token if ":" in token else f"{_ANYBODY}:{token}"
@@ -54,6 +55,7 @@ def _add_scheme(scheme: str, token: str) -> str:
 
 
 async def _get(secrets: BuildSecrets, name: str) -> str:
+    """Return a secret's stripped text, or "" if absent; refuse control characters."""
     value = await secrets.get(name)
     text = (value or b"").decode("utf-8", "replace").strip()
     if any(ord(char) < 0x20 for char in text):

@@ -168,6 +168,7 @@ class BuildExecutor:
             )
 
     def _put_away(self, bundle: Path) -> None:
+        """Delete a step's bundle, and remove the mounts made for its user namespace."""
         shutil.rmtree(bundle, ignore_errors=True)
         if self._shown is not None:
             self._shown.hide(bundle.name)
@@ -206,6 +207,7 @@ class BuildExecutor:
     def describe_process(
         self, step: ExecStep, host: HostSettings, joined: StepNetwork
     ) -> dict[str, Any]:
+        """Build the `process` part of the OCI runtime spec for a step."""
         return build_process(self._make_spec_input(step, host, joined, ()))
 
     def _make_spec_input(
@@ -255,6 +257,7 @@ class BuildExecutor:
     async def _run(
         self, program: RuntimeProgram, bundle: Path, step: ExecStep, output: OnOutput
     ) -> int:
+        """Run a step's bundle with the OCI runtime, passing output on; return the exit code."""
         log = bundle / "runtime.log"
         null = open_null()
         try:
@@ -332,11 +335,13 @@ class _Session:
     network: BuildNetwork
 
     async def run(self, step: ExecStep, output: OnOutput) -> int:
+        """Run a build step once a slot is free, and return its exit code."""
         # A frontend waits for steps of its own, so it takes no slot.
         async with self.executor.slots.take() if step.talk is None else nullcontext():
             return await self.executor.run(step, self.host, self.network, output)
 
     def hold(self, step: ExecStep) -> AbstractAsyncContextManager[HeldContainer]:
+        """Keep a container with the step's settings, in which several programs can run."""
         return self.executor.hold(step, self.host, self.network)
 
 
@@ -351,10 +356,12 @@ class _Bundles:
     joined: StepNetwork
 
     def write(self, step: ExecStep) -> Path:
+        """Write the step's OCI bundle afresh, and return its folder."""
         shutil.rmtree(self.folder, ignore_errors=True)  # of a program that couldn't be started
         host = _add_own(self.host, step.own)
         self.executor.write_bundle(self.folder, step, host, self.network, self.joined)
         return self.folder
 
     def describe_process(self, step: ExecStep) -> dict[str, Any]:
+        """Build the `process` part of the OCI runtime spec for a step."""
         return self.executor.describe_process(step, _add_own(self.host, step.own), self.joined)

@@ -37,6 +37,7 @@ def _make_node(path: str, kind: str, major: int, minor: int) -> Device:
 
 
 def _find_free_loop() -> int:
+    """Return the number of the first free loop device, or 0 if there are none."""
     with suppress(OSError):  # no loop devices here
         control = os.open("/dev/loop-control", os.O_RDWR | os.O_CLOEXEC)
         try:

@@ -44,6 +44,7 @@ def parse_form(options: Mapping[str, str], *, is_oci: bool = True) -> Form:
 
 
 def _parse_level(text: str, name: str, most: int) -> int | None:
+    """Parse a level from 0 to `most` for the compression `name`; "" gives None."""
     if not text:
         return None
     if not text.isdecimal() or int(text) > most:

@@ -79,6 +79,7 @@ class ClassicProgress:
                 self._stages[0].begin_turn()
 
     async def ready(self) -> None:
+        """Wait while the client has too many bytes of messages still to read."""
         await self._pace.wait_while(lambda: self._unread_bytes > _UNREAD_BYTES)
 
     def put(self, message: Message) -> None:
@@ -152,10 +153,12 @@ class StageMessages:
         return self.failed and bool(self._held)
 
     async def ready(self) -> None:
+        """Wait while the client is far behind, if this stage is the one being shown."""
         if self._has_turn:
             await self._owner.ready()
 
     def _hold_back(self, event: progress.Event) -> None:
+        """Keep an event until the stage's turn, dropping the oldest output beyond a limit."""
         self._held.append(event)
         if isinstance(event, progress.ProgramOutput):
             self._held_bytes += _EVENT_BYTES + len(event.data)
@@ -178,6 +181,7 @@ class StageMessages:
 
 
 def _weigh(message: Message) -> int:
+    """Estimate a message's size in bytes."""
     return _EVENT_BYTES + len(message.get("stream", ""))
 
 

@@ -93,6 +93,7 @@ class MonitoredContainer:
         self._lock = asyncio.Lock()
 
     async def start(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
+        """Start a program: as the container's first process, or else as an exec in it."""
         step = replace(
             self._step,
             argv=step.argv,
@@ -178,7 +179,8 @@ class _Handle(Protocol):
     """The common part of a task and an exec."""
 
     async def resize(self, rows: int, columns: int) -> None: ...
-    async def kill(self, number: int) -> None: ...
+    async def kill(self, number: int) -> None:
+        """Send the signal with this number to the process."""
 
 
 class _Program:
@@ -198,6 +200,7 @@ class _Program:
         self._frames = None if terminal else Demultiplexer()
 
     async def output(self) -> AsyncIterator[tuple[bytes, bool]]:
+        """Yield the program's output as (chunk, whether it is from stderr)."""
         while data := await self._stream.read():
             if self._frames is None:
                 yield data, False

@@ -118,6 +118,7 @@ class BuildNetwork:
         }
 
     async def _join(self) -> StepNetwork:
+        """Set up the steps' network: the host's, a container's, or a new sandbox."""
         if self._mode == HOST:
             return StepNetwork(HOST)
         if self._mode.startswith(_SHARED):

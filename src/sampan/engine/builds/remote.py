@@ -126,6 +126,7 @@ class UrlDownloader:
 
 
 def _parse_time_ns(modified: str) -> int:
+    """Parse a Last-Modified header to Unix nanoseconds; return 0 if it is invalid."""
     try:
         return int(parsedate_to_datetime(modified).timestamp()) * 1_000_000_000
     except ValueError:

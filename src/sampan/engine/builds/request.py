@@ -80,6 +80,7 @@ def parse_build_query(query: Query, credentials: Mapping[str, Credentials]) -> B
 
 
 def _refuse_unbuilt(query: Query) -> None:
+    """Refuse the options that classic builds lack: isolation, outputs, security."""
     isolation = _get_text(query, "isolation")
     if isolation not in {"", "default"}:
         raise InvalidArgument(f'unsupported isolation: "{isolation}"')
@@ -90,6 +91,7 @@ def _refuse_unbuilt(query: Query) -> None:
 
 
 def _parse_host(query: Query) -> HostSettings:
+    """Read the network, limits and cgroup settings for RUN steps from a build's query."""
     ulimits = _decode_json(query, "ulimits", "ulimit settings", list[Ulimit])
     return HostSettings(
         NetworkMode=_get_text(query, "networkmode"),
@@ -130,6 +132,7 @@ def _is_on(query: Query, name: str) -> bool:
 
 
 def _parse_number(query: Query, name: str) -> int:
+    """Return a query parameter as an integer, or 0 if it is absent or invalid."""
     try:
         return int(_get_text(query, name))
     except ValueError:

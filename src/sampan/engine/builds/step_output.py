@@ -11,6 +11,7 @@ _KEPT_S = 0.05
 
 
 async def _converse(talk: Talk, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Run `talk` on a program's stdout and stdin, then close its stdin."""
     try:
         await talk(reader, writer)
     finally:
@@ -54,6 +55,7 @@ class OutputPump:
             self._kept = b""
 
     async def _pump(self, stream: asyncio.StreamReader, *, is_stderr: bool) -> None:
+        """Pass a stream on; hold first stderr back briefly, as it may be the runtime's."""
         while data := await stream.read(_CHUNK):
             if is_stderr and not self._written:
                 self._kept += data
@@ -67,6 +69,7 @@ class OutputPump:
             self._written = True
 
     async def _is_ending_soon(self) -> bool:
+        """Wait a short while for the process, and tell whether it has ended."""
         try:
             async with asyncio.timeout(_KEPT_S):
                 await self._process.wait()

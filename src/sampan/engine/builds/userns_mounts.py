@@ -35,6 +35,7 @@ class ShownFiles:
         return replace(step, rootfs=root, mounts=tuple(self._show_mounts(step.mounts, folder)))
 
     def _show_mounts(self, mounts: Sequence[StepMount], folder: Path) -> list[StepMount]:
+        """Mount each unshifted source id-mapped below `folder`; return the updated mounts."""
         found = []
         for number, mount in enumerate(mounts):
             if mount.source is not None and not mount.shifted:

@@ -82,6 +82,7 @@ class LiveContainers:
         return self._add_waiter(identifier, entry.removal_waiters)
 
     def tell_exit(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
+        """Give the outcome to everyone who waits for the container's exit."""
         if (entry := self._entries.get(identifier)) is not None:
             _resolve_waiters(entry.exit_waiters, outcome)
             self._tidy(identifier)
@@ -96,6 +97,7 @@ class LiveContainers:
     def _add_waiter(
         self, identifier: ContainerId, waiters: set[asyncio.Future[WaitOutcome]]
     ) -> asyncio.Future[WaitOutcome]:
+        """Add a future to the container's `waiters`; it removes itself when done."""
         future: asyncio.Future[WaitOutcome] = asyncio.get_running_loop().create_future()
         waiters.add(future)
 
@@ -107,6 +109,7 @@ class LiveContainers:
         return future
 
     def _tidy(self, identifier: ContainerId) -> None:
+        """Delete the container's entry if it has neither a task nor waiters."""
         entry = self._entries.get(identifier)
         if entry is not None and entry.empty:
             del self._entries[identifier]
@@ -155,6 +158,7 @@ class Background:
 
 
 async def _log_failure(work: Coroutine[Any, Any, None], what: str) -> None:
+    """Await background work, logging its exception instead of raising it."""
     try:
         await work
     except Exception:

@@ -34,6 +34,7 @@ class ContainerPaths:
 
     @property
     def homes(self) -> Path:
+        """Return the directory that holds each container's persistent folder."""
         return _join(self.data_root, "containers")
 
     @property
@@ -57,6 +58,7 @@ class ContainerPaths:
         return self.image_mounts / identifier / str(number)
 
     def home(self, identifier: ContainerId) -> Path:
+        """Return the container's persistent folder, with its log and its /etc files."""
         return _join(self.homes, identifier)
 
     def log(self, identifier: ContainerId) -> Path:

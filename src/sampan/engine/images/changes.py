@@ -40,6 +40,7 @@ class _Changing:
         self._cmd_set = False
 
     def apply(self, instruction: kinds.Instruction) -> None:
+        """Apply one Dockerfile instruction to the image config."""
         match instruction:
             case kinds.Cmd():
                 self._set(Cmd=self._to_argv(instruction.command))
@@ -49,7 +50,7 @@ class _Changing:
                 if not self._cmd_set:
                     self._set(Cmd=None)
             case kinds.HealthCheck():
-                self._set(Healthcheck=_health(instruction))
+                self._set(Healthcheck=_make_health_spec(instruction))
             case kinds.OnBuild():
                 self._set(OnBuild=[*(self.config.OnBuild or ()), instruction.expression])
             case kinds.StopSignal():
@@ -88,19 +89,22 @@ class _Changing:
                 raise AssertionError(f"not a change: {instruction.text}")
 
     def _set(self, **fields: object) -> None:
+        """Replace the given fields of the image config."""
         self.config = msgspec.structs.replace(self.config, **fields)
 
     def _expand(self, word: str) -> str:
+        """Substitute the image config's environment variables in the word."""
         return expand(word, parse_environment(self.config), _ESCAPE)
 
     def _expand_pairs(self, pairs: Sequence[tuple[str, str]]) -> dict[str, str]:
+        """Substitute the config's environment variables in each name and value."""
         return {self._expand(name): self._expand(value) for name, value in pairs}
 
     def _to_argv(self, command: kinds.ProgramLine) -> list[str]:
         return command.argv(tuple(self.config.Shell or DEFAULT_SHELL)) if command.words else []
 
 
-def _health(instruction: kinds.HealthCheck) -> HealthSpec:
+def _make_health_spec(instruction: kinds.HealthCheck) -> HealthSpec:
     command = instruction.command
     if command is None:
         test = ["NONE"]

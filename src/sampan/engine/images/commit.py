@@ -112,6 +112,7 @@ def merge(asked: ImageRunConfig, container: ImageRunConfig) -> ImageRunConfig:
 
 
 def _merge_health(asked: HealthSpec | None, base: HealthSpec | None) -> HealthSpec | None:
+    """Fill the requested health check's unset fields from the base's."""
     if asked is None or base is None:
         return asked or base
     names = HealthSpec.__struct_fields__

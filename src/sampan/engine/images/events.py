@@ -24,7 +24,9 @@ class ImageEvents:
         self._log.publish("image", action, reference.familiar, attributes)
 
     def deleted(self, image: Digest) -> None:
+        """Publish an image's "delete" event."""
         self._log.publish("image", "delete", image, {"name": image})
 
     def pruned(self, reclaimed_bytes: int) -> None:
+        """Publish the "prune" event with the number of bytes reclaimed."""
         self._log.publish("image", "prune", "", {"reclaimed": str(reclaimed_bytes)})

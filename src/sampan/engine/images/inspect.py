@@ -54,11 +54,12 @@ class ImageInspector:
 
         Raises NoSuchImage, PlatformMismatch.
         """
-        return await self.workers.run(self._attestations, name, platform, types, statements)
+        return await self.workers.run(self._list_attestations, name, platform, types, statements)
 
-    def _attestations(
+    def _list_attestations(
         self, name: str, platform: Platform | None, types: Sequence[str], statements: bool
     ) -> list[AttestationStatement]:
+        """List an image's attestations of these types, with content if `statements`."""
         found = self.images.resolve_named(name, platform)
         return [
             AttestationStatement(
@@ -72,7 +73,7 @@ class ImageInspector:
 
     async def history(self, name: str, *, platform: Platform | None = None) -> list[HistoryItem]:
         """Return an image's steps, newest first. Raises NoSuchImage, PlatformMismatch."""
-        return await self.workers.run(self._history, name, platform)
+        return await self.workers.run(self._list_history, name, platform)
 
     def _inspect(self, name: str, platform: Platform | None, manifests: bool) -> ImageInspect:
         found = self.images.resolve_named(name, platform)
@@ -109,6 +110,7 @@ class ImageInspector:
         return sorted(reference.familiar for reference in known)
 
     def _describe_layers(self, chain_id: ChainId | None) -> dict[str, str]:
+        """Return the overlay directories of an image's layers; empty if not unpacked."""
         if chain_id is None or not self.snapshots.exists(chain_id):
             return {}
         upper = self.snapshots.upper(chain_id)
@@ -121,7 +123,7 @@ class ImageInspector:
             data["LowerDir"] = ":".join(str(path) for path in lowers)
         return data
 
-    def _history(self, name: str, platform: Platform | None) -> list[HistoryItem]:
+    def _list_history(self, name: str, platform: Platform | None) -> list[HistoryItem]:
         image = self.images.resolve(name, platform)
         chains = iter(list_chain_ids(image.spec))
         steps: list[HistoryItem] = []
@@ -168,6 +170,7 @@ def _choose_comment(image: Image) -> str:
 
 
 def _parse_seconds(created: str | None) -> int:
+    """Parse an RFC 3339 time to Unix seconds; return 0 if it is missing or invalid."""
     try:
         return gotime.parse_ns(created or "") // gotime.NANOS
     except ValueError:

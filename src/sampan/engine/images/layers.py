@@ -53,6 +53,7 @@ class LayersHere:
     def _find_blob(
         self, chain: ChainId, layer: Descriptor, depth: int, lease: Lease
     ) -> Descriptor | None:
+        """Return the layer's blob if stored, else another image's blob of the same chain."""
         if self._content.has(layer.digest):
             return layer
         other = self._find_in_other_images(chain, depth)
@@ -62,6 +63,7 @@ class LayersHere:
         return other if self._content.has(other.digest) else None
 
     def _find_in_other_images(self, chain: ChainId, depth: int) -> Descriptor | None:
+        """Return the blob at `depth` of any stored image that has this chain id there."""
         for image in self._images.list():
             chains = list_chain_ids(image.spec)
             if depth < len(chains) and chains[depth] == chain:

@@ -96,6 +96,7 @@ class ImageListing:
         ]
 
     def _list(self, all_: bool, filters: Filters) -> tuple[Summaries, Shown]:
+        """Return the matching images' summaries and records; `all_` adds intermediate ones."""
         keep = compile_filters(self.images, filters)
         everything = self.images.list()
         names = self.images.all_references(), self.images.all_digests()
@@ -211,6 +212,7 @@ def matches_pattern(pattern: str, reference: Reference) -> bool:
 
 @lru_cache(maxsize=64)
 def _compile(pattern: str) -> Matcher:
+    """Compile a `reference` filter's glob pattern to a matcher."""
     parts: list[str] = []
     position = 0
     while position < len(pattern):
@@ -250,6 +252,7 @@ def _parse_class(pattern: str, position: int) -> tuple[str, int]:
 
 
 def _parse_class_member(pattern: str, position: int) -> tuple[str, int]:
+    """Read one character of a glob's `[...]` class; return it and the next position."""
     if pattern[position : position + 1] in {"", "-", "]"}:
         raise BadReferencePattern
     if pattern[position] == "\\":

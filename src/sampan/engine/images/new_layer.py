@@ -115,6 +115,7 @@ class LayerAdder:
         entry: History,
         lease: Lease,
     ) -> Image:
+        """Commit the ingested layer on top of `parent`, and store the resulting image."""
         below = parent.spec.rootfs.diff_ids if parent is not None else ()
         diff_ids = (*below, layer.diff_id)
         chains = chain_ids(diff_ids)

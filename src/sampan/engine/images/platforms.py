@@ -43,7 +43,7 @@ class PlatformViews:
 
     def manifests(self, found: NamedImage, *, identity: bool = False) -> list[ManifestSummary]:
         """Describe each manifest of an image; with `identity` also the image's origin."""
-        summaries = self._manifests(found)
+        summaries = self._list_manifests(found)
         if not identity:
             return summaries
         known, replace = self.identity(found), msgspec.structs.replace
@@ -54,7 +54,7 @@ class PlatformViews:
             for one in summaries
         ]
 
-    def _manifests(self, found: NamedImage) -> list[ManifestSummary]:
+    def _list_manifests(self, found: NamedImage) -> list[ManifestSummary]:
         tops = self.images.tops
         document = None if found.top is None else tops.document(found.top)
         if not isinstance(document, Index):
@@ -90,6 +90,7 @@ class PlatformViews:
             raise DataLoss(f"statement {one.blob.digest}: {error}") from error
 
     def _describe_entry(self, entry: Descriptor, member: Digest | None) -> ManifestSummary:
+        """Summarise an index's entry; `member` is the id of its image, if that is here."""
         if member is not None:
             return self._describe_image(entry, self.images.get(member))
         about = find_subject(entry)
@@ -102,7 +103,7 @@ class PlatformViews:
             Available=bool(sizes) and len(sizes) == len(here),
             Kind="attestation" if about else "image",
             Size={"Content": size_bytes, "Total": size_bytes},
-            ImageData=None if about else _image_data(entry.platform or ImagePlatform()),
+            ImageData=None if about else _make_image_data(entry.platform or ImagePlatform()),
             AttestationData=AttestationOf(For=about) if about else None,
         )
 
@@ -113,7 +114,7 @@ class PlatformViews:
             ID=shown.digest,
             Descriptor=describe(shown),
             Size={"Content": content_bytes, "Total": content_bytes + image.size_bytes},
-            ImageData=_image_data(
+            ImageData=_make_image_data(
                 shown.platform or image.spec.platform,
                 [user.container_id for user in self.users.users_of(image.id)],
                 image.size_bytes,
@@ -140,25 +141,26 @@ def _describe_config(image: Image) -> Descriptor:
 
 
 def describe(descriptor: Descriptor) -> OciDescriptor:
+    """Convert a descriptor to its form in the engine's API."""
     platform = descriptor.platform
     return OciDescriptor(
         mediaType=descriptor.mediaType,
         digest=descriptor.digest,
         size=descriptor.size,
         annotations=descriptor.annotations,
-        platform=None if platform is None else _platform(platform),
+        platform=None if platform is None else _convert_platform(platform),
     )
 
 
-def _platform(platform: ImagePlatform) -> OciPlatform:
+def _convert_platform(platform: ImagePlatform) -> OciPlatform:
     return OciPlatform(architecture=platform.architecture, os=platform.os, variant=platform.variant)
 
 
-def _image_data(
+def _make_image_data(
     platform: ImagePlatform, containers: Sequence[str] = (), unpacked_bytes: int = 0
 ) -> ManifestImage:
     return ManifestImage(
-        Platform=_platform(platform),
+        Platform=_convert_platform(platform),
         Containers=list(containers),
         Size={"Unpacked": unpacked_bytes},
     )

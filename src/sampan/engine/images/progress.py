@@ -39,6 +39,7 @@ def heading(text: str, row: str) -> Progress:
 
 
 def bar(text: str, row: str, current: int, total: int) -> Progress:
+    """Build the message that draws a progress bar in the row with the id `row`."""
     detail = {"current": current, "total": total} if total > 0 else {"current": current}
     return {
         "status": text,
@@ -49,10 +50,12 @@ def bar(text: str, row: str, current: int, total: int) -> Progress:
 
 
 def stream(text: str) -> Progress:
+    """Build a progress message that the client prints as plain text."""
     return {"stream": text}
 
 
 def aux(value: Any) -> Progress:
+    """Build a progress message that carries a machine-readable value."""
     return {"progressDetail": {}, "aux": value}
 
 
@@ -119,6 +122,7 @@ class ProgressThrottle:
         self._sent: dict[tuple[str, str], float] = {}
 
     def show(self, text: str, row: str, current: int, total: int) -> None:
+        """Report a row's progress bar, unless one was sent just now and it isn't full."""
         now = self._clock()
         last = self._sent.get((text, row))
         if last is None or now - last >= BAR_INTERVAL_S or current == total:

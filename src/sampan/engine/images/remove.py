@@ -149,6 +149,7 @@ class ImageRemover:
     def _clear(
         self, images: Sequence[Image], *, untagged: bool
     ) -> list[tuple[Cleared, ReleasedLayers]]:
+        """Remove images in bulk; return each one's outcome and the layers that it freed."""
         done = self.images.clear(images, untagged=untagged)
         if not any(cleared.is_removed for cleared in done):
             return [(cleared, ReleasedLayers()) for cleared in done]
@@ -164,6 +165,7 @@ class ImageRemover:
         return told[::-1]
 
     async def collect(self) -> None:
+        """Run the garbage collector, which frees unreferenced blobs and snapshots."""
         await self.workers.run(self.garbage.collect)
 
     async def _remove(self, name: str, *, force: bool, no_prune: bool) -> RemovalReport:
@@ -184,6 +186,7 @@ class ImageRemover:
     async def _remove_found(
         self, name: str, image: Image, others: Sequence[Image], force: bool, no_prune: bool
     ) -> RemovalReport:
+        """Untag the image as `name` asks, and delete it if no other name keeps it."""
         removal = RemovalReport()
         by_name = await self.workers.run(self._is_name, name)
         names = await self._list_names(image)
@@ -222,6 +225,7 @@ class ImageRemover:
             await self._delete(parent, removal, force=False, no_prune=False, quiet=True)
 
     async def _check(self, image: Image, names: Sequence[Reference], *, force: bool) -> None:
+        """Raise ImageInUse if children, containers or names forbid deleting the image."""
         await self._check_children(image)
         self._check_containers(image.id, hard_only=True)
         if names and not force:
@@ -241,6 +245,7 @@ class ImageRemover:
         removal.freed_bytes += layers.size_bytes
 
     def _forget_image(self, image: Image) -> ReleasedLayers:
+        """Delete the image's record, and return the layers that only it used."""
         self.images.remove(image.id)
         return self._measure_released(image, self.images.count_shared_layers(image.spec))
 
@@ -279,6 +284,7 @@ class ImageRemover:
         return await self.workers.run(self.images.list_names, image.id)
 
     def _check_reference(self, name: str, images: Iterable[Image]) -> None:
+        """Raise ReferenceInUse if a container uses any of the images behind `name`."""
         for image in images:
             for user in self.users.users_of(image.id):
                 raise ReferenceInUse(name=name, container_id=user.container_id, image=image.id)
@@ -288,6 +294,7 @@ class ImageRemover:
             raise ImageInUse(image=image.id, hard=True, reason="image has dependent child images")
 
     def _check_containers(self, image: Digest, *, hard_only: bool) -> None:
+        """Raise if a running container uses the image, or a stopped one unless `hard_only`."""
         users = self.users.users_of(image)
         if user := _find_user(users, running=True):
             raise _make_conflict(image, user, hard=True)
@@ -302,6 +309,7 @@ def _is_one_repository(names: Sequence[Reference]) -> bool:
 
 
 def _find_user(users: Sequence[ImageUser], *, running: bool) -> ImageUser | None:
+    """Return the first of an image's containers that is running, or stopped, as asked."""
     return next((user for user in users if user.running == running), None)
 
 

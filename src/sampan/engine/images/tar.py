@@ -112,6 +112,7 @@ class Importer:
                 yield {key: value for key, value in item.items() if value != "" or key != "id"}
 
     async def _store(self, chunks: AsyncIterator[bytes], wanted: _Wanted) -> Image:
+        """Store a tar stream as an image of one layer, name it, and publish "import"."""
         try:
             image = await self.layers.from_stream(chunks, wanted.spec, wanted.entry)
         except OSError as error:
@@ -218,6 +219,7 @@ class Saver:
     def _select_platforms(
         self, name: str, found: NamedImage, platforms: Sequence[Platform]
     ) -> list[NamedImage]:
+        """Return the image's variant for each platform, or the image if none is given."""
         chosen = [self.images.for_platform(name, found, platform) for platform in platforms]
         return [NamedImage(one.image, self.images.tops.manifest_of(one)) for one in chosen] or [
             found
@@ -281,7 +283,8 @@ def _plan_import(
     message: str,
     platform: Platform | None,
 ) -> _Wanted:
-    reference = _import_name(repo, tag) if repo else None
+    """Build the config, history entry and name of the image that an import creates."""
+    reference = _parse_import_name(repo, tag) if repo else None
     target = platform or host_platform()
     if target.os != "linux":
         raise UnsupportedSystem
@@ -298,7 +301,8 @@ def _plan_import(
     return _Wanted(spec, History(created=created, comment=comment), reference)
 
 
-def _import_name(repo: str, tag: str) -> Reference:
+def _parse_import_name(repo: str, tag: str) -> Reference:
+    """Parse the name for an imported image; refuse a digest."""
     reference = parse_reference(repo)
     if reference.digest is not None:
         raise DigestImport
@@ -306,6 +310,7 @@ def _import_name(repo: str, tag: str) -> Reference:
 
 
 def _describe_loaded(loaded: LoadedImage) -> list[str]:
+    """Return the lines that `load` prints for an image, with the names it took over."""
     lines = [
         f"The image {reference.familiar} already exists, renaming the old one with ID {before} "
         "to empty string\n"

@@ -114,10 +114,12 @@ def create(
 
 
 def _note(connection: Connection, action: str, account_id: int, label: str) -> None:
+    """Write an audit log entry for an action on the account's token `label`."""
     note(connection, action, get_namespace_name(connection, account_id), label=label)
 
 
 def _check_ceiling(maker: AccessToken, scope: TokenScope, expires_ns: int | None) -> None:
+    """Raise if a new token would have more rights or a later end than its `maker`."""
     order = list(TokenScope)
     if order.index(scope) > order.index(maker.scope):
         raise BeyondCeiling("more rights")
@@ -229,6 +231,7 @@ def find_valid(connection: Connection, value: str) -> AccessToken | None:
 
 
 def find_valid_id(connection: Connection, token_id: str) -> AccessToken | None:
+    """Return the token with this id if it is active and unexpired, else None."""
     return _check_valid(_find(connection, access_tokens.c.id == token_id))
 
 
@@ -238,6 +241,7 @@ def _find(connection: Connection, wanted: ColumnElement[bool]) -> AccessToken | 
 
 
 def _check_valid(token: AccessToken | None) -> AccessToken | None:
+    """Return the token if it is active and unexpired, else None."""
     return token if token and token.is_active and not token.expired(get_now_ns()) else None
 
 

@@ -148,6 +148,7 @@ def get(connection: Connection, invitation_id: str) -> Invited:
 
 
 def _add_organisation(connection: Connection, link: OneTimeLink) -> Invited:
+    """Pair an invitation's link with its organisation's name, or "" if it has none."""
     name = select(namespaces.c.name).where(namespaces.c.id == link.organisation_id)
     return Invited(link, connection.execute(name).scalar() or "")
 

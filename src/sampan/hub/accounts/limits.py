@@ -42,10 +42,12 @@ def make_limits(paths: Sequence[str], scope: TokenScope) -> tuple[RepositoryLimi
 
 
 def store(limits: Sequence[RepositoryLimit]) -> str | None:
+    """Encode a token's repository limits as JSON for the database; None if it has none."""
     return msgspec.json.encode(limits).decode() if limits else None
 
 
 def load(stored: str | None) -> tuple[RepositoryLimit, ...]:
+    """Decode a token's repository limits from the database's JSON."""
     return msgspec.json.decode(stored, type=tuple[RepositoryLimit, ...]) if stored else ()
 
 
@@ -66,4 +68,5 @@ def make_like_pattern(path: str) -> str:
 
 
 def _is_match(pattern: str, path: str) -> bool:
+    """Tell whether a repository's path matches a pattern with `*` wildcards."""
     return bool(re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), path))

@@ -108,6 +108,7 @@ def find_account(connection: Connection, kind: str, secret: str) -> Account:
 
 
 def remove(connection: Connection, kind: str, secret: str) -> None:
+    """Delete the one-time link of this kind that has this secret."""
     mark = hash_secret(secret)
     connection.execute(
         delete(login_links).where(login_links.c.fingerprint == mark, login_links.c.kind == kind)
@@ -133,6 +134,7 @@ def set_confirmed(connection: Connection, account: Account) -> None:
 
 
 def is_confirmed(connection: Connection, account: Account) -> bool:
+    """Tell whether the account's present email address has been confirmed."""
     columns = confirmed_addresses.c
     query = select(columns.email).where(columns.account_id == account.id)
     return bool(account.email) and connection.execute(query).scalar() == account.email

@@ -134,10 +134,12 @@ class Authenticator:
         return Principal(found)
 
     def _note_failure(self, name: str, address: str) -> None:
+        """Write a failed login, with its client's address, to the audit log."""
         failed, asker = "user.login.failed", Asker(address)
         self._database.write_now(lambda c: note(c, failed, name or "?", by=asker))
 
     def _explain(self, name: str, attempt: LoginAttempt) -> str:
+        """Return the explanation for a refused login attempt."""
         url = self._url or attempt.url
         return self._database.read_now(lambda c: explain_refusal(c, name, attempt.secret, url))
 
@@ -174,14 +176,17 @@ class Authenticator:
         return self._find_by_claims(self._signer.check_refresh(token))
 
     def api_token(self, caller: Principal) -> str:
+        """Issue a signed API token for the caller's account and scope."""
         account = _get_account(caller)
         return self._signer.api_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
     def refresh_token(self, caller: Principal) -> str:
+        """Issue a signed refresh token for the caller's account and scope."""
         account = _get_account(caller)
         return self._signer.refresh_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
     def _find_by_claims(self, claims: Claims) -> Principal:
+        """Return the caller behind a signed token's claims; raise if it was revoked."""
         stamp, _, token_id = claims.stamp.partition(":")
 
         def look(connection: Connection) -> Principal:
@@ -207,6 +212,7 @@ class Authenticator:
         return self._database.read_now(lambda connection: users.find(connection, name))
 
     def _find_by_token(self, name: str, secret: str) -> Principal | None:
+        """Return the caller behind an access token, noting its use now and then."""
         found = self._database.read_now(
             lambda connection: find_caller(connection, name, secret=secret)
         )
@@ -247,11 +253,13 @@ class Authenticator:
         return hmac.new(self._key, "\0".join(parts).encode(), hashlib.sha256).digest()
 
     def _is_remembered(self, mark: bytes) -> bool:
+        """Tell whether credentials with this fingerprint were verified a short while ago."""
         with self._lock:
             until_s = self._right.get(mark)
             return until_s is not None and until_s > self._clock()
 
     def _remember(self, mark: bytes) -> None:
+        """Cache the fingerprint of verified credentials for a short while."""
         with self._lock:
             self._right[mark] = self._clock() + REMEMBERED_S
             while len(self._right) > REMEMBERED:

@@ -99,6 +99,7 @@ def check_password(password: str, *, name: str = "") -> str:
 
 
 def check_description(text: str) -> str:
+    """Refuse a short description that is too long; return it with whitespace collapsed."""
     if len(text) > DESCRIPTION_MOST:
         raise BadName(
             "description", f"short descriptions have at most {DESCRIPTION_MOST} characters"
@@ -107,6 +108,7 @@ def check_description(text: str) -> str:
 
 
 def check_overview(text: str) -> str:
+    """Refuse a repository overview that is too long; return it with Unix line ends."""
     if len(text) > OVERVIEW_MOST:
         raise BadName("full_description", f"overviews have at most {OVERVIEW_MOST} characters")
     return text.replace("\r\n", "\n")

@@ -85,6 +85,7 @@ def create(
 
 
 def _check(organisation: Organisation, given: Sequence[RepositoryLimit]) -> None:
+    """Raise BadName unless there are limits and all name the organisation's repositories."""
     if not given:
         raise BadName("repositories", "say which repositories the token is for")
     for each in given:

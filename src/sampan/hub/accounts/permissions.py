@@ -122,6 +122,7 @@ def find_level(standing: Standing) -> tuple[Level, str]:
 
 
 def _list_own_levels(standing: Standing) -> list[tuple[Level, str]]:
+    """List each access level that ownership, roles and grants give, with its reason."""
     given = []
     if standing.owner:
         given.append((Level.OWNER, "own repository"))

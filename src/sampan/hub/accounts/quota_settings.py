@@ -67,6 +67,7 @@ def find_quota(connection: Connection, name: str, plan: DefaultQuotas) -> int | 
 
 
 def count_used_bytes(connection: Connection, name: str) -> int:
+    """Return the bytes of blobs and manifests that count against a namespace's quota."""
     mine = (
         select(repositories.c.id)
         .join(namespaces, namespaces.c.id == repositories.c.namespace_id)
@@ -95,6 +96,7 @@ def check_storage(
 
 
 def count_private(connection: Connection, namespace_id: int) -> int:
+    """Count the namespace's private repositories, without pending ones."""
     return connection.execute(
         select(func.count()).where(
             repositories.c.namespace_id == namespace_id,
@@ -119,6 +121,7 @@ def check_private(connection: Connection, name: str, plan: DefaultQuotas) -> Non
 def read_holdings(
     connection: Connection, name: str, namespace_id: int, plan: DefaultQuotas
 ) -> Holdings:
+    """Return a namespace's used storage and private repositories, with their quotas."""
     return Holdings(
         name,
         count_used_bytes(connection, name),

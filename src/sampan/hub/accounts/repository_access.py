@@ -190,6 +190,7 @@ def match_visible(caller: Principal) -> ColumnElement[bool]:
 
 
 def _is_visible_unlimited(caller: Principal) -> ColumnElement[bool]:
+    """Build the SQL condition for the repositories a caller sees, ignoring token limits."""
     public = repositories.c.is_private == false()
     account = caller.account
     if account is None or not account.is_active or caller.scope is TokenScope.PUBLIC_READ:
@@ -208,6 +209,7 @@ def match_involved(account: Account) -> ColumnElement[bool]:
 
 
 def _has_any_role(account_id: int) -> ColumnElement[bool]:
+    """Build the SQL condition for the repositories on which the account has a role."""
     by_organisation = select(organisation_members.c.organisation_id).where(
         organisation_members.c.account_id == account_id,
         organisation_members.c.role.in_([OrgRole.OWNER.value, OrgRole.EDITOR.value]),

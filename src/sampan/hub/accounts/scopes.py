@@ -43,6 +43,7 @@ def parse_scopes(values: Iterable[str]) -> tuple[Grant, ...]:
 
 
 def _parse_actions(kind: str, actions: str) -> set[str]:
+    """Return the known ones of a token scope's comma-separated actions, expanding `*`."""
     given = set(actions.split(","))
     if kind == REGISTRY:
         return given & {ALL}

@@ -56,6 +56,7 @@ def close_session(connection: Connection, session_id: str) -> None:
 
 
 def close_company_session(connection: Connection, company_session: str) -> None:
+    """Delete the browser sessions that belong to a single sign-on session."""
     mine = sessions.c.company_session == hash_secret(company_session)
     connection.execute(delete(sessions).where(mine))
 
@@ -66,4 +67,5 @@ def derive_form_token(session_id: str) -> str:
 
 
 def is_form_token(session_id: str, given: str) -> bool:
+    """Tell whether `given` is the session's CSRF token, in constant time."""
     return hmac.compare_digest(derive_form_token(session_id).encode(), given.encode())

@@ -99,6 +99,7 @@ class Signer:
         return self._sign(subject, REFRESH, life_s, {"scope": scope, "stamp": stamp})
 
     def ticket(self, subject: str, *, stamp: str) -> str:
+        """Sign a short-lived token for a login that still awaits its second factor."""
         return self._sign(subject, TICKET, TICKET_LIFE_S, {"stamp": stamp})
 
     def check_registry(self, token: str, service: str) -> Claims:
@@ -132,6 +133,7 @@ class Signer:
         return jwt.encode(claims, self._key, algorithm=ALGORITHM, headers={"kid": self.key_id})
 
     def _check(self, token: str, audience: str) -> Claims:
+        """Verify a token's signature, audience and times, and return its claims."""
         try:
             if jwt.get_unverified_header(token).get("kid") != self.key_id:
                 raise BadSignedToken("signed by another key")

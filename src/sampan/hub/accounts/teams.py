@@ -182,6 +182,7 @@ def remove_member(connection: Connection, team: Team, account: Account) -> None:
 
 
 def list_roles_of_team(connection: Connection, team: Team) -> list[RepositoryRole]:
+    """List the team's role on each repository, by the repository's name."""
     rows = connection.execute(
         select(repositories.c.name, team_roles.c.role)
         .join(repositories, repositories.c.id == team_roles.c.repository_id)
@@ -192,6 +193,7 @@ def list_roles_of_team(connection: Connection, team: Team) -> list[RepositoryRol
 
 
 def list_team_roles(connection: Connection, repository_id: int) -> list[RepositoryRole]:
+    """List each team's role on the repository, by the team's name."""
     rows = connection.execute(
         select(teams.c.name, team_roles.c.role)
         .join(teams, teams.c.id == team_roles.c.team_id)

@@ -93,6 +93,7 @@ class Throttle:
             self._check(account, make_address_key(address))
 
     def failed(self, account: str, address: str) -> None:
+        """Count a failed login against the account and the client's address."""
         with self._lock:
             self._count(account, make_address_key(address))
 
@@ -105,14 +106,16 @@ class Throttle:
             self._count(account, make_address_key(address))
 
     def _check(self, account: str, place: str) -> None:
+        """Raise TooManyAttempts if the account or the address `place` must still wait."""
         wait_s = max(
-            self._wait_s(("account", account), FREE_ACCOUNT),
-            self._wait_s(("address", place), FREE_ADDRESS),
+            self._compute_wait_s(("account", account), FREE_ACCOUNT),
+            self._compute_wait_s(("address", place), FREE_ADDRESS),
         )
         if wait_s > 0:
             raise TooManyAttempts(wait_s=wait_s)
 
     def _count(self, account: str, place: str) -> None:
+        """Count a failure for the account and the address `place`, evicting old entries."""
         now = self._clock()
         for key in (("account", account), ("address", place)):
             held = self._failures.pop(key, None)
@@ -131,7 +134,8 @@ class Throttle:
             if held is not None:
                 held.count = max(0, held.count - 1)
 
-    def _wait_s(self, key: tuple[str, str], free: int) -> float:
+    def _compute_wait_s(self, key: tuple[str, str], free: int) -> float:
+        """Return the seconds that a key must still wait; the pause doubles after `free`."""
         held = self._failures.get(key)
         if held is None or held.count < free:
             return 0.0

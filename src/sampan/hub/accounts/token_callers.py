@@ -42,6 +42,7 @@ def explain_refusal(connection: Connection, name: str, secret: str, url: str) ->
 
 
 def note_use(connection: Connection, caller: Principal) -> None:
+    """Record that the caller's access token has just been used."""
     if caller.is_organisation:
         organisation_tokens.note_use(connection, caller.token_id)
     else:

@@ -120,6 +120,7 @@ class Codes:
         return self._make_recovery_codes(connection, account.id)
 
     def _make_recovery_codes(self, connection: Connection, account_id: int) -> list[str]:
+        """Replace the account's recovery codes, and return the new ones in plain text."""
         connection.execute(delete(recovery_codes).where(recovery_codes.c.account_id == account_id))
         made = []
         for _ in range(RECOVERY_CODES):

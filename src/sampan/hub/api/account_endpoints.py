@@ -54,6 +54,7 @@ async def log_in(call: ApiCall, given: _Login) -> web.Response:
 
 
 def _ask_for_code(ticket: str, text: str = "") -> web.Response:
+    """Build the 401 answer that asks for a two-factor code and carries the ticket."""
     text = text or "Require secondary authentication on MFA enabled account"  # Docker Hub's words
     return answer({"detail": text, "message": text, "login_2fa_token": ticket}, 401)
 
@@ -70,6 +71,7 @@ async def log_in_with_code(call: ApiCall, given: _Code) -> web.Response:
 
 
 async def _finish_login(call: ApiCall, caller: users.Principal) -> web.Response:
+    """Note the login, and answer with an API token and, if asked, a refresh token."""
     logins = call.services.logins
     await call.services.workers.run(logins.note_login, caller)
     shape = {"token": logins.api_token(caller)}
@@ -132,6 +134,7 @@ async def create_token_old(call: ApiCall, given: _OldToken) -> web.Response:
 
 
 async def _create(call: ApiCall, given: _NewToken, scope: TokenScope) -> web.Response:
+    """Create an access token for the caller, and answer with it and its secret."""
     account = call.account(least=TokenScope.ADMIN)
     expires_ns = parse_time_ns(given.expires_at or "", "expires_at") or None
     token, value = await call.write(

@@ -14,6 +14,7 @@ _GROUPS = {"repo": "Repository", "org": "Organization", "user": "Account", "toke
 
 
 async def list_logs(call: ApiCall) -> web.Response:
+    """Answer with a filtered page of an account's or organisation's audit log."""
     call.account()
     name, part = call.text("account"), call.part(PAGE_SIZE)
     wanted = AuditFilter(
@@ -46,6 +47,7 @@ def _describe_entry(entry: AuditEntry) -> dict[str, Any]:
 
 
 async def list_actions(call: ApiCall) -> web.Response:
+    """Answer with the kinds of action that the audit log records, by group."""
     name = call.text("account")
     call.account()
     await call.read(lambda connection: check_governs(connection, call.caller, name))

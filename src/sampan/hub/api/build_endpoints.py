@@ -49,6 +49,7 @@ class _Start(msgspec.Struct, frozen=True):
 
 
 def build_shape(found: AutomatedBuild) -> dict[str, Any]:
+    """Describe an automated build in the API's JSON form."""
     return {
         "id": found.id,
         "state": found.state,
@@ -135,6 +136,8 @@ class BuildEndpoints:
         return answer(await call.write(work))
 
     async def unlink(self, call: ApiCall) -> web.Response:
+        """Disconnect the repository from the git source of its automated builds."""
+
         def work(connection: Connection) -> None:
             sources.unlink(connection, call.demand(connection).repository.id)
 

@@ -125,6 +125,7 @@ def _get_own(connection: Connection, call: ApiCall) -> tuple[Invited, Organisati
 
 
 async def withdraw(call: ApiCall) -> web.Response:
+    """Withdraw the pending invitation that the request names."""
     call.account()
 
     def work(connection: Connection) -> None:
@@ -155,6 +156,7 @@ def _demand_administrator(call: ApiCall) -> None:
 
 
 async def set_password(call: ApiCall, given: _Password) -> web.Response:
+    """Set the named user's password; only administrators may do so."""
     _demand_administrator(call)
     name = call.text("username")
     services = call.services
@@ -166,6 +168,7 @@ async def set_password(call: ApiCall, given: _Password) -> web.Response:
 
 
 async def turn_codes_off(call: ApiCall) -> web.Response:
+    """Turn off the named user's two-factor codes; only administrators may do so."""
     _demand_administrator(call)
     name = call.text("username")
     await call.write(
@@ -175,6 +178,7 @@ async def turn_codes_off(call: ApiCall) -> web.Response:
 
 
 async def edit_organisation(call: ApiCall, given: _Organisation) -> web.Response:
+    """Set whether the organisation requires two-factor codes of its members."""
     account = call.account()
 
     def work(connection: Connection, found: Organisation) -> Organisation:

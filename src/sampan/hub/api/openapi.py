@@ -36,6 +36,7 @@ class _Page(Struct):
 
 
 def describe(endpoints: Iterable[ApiRoute], *, version: str, server: str) -> dict[str, Any]:
+    """Build the OpenAPI document for the routes."""
     paths: dict[str, dict[str, Any]] = {}
     for endpoint in endpoints:
         operation = _describe_operation(endpoint)
@@ -85,6 +86,7 @@ def _is_paged(endpoint: ApiRoute) -> bool:
 
 
 def _describe_success(endpoint: ApiRoute) -> dict[str, Any]:
+    """Build the OpenAPI description of a route's successful response."""
     if endpoint.success == 204 or endpoint.method == "HEAD":
         return {"description": endpoint.summary}
     schema = {"$ref": "#/components/schemas/Page"} if _is_paged(endpoint) else {"type": "object"}

@@ -66,6 +66,7 @@ async def get_organisation(call: ApiCall) -> web.Response:
 
 
 async def list_members(call: ApiCall) -> web.Response:
+    """Answer with a page of the organisation's members, filtered by search text and role."""
     part = call.part()
     members = await _look(
         call, lambda connection, found: organisations.list_members(connection, found.id)
@@ -82,6 +83,7 @@ async def list_members(call: ApiCall) -> web.Response:
 
 
 async def export_members(call: ApiCall) -> web.Response:
+    """Answer with the organisation's members as a CSV file."""
     members = await change(
         call, lambda connection, found: organisations.list_members(connection, found.id)
     )
@@ -115,6 +117,7 @@ def read_answer(call: ApiCall) -> Answer:
 
 
 async def set_member(call: ApiCall, given: _RoleBody) -> web.Response:
+    """Set an account's role in the organisation, and answer with the member."""
     role, name = check_role(given.role), call.text("username")
 
     def work(connection: Connection, found: Organisation) -> dict[str, Any]:

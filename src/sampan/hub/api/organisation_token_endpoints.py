@@ -51,6 +51,7 @@ def _make_limits(resources: list[_Resource]) -> list[RepositoryLimit]:
 
 
 async def list_tokens(call: ApiCall) -> web.Response:
+    """Answer with a page of the organisation's access tokens."""
     part = call.part()
     found, count = await change(
         call,
@@ -62,6 +63,7 @@ async def list_tokens(call: ApiCall) -> web.Response:
 
 
 async def create_token(call: ApiCall, given: _New) -> web.Response:
+    """Create an access token of the organisation, and answer with it and its secret value."""
     expires_ns = parse_time_ns(given.expires_at or "", "expires_at") or None
     token, value = await change(
         call,
@@ -78,6 +80,7 @@ async def create_token(call: ApiCall, given: _New) -> web.Response:
 
 
 async def get_token(call: ApiCall) -> web.Response:
+    """Answer with one access token of the organisation, without its secret value."""
     found = await change(
         call, lambda connection, org: tokens.get(connection, org, call.text("uuid"))
     )

@@ -49,6 +49,7 @@ async def list_packages(call: ApiCall) -> web.Response:
 
 
 async def search_packages(call: ApiCall) -> web.Response:
+    """Answer with a page of the images that contain the package named in the query `q`."""
     words, part = call.query("q"), call.part()
     if not words.strip():
         raise InvalidArgument("q is the name of a package, and a version if wanted")

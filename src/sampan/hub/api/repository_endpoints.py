@@ -122,6 +122,7 @@ async def get_repository(call: ApiCall) -> web.Response:
 
 
 def read_details(connection: Connection, call: ApiCall, seen: Seen) -> dict[str, object]:
+    """Return the repository's full API object, with its collaborator count, size and rules."""
     repository_id, mine = seen.repository.id, [seen.repository]
     return shapes.describe_repository(
         seen,
@@ -161,6 +162,7 @@ async def edit_repository(call: ApiCall, given: _Change) -> web.Response:
 
 
 async def set_privacy(call: ApiCall, given: _Privacy) -> web.Response:
+    """Make the repository private or public."""
     call.account()
     await call.write(
         lambda connection: edits.edit(
@@ -184,6 +186,7 @@ async def remove_repository(call: ApiCall) -> web.Response:
 
 
 async def set_star(call: ApiCall) -> web.Response:
+    """Star the repository for the caller, or remove the star if the method is DELETE."""
     on = call.request.method != "DELETE"
     await call.write(
         lambda connection: edits.set_star(connection, call.caller, *call.repository, on=on)
@@ -249,6 +252,8 @@ async def search_repositories(call: ApiCall) -> web.Response:
 async def _search(
     call: ApiCall, words: str, shape: Callable[..., dict[str, Any]], part: Paging
 ) -> tuple[list[dict[str, Any]], int]:
+    """Return a page of matching repositories, each formatted by `shape`, and their total count."""
+
     def work(connection: Connection) -> tuple[list[dict[str, Any]], int]:
         found = catalog.search(connection, call.caller, words, limit=part.size, offset=part.offset)
         linked = catalog.filter_automated(connection, found.repositories)

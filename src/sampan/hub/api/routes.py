@@ -52,10 +52,12 @@ class ApiRoute:
 
 
 async def refuse_unbuilt(call: ApiCall) -> web.StreamResponse:
+    """Raise Unsupported for an endpoint of Docker Hub's API that this hub lacks."""
     raise Unsupported(f"{call.request.method} {call.request.path} is not supported by this hub")
 
 
 async def refuse_unknown(call: ApiCall) -> web.StreamResponse:
+    """Raise NotFound for a request that matches no endpoint."""
     raise NotFound(f"there is no {call.request.method} {call.request.path} here")
 
 
@@ -192,6 +194,7 @@ class HubApi:
         return found
 
     async def _run(self, endpoint: ApiRoute, request: web.Request) -> web.StreamResponse:
+        """Authenticate the request, call the endpoint's handler, and turn errors into answers."""
         services = self._services
         try:
             caller = NOBODY if endpoint.open else await authenticate(request, services)

@@ -23,6 +23,7 @@ class _Pattern(msgspec.Struct, frozen=True):
 
 
 async def set_immutable(call: ApiCall, given: _Immutable) -> web.Response:
+    """Set the patterns of the repository's immutable tags, and answer with the repository."""
 
     def work(connection: Connection) -> dict[str, object]:
         found = call.demand(connection).repository
@@ -46,6 +47,7 @@ async def verify_immutable(call: ApiCall, given: _Pattern) -> web.Response:
 
 
 async def get_retention(call: ApiCall) -> web.Response:
+    """Answer with the repository's tag retention rule, or else with its namespace's."""
 
     def work(connection: Connection) -> dict[str, Any]:
         found = call.demand(connection).repository
@@ -92,6 +94,7 @@ async def get_namespace_retention(call: ApiCall) -> web.Response:
 
 
 async def set_namespace_retention(call: ApiCall, given: Retention) -> web.Response:
+    """Set the namespace's tag retention rule, or remove it if the method is DELETE."""
     call.account()
     name = call.text("namespace")
     rule = None if call.request.method == "DELETE" else given

@@ -60,6 +60,7 @@ def describe_repository(
     automated: bool,
     immutable: Sequence[str],
 ) -> dict[str, Any]:
+    """Return the API's full object for a repository, with the caller's permissions."""
     repository, level = seen.repository, seen.level
     return {
         **describe_listed_repository(repository, storage_size=storage_size),
@@ -137,6 +138,7 @@ def describe_tag(
 
 
 def _describe_attached(found: Attached) -> dict[str, Any]:
+    """Return the API's object for an artifact attached to an image, such as a signature."""
     return {
         "content_type": found.kind.name,
         "artifact_type": found.artifact_type,

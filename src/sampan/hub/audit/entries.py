@@ -121,6 +121,7 @@ class AuditFilter:
     to_ns: int = 0
 
     def condition(self) -> ColumnElement[bool]:
+        """Return the SQL condition that selects the matching entries."""
         columns = audit_log.c
         found: ColumnElement[bool] = true()
         if self.namespace is not None:
@@ -207,6 +208,7 @@ def list_after(connection: Connection, wanted: AuditFilter, after: int) -> list[
 
 
 def prune(connection: Connection, before_ns: int) -> int:
+    """Delete the audit entries older than `before_ns`, and return their number."""
     return connection.execute(delete(audit_log).where(audit_log.c.time_ns < before_ns)).rowcount
 
 

@@ -113,6 +113,7 @@ class RegistryAccess:
         return identity
 
     async def may_list(self, request: web.Request, repositories: Sequence[str]) -> frozenset[str]:
+        """Return the repositories that the caller may see; challenge an anonymous caller."""
         claims, caller = await self._read_credentials(request, (_CATALOG,))
         if claims is not None:
             if _CATALOG not in claims.grants:
@@ -153,6 +154,7 @@ class RegistryAccess:
     def _decide(
         self, connection: Connection, caller: Principal, repository: str, action: Action
     ) -> None:
+        """Raise RepositoryNotFound or MissingRight unless the caller may do the action."""
         found, facts = read_standing(connection, caller, *split(repository))
         if found is None and list_allowed_actions(facts, (action,)):
             return
@@ -166,6 +168,7 @@ class RegistryAccess:
     def _challenge(
         self, request: web.Request, asked: Sequence[Grant], *, error: str = "", reason: str = ""
     ) -> Challenged:
+        """Build the error that sends the client to the token endpoint for the scopes `asked`."""
         fixed = "" if request.host == self.inner else self.public_url
         base = fixed or f"{request.scheme}://{request.host}"
         return Challenged(
@@ -183,6 +186,7 @@ def _advise(request: web.Request, name: str, subject: str) -> str:
 
 
 def _list_actions(action: Action) -> tuple[str, ...]:
+    """Return the actions to ask for in a token's scope; a push also needs "pull"."""
     return {"pull": (PULL,), "push": (PULL, PUSH), "delete": (DELETE,)}[action]
 
 

@@ -41,6 +41,7 @@ class TokenEndpoint:
         return [web.get("/token", self.get, allow_head=False), web.post("/token", self.post)]
 
     async def get(self, request: web.Request) -> web.Response:
+        """Issue a registry token for the requested scopes, by Basic credentials or none."""
         if request.query.get("service", SERVICE) != SERVICE:
             return _refuse(400, "unknown service")
         try:
@@ -54,6 +55,7 @@ class TokenEndpoint:
         return _answer({"token": token, "access_token": token, **_describe_times()})
 
     async def post(self, request: web.Request) -> web.Response:
+        """Issue a registry token for an OAuth2 form with a password or a refresh token."""
         form = await request.post()
         fields = {key: value for key, value in form.items() if isinstance(value, str)}
         if fields.get("service", SERVICE) != SERVICE:
@@ -71,6 +73,7 @@ class TokenEndpoint:
         return _answer({**answer, **_describe_times()})
 
     async def _check_basic(self, request: web.Request) -> Principal:
+        """Return the caller that the Basic credentials prove, or NOBODY without credentials."""
         given = parse_authorization(request)
         if not given.scheme:
             return NOBODY
@@ -80,6 +83,7 @@ class TokenEndpoint:
         return await self.workers.run(self.logins.check, attempt)
 
     async def _check_grant(self, request: web.Request, fields: dict[str, str]) -> Principal:
+        """Return the caller that the OAuth2 form's password or refresh token proves."""
         match fields.get("grant_type"):
             case "password":
                 attempt = LoginAttempt(
@@ -103,11 +107,13 @@ class TokenEndpoint:
 
 
 def _describe_times() -> dict[str, Any]:
+    """Return the fields `expires_in` and `issued_at` for a token that is issued now."""
     issued = datetime.fromtimestamp(int(time.time()), UTC)
     return {"expires_in": REGISTRY_LIFE_S, "issued_at": issued.strftime("%Y-%m-%dT%H:%M:%SZ")}
 
 
 def _answer(body: dict[str, Any]) -> web.Response:
+    """Build a JSON response that must not be cached."""
     return web.Response(
         body=msgspec.json.encode(body),
         content_type="application/json",

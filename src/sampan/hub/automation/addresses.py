@@ -69,6 +69,7 @@ class AddressGuard:
         self._resolve = resolve
 
     def permits(self, address: Address) -> bool:
+        """Return whether the address is public or in an allowed network."""
         if any(address in network for network in self._allowed):
             return True
         inner = list_embedded_ipv4(address)

@@ -99,6 +99,7 @@ class Poster:
         return PostOutcome(0, reason[:255], "", time.perf_counter_ns() - started)
 
     async def _follow(self, url: str, body: bytes, headers: Mapping[str, str]) -> tuple[int, bytes]:
+        """POST the body, following redirects; return the status and the answer's first bytes."""
         for _ in range(REDIRECTS + 1):
             status, head, location = await self._post_once(check_url(url), body, headers)
             if status not in _FOLLOWED or not location:
@@ -109,6 +110,7 @@ class Poster:
     async def _post_once(
         self, url: str, body: bytes, headers: Mapping[str, str]
     ) -> tuple[int, bytes, str]:
+        """POST to a checked address; return the status, the first bytes and the Location."""
         parts = URL(url)
         host, port = parts.host or "", parts.port or 0
         address = await self._guard.choose(host, port)

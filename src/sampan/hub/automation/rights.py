@@ -83,4 +83,5 @@ def find_lost_right(connection: Connection, who: str, repository_id: int) -> str
 
 
 def can_act(connection: Connection, who: str, repository_id: int) -> bool:
+    """Return whether the repository's webhooks and builds may still act in the name of `who`."""
     return not find_lost_right(connection, who, repository_id)

@@ -93,6 +93,7 @@ class Automation:
 
     @property
     def builds(self) -> bool:
+        """Return whether an engine for automated builds is configured."""
         return self._engine is not None
 
     def start(self, tasks: TaskGroup) -> None:

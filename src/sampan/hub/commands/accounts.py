@@ -81,14 +81,14 @@ def make_user_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
         )
     add_format(add_verb(verbs, "list", _list_users, "list accounts"), show)
     _add_take_over(verb("remove", _remove_user, "remove an account"))
-    _add_size(verb("quota", _set_quota, "set an account's storage quota"))
+    _add_quota_argument(verb("quota", _set_quota, "set an account's storage quota"))
     invite = add_verb(verbs, "invite", _invite, "print links with which people can sign up")
     invite.add_argument("--org", default="", metavar="NAME", help="an organisation that they join")
     invite.add_argument("--role", choices=ROLES, default="member", help="their role in it")
     invite.add_argument("--team", default="", metavar="NAME", help="a team of it that they join")
     invite.add_argument("--public-url", metavar="URL", help="where browsers reach the hub")
     invite.add_argument("emails", nargs="+", metavar="E-MAIL", help="the addresses to invite")
-    verb("codes-off", _turn_codes_off, "turn off an account's two-factor codes")
+    verb("codes-off", _turn_off_two_factor, "turn off an account's two-factor codes")
     verb("unlink", _unlink, "detach an account from single sign-on; the next of its name gets it")
     return found
 
@@ -101,7 +101,7 @@ def make_organisation_parser(show: Show = show_plainly) -> argparse.ArgumentPars
     add.add_argument("--owner", required=True, metavar="USER", help="its first owner")
     add_format(add_verb(verbs, "list", _list_organisations, "list organisations"), show)
     verb("remove", _remove_organisation, "remove an organisation")
-    _add_size(verb("quota", _set_quota, "set an organisation's storage quota"))
+    _add_quota_argument(verb("quota", _set_quota, "set an organisation's storage quota"))
     needed = verb("codes", _require_codes, "set whether members need two-factor codes")
     needed.add_argument("needed", choices=[NEEDED, OPTIONAL], help="require codes, or don't")
     _add_take_over(needed)
@@ -124,7 +124,7 @@ def make_organisation_parser(show: Show = show_plainly) -> argparse.ArgumentPars
     return found
 
 
-def _add_size(verb: argparse.ArgumentParser) -> None:
+def _add_quota_argument(verb: argparse.ArgumentParser) -> None:
     verb.add_argument(
         "quota",
         type=_parse_quota,
@@ -134,6 +134,7 @@ def _add_size(verb: argparse.ArgumentParser) -> None:
 
 
 def _add_take_over(parser: argparse.ArgumentParser) -> None:
+    """Add the flag that gives webhooks and builds to the organisation instead of stopping them."""
     parser.add_argument(
         "--take-over",
         action="store_const",
@@ -145,6 +146,7 @@ def _add_take_over(parser: argparse.ArgumentParser) -> None:
 
 
 def _invite(given: argparse.Namespace, database: HubDatabase) -> None:
+    """Create an invitation for each given e-mail address, and print its link."""
     if given.team and not given.org:
         raise BadHubUsage("--team needs --org")
     base = build(given).url
@@ -233,6 +235,7 @@ def _list_organisations(given: argparse.Namespace, database: HubDatabase) -> Non
 
 
 def _make_token(given: argparse.Namespace, database: HubDatabase) -> None:
+    """Create an access token for the organisation, and print its secret value."""
     paths = [f"{given.name}/{each}" for each in given.repository or ["*"]]
     limits = make_limits(paths, TokenScope.WRITE if given.push else TokenScope.READ)
     expires_ns = time.time_ns() + given.ends * 10**9 if given.ends else None
@@ -260,12 +263,13 @@ def _set_password(given: argparse.Namespace, database: HubDatabase) -> None:
 
 
 @make_action
-def _turn_codes_off(connection: Connection, given: argparse.Namespace) -> None:
+def _turn_off_two_factor(connection: Connection, given: argparse.Namespace) -> None:
     two_factor.turn_off(connection, users.get(connection, given.name))
 
 
 @make_action
 def _unlink(connection: Connection, given: argparse.Namespace) -> None:
+    """Detach the named account from single sign-on."""
     people.release_account(connection, users.get(connection, given.name))
 
 
@@ -293,12 +297,15 @@ def _remove_organisation(connection: Connection, given: argparse.Namespace) -> N
 
 @make_action
 def _require_codes(connection: Connection, given: argparse.Namespace) -> None:
+    """Set whether the organisation's members need two-factor codes."""
     found = organisations.get(connection, given.name)
     change = partial(organisations.require_codes, connection, found, given.needed == NEEDED)
     _print_stopped(change_rights(connection, change, given.automation, namespace_id=found.id))
 
 
 def _set_member(given: argparse.Namespace, database: HubDatabase) -> None:
+    """Add an account to the organisation, change its role, or remove it."""
+
     def work(connection: Connection) -> list[Automated]:
         found = organisations.get(connection, given.name)
         role = None if given.role == NOT_A_MEMBER else OrgRole(given.role)
@@ -309,5 +316,6 @@ def _set_member(given: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _print_stopped(stopped: list[Automated]) -> None:
+    """Print the webhooks and automated builds that a change stopped to standard error."""
     for each in stopped:
         sys.stderr.write(f"stopped: {each.title} of {each.path}\n")

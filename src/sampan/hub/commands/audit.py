@@ -36,6 +36,7 @@ def make_audit_parser() -> argparse.ArgumentParser:
 
 
 def _print(given: argparse.Namespace, database: HubDatabase) -> None:
+    """Print the matching audit entries as JSON lines; with --follow, keep printing new ones."""
     since_ns = time.time_ns() - given.since * 10**9 if given.since else 0
     wanted = AuditFilter(given.name, action=given.what, actor=given.actor, from_ns=since_ns)
     last = 0

@@ -27,6 +27,7 @@ def copy_entry(words: list[str], show: Show = show_plainly) -> int:
 
 
 def make_copy_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
+    """Build the parser of `sampan hub copy`, which replicates images between registries."""
     found = make_parser("sampan hub copy", "Replicate images to and from other registries")
     verbs = found.add_subparsers(metavar="COMMAND", required=True)
     add = add_verb(verbs, "add", _add, "copy images, now and by rule", "the copy")
@@ -40,14 +41,15 @@ def make_copy_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
     add.add_argument("--at-push", action="store_true", help="repeat after each push here")
     add.add_argument("--user", default="", metavar="NAME", help="account at the other registry")
     add.add_argument("--password-stdin", action="store_true", help="read its password from stdin")
-    add_format(add_verb(verbs, "list", _list, "list copies"), show)
+    add_format(add_verb(verbs, "list", _list_copy_rules, "list copies"), show)
     add_verb(verbs, "log", _log, "show the log of the last run", "the copy")
-    add_verb(verbs, "run", _run, "start a copy now", "the copy")
-    add_verb(verbs, "remove", _remove, "remove the rule; the images stay", "the copy")
+    add_verb(verbs, "run", _run_copy_rule_now, "start a copy now", "the copy")
+    add_verb(verbs, "remove", _remove_copy_rule, "remove the rule; the images stay", "the copy")
     return found
 
 
 def _add(given: argparse.Namespace, database: HubDatabase) -> None:
+    """Add a rule that copies images to or from another registry, and print its name."""
     if bool(given.user) != given.password_stdin:
         raise BadHubUsage("--user and --password-stdin are given together")
     secret = ""
@@ -72,7 +74,7 @@ def _add(given: argparse.Namespace, database: HubDatabase) -> None:
     sys.stdout.write(f"{given.name}\n")
 
 
-def _list(given: argparse.Namespace, database: HubDatabase) -> None:
+def _list_copy_rules(given: argparse.Namespace, database: HubDatabase) -> None:
     columns: Columns = {
         "Name": ("NAME", lambda rule: rule.name),
         "From": ("FROM", lambda rule: rule.source_text),
@@ -85,15 +87,16 @@ def _list(given: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _log(given: argparse.Namespace, database: HubDatabase) -> None:
+    """Print the log of the named copy rule's last run."""
     found = database.read_now(lambda connection: rules.get_rule(connection, given.name))
     sys.stdout.write(f"{found.log}\n" if found.log else "")
 
 
 @make_action
-def _run(connection: Connection, given: argparse.Namespace) -> None:
+def _run_copy_rule_now(connection: Connection, given: argparse.Namespace) -> None:
     rules.run_now(connection, given.name)
 
 
 @make_action
-def _remove(connection: Connection, given: argparse.Namespace) -> None:
+def _remove_copy_rule(connection: Connection, given: argparse.Namespace) -> None:
     rules.remove(connection, given.name)

@@ -24,6 +24,7 @@ def entry(words: list[str]) -> int:
 
 
 def _collect(given: argparse.Namespace, database: HubDatabase) -> None:
+    """Run one garbage collection, or only preview it, and print its counts."""
     config = build(given)
     logs.configure(config.log_level)
     collector = make_collector(config, database, open_storage(config))

@@ -25,6 +25,7 @@ def logins_entry(words: list[str]) -> int:
 
 
 def make_logins_parser() -> argparse.ArgumentParser:
+    """Build the parser of `sampan hub logins`, which tries the mail, OIDC and LDAP servers."""
     found = make_parser("sampan hub logins", "Try the mail server, OIDC and LDAP of a hub")
     set_action(found, _try_all)
     add_logins_flag(found)
@@ -49,11 +50,13 @@ def _try_all(given: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _say(what: str, text: str) -> None:
+    """Print the line `what: text` at once."""
     sys.stdout.write(f"{what}: {text}\n")
     sys.stdout.flush()
 
 
 def _try_mail(settings: Mail, to: str) -> None:
+    """Send a test e-mail to `to`, if it is given, and print the result."""
     from sampan.hub.mail.outbox import send_now
 
     if not to:
@@ -64,6 +67,7 @@ def _try_mail(settings: Mail, to: str) -> None:
 
 
 def _try_oidc(settings: Oidc) -> None:
+    """Check that the issuer is an OpenID provider, and print the result."""
     from sampan.hub.company.oidc import OidcProvider
 
     unused = asyncio.run(OidcProvider(settings).list_unused_scopes())
@@ -73,6 +77,7 @@ def _try_oidc(settings: Oidc) -> None:
 
 
 def _try_ldap(settings: Ldap, name: str, database: HubDatabase) -> None:
+    """Print how many linked accounts the directory still has, and the entry of `name`, if any."""
     from sampan.hub.company.directory import LdapDirectory
 
     directory = LdapDirectory(settings)

@@ -30,6 +30,7 @@ def rules_entry(words: list[str], show: Show = show_plainly) -> int:
 
 
 def make_rules_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
+    """Build the parser of `sampan hub rules`, for retention and immutable tags."""
     found = make_parser("sampan hub rules", "Manage retention and immutable tags")
     verbs = found.add_subparsers(metavar="COMMAND", required=True)
     add_format(add_verb(verbs, "list", _list, "list rules"), show)
@@ -58,6 +59,8 @@ def make_rules_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
 
 
 def _list(given: argparse.Namespace, database: HubDatabase) -> None:
+    """Print the retention rules and immutable tags of all namespaces and repositories."""
+
     def work(connection: Connection) -> list[tuple[str, str, str]]:
         name = namespaces.c.name
         found = [
@@ -87,6 +90,7 @@ def _get_repository_id(connection: Connection, path: str) -> int:
 
 
 def _set_retention(given: argparse.Namespace, database: HubDatabase) -> None:
+    """Set or remove the tag retention rule of a repository or namespace."""
     rule = None
     if not given.none:
         rule = Retention(
@@ -112,6 +116,7 @@ def _set_retention(given: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _set_immutable(given: argparse.Namespace, database: HubDatabase) -> None:
+    """Set or clear the patterns of a repository's immutable tags."""
     if bool(given.tags) == given.none:
         raise BadHubUsage("give --tags PATTERN, or --none")
 
@@ -127,6 +132,7 @@ def _set_immutable(given: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _apply(given: argparse.Namespace, database: HubDatabase) -> None:
+    """Remove and print the tags that no retention rule keeps; --dry-run only prints them."""
     if given.dry_run:
         found = database.read_now(lambda connection: _preview(connection, given.path))
     else:
@@ -137,6 +143,7 @@ def _apply(given: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _preview(connection: Connection, path: str) -> dict[str, list[str]]:
+    """Return, by repository, the tags under `path` that retention rules would remove."""
     return {
         each.path: [
             decision.tag.name

@@ -33,6 +33,7 @@ def add_format(verb: argparse.ArgumentParser, show: Show) -> None:
 
 
 def print_items(given: argparse.Namespace, columns: Columns, items: Sequence[object]) -> None:
+    """Print the items in the format of --format, or only their names with --quiet."""
     if given.quiet:
         columns = {"Name": columns["Name"]}
     text = "{{.Name}}" if given.quiet else given.format

@@ -76,9 +76,11 @@ class _Entry:
     values: Mapping[str, list[bytes]]
 
     def texts(self, attribute: str) -> list[str]:
+        """Return all values of the LDAP attribute as text."""
         return [each.decode("utf-8", "replace") for each in self.values.get(attribute.lower(), [])]
 
     def text(self, attribute: str) -> str:
+        """Return the LDAP attribute's first value, or ""."""
         return next(iter(self.texts(attribute)), "")
 
     @property
@@ -165,14 +167,17 @@ class LdapDirectory:
         return self._look_up(service, subjects[:half]) + self._look_up(service, subjects[half:])
 
     def _has_anybody(self, service: Any) -> bool:
+        """Return whether the connection `service` can find at least one person."""
         service.search(self._settings.base, self._everybody, size_limit=1)
         return bool(_read_entries(service.response))
 
     @property
     def _everybody(self) -> str:
+        """Return the LDAP filter that matches all people."""
         return self._settings.filter.replace("{name}", "*")
 
     def _check(self, name: str, password: str) -> Person | None:
+        """Bind as the person with the password; return the person, or None if that fails."""
         settings = self._settings
         if settings.template:
             dn = settings.template.replace("{name}", escape_rdn(name))
@@ -201,6 +206,7 @@ class LdapDirectory:
 
     @property
     def _attributes(self) -> list[str]:
+        """Return the names of the attributes to request for each entry."""
         settings = self._settings
         wanted = (settings.name_attribute, settings.email_attribute, settings.full_name_attribute)
         return [*wanted, settings.groups_attribute, *_IDS]
@@ -208,6 +214,7 @@ class LdapDirectory:
     def _search(
         self, connection: Any, asked: str, base: str = "", *, may_break_off: bool = False
     ) -> list[_Entry]:
+        """Return the entries that match the filter `asked`; `may_break_off` accepts a part."""
         found = connection.extend.standard.paged_search(
             base or self._settings.base,
             asked,

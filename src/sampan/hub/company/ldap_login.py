@@ -46,6 +46,7 @@ class DirectoryDoor:
         return self.rules.link != "never" and not account.is_admin
 
     def check(self, name: str, password: str) -> Account | None:
+        """Check the password in the directory; return the person's account, or None if wrong."""
         person = self.directory.check(name, password)
         if person is None:
             return None

@@ -272,6 +272,7 @@ class OidcProvider:
         return kept.metadata
 
     async def _redeem(self, known: _Metadata, form: dict[str, str]) -> _Tokens:
+        """Exchange the code or refresh token in `form` for tokens at the token endpoint."""
         headers = self._authenticate(known, form)
         found = await _ask_json(self._tls, "POST", known.token_endpoint, headers=headers, form=form)
         try:
@@ -302,6 +303,7 @@ class OidcProvider:
     async def _verify(
         self, known: _Metadata, token: str, needed: tuple[str, ...]
     ) -> dict[str, Any]:
+        """Verify the provider's JWT, which must have the claims `needed`; return its claims."""
         try:
             algorithms = ALGORITHMS & set(known.id_token_signing_alg_values_supported)
             claims: dict[str, Any] = jwt.decode(

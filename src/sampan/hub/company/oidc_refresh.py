@@ -75,6 +75,7 @@ class Renewer:
                 await self._note(link, token, person)
 
     def _list_due(self, connection: Connection) -> list[Row[Any]]:
+        """Return the provider's logins that have a refresh token and weren't seen lately."""
         link = outside_logins.c
         mine = (link.provider == self.rules.provider) & (link.issuer == self.rules.issuer)
         late = link.refresh_token.is_not(None) & (link.seen_ns < get_now_ns() - FRESH_NS)

@@ -138,6 +138,7 @@ def adopt_links(connection: Connection, rules: AdmissionRules, former_issuer: st
 
 
 def find_linked(connection: Connection, rules: AdmissionRules, subject: str) -> Account | None:
+    """Return the account that is linked to the provider's person `subject`, or None."""
     mine = (
         (outside_logins.c.provider == rules.provider)
         & (outside_logins.c.issuer == rules.issuer)
@@ -218,6 +219,7 @@ def _find_own(connection: Connection, rules: AdmissionRules, person: Person) -> 
 def _make(
     connection: Connection, rules: AdmissionRules, person: Person, chosen_name: str
 ) -> Account:
+    """Create an account without a password for the person, if the rules allow that."""
     if not rules.make_accounts:
         raise NotKnownHere(person.name)
     name = chosen_name or make_name(person.name) or make_name(person.other_name)

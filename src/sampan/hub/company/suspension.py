@@ -99,6 +99,7 @@ def read_mapped_teams(
 
 
 def apply_change(connection: Connection, rules: AdmissionRules, change: AccountChange) -> None:
+    """Suspend the account if its person left the directory, else update its teams."""
     account = users.find_by_id(connection, change.account_id)
     if account is None:
         return

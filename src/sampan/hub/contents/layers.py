@@ -56,6 +56,7 @@ class _Shadow:
     below: set[str] = field(default_factory=set)  # folders whose earlier content is gone
 
     def covers(self, name: str) -> bool:
+        """Return whether a later layer replaces or hides the path or one of its parents."""
         if name in self.names:
             return True
         parents = PurePosixPath(name).parents
@@ -81,6 +82,7 @@ class _Unpacked:
         self._left = MOST_BYTES
 
     def read(self, size: int, /) -> Bytes:
+        """Read up to `size` bytes; raise ScanLimitExceeded once the total passes the limit."""
         piece = self.source.read(size)
         self._left -= len(piece)
         if self._left < 0:
@@ -89,6 +91,7 @@ class _Unpacked:
 
 
 def _read_layer(reader: TarReader, found: Contents, shadow: _Shadow) -> None:
+    """Add the packages in the layer's visible files to `found`, and extend `shadow`."""
     own = _Shadow()
     for entry in reader:
         name = entry.name.removeprefix("./").strip("/")
@@ -111,10 +114,12 @@ def _read_layer(reader: TarReader, found: Contents, shadow: _Shadow) -> None:
 
 
 def _is_of_interest(name: str, entry: TarEntry) -> bool:
+    """Return whether the file is an OS release file, a package list or an executable."""
     return name in _RELEASES or bool(entry.mode & _EXECUTABLE) or find_reader(name) is not None
 
 
 def _read_file(reader: TarReader, entry: TarEntry, name: str, found: Contents) -> None:
+    """Add the file's OS release, listed packages or Go modules to `found`."""
     if name in _RELEASES:
         found.release = found.release or read_release(reader.read_all(LIMIT_BYTES))
     elif (read := find_reader(name)) is not None:
@@ -139,6 +144,7 @@ class _Sent:
         self._left = size
 
     def read(self, size: int, /) -> bytes:
+        """Read up to `size` bytes of the layer; raise DataLoss if the input ends early."""
         piece = self._source.read(min(size, self._left))
         self._left -= len(piece)
         if not piece and self._left:
@@ -146,11 +152,13 @@ class _Sent:
         return piece
 
     def finish(self) -> None:
+        """Read and discard the rest of the layer."""
         while self.read(CHUNK):
             pass
 
 
 def _receive_layers(source: BinaryIO) -> Iterator[AbstractContextManager[Readable]]:
+    """Yield a reader for each length-prefixed layer in the stream."""
     while head := source.read(SIZE_BYTES):
         layer = _Sent(source, int.from_bytes(head, "big"))
         yield nullcontext(layer)

@@ -110,6 +110,7 @@ def _list_waiting(connection: Connection) -> list[tuple[str, bytes]]:
 
 
 def _forget_removed(connection: Connection) -> None:
+    """Delete the scans of images whose manifests no longer exist."""
     used = select(manifests.c.digest).where(manifests.c.digest == scans.c.digest).exists()
     connection.execute(delete(scans).where(~used))
 
@@ -154,6 +155,7 @@ def _clean(text: str) -> str:
 
 
 def _make_row(digest: str, number: int, package: Package) -> dict[str, object]:
+    """Build the database row for the package at position `number` in the image `digest`."""
     return {
         "digest": digest,
         "number": number,
@@ -166,6 +168,7 @@ def _make_row(digest: str, number: int, package: Package) -> dict[str, object]:
 
 
 def _list_texts(package: Package) -> tuple[str, ...]:
+    """Return the package's name and version, and the name and version of its source package."""
     return package.name, package.version, package.origin, package.origin_version
 
 
@@ -188,6 +191,7 @@ class Watch:
             self.faults, self._refresh = faults, faults.refresh
 
     async def scan(self) -> None:
+        """Scan new images for packages at intervals, until cancelled."""
         await repeat(
             self._scanner.scan_new,
             every_s=SCAN_EVERY_S,
@@ -196,6 +200,7 @@ class Watch:
         )
 
     async def read_reports(self) -> None:
+        """Refresh the index of vulnerability reports, if any, at intervals until cancelled."""
         if self._refresh is not None:
             await repeat(
                 partial(self._workers.run, self._refresh),

@@ -116,6 +116,7 @@ def _rank(order: str, event: OsvEvent) -> Any:
 
 
 def _is_at_least(order: str, mine: Any, text: str) -> bool:
+    """Return whether the parsed version `mine` is `text` or later in the ecosystem `order`."""
     other = _parse(order, text)
     return other is not None and mine >= other
 

@@ -89,6 +89,7 @@ class Copier:
         return True
 
     async def _copy_content(self, manifest: ManifestBlob, depth: int) -> None:
+        """Copy the manifest's missing blobs, and its child manifests down to `depth` levels."""
         document = msgspec.json.decode(manifest.data, type=_Document)
         if depth:
             for each in document.manifests:

@@ -26,6 +26,7 @@ class CopySide:
 
     @property
     def is_here(self) -> bool:
+        """Return whether this side is on this hub rather than in another registry."""
         return not self.host
 
     @property
@@ -43,6 +44,7 @@ class CopySide:
         return name[len(before) : len(name) - len(after)] if fits else None
 
     def fill(self, rest: str) -> str:
+        """Return the repository name with its `*` replaced by `rest`."""
         return self.name.replace("*", rest)
 
 
@@ -64,6 +66,7 @@ def parse_place(text: str) -> CopySide:
 
 
 def check_pair(source: CopySide, target: CopySide) -> None:
+    """Raise InvalidArgument unless exactly one side is this hub and both or neither have `*`."""
     if source.is_here == target.is_here:
         where = "both are on this hub" if source.is_here else "neither is on this hub"
         raise InvalidArgument(f"a copy goes to or from another registry: {where}")

@@ -111,6 +111,7 @@ def add(connection: Connection, wanted: NewCopyRule, creator: str) -> None:
 
 
 def remove(connection: Connection, name: str) -> None:
+    """Delete the copy rule with this name, or raise CopyNotFound."""
     if not connection.execute(delete(copies).where(copies.c.name == name)).rowcount:
         raise CopyNotFound(name)
 
@@ -134,6 +135,7 @@ def get_rule(connection: Connection, name: str) -> CopyRule:
 
 
 def is_due(connection: Connection) -> bool:
+    """Return whether any copy rule is due and can be claimed."""
     return (
         connection.execute(
             select(copies.c.id).where(_is_claimable(time.time_ns())).limit(1)

@@ -77,6 +77,7 @@ class Runner:
             await self._start_due(tasks)
 
     async def _start_due(self, tasks: TaskGroup) -> None:
+        """Start a task for each copy rule that is due by its schedule or after a push."""
         for name in await self._database.read(_find_pushed):
             await self._database.write(partial(rules.run_now, name=name))
         while await self._database.read(rules.is_due):
@@ -84,12 +85,14 @@ class Runner:
                 tasks.create_task(self._try_rule(rule))
 
     async def _try_rule(self, rule: CopyRule) -> None:
+        """Run the copy rule, and log unexpected errors instead of raising them."""
         try:
             await self._run_rule(rule)
         except Exception:  # the boundary of the task: the rule is due again once its claim ends
             log.exception("copy broke rule=%s", rule.name)
 
     async def _run_rule(self, rule: CopyRule) -> None:
+        """Copy the rule's images while renewing its claim, then store the result and the log."""
         journal, problem = _Journal(), ""
         renewal = asyncio.create_task(self._renew(rule, journal))
         try:
@@ -171,6 +174,7 @@ class Runner:
         return [(name, rule.target.fill(rest)) for name, rest in pairs if rest is not None]
 
     async def _read_catalog(self, registries: Registries, rule: CopyRule) -> list[str]:
+        """Return the names of all repositories in the rule's source registry."""
         repository = await self._open(registries, rule, rule.source, "catalog", PULL)
         found: list[str] = []
         path: str | None = "/v2/_catalog?n=1000"
@@ -190,6 +194,7 @@ class Runner:
     async def _open(
         self, registries: Registries, rule: CopyRule, place: CopySide, name: str, actions: str
     ) -> Repository:
+        """Return a client for the repository `name` at `place`, authorised for `actions`."""
         credentials = self._make_credentials(rule, place, name, actions)
         return await registries.repository(
             self._make_reference(place, name), credentials, actions=actions
@@ -224,10 +229,12 @@ class _Journal:
         self._lines.append(line)
 
     def note(self, what: str, target: str, *, is_new: bool) -> None:
+        """Log that `what` was copied to `target` (and count it), or was there already."""
         self.copied += is_new
         self.add(f"{what} {'copied to' if is_new else 'is the same in'} {target}")
 
     def fail(self, line: str) -> None:
+        """Log the line, and keep it as the run's problem if it is the first."""
         self.problem = self.problem or line
         self.add(line)
 
@@ -246,6 +253,7 @@ def _find_pushed(connection: Connection) -> list[str]:
 
 
 def _has_moved(connection: Connection, rule: CopyRule) -> bool:
+    """Return whether a tag that the rule copies was pushed since its last run began."""
     query = (
         select(namespaces.c.name + "/" + repositories.c.name, tags.c.name)
         .join_from(tags, repositories)

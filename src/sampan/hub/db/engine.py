@@ -66,6 +66,7 @@ class BadValue(InvalidArgument):
 
 
 def make_default_url(root: Path) -> str:
+    """Return the URL of the SQLite database in the hub's root folder."""
     return f"sqlite:///{root / 'hub.db'}"
 
 
@@ -91,9 +92,11 @@ class HubDatabase:
             return await self._workers.run(self.write_now, work)
 
     def read_now(self, work: Work[Result]) -> Result:
+        """Run `work` in a read transaction in this thread, with retries."""
         return self._run_with_retries(work, writes=False)
 
     def write_now(self, work: Work[Result]) -> Result:
+        """Run `work` in a write transaction in this thread, with retries."""
         with self._writer:
             self._written += 1
             if self._written % SPARE_EVERY == 0:
@@ -109,6 +112,7 @@ class HubDatabase:
             reserve_log(Path(path))
 
     def _keep_spare_pages(self) -> None:
+        """Keep free pages in an SQLite file, so that removals work on a full disk."""
         if not self.is_sqlite:
             return
         connection = self._engine.raw_connection()
@@ -132,6 +136,7 @@ class HubDatabase:
         raise AssertionError
 
     def _run_once(self, work: Work[Result], *, writes: bool) -> Result:
+        """Run `work` in one transaction, which takes the write lock if `writes`."""
         with self._engine.connect() as connection:
             if writes:
                 connection = connection.execution_options(**{_IMMEDIATE: True})
@@ -246,4 +251,5 @@ def _begin_sqlite(connection: Connection) -> None:
 
 
 def _is_worth_repeating(error: DBAPIError) -> bool:
+    """Return whether the error is transient, so that the transaction can be retried."""
     return error.connection_invalidated or getattr(error.orig, "sqlstate", None) in _AGAIN

@@ -69,6 +69,7 @@ class Turn:
         return True
 
     def release(self) -> None:
+        """Release the database's advisory lock, if it is held, by closing its connection."""
         connection, self._connection = self._connection, None
         if connection is not None:
             connection.close()

@@ -62,11 +62,12 @@ def make_reference(
     return Column(name, Identifier, key, primary_key=primary_key, nullable=nullable)
 
 
-def _make_digest(name: str = "digest", *, primary_key: bool = False) -> Column[str]:
+def _make_digest_column(name: str = "digest", *, primary_key: bool = False) -> Column[str]:
     return Column(name, String(DIGEST_LENGTH), primary_key=primary_key, nullable=False)
 
 
 def _make_released_flag() -> Column[bool]:
+    """Build the column that marks removed content which no longer counts against a quota."""
     return Column("is_released", Boolean, nullable=False, server_default=false())
 
 
@@ -114,7 +115,7 @@ former_names = Table(
 blobs = Table(
     "blobs",
     metadata,
-    _make_digest(primary_key=True),
+    _make_digest_column(primary_key=True),
     Column("size", BigInteger, nullable=False),
     Column("state", String(16), nullable=False, server_default=LIVE),
     Column("created_ns", BigInteger, nullable=False),
@@ -135,7 +136,7 @@ manifests = Table(
     "manifests",
     metadata,
     make_reference("repository_id", "repositories.id", primary_key=True),
-    _make_digest(primary_key=True),
+    _make_digest_column(primary_key=True),
     Column("media_type", String(255), nullable=False),
     Column("size", BigInteger, nullable=False),  # of the manifest itself
     Column("payload", LargeBinary, nullable=False),
@@ -157,9 +158,9 @@ manifest_references = Table(
     "manifest_references",
     metadata,
     make_reference("repository_id", "repositories.id", primary_key=True),
-    _make_digest("manifest_digest", primary_key=True),
+    _make_digest_column("manifest_digest", primary_key=True),
     Column("kind", String(16), primary_key=True),  # BLOB or MANIFEST
-    _make_digest("target_digest", primary_key=True),
+    _make_digest_column("target_digest", primary_key=True),
     ForeignKeyConstraint(
         ["repository_id", "manifest_digest"],
         ["manifests.repository_id", "manifests.digest"],
@@ -173,7 +174,7 @@ tags = Table(
     metadata,
     make_reference("repository_id", "repositories.id", primary_key=True),
     Column("name", _make_sorted_text(128), primary_key=True),
-    _make_digest(),
+    _make_digest_column(),
     Column("pusher", String(255)),
     Column("pushed_ns", BigInteger, nullable=False),
     Column("pulled_ns", BigInteger),
@@ -198,7 +199,7 @@ push_events = Table(
     Column("id", Identifier, primary_key=True),  # ascends: who consumes remembers or deletes
     make_reference("repository_id", "repositories.id"),
     Column("tag", String(128), nullable=False),
-    _make_digest(),
+    _make_digest_column(),
     Column("media_type", String(255), nullable=False),
     Column("pusher", String(255)),
     Column("time_ns", BigInteger, nullable=False),
@@ -226,10 +227,12 @@ audit_log = Table(
 
 
 def _add_quota(connection: Connection) -> None:
+    """Migrate the schema: add the storage quota column to namespaces."""
     connection.exec_driver_sql("ALTER TABLE namespaces ADD COLUMN quota_bytes BIGINT")
 
 
 def _add_pending(connection: Connection) -> None:
+    """Migrate the schema: add the columns `is_pending` and `is_released`."""
     for table, column in (
         ("repositories", "is_pending"),
         ("manifests", "is_released"),
@@ -241,6 +244,7 @@ def _add_pending(connection: Connection) -> None:
 
 
 def _add_former_names(connection: Connection) -> None:
+    """Migrate the schema: add the table of repositories' former names."""
     name = "VARCHAR(255)"
     if connection.dialect.name == "postgresql":
         name += ' COLLATE "C"'
@@ -257,6 +261,7 @@ def _add_former_names(connection: Connection) -> None:
 
 
 def _add_rules(connection: Connection) -> None:
+    """Migrate the schema: add the columns for retention rules and immutable tags."""
     for table, column in (
         ("namespaces", "retention"),
         ("repositories", "immutable_tags"),
@@ -266,6 +271,7 @@ def _add_rules(connection: Connection) -> None:
 
 
 def _add_audit_log(connection: Connection) -> None:
+    """Migrate the schema: add the audit log's table and indexes."""
     key = "INTEGER PRIMARY KEY AUTOINCREMENT"
     if connection.dialect.name == "postgresql":
         key = "BIGSERIAL PRIMARY KEY"

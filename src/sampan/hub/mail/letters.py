@@ -33,6 +33,7 @@ class LetterWriter:
     base_url: str
 
     def confirmation(self, account: Account, secret: str) -> Letter:
+        """Write the e-mail with the link that confirms the account's address."""
         return Letter(
             account.email,
             "Is this your e-mail address?",
@@ -43,6 +44,7 @@ class LetterWriter:
         )
 
     def new_password(self, account: Account, secret: str) -> Letter:
+        """Write the e-mail with the link that resets the account's password."""
         return Letter(
             account.email,
             "A new password",
@@ -53,6 +55,7 @@ class LetterWriter:
         )
 
     def company_password(self, account: Account) -> Letter:
+        """Write the e-mail saying that the password can only be changed at the company."""
         return Letter(
             account.email,
             "Your password",
@@ -62,6 +65,7 @@ class LetterWriter:
         )
 
     def sign_in_again(self, account: Account, days: int) -> Letter:
+        """Write the e-mail warning that access tokens stop in `days` without a new sign-in."""
         return Letter(
             account.email,
             f"Sign in to {self.base_url} once more",
@@ -97,6 +101,7 @@ class Post:
 
     @property
     def is_on(self) -> bool:
+        """Return whether a mail server is configured."""
         return self._outbox is not None
 
     def send(self, letter: Letter) -> None:

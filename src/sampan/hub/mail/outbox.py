@@ -55,6 +55,7 @@ class Outbox:
             log.warning(fields("letter lost", reason="too many wait", to=letter.to))
 
     async def run(self) -> None:
+        """Deliver the queued e-mails, several at once, until cancelled."""
         async with TaskGroup() as group:
             while True:
                 await self._places.acquire()
@@ -62,6 +63,7 @@ class Outbox:
                 delivery.add_done_callback(lambda _: self._places.release())
 
     async def _deliver(self, letter: Letter) -> None:
+        """Send the e-mail, retrying after pauses; log each failure."""
         for pause_s in self._pauses_s:
             await asyncio.sleep(pause_s)
             try:

@@ -94,6 +94,7 @@ class Shelf:
         return size
 
     def touch(self, digest: str) -> None:
+        """Mark the cached blob as just used, so that it is evicted last."""
         with suppress(FileNotFoundError):  # it has just gone for another's sake
             os.utime(self._locate_blob(digest))
 
@@ -104,15 +105,18 @@ class Shelf:
             raise DiskFull
 
     def tidy(self, more: int = 0) -> None:
+        """Evict the least recently used blobs unless `more` bytes still fit in the cache."""
         with self._changing:
             if not self._has_room_for(more, 1.0):
                 self._remove_oldest(more)
 
     def _has_room_for(self, more: int, share: float) -> bool:
+        """Return whether `more` bytes fit on the disk and within `share` of the quota."""
         within = not self._quota or self._size + more <= self._quota * share
         return within and has_room(self.root, more + SPARE_BYTES)
 
     def _remove_oldest(self, more: int) -> None:
+        """Evict the oldest blobs until `more` bytes fit, and the names that point to them."""
         before = self._size
         for blob in sorted(self.blobs.list(), key=lambda blob: blob.modified_ns):
             if self._has_room_for(more, LEFT_SHARE):
@@ -131,6 +135,7 @@ class Shelf:
             log.info(fields("mirrored images removed", size_bytes=before - self._size))
 
     def _locate_name(self, name: str) -> Path:
+        """Return the path of the file that holds the cached reference `name`."""
         hashed = hashlib.sha256(name.encode()).hexdigest()
         return self._names / hashed[:2] / hashed
 

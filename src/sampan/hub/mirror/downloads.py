@@ -87,6 +87,7 @@ class Downloads:
         return found
 
     async def _run(self, download: Download, upstream: Upstream, name: str, digest: str) -> None:
+        """Fetch the blob unless it is cached, then report the outcome to the waiting clients."""
         failure: SampanError | None = None
         try:
             if await self._workers.run(self._shelf.find_size, digest) is None:
@@ -98,6 +99,7 @@ class Downloads:
         await download.change(lambda: download.end(failure))
 
     async def _fetch(self, download: Download, upstream: Upstream, name: str, digest: str) -> None:
+        """Download the blob into the cache, reporting progress and verifying its digest."""
         repository, descriptor = await self._remote.find_blob(upstream, name, digest)
         size = descriptor.size
         await self._workers.run(self._shelf.make_room, size)

@@ -113,6 +113,7 @@ class Manifests:
                 return kept
 
     def _is_good(self, upstream: Upstream, named: CachedReference, reference: str) -> bool:
+        """Return whether the cached reference may be served without asking the upstream."""
         now = self._clock()
         is_fresh = 0 <= now - named.asked_s < self._age_s
         return is_digest(reference) or is_fresh or now < self._resting.get(upstream.name, 0.0)
@@ -120,6 +121,7 @@ class Manifests:
     async def _renew(
         self, upstream: Upstream, name: str, reference: str, key: str, kept: Kept
     ) -> Kept:
+        """Ask the upstream for the tag's digest; keep the cached manifest or fetch the new."""
         named, payload = kept
         if await self._remote.ask_digest(upstream, name, reference) != named.digest:
             return await self._fetch(upstream, name, reference, key)

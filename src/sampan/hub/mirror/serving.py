@@ -114,6 +114,8 @@ class Mirror:
 
     @property
     def middleware(self) -> "Callable[..., Awaitable[web.StreamResponse]]":
+        """Return the middleware that answers requests for mirrored images and passes on others."""
+
         @web.middleware
         async def mirror(request: web.Request, handler: Handler) -> web.StreamResponse:
             asked = self.find(request)
@@ -168,6 +170,7 @@ class Mirror:
         return MirrorRequest(upstream, target.repository, target, is_guess=True)
 
     async def _is_own(self, name: str) -> bool:
+        """Return whether the hub itself has a repository of this name."""
         found = await self._database.read(lambda connection: repositories.find_id(connection, name))
         return found is not None
 

@@ -87,6 +87,7 @@ class UpstreamClient:
     async def find_blob(
         self, upstream: Upstream, name: str, digest: str
     ) -> tuple[Repository, Descriptor]:
+        """Ask the upstream for the blob's size; return the repository and the descriptor."""
         repository = await self.open(upstream, name)
         async with repository.request("HEAD", f"blobs/{digest}") as response:
             size = response.headers.get("Content-Length", "")

@@ -141,6 +141,7 @@ def _list_tagged(
 def _list_statements(
     row: Row[Any], tag: Tag, subject: str, name: str, *, in_index: bool = False
 ) -> list[Attached]:
+    """Return one attachment of the image `subject` for each kind in the manifest's row."""
     return [
         Attached(
             kind=kind,
@@ -177,5 +178,6 @@ def read_kinds(
 
 
 def _find_predicate(annotations: dict[str, str] | None) -> str:
+    """Return the attestation's predicate type from the annotations, or ""."""
     said = annotations or {}
     return next((said[key] for key in _PREDICATE_KEYS if key in said), "")

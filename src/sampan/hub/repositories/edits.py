@@ -78,6 +78,7 @@ def create(
 
 
 def _read_again(connection: Connection, namespace: str, name: str) -> HubRepository:
+    """Return the repository as it is now stored, or raise RepositoryNotFound."""
     found = find_repository(connection, namespace, name)
     if found is None:
         raise RepositoryNotFound(f"{namespace}/{name}")

@@ -25,6 +25,7 @@ class FilesystemDriver:
         self._blobs.mkdir(parents=True, exist_ok=True, mode=0o700)
 
     def put(self, digest: str, staged: Path) -> None:
+        """Move the staged file into the store as the blob `digest`, durably."""
         place = self._locate(digest)
         self._make_folder(place.parent)
         descriptor = os.open(staged, os.O_RDWR | os.O_CLOEXEC)
@@ -53,10 +54,12 @@ class FilesystemDriver:
         return self._locate(digest)
 
     def sign_address(self, digest: str) -> str | None:
+        """Return None, because files have no signed URL to redirect clients to."""
         return None
 
     @contextmanager
     def open(self, digest: str, start: int, end: int) -> Iterator[BinaryIO]:
+        """Open the blob's file at the offset `start`; reading doesn't stop at `end`."""
         try:
             opened = self._locate(digest).open("rb")
         except FileNotFoundError:

@@ -43,6 +43,7 @@ class S3Driver:
         self._client, self._transfer, self._errors = _make_client(endpoint, region)
 
     def put(self, digest: str, staged: Path) -> None:
+        """Upload the staged file as the blob `digest`, then delete the file."""
         with self._translate_errors():
             self._client.upload_file(
                 str(staged), self._bucket, self._name_blob(digest), Config=self._transfer
@@ -58,9 +59,11 @@ class S3Driver:
         return int(found["ContentLength"])
 
     def local_path(self, digest: str) -> Path | None:
+        """Return None, because blobs in a bucket have no local file."""
         return None
 
     def sign_address(self, digest: str) -> str | None:
+        """Return a presigned URL from which clients can download the blob for a while."""
         with self._translate_errors():
             return str(
                 self._client.generate_presigned_url(
@@ -109,6 +112,7 @@ class S3Driver:
             )
 
     def list_pieces(self, upload: str) -> Sequence[tuple[int, int]]:
+        """Return the start and end offsets of the upload's pieces in the bucket."""
         prefix = self._name_piece(upload)
         starts = (
             (int(key.removeprefix(prefix)), size) for key, size, _ in self._list_objects(prefix)
@@ -130,10 +134,12 @@ class S3Driver:
                 self._client.delete_object(Bucket=self._bucket, Key=self._name_piece(upload, start))
 
     def _name_piece(self, upload: str, start: int | None = None) -> str:
+        """Return the object key of the upload's piece at `start`, or the prefix of all."""
         place = self._prefix.removesuffix("blobs/") + f"uploads/{upload}/"
         return place if start is None else f"{place}{start:015}"
 
     def _name_blob(self, digest: str) -> str:
+        """Return the blob's object key in the bucket."""
         algorithm, _, encoded = digest.partition(":")
         return f"{self._prefix}{algorithm}/{encoded[:2]}/{encoded}"
 

@@ -17,16 +17,19 @@ _AFTER_LETTER = re.compile(r"(?:[\w-]+\*)+[\w-]*", re.ASCII)
 
 
 def _is_shell(pattern: str) -> bool:
+    """Return whether the tag pattern reads as a shell glob, not a regular expression."""
     return bool(_SHELL.fullmatch(pattern)) and not _DOT_FOR_ANY.search(pattern)
 
 
 def _keep_expression(pattern: str, *, protects: bool) -> str:
+    """Rewrite an old regex that would now read as a glob; one that `protects` may stay."""
     if not _is_shell(pattern) or set(pattern).isdisjoint("*?!"):
         return pattern
     return pattern if protects and _AFTER_LETTER.fullmatch(pattern) else f"/^{pattern}$/"
 
 
 def _keep_shell(pattern: str) -> str:
+    """Rewrite an old glob as a /regex/ if it would no longer be read as a glob."""
     if _is_shell(pattern):
         return pattern
     found = []
@@ -39,6 +42,7 @@ def _keep_shell(pattern: str) -> str:
 
 
 def _renew_rule(stored: str) -> str:
+    """Migrate the tag patterns in a retention rule's JSON to today's syntax."""
     rule = msgspec.json.decode(stored)
     for name in {"keep", "only"} & rule.keys():
         rule[name] = [_keep_expression(each, protects=name == "keep") for each in rule[name]]
@@ -46,11 +50,13 @@ def _renew_rule(stored: str) -> str:
 
 
 def _renew_immutable(stored: str) -> str:
+    """Migrate a JSON list of immutable tags' patterns to today's syntax."""
     patterns = [_keep_expression(each, protects=True) for each in msgspec.json.decode(stored)]
     return msgspec.json.encode(patterns).decode()
 
 
 def _renew_tags(stored: str) -> str:
+    """Migrate a copy rule's tag patterns, one on each line, to today's syntax."""
     return "\n".join(map(_keep_shell, stored.splitlines()))
 
 
@@ -70,6 +76,7 @@ def renew_copies(connection: Connection) -> None:
 
 
 def _renew(connection: Connection, table: str, column: str, renew: Callable[[str], str]) -> None:
+    """Rewrite every non-null value of the table's column with `renew`."""
     query = f"SELECT id, {column} FROM {table} WHERE {column} IS NOT NULL"  # noqa: S608 - names above
     change = text(f"UPDATE {table} SET {column} = :value WHERE id = :id")  # noqa: S608
     for key, stored in connection.exec_driver_sql(query).all():

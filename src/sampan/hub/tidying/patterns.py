@@ -70,6 +70,7 @@ def compile_expression(expression: str, *, given: str = "") -> "re2._Regexp[str]
 
 @lru_cache(maxsize=1000)
 def _compile(text: str) -> "re2._Regexp[str]":
+    """Compile a tag pattern: a /regex/, a shell glob or a bare regular expression."""
     if is_expression(text):
         return compile_expression(text[1:-1], given=text)
     if is_shell(text):

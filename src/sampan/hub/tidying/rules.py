@@ -44,6 +44,7 @@ def check_governs(connection: Connection, caller: Principal, namespace: str) -> 
 
 
 def parse_immutable(stored: str | None) -> tuple[str, ...]:
+    """Decode the stored JSON list of the patterns of immutable tags."""
     return msgspec.json.decode(stored, type=tuple[str, ...]) if stored else ()
 
 
@@ -52,6 +53,7 @@ def parse_retention(stored: str | None) -> Retention | None:
 
 
 def read_immutable(connection: Connection, repository_id: int) -> tuple[str, ...]:
+    """Return the patterns of the repository's immutable tags."""
     mine = repositories.c.id == repository_id
     return parse_immutable(
         connection.execute(select(repositories.c.immutable_tags).where(mine)).scalar_one_or_none()

@@ -111,6 +111,7 @@ class Tidier:
         return found
 
     def _tidy(self, connection: Connection, ruled: Ruled) -> list[str]:
+        """Remove the repository's tags that its retention rule doesn't keep; return them."""
         # pushes write this row, too: none moves a tag between the look at it and its removal
         row = select(repositories.c.id).where(repositories.c.id == ruled.id)
         connection.execute(row.with_for_update())

@@ -131,6 +131,7 @@ class Blobs:
                 del self._committing[wanted.digest]
 
     async def _commit(self, wanted: VerifiedUpload, staged: Path, check: Check) -> None:
+        """Store the staged upload as a blob and link it; `check` can veto the link."""
         digest = wanted.digest
         state = await self._database.write(lambda connection: _claim(connection, wanted))
         if state == DELETING:
@@ -202,12 +203,14 @@ class Blobs:
         await self._database.write(run)
 
     def _keep(self, digest: str, staged: Path, size: int, *, is_known: bool) -> None:
+        """Move the staged file into the storage, or delete it if the blob is there already."""
         if is_known and self._storage.find_size(digest) == size:
             staged.unlink(missing_ok=True)
         else:  # also what should be there and isn't: pushing again mends it
             self._storage.put(digest, staged)
 
     def _wait_for_sweep(self) -> None:
+        """Block until the garbage collection has removed its current batch of blobs."""
         with self._sweep.hold():
             pass
 
@@ -254,6 +257,7 @@ def _check_there(connection: Connection, wanted: VerifiedUpload) -> None:
 
 
 def _is_needed(connection: Connection, repository_id: int, digest: str) -> bool:
+    """Return whether a manifest of the repository refers to the blob."""
     found = connection.execute(
         select(manifest_references.c.manifest_digest)
         .where(

@@ -43,10 +43,12 @@ class RegistryCall:
     parts: RegistryParts
 
     async def require(self, action: Action) -> RegistryCaller:
+        """Return the caller if they may do the action on the repository; raise otherwise."""
         access = self.parts.access
         return await access.require(self.request, self.target.repository, action)
 
     def query(self, name: str) -> str:
+        """Return the value of the URL's query parameter `name`, or ""."""
         return str(self.request.query.get(name, ""))
 
     def path(self, *rest: str) -> str:

@@ -40,6 +40,7 @@ async def delete_blob(call: RegistryCall) -> web.StreamResponse:
 
 
 def _read_reference(call: RegistryCall) -> str:
+    """Return the validated tag or digest from the request's path."""
     item = call.target.item
     return check_digest(item) if is_digest(item) else check_tag(item)
 
@@ -107,6 +108,7 @@ async def put_manifest(call: RegistryCall) -> web.StreamResponse:
 
 
 def _read_tags(call: RegistryCall, reference: str) -> list[str]:
+    """Return the tags to set: `reference`, or the `tag` parameters if it is a digest."""
     if not is_digest(reference):
         return [reference]
     given = [check_tag(tag) for tag in call.request.query.getall("tag", [])]
@@ -136,13 +138,13 @@ async def _read_platform(call: RegistryCall, facts: ManifestFacts) -> PlatformFa
     if link is None or not 0 < link.size <= CONFIG_MOST:
         return PlatformFacts()
     try:
-        config = await call.parts.workers.run(_read_all, call, digest, link.size)
+        config = await call.parts.workers.run(_read_whole_blob, call, digest, link.size)
     except BlobMissing:
         return PlatformFacts()
     return documents.read_platform(config)
 
 
-def _read_all(call: RegistryCall, digest: str, size: int) -> bytes:
+def _read_whole_blob(call: RegistryCall, digest: str, size: int) -> bytes:
     with call.parts.storage.open(digest, 0, size) as stream:
         return stream.read(size)
 

@@ -35,6 +35,7 @@ def has_room(folder: Path | int, more: int) -> bool:
 
 
 def is_full(error: BaseException) -> bool:
+    """Return whether the error means that the disk or the disk quota is full."""
     return isinstance(error, OSError) and error.errno in {errno.ENOSPC, errno.EDQUOT}
 
 
@@ -56,5 +57,6 @@ class DiskRoom:
         return DiskFull()
 
     def is_short(self) -> bool:
+        """Return whether the disk is down to its reserve, or a push was refused lately."""
         refused_lately = time.monotonic() - self._refused_s < SHORT_S
         return refused_lately or not has_room(self._folder, RESERVE_BYTES)

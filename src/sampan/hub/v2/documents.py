@@ -103,6 +103,7 @@ def read(payload: bytes, content_type: str) -> ManifestFacts:
 
 
 def _check_media_type(document: _Document, content_type: str) -> str:
+    """Return the manifest's media type; raise ManifestInvalid if it doesn't fit the content."""
     said = content_type.partition(";")[0].strip().lower()
     inside = document.mediaType
     found = said or inside or ""

@@ -187,9 +187,11 @@ def make_error_response(error: SampanError) -> web.Response:
     if isinstance(error, TooManyAttempts):
         headers["Retry-After"] = str(error.wait_s)
     if isinstance(error, ManifestBlobUnknown):
-        entries = [_make_entry(code, error.message, {"digest": each}) for each in error.digests]
+        entries = [
+            _make_error_entry(code, error.message, {"digest": each}) for each in error.digests
+        ]
     else:
-        entries = [_make_entry(code, error.message, detail)]
+        entries = [_make_error_entry(code, error.message, detail)]
     return web.Response(
         status=status,
         body=msgspec.json.encode({"errors": entries}),
@@ -198,11 +200,12 @@ def make_error_response(error: SampanError) -> web.Response:
     )
 
 
-def _make_entry(code: str, message: str, detail: Any) -> dict[str, Any]:
+def _make_error_entry(code: str, message: str, detail: Any) -> dict[str, Any]:
     return {"code": code, "message": message, "detail": detail}
 
 
 def _find_status(error: SampanError) -> tuple[int, str]:
+    """Return the HTTP status and the distribution specification's code for the error."""
     if isinstance(error, RegistryFailure):
         return error.status, error.code
     for kind, status, code in _KINDS:

@@ -168,6 +168,7 @@ class HubGarbageCollector:
         return found
 
     def _compute_cut(self, age_s: int) -> int:
+        """Return the Unix time `age_s` seconds ago, in nanoseconds."""
         return self._clock_ns() - age_s * _SECOND_NS
 
     def _is_unkept(self) -> ColumnElement[bool]:
@@ -180,6 +181,7 @@ class HubGarbageCollector:
         return old & is_unkept()
 
     def _repeat(self, step: Callable[[Connection], int]) -> int:
+        """Run `step` in new transactions until it returns 0 or the hub stops; return the sum."""
         total = 0
         while not self._stopping.is_set() and (done := self._database.write_now(step)):
             total += done
@@ -227,6 +229,7 @@ class HubGarbageCollector:
                 self._database.write_now(partial(_condemn, strays=strays))
 
     def _sweep_blobs(self, garbage: ColumnElement[bool]) -> tuple[int, int]:
+        """Remove the blobs that match `garbage`, in batches; return their number and bytes."""
         count = size_bytes = 0
         while True:
             with self._sweep.hold():
@@ -238,6 +241,7 @@ class HubGarbageCollector:
                 return count, size_bytes
 
     def _finish_removals(self) -> None:
+        """Remove the blobs that an earlier collection left marked for deletion."""
         while True:
             with self._sweep.hold():
                 if not self._remove_marked():
@@ -262,15 +266,18 @@ class HubGarbageCollector:
 
 
 def _is_garbage(cut: int) -> ColumnElement[bool]:
+    """Build the SQL condition for unlinked or half-arrived blobs untouched since `cut`."""
     return _is_unlinked(cut) | and_(blobs.c.touched_ns < cut, blobs.c.state == ARRIVING)
 
 
 def _is_unlinked(cut: int) -> ColumnElement[bool]:
+    """Build the SQL condition for blobs in no repository and untouched since the time `cut`."""
     linked = exists().where(repository_blobs.c.digest == blobs.c.digest)
     return and_(blobs.c.touched_ns < cut, blobs.c.state == LIVE, ~linked)
 
 
 def _is_unneeded(cut: int) -> ColumnElement[bool]:
+    """Build the SQL condition for blob links that no manifest uses, untouched since `cut`."""
     return (repository_blobs.c.touched_ns < cut) & ~is_referenced()
 
 
@@ -300,6 +307,7 @@ def _drop(connection: Connection, table: Table, unneeded: ColumnElement[bool]) -
 
 
 def _mark(connection: Connection, garbage: ColumnElement[bool]) -> None:
+    """Mark one batch of the blobs that match `garbage` as being deleted."""
     digests = select(blobs.c.digest).where(garbage).limit(SWEEP_BATCH)
     found = connection.execute(digests).scalars().all()
     if found:
@@ -313,11 +321,13 @@ def _forget_upload(connection: Connection, identifier: str) -> None:
 
 
 def _list_known(connection: Connection, batch: list[StoredBlob]) -> set[str]:
+    """Return the digests of the batch's blobs that have a row in the database."""
     asked = select(blobs.c.digest).where(blobs.c.digest.in_([blob.digest for blob in batch]))
     return set(connection.execute(asked).scalars())
 
 
 def _condemn(connection: Connection, strays: list[StoredBlob]) -> None:
+    """Mark stored blobs that the database doesn't know for deletion, by inserting rows."""
     make = get_dialect_insert(connection)
     for stray in strays:
         connection.execute(

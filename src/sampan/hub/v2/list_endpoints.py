@@ -22,6 +22,7 @@ _LONGEST_NUMBER = 9
 
 
 async def answer_base(call: RegistryCall) -> web.StreamResponse:
+    """Authenticate the caller, and answer `GET /v2/` with an empty object."""
     await call.parts.access.authenticate(call.request)
     return _answer_json({}, {})
 
@@ -58,6 +59,7 @@ async def list_catalog(call: RegistryCall) -> web.StreamResponse:
 
 
 def _read_catalog(connection: Connection, after: str) -> Sequence[str]:
+    """Return the next batch of repository paths that sort after `after`."""
     query = repositories.select_paths()
     path = query.selected_columns.path
     if after:

@@ -156,6 +156,7 @@ def _insert(connection: Connection, repository_id: int, pushed: PushedManifest, 
 def _move_tag(
     connection: Connection, repository_id: int, name: str, pushed: PushedManifest, now: int
 ) -> None:
+    """Point the tag at the pushed manifest, and record an audit entry and a push event."""
     check_move(connection, repository_id, name, pushed.digest)
     values = {"digest": pushed.digest, "pusher": pushed.pusher, "pushed_ns": now}
     connection.execute(

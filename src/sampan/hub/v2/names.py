@@ -130,6 +130,7 @@ def parse_path(path: str) -> RequestTarget:
 
 
 def _split_path(rest: str, path: str) -> tuple[RegistryResource, str, str]:
+    """Split the path's `rest` after /v2/ into resource, repository name and item."""
     for ending in ("/blobs/uploads/", "/blobs/uploads"):
         if rest.endswith(ending):
             return RegistryResource.UPLOADS, rest.removesuffix(ending), ""

@@ -121,6 +121,7 @@ class Quotas:
         return name, (quota, count_used_bytes(connection, name), sizes)
 
     def is_set(self, connection: Connection, repository: str) -> bool:
+        """Return whether the repository's namespace has a storage quota."""
         return find_quota(connection, name_owner(connection, repository), self._plan) is not None
 
     async def end_push(self, repository: str, *, disk_is_short: bool = False) -> None:
@@ -141,6 +142,7 @@ class Quotas:
 
 
 def _measure_staged(path: Path) -> Staged:
+    """Return an upload file's size and the seconds since it changed; zeros if it is missing."""
     try:
         found = path.stat()
     except FileNotFoundError:

@@ -77,6 +77,7 @@ def is_counted() -> ColumnElement[bool]:
 
 
 def _mark(connection: Connection, repository_id: int, digests: Sequence[str]) -> None:
+    """Mark the manifests and their blob links as released from the quota."""
     values = {"is_released": True, "touched_ns": time.time_ns()}
     connection.execute(
         update(manifests)
@@ -94,6 +95,7 @@ def _mark(connection: Connection, repository_id: int, digests: Sequence[str]) ->
 
 
 def _select_targets(repository_id: int, digests: Sequence[str], kind: str) -> Select[tuple[str]]:
+    """Build the query for the blobs or manifests (`kind`) that these manifests refer to."""
     return select(manifest_references.c.target_digest).where(
         manifest_references.c.repository_id == repository_id,
         manifest_references.c.manifest_digest.in_(digests),
@@ -111,6 +113,7 @@ def _list_kept_by(connection: Connection, repository_id: int, digests: Sequence[
 
 
 def _list_unkept(connection: Connection, repository_id: int, digests: Sequence[str]) -> list[str]:
+    """Return the manifests among `digests` that nothing keeps and that aren't released yet."""
     found: list[str] = []
     for start in range(0, len(digests), IN_ONE_QUERY):
         wanted = manifests.c.digest.in_(digests[start : start + IN_ONE_QUERY])

@@ -60,6 +60,7 @@ class Registry:
         self._parts = parts
 
     def add_to(self, application: web.Application) -> None:
+        """Add the routes of the distribution API, below /v2/, to the application."""
         router = application.router
         router.add_route("*", "/v2", self.handle)
         router.add_route("*", rf"/v2/{{path:(?!(?:{_OTHERS})(?:/|$)).*}}", self.handle)
@@ -89,4 +90,5 @@ class Registry:
 
 
 async def _refuse(_call: RegistryCall) -> web.StreamResponse:
+    """Raise NotOffered for an HTTP method that the resource doesn't support."""
     raise NotOffered("the operation is unsupported")

@@ -119,6 +119,7 @@ class BlobSender:
         return response
 
     def _read_range(self, request: web.Request, digest: str, size: int) -> tuple[int, int] | None:
+        """Return the start and exclusive end of the requested range, or None for the whole."""
         header = request.headers.get("Range")
         condition = request.headers.get("If-Range", f'"{digest}"')
         if header is None or request.method == "HEAD" or condition != f'"{digest}"':

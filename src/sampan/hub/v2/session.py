@@ -85,6 +85,7 @@ class BlobUpload:
                 self._close()
 
     def is_owned(self, owner: object) -> bool:
+        """Return whether `owner` stands for the request that now writes to the upload."""
         return self._owner is owner
 
     def shorten(self, owner: object, size: int) -> None:

@@ -41,6 +41,7 @@ _CONTENT_RANGE = re.compile(r"(?:bytes )?(\d{1,18})-(\d{1,18})(?:/.*)?", re.ASCI
 
 
 async def start(call: RegistryCall) -> web.StreamResponse:
+    """Start a blob upload, or mount the blob or take it whole if the query asks for that."""
     await call.require("push")
     if algorithm := call.query("digest-algorithm"):
         make_hasher(algorithm)
@@ -55,6 +56,8 @@ async def start(call: RegistryCall) -> web.StreamResponse:
 
 
 def _make_ensure(call: RegistryCall) -> "repositories.Ensure":
+    """Return a function that creates the call's repository if needed and returns its id."""
+
     def ensure(connection: Connection) -> int:
         return repositories.ensure(
             connection, call.target.repository, is_private=call.parts.private_by_default
@@ -90,6 +93,7 @@ async def _upload_whole(call: RegistryCall, digest: str) -> web.Response:
 
 
 async def append(call: RegistryCall) -> web.StreamResponse:
+    """Append the request's body to a blob upload."""
     await call.require("push")
     session = await _get_session(call)
     uploads = call.parts.uploads
@@ -105,17 +109,20 @@ async def append(call: RegistryCall) -> web.StreamResponse:
 
 
 async def get_status(call: RegistryCall) -> web.StreamResponse:
+    """Answer with the range of bytes that a blob upload has received."""
     await call.require("push")
     return web.Response(status=204, headers=_describe_progress(call, await _get_session(call)))
 
 
 async def cancel(call: RegistryCall) -> web.StreamResponse:
+    """Cancel a blob upload and discard its bytes."""
     await call.require("push")
     await call.parts.uploads.cancel(await _get_session(call))
     return web.Response(status=204, headers=API_VERSION)
 
 
 async def finish(call: RegistryCall) -> web.StreamResponse:
+    """Complete a blob upload, verifying it against the query's digest."""
     await call.require("push")
     session = await _get_session(call)
     digest = call.query("digest")
@@ -152,6 +159,7 @@ class _QuotaCounter:
             await _claim_quota(self._call, partial(self._room.take, self._id, size), self._room)
 
     def end(self, *, is_kept: bool) -> None:
+        """Stop counting the upload as staged: it became a blob (`is_kept`) or was removed."""
         if self._room is not None:
             self._room.end(self._id, is_kept=is_kept)
 
@@ -242,6 +250,7 @@ def _check_order(call: RegistryCall, session: BlobUpload) -> None:
 
 
 def _describe_progress(call: RegistryCall, session: BlobUpload) -> dict[str, str]:
+    """Return the response headers with the upload's location, id and received range."""
     return {
         **API_VERSION,
         "Location": call.path("blobs", "uploads", session.id),

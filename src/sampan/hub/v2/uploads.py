@@ -67,6 +67,7 @@ class BlobUploads:
         return self._remember(identifier, repository_id)
 
     def _remember(self, identifier: str, repository_id: int) -> BlobUpload:
+        """Create and cache an upload session, dropping old idle ones if there are too many."""
         if len(self._sessions) >= REMEMBERED:
             idle = [each.id for each in self._sessions.values() if each.is_idle]
             for oldest in idle[: REMEMBERED // 10]:
@@ -117,6 +118,7 @@ class BlobUploads:
             del piece  # the client may stall now
 
     async def check(self, session: BlobUpload, owner: object, digest: str) -> None:
+        """End the appending to the upload, and verify that its bytes have this digest."""
         await self._workers.run(session.check, owner, digest)
 
     async def release(self, session: BlobUpload, owner: object) -> None:

@@ -19,6 +19,7 @@ class Subscription(Generic[Item]):
         self.lost = 0
 
     def push(self, item: Item | None) -> None:
+        """Queue the item, dropping the oldest if the queue is full; None ends the iteration."""
         while True:
             try:
                 self._queue.put_nowait(item)

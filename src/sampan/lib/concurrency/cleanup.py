@@ -24,6 +24,7 @@ async def run_shielded(action: Callable[[], Awaitable[object]], *, what: str) ->
 
 
 async def _act(action: Callable[[], Awaitable[object]], what: str) -> None:
+    """Await the cleanup action, and log its failure under `what` instead of raising it."""
     try:
         await action()
     except Exception:

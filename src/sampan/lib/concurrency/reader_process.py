@@ -72,6 +72,7 @@ async def run_reader(
 
 
 def _feed(file: BinaryIO, feed: Callable[[BinaryIO], None] | None) -> None:
+    """Let `feed` write to the child's input `file`, then close it; ignore a broken pipe."""
     with suppress(BrokenPipeError), file:  # the reader has seen enough
         if feed is not None:
             feed(file)
@@ -98,6 +99,7 @@ def serve_reader(work: Callable[[], object]) -> None:
 
 
 def _encode(answer: object) -> bytes:
+    """Encode the answer as JSON; raise MemoryError if it is too large."""
     data = msgspec.json.encode(answer)
     if len(data) > ANSWER_BYTES:
         raise MemoryError

@@ -84,6 +84,7 @@ class _Outgoing:
             self._hand_over(bytes(buffer))
 
     def _hand_over(self, chunk: bytes) -> None:
+        """Wait for room, then queue the chunk for the event loop; raise if the reader left."""
         if self.is_abandoned:
             raise BrokenPipeError("the reader has gone")
         self.room.acquire()
@@ -222,7 +223,7 @@ async def stream_to_thread(
     try:
         return await asyncio.shield(reading)
     except asyncio.CancelledError:
-        await _stop(pumping)
+        await _cancel_and_wait(pumping)
         await asyncio.wait([reading])
         if not reading.cancelled():
             reading.exception()
@@ -233,10 +234,10 @@ async def stream_to_thread(
         raise
     finally:
         incoming.abandon()
-        await _stop(pumping)
+        await _cancel_and_wait(pumping)
 
 
-async def _stop(task: asyncio.Task[None]) -> None:
+async def _cancel_and_wait(task: asyncio.Task[None]) -> None:
     if not task.done():
         task.cancel()
     await asyncio.wait([task])

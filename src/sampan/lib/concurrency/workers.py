@@ -42,6 +42,7 @@ class _Promise(asyncio.Future[Any]):
     """
 
     def cancel(self, msg: object = None) -> bool:
+        """Refuse the cancellation, because a call in a thread can't be interrupted."""
         return False
 
 
@@ -68,6 +69,7 @@ class _Inbox:
                 self.loop.call_soon_threadsafe(self._settle)
 
     def _settle(self) -> None:
+        """Set the results or errors of all finished calls on their futures."""
         self._is_woken = False  # first: calls that end from now on wake the loop again
         try:
             while self._ended:

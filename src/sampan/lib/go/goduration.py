@@ -53,6 +53,7 @@ def format_duration(duration_ns: int) -> str:
 
 
 def _format_decimal(value: int, unit: int) -> str:
+    """Format `value / unit` as a decimal number without trailing zeros."""
     whole, fraction = divmod(value, unit)
     if not fraction:
         return str(whole)

@@ -84,6 +84,7 @@ class Execution:
         return TemplateError(f'template: {where}: executing "{self._name}" at <{node}>: {reason}')
 
     def run(self, nodes: Iterable[TemplateNode], dot: object) -> None:
+        """Execute the template nodes with `dot` as the value of `.`, adding to the output."""
         for node in nodes:
             if isinstance(node, Text):
                 self._out.append(node.source)
@@ -131,6 +132,7 @@ class Execution:
             self.run(node.otherwise, dot)
 
     def _list_items(self, node: BlockNode, value: object) -> list[tuple[object, object]]:
+        """Return the (key, item) pairs that `range` iterates over for the value."""
         if value is None or isinstance(value, NoValue):
             return []
         if isinstance(value, dict) and not isinstance(value, GoStruct):
@@ -162,6 +164,7 @@ class Execution:
         raise self.fail(node, f"undefined variable: {node.names[0]}")
 
     def _evaluate_command(self, node: CommandNode, dot: object, final: object) -> object:
+        """Evaluate one command of a pipeline; `final` is the previous command's result."""
         first, *rest = node.arguments
         if isinstance(first, Function):
             return self._call(node, first, rest, dot, final)
@@ -182,6 +185,7 @@ class Execution:
         dot: object,
         final: object,
     ) -> object:
+        """Call a template function with the arguments `rest` and the piped value `final`."""
         if function.name in {"and", "or"}:
             return self._short_circuit(function.name, rest, dot, final)
         arguments = [self._evaluate(argument, dot) for argument in rest]
@@ -202,6 +206,7 @@ class Execution:
     def _short_circuit(
         self, name: str, rest: Sequence[TemplateNode], dot: object, final: object
     ) -> object:
+        """Evaluate `and` or `or` lazily, and return the argument that decides it."""
         value: object = NO_VALUE
         for argument in rest:
             value = self._evaluate(argument, dot)

@@ -72,6 +72,7 @@ def _format_unpadded(flags: str, verb: str, value: object, precision: str | None
 
 
 def _format_text(verb: str, value: str) -> str | None:
+    """Format a string for a printf verb; return None if the verb doesn't take strings."""
     if verb in "vs":
         return value
     if verb in "xX":
@@ -81,6 +82,7 @@ def _format_text(verb: str, value: str) -> str | None:
 
 
 def _format_number(verb: str, value: float, precision: str | None) -> str | None:
+    """Format a float for a printf verb; return None if the verb doesn't take floats."""
     if verb in "gG" and precision is None:
         text = format_float(value)
         return text.upper() if verb == "G" else text

@@ -36,6 +36,7 @@ def _println(*values: object) -> str:
 
 
 def _measure(value: object) -> int:
+    """Return the value's length as Go's `len` does: a string's in bytes."""
     if isinstance(value, str):
         return len(value.encode())
     if isinstance(value, list | tuple | dict) and not isinstance(value, GoStruct):
@@ -46,6 +47,7 @@ def _measure(value: object) -> int:
 
 
 def _index(value: object, *keys: object) -> object:
+    """Look up the keys one after another in nested maps and lists, as Go's `index` does."""
     for key in keys:
         if isinstance(value, dict):
             value = value.get(show(key), "")
@@ -74,6 +76,7 @@ def _slice(value: object, *bounds: object) -> object:
 
 
 def _classify(value: object) -> str:
+    """Return the value's kind for comparisons: bool, number, string or other."""
     if isinstance(value, bool):
         return "bool"
     if isinstance(value, int | float):
@@ -84,6 +87,7 @@ def _classify(value: object) -> str:
 
 
 def _is_equal(first: object, *others: object) -> bool:
+    """Return whether `first` equals any of the others; raise for incompatible types."""
     for other in others:
         if first is None or other is None or isinstance(first, NoValue):
             if first is other:
@@ -112,6 +116,7 @@ def _join(values: object, separator: object) -> str:
 
 
 def _pad(value: object, before: object, after: object) -> str:
+    """Put `before` and `after` spaces around the value's text, unless it is empty."""
     text = show(value)
     if not text or not isinstance(before, int) or not isinstance(after, int):
         return text
@@ -133,18 +138,21 @@ def _capitalize(value: object) -> str:
 
 
 def _ends_word(character: str) -> bool:
+    """Return whether the character separates words, as in Go's `strings.Title`."""
     if character.isascii():
         return not (character.isalnum() or character == "_")
     return character.isspace()
 
 
 def _escape_query(*values: object) -> str:
+    """Join the values as Go's `print` does, and escape them for a URL's query."""
     from urllib.parse import quote_plus
 
     return quote_plus(_print(*values))
 
 
 def _translate(table: dict[str, str], *values: object) -> str:
+    """Join the values as Go's `print` does, and replace characters by the table."""
     return "".join(table.get(character, character) for character in _print(*values))
 
 

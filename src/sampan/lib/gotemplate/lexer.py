@@ -134,6 +134,7 @@ def _scan_number(text: str, position: int) -> Token:
 
 
 def _find_closing_quote(text: str, position: int) -> int:
+    """Return the index after the quote that closes the one at `position`, or raise."""
     quote = text[position]
     if quote == "`":
         if end := text.find("`", position + 1) + 1:

@@ -50,6 +50,7 @@ class _Parser:
         self._ranges = 0  # around what is being read
 
     def fail(self, reason: str) -> TemplateError:
+        """Build, without raising it, a syntax error at the current token."""
         offset = self._tokens[min(self._next, len(self._tokens) - 1)][1] if self._tokens else 0
         return fail(self.text, offset, reason)
 
@@ -94,6 +95,7 @@ class _Parser:
         return nodes, ""
 
     def _close(self, where: str) -> None:
+        """Consume the action's closing braces, or raise an error that names `where`."""
         self.skip_space()
         kind, _, value = self.take()
         if kind != "close":
@@ -110,6 +112,7 @@ class _Parser:
         return self._parse_control(offset, keyword)
 
     def _parse_control(self, offset: int, keyword: str) -> BlockNode:
+        """Parse an `if`, `with` or `range` block, with its `else` branch, up to its end."""
         pipeline = self._parse_pipeline(keyword)
         self._close(keyword)
         self._ranges += keyword == "range"
@@ -219,6 +222,7 @@ class _Parser:
         return None
 
     def _parse_word(self, offset: int, value: str) -> TemplateNode:
+        """Return the node for a bare word: a constant like `true`, or a known function."""
         if value in _WORDS:
             return Constant(offset, value, _WORDS[value])
         if value not in self.functions:

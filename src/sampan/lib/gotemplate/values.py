@@ -103,6 +103,7 @@ def show(value: object) -> str:
 
 
 def _show_many(value: dict[str, object] | list[object] | tuple[object, ...]) -> str:
+    """Format a struct, map or list as Go prints it: `{a b}`, `map[k:v]` or `[a b]`."""
     if isinstance(value, GoStruct):
         return "{" + " ".join(map(show, value.values())) + "}"
     if isinstance(value, dict):

@@ -261,6 +261,7 @@ class TarReader:
     def _begin_entry(
         self, header: bytes, fields: tuple[bytes, ...], size: int, records: dict[str, bytes]
     ) -> TarEntry:
+        """Build the entry from its header and PAX `records`, and prepare to read its data."""
         if records:
             size = parse_pax_number(records, "size", size)
         entry = _entry(fields, size, records)
@@ -297,6 +298,7 @@ class TarReader:
 
 
 def _unpack_header(header: bytes) -> tuple[bytes, ...]:
+    """Split a tar header into its fields, and verify its checksum."""
     fields: tuple[bytes, ...] = _HEADER.unpack(header)
     stored = parse_number(fields[6])
     if sum_bytes(header) - sum(header[148:156]) + 256 != stored:
@@ -308,6 +310,7 @@ def _unpack_header(header: bytes) -> tuple[bytes, ...]:
 
 
 def _entry(fields: tuple[bytes, ...], size: int, records: dict[str, bytes]) -> TarEntry:
+    """Build a tar entry from a header's fields, overridden by the PAX `records`."""
     name = fields[0].partition(b"\0")[0]
     if fields[14][0] and fields[9].startswith(b"ustar\0"):  # the prefix is POSIX only
         name = fields[14].partition(b"\0")[0] + b"/" + name

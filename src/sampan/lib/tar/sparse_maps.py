@@ -31,6 +31,7 @@ def read_old_gnu(
 
 
 def _parse_pairs(data: bytes, number: Callable[[bytes], int]) -> list[tuple[int, int]]:
+    """Parse the (offset, length) pairs of an old GNU sparse header, using `number` for each."""
     found = []
     for at in range(0, len(data), _PAIR):
         if data[at] == 0:
@@ -52,12 +53,14 @@ def read_pax(records: dict[str, bytes], next_block: Callable[[], bytes]) -> Map 
 
 
 def _make_pairs(numbers: list[int]) -> Runs:
+    """Group a flat list of numbers into a sparse file's (offset, length) runs."""
     if len(numbers) % 2:
         raise ValueError("odd number of offsets and lengths")
     return tuple(zip(numbers[::2], numbers[1::2], strict=True))
 
 
 def _read_map_in_data(next_block: Callable[[], bytes]) -> tuple[int, Runs]:
+    """Read the sparse map that precedes a file's data; return the bytes used and the runs."""
     consumed = 0
     rest = b""
     numbers: list[int] = []  # how many pairs there are, then the pairs

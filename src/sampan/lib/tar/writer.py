@@ -55,6 +55,7 @@ class TarWriter:
         self._out.write(bytes(2 * BLOCK))
 
     def _copy(self, data: Readable, size: int) -> None:
+        """Write exactly `size` bytes of `data`, zero-filled if it is short, and the padding."""
         left = size
         while left:
             piece = data.read(min(left, CHUNK)) or bytes(min(left, CHUNK))
@@ -130,6 +131,7 @@ def _split_name(entry: TarEntry, records: dict[str, bytes]) -> tuple[bytes, byte
 
 
 def _format_seconds(mtime_ns: int) -> bytes:
+    """Format the time as decimal seconds for a PAX record."""
     whole, nanos = divmod(abs(mtime_ns), _NANOS)
     text = f"{whole}.{nanos:09d}".rstrip("0").rstrip(".")
     return (f"-{text}" if mtime_ns < 0 else text).encode()
@@ -171,6 +173,7 @@ def _encode_block(
     link: bytes = b"",
     device: tuple[int, int] = (0, 0),
 ) -> bytes:
+    """Encode one 512-byte ustar header block with its checksum."""
     start = b"%s%07o\0%07o\0%07o\0%011o\0%011o\0" % (
         name.ljust(100, b"\0"), mode, *owner, size, mtime,
     )  # fmt: skip

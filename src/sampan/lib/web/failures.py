@@ -35,6 +35,7 @@ def describe_failure(error: Any) -> str:
 
 
 def _describe_other(error: BaseException) -> str:
+    """Describe a request's error that has no special wording, as Go would where possible."""
     if isinstance(error, OSError):
         return _describe_os_error(error)
     if isinstance(error, UnicodeError):  # Python's codec for names of hosts

@@ -61,6 +61,7 @@ def split_port(authority: str) -> tuple[str, str]:
 
 
 def _is_exempt(no_proxy: str, host: str, port: str) -> bool:
+    """Return whether the host bypasses the proxy: it is loopback, or `no_proxy` covers it."""
     address = _parse_address(host)
     if host == "localhost" or (address is not None and address.is_loopback):
         return True

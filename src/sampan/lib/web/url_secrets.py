@@ -25,5 +25,6 @@ def hide_in_address(address: str) -> str:
 
 
 def _hide(found: re.Match[str]) -> str:
+    """Return the matched start of a URL with its user name and password masked."""
     name, colon, _ = found[2].partition(":")
     return f"{found[1]}{_MASK if name else ''}{colon}{_MASK if colon else ''}@"

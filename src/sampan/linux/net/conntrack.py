@@ -73,11 +73,13 @@ def _make_port_filter(number: bytes = b"") -> bytes:
 
 
 def _make_filter(flow: bytes, by: int) -> bytes:
+    """Pack a conntrack filter that compares the protocol and the fields `by` with `flow`."""
     flags = attr(_FILTER_ORIG, struct.pack("=I", by | _BY_PROTO))
     return nest(_TUPLE_ORIG, flow) + nest(_FILTER, flags)
 
 
 def _read_port(flow: bytes) -> bytes:
+    """Return the packed destination port of a conntrack tuple, or b""."""
     return dict(attributes(dict(attributes(flow)).get(_TUPLE_PROTO, b""))).get(_PROTO_DST_PORT, b"")
 
 

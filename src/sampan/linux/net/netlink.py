@@ -40,6 +40,7 @@ def ask_channel(channel: socket.socket, request: Request, sequence: int) -> list
 def _read_answers(
     channel: socket.socket, wanted: int, *, is_dump: bool
 ) -> tuple[list[bytes], bool]:
+    """Read the replies to the sequence number `wanted`, and whether a dump was interrupted."""
     found: list[bytes] = []
     is_interrupted = False
     while is_dump or not found:

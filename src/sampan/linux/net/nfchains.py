@@ -95,6 +95,7 @@ def _read_rule(data: bytes) -> tuple[tuple[str, str], NftRule]:
 
 
 def _read_interface(parts: Parts) -> tuple[str, str]:
+    """Return the meta key and interface name that a rule begins by comparing, or two ""."""
     if [name for name, _ in parts[:2]] != ["meta", "cmp"]:
         return "", ""
     key = _KEYS.get(_read_number(parts[0][1].get(2)), "")
@@ -135,6 +136,7 @@ def _read_comment(notes: bytes) -> str:
 
 
 def _read_number(data: bytes | None, default: int = 0) -> int:
+    """Decode a big-endian integer, or return `default` for None."""
     return default if data is None else int.from_bytes(data)
 
 
@@ -198,8 +200,10 @@ def jump(chain: Chain, target: str, *match: bytes, before: int = 0) -> NftMessag
 
 
 def add_rule(chain: Chain, *parts: bytes, before: int = 0) -> NftMessage:
+    """Build the message that adds a rule of these expressions, before the handle `before`."""
     return nf.make_rule(nf.FAMILIES[chain.family], chain.table, chain.name, *parts, before=before)
 
 
 def _pack_names(chain: Chain, kind: int) -> bytes:
+    """Pack the table's name, and the chain's name as the netlink attribute `kind`."""
     return pack_text(1, chain.table) + pack_text(kind, chain.name)

@@ -108,6 +108,7 @@ def ask(kind: int, family: int = 0, body: bytes = b"") -> list[tuple[int, bytes]
 
 
 def open_channel(buffer_bytes: int) -> socket.socket:
+    """Open a netfilter netlink socket with buffers of this size and a receive timeout."""
     made = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, NETFILTER)
     made.setsockopt(socket.SOL_SOCKET, _SNDBUFFORCE, buffer_bytes)
     made.setsockopt(socket.SOL_SOCKET, _RCVBUFFORCE, buffer_bytes)
@@ -129,6 +130,7 @@ def subscribe() -> socket.socket:
 
 
 def _pack(kind: int, flags: int, sequence: int, body: bytes) -> bytes:
+    """Put a netlink header before the body."""
     return HEADER.pack(HEADER.size + len(body), kind, flags, sequence, 0) + body
 
 
@@ -145,10 +147,12 @@ def be32(kind: int, value: int) -> bytes:
 
 
 def read_text(found: dict[int, bytes], kind: int) -> str:
+    """Return the netlink attribute `kind` as text, or "" if it is missing."""
     return found.get(kind, b"").rstrip(b"\0").decode(errors="replace")
 
 
 def make_expression(name: str, *data: bytes) -> bytes:
+    """Pack one expression of an nftables rule from its name and attributes."""
     return nest(1, pack_text(1, name), nest(2, *data))
 
 

@@ -113,6 +113,7 @@ def _pack_orders(*orders: int) -> bytes:
 
 
 def _pack_elements(table: str, name: str, pairs: Sequence[tuple[bytes, bytes]]) -> bytes:
+    """Pack (key, value) pairs as elements of the nftables set `name`; values may be empty."""
     parts = [
         nest(1, nest(1, attr(1, key)), *([nest(2, data)] if data else [])) for key, data in pairs
     ]
@@ -120,4 +121,5 @@ def _pack_elements(table: str, name: str, pairs: Sequence[tuple[bytes, bytes]]) 
 
 
 def _pack_names(table: str, name: str) -> bytes:
+    """Pack the names of an nftables table and set as netlink attributes."""
     return pack_text(1, table) + pack_text(2, name)

@@ -24,6 +24,7 @@ class RulesetRefused(Internal):
 
 
 def _load() -> ctypes.CDLL:
+    """Load libnftables and declare its functions; raise Unsupported if it is missing."""
     try:
         library = ctypes.CDLL(NFTABLES.library)
     except OSError as error:

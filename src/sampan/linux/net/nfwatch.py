@@ -102,6 +102,7 @@ class RulesetWatch:
 
 
 def _is_first_namespace() -> bool:
+    """Return whether this process is in the machine's initial PID namespace."""
     return os.stat("/proc/self/ns/pid").st_ino == _FIRST_PID_NAMESPACE  # noqa: PTH116 - a magic link
 
 
@@ -110,11 +111,13 @@ def _read_table_name(found: dict[int, bytes]) -> str:
 
 
 def _read_author(found: dict[int, bytes]) -> int:
+    """Return the pid that changed the ruleset, from a notice's attributes, or 0."""
     number: int = struct.unpack(">I", found.get(_GEN_PROC_PID, b"\0" * 4))[0]
     return number
 
 
 def _split_notices(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the type and body of each nftables message in a netlink datagram."""
     for kind, _, _, body in split_messages(data):
         if kind >> 8 == _SUBSYSTEM:
             yield kind & 0xFF, body

@@ -116,6 +116,7 @@ def nest(kind: int, *parts: bytes) -> bytes:
 
 
 def pack_text(kind: int, value: str) -> bytes:
+    """Pack a string as the NUL-terminated netlink attribute `kind`."""
     return attr(kind, value.encode() + b"\0")
 
 
@@ -163,6 +164,7 @@ def _create_link(kind: str, body: bytes, *settings: bytes) -> Request:
 
 
 def set_up(index: int, *, up: bool = True) -> Request:
+    """Build the request that brings the interface `index` up, or down."""
     body = _IFINFO.pack(socket.AF_UNSPEC, 0, index, _IFF_UP if up else 0, _IFF_UP)
     return Request(_SETLINK, ACK, body)
 
@@ -177,6 +179,7 @@ def set_ipv4_setting(index: int, number: int, value: int) -> Request:
 
 
 def set_master(index: int, master: int) -> Request:
+    """Build the request that makes the interface `index` a port of the bridge `master`."""
     body = _pack_link(index=index) + u32(_IFLA_MASTER, master)
     return Request(_SETLINK, ACK, body)
 
@@ -223,6 +226,7 @@ def create_veth_pair(name: str, peer: str) -> list[Request]:
 
 
 def _pack_child(link: Macvlan | Ipvlan) -> bytes:
+    """Pack the link's name, MTU, parent interface and target namespace for netlink."""
     place = u32(_IFLA_LINK, link.parent) + u32(_IFLA_NET_NS_FD, link.netns)
     return _pack_link(link.name, mtu=link.mtu) + place
 
@@ -281,6 +285,7 @@ def get_link(name: str) -> Request:
 
 
 def get_link_at(index: int) -> Request:
+    """Build the request that asks for the interface with this index."""
     return Request(_GETLINK, 0, _pack_link(index=index))
 
 

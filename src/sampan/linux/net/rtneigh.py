@@ -65,6 +65,7 @@ def create_vxlan(link: Vxlan, netns: int | None = None) -> Request:
 
 
 def _pack_entry(family: int, index: int, flags: int, destination: str, mac: str) -> bytes:
+    """Pack a permanent neighbour or forwarding entry of the interface `index`."""
     body = _NDMSG.pack(family, 0, index, _NUD_PERMANENT, flags, 0)
     body += attr(_NDA_DST, ip_address(destination).packed)
     return body + (attr(_NDA_LLADDR, pack_mac(mac)) if mac else b"")
@@ -90,6 +91,7 @@ def set_tunnel(index: int, mac: str, end: str) -> Request:
 
 
 def drop_tunnel(index: int, mac: str, end: str) -> Request:
+    """Build the request that deletes the VXLAN forwarding entry from `mac` to the host `end`."""
     return Request(_DELNEIGH, ACK, _pack_entry(_AF_BRIDGE, index, _NTF_SELF, end, mac))
 
 

@@ -110,4 +110,5 @@ def _pack_peer(peer: WireGuardPeer) -> bytes:
 
 
 def _pack_removal(key: bytes) -> bytes:
+    """Pack the netlink attribute that removes the WireGuard peer with this public key."""
     return nest(0, attr(_PEER_KEY, key) + u32(_PEER_FLAGS, _REMOVE))

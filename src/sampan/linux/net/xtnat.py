@@ -80,5 +80,6 @@ def _pack_range(rule: NatRule) -> bytes:
 
 
 def _pack_extension(kind: str, name: str, revision: int, settings: bytes) -> bytes:
+    """Pack an iptables extension, a "match" or "target" by `kind`, as an nftables expression."""
     padded = settings + bytes(-len(settings) % _ALIGNED)
     return nf.make_expression(kind, pack_text(1, name), nf.be32(2, revision), attr(3, padded))

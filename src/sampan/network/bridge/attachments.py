@@ -195,6 +195,7 @@ class EndpointDevices:
         )
 
     def _release(self, endpoint: SandboxEndpoint) -> None:
+        """Give the endpoint's IP addresses back to its network's pools."""
         self._addresses.release(
             endpoint.network_id, endpoint.ipv4, endpoint.ipv6, owner=endpoint.container_name
         )
@@ -211,6 +212,7 @@ class EndpointDevices:
         self._release(endpoint)
 
     def _take_out(self, path: Path, endpoint: SandboxEndpoint) -> None:
+        """Delete the endpoint's interface from the sandbox at `path`."""
         if endpoint.host_interface:
             sandbox.detach(self._netlink, endpoint.host_interface)
         elif endpoint.interface:

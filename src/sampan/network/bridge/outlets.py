@@ -61,6 +61,7 @@ class GatewayBridge:
     def attach(
         self, container_id: str, path: Path, present: list[SandboxEndpoint]
     ) -> SandboxEndpoint:
+        """Connect the sandbox at `path` to docker_gwbridge, as its last choice of gateway."""
         network = self.ensure()
         bare = self._make_endpoint(container_id, network)
         request = EndpointRequest(network.id, gw_priority=_LAST)

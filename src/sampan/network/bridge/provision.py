@@ -80,6 +80,7 @@ class Provisioner:
         self.underlay = overlay_device.Underlay(settings.encrypted_path)
 
     def start(self) -> None:
+        """Start the firewall, add the predefined networks, and set all up in the kernel."""
         if self._settings.ip_forward:
             ensure_ipv4_forwarding(self._close_forwarding)
         self._firewall.start()
@@ -95,6 +96,7 @@ class Provisioner:
                 self._try_to_set_up(network, settings)
 
     def _try_to_set_up(self, network: LocalNetwork, settings: str) -> None:
+        """Set the network up in the kernel; on failure log it and remove its firewall rules."""
         try:
             self._set_up(network, settings)
         except Unavailable as reason:
@@ -108,6 +110,7 @@ class Provisioner:
             attempt(*rules, what="undo a bridge's rules")
 
     def _close_forwarding(self, version: int) -> None:
+        """Make the firewall drop forwarded packets of this IP version, unless configured not to."""
         if not self._settings.ip_forward_no_drop:
             self._firewall.close_forwarding(version)
 
@@ -271,6 +274,7 @@ class Provisioner:
         return gone
 
     def _is_down(self, network: LocalNetwork) -> bool:
+        """Return whether no device of ours is left for the network: it is gone or was adopted."""
         return network.adopted or self._netlink.find_link(network.bridge_name) is None
 
     def _forget(self, networks: Sequence[LocalNetwork]) -> None:
@@ -286,6 +290,7 @@ class Provisioner:
             self._indexes.pop(network.id, None)
 
     def _try_to_remove(self, network: LocalNetwork) -> bool:
+        """Take the network down and return True; on failure set it up again and return False."""
         try:
             self._take_down(network)
         except (OSError, SampanError) as failure:
@@ -295,6 +300,7 @@ class Provisioner:
         return True
 
     def _take_down(self, network: LocalNetwork) -> None:
+        """Remove the network's devices and firewall rules, and forget the network."""
         if network.on_parent:
             self._leave_parent(network)
         else:
@@ -306,6 +312,7 @@ class Provisioner:
         self._forget([network])
 
     def _leave_parent(self, network: LocalNetwork) -> None:
+        """Remove the parent interface if we made it, or hand it to a network that shares it."""
         heirs = self._list_siblings(network)
         if not heirs:
             parents.remove_parent(self._netlink, network)
@@ -367,6 +374,7 @@ class Provisioner:
         }
 
     def _choose_default_pool(self, present: LocalNetwork | None) -> tuple[Pool, bool]:
+        """Return the default bridge's IPv4 pool, and whether an existing bridge was adopted."""
         pool, adopted = self._choose_default_subnet(present)
         return apply_bridge_settings(pool, self._settings, adopted=adopted), adopted
 

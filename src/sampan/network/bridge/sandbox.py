@@ -84,6 +84,7 @@ def create_sandbox(path: Path, make: namespaces.MakeNetns | None = None) -> None
 
 
 def _prepare() -> None:
+    """Bring up the loopback in this network namespace, and turn IPv6 off for new interfaces."""
     with Netlink() as netlink:
         netlink.execute(rtmessages.set_up(LOOPBACK_INDEX))
     ensure_sysctl("net/ipv6/conf/default/disable_ipv6", "1")
@@ -108,6 +109,7 @@ def attach(netlink: Netlink, path: Path, attachment: InterfacePlan) -> None:
 
 
 def _create(netlink: Netlink, attachment: InterfacePlan, netns: int) -> None:
+    """Create the planned veth, macvlan or ipvlan interface in the namespace `netns`."""
     try:
         netlink.execute(*_make_requests(attachment, netns))
     except NetlinkError as error:
@@ -120,6 +122,7 @@ def _create(netlink: Netlink, attachment: InterfacePlan, netns: int) -> None:
 
 
 def _make_requests(attachment: InterfacePlan, netns: int) -> list[Request]:
+    """Build the netlink requests that create the planned interface in the namespace `netns`."""
     uplink = attachment.uplink
     if isinstance(uplink, MacvlanUplink):
         face = rtmessages.Macvlan(
@@ -154,6 +157,7 @@ def _make_requests(attachment: InterfacePlan, netns: int) -> list[Request]:
 
 
 def _configure(attachment: InterfacePlan) -> None:
+    """Give the interface in this namespace its sysctls, addresses and routes, and bring it up."""
     if any(entry.version == 6 for entry in attachment.addresses):
         settings = f"net/ipv6/conf/{attachment.name}"
         ensure_sysctl(f"{settings}/accept_ra", "0")  # a neighbour must not become the router

@@ -89,6 +89,7 @@ def lead_to(ports: Ports) -> None:
 
 
 def _make_redirect(proto: int, port: int) -> nf.NftMessage:
+    """Build the nftables rule that redirects 127.0.0.11:53 to `port` for the IP protocol."""
     return nfchains.add_rule(
         _CHAIN,
         *_TO_SERVER,

@@ -95,6 +95,7 @@ class SandboxResolver:
     # --- UDP ----------------------------------------------------------------------------
 
     def _on_readable(self) -> None:
+        """Answer a batch of waiting UDP queries, relaying unknown names upstream."""
         for _ in range(_BATCH):
             try:
                 packet, client = self._udp.recvfrom(_PACKET_BYTES)
@@ -206,5 +207,6 @@ async def _exchange_tcp(channel: socket.socket, server: tuple[str, int], packet:
 
 
 async def _read_message(reader: asyncio.StreamReader) -> bytes:
+    """Read one length-prefixed DNS message from a TCP stream."""
     (length,) = struct.unpack(">H", await reader.readexactly(2))
     return await reader.readexactly(length)

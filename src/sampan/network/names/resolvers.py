@@ -54,6 +54,7 @@ class Resolvers:
     async def ensure(
         self, controller: SandboxController, container_id: str, endpoints: Sequence[SandboxEndpoint]
     ) -> None:
+        """Start the container's DNS server if it is still pending and an endpoint has names."""
         expected = self.find_pending_settings(container_id)
         if expected is not None and any(end.dns_names for end in endpoints):
             sockets = await self._call(

@@ -71,6 +71,7 @@ class NameTable:
     def _publish(
         self, network: str, names: _Table, addresses: Mapping[str, SandboxEndpoint]
     ) -> None:
+        """Replace the network's tables of names and addresses, or drop them if both are empty."""
         if names or addresses:
             self._names[network], self._addresses[network] = names, addresses
         else:

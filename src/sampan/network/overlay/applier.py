@@ -40,6 +40,7 @@ class Applier:
         await self._update_relays()
 
     async def apply(self, topology: Topology, *, thorough: bool) -> Sequence[str]:
+        """Bring overlay networks and relays in line with the topology; return the problems."""
         problems: list[str] = [*await self._call(self._overlays.apply, topology, thorough=thorough)]
         await self._update_relays()
         if await self._call(self._mesh.release_withdrawn):
@@ -56,6 +57,7 @@ class Applier:
             await self._relays.follow(INGRESS_SANDBOX, self._mesh.relayed)
 
     def _look_for_late(self) -> None:
+        """Wake the task that writes postponed rules of virtual addresses, if there are any."""
         if self._overlays.late_s is not None:
             self._late.set()
 
@@ -78,5 +80,6 @@ class Applier:
         await watch.run()
 
     async def _avoid(self, silent: frozenset[str]) -> None:
+        """Stop leading traffic to the `silent` nodes (tunnel ends that miss their probes)."""
         await self._call(self._overlays.avoid, silent)
         self._look_for_late()

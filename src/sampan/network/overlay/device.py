@@ -209,7 +209,7 @@ def sync_peers(
     for request in drops:
         with suppress(NetlinkError):  # gone by itself
             netlink.execute(request)
-    _execute(netlink, sets)
+    _execute_in_batches(netlink, sets)
     return Entries(index, macs, ends)
 
 
@@ -217,6 +217,6 @@ def _list_changed(wanted: Mapping[str, str], known: Mapping[str, str]) -> list[t
     return [(key, value) for key, value in wanted.items() if known.get(key) != value]
 
 
-def _execute(netlink: Netlink, requests: list[Request]) -> None:
+def _execute_in_batches(netlink: Netlink, requests: list[Request]) -> None:
     for first in range(0, len(requests), _BATCH):
         netlink.execute(*requests[first : first + _BATCH])

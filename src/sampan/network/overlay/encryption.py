@@ -131,6 +131,7 @@ class EncryptedPath:
                 self._key_path.unlink(missing_ok=True)
 
     def _is_able(self) -> bool:
+        """Return whether the kernel supports WireGuard, asking only once."""
         if self._able is None:
             self._able = wireguard.is_supported()
             log.info(fields("overlay.encryption", wireguard=self._able))

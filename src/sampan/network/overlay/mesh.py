@@ -78,6 +78,7 @@ class Mesh:
         return self._publish(endpoint, ports)
 
     def remove(self) -> None:
+        """Destroy the ingress sandbox, and note all its published ports as withdrawn."""
         if self._endpoint is not None or namespaces.is_netns(self._path):
             self._controller.destroy(INGRESS_SANDBOX)
         self._note_withdrawn(self._published.keys())
@@ -86,6 +87,7 @@ class Mesh:
         self._tried6.clear()
 
     def _note_withdrawn(self, keys: Collection[tuple[str, int]]) -> None:
+        """Remember the (protocol, port) pairs as withdrawn, so that their relays are updated."""
         if keys:
             self._withdrawn.update(keys)
             self.doors += 1
@@ -168,6 +170,7 @@ class Mesh:
     # --- rules ---------------------------------------------------------------------------
 
     def _write(self, endpoint: SandboxEndpoint, ports: tuple[MeshPort, ...]) -> None:
+        """Write the rules that lead the ports to their backends, and forget stale UDP flows."""
         before = {(port.proto, port.published): set(port.backends) for port in self._ports or ()}
         now = {(port.proto, port.published): set(port.backends) for port in ports}
         self._round += 1
@@ -187,6 +190,7 @@ class Mesh:
         self._ports = ports
 
     def _publish(self, endpoint: SandboxEndpoint, ports: tuple[MeshPort, ...]) -> list[str]:
+        """Publish the mesh's ports on the host and withdraw the others; return the problems."""
         if ports and not self._rules:
             return ["ports of services need rules of the kernel, and iptables is off"]
         wanted = {(port.proto, port.published): port.proxy_protocol > 0 for port in ports}
@@ -217,6 +221,7 @@ class Mesh:
     def _publish_one(
         self, endpoint: SandboxEndpoint, key: tuple[str, int], host_ip: str, *, relayed: bool
     ) -> None:
+        """Publish the (protocol, port) `key` at `host_ip`; `relayed` uses a proxy, not rules."""
         proto, number = key
         request = PortRequest(proto, number, host_ip=host_ip, host_port=number, relayed=relayed)
         self._controller.publish(INGRESS_SANDBOX, endpoint, [request])

@@ -40,6 +40,7 @@ def build_names(state: OverlayState) -> Meanings:
 
 
 def _list_names(state: OverlayState) -> Iterator[tuple[str, tuple[str, ...]]]:
+    """Yield each DNS name of the network's services and tasks with its addresses."""
     for service in state.services:
         backends = (*service.backends, *service.backends6)
         meant = _list_vips(service) if service.vip else backends
@@ -61,6 +62,7 @@ def _list_vips(service: OverlayService) -> tuple[str, ...]:
 def _make_placeholder(
     network_id: str, network_name: str, name: str, address: str
 ) -> SandboxEndpoint:
+    """Build a stand-in endpoint that only maps a DNS name to an address in the swarm."""
     six = ":" in address
     return SandboxEndpoint(
         id=address,

@@ -143,6 +143,7 @@ class Overlays:
         return self._vips.late_s
 
     def catch_up(self) -> None:
+        """Write the postponed rules of services' virtual addresses into the sandboxes."""
         for network_id in self._vips.late():
             self._vips.catch_up(network_id, self._list_sandboxes(network_id))
 
@@ -174,6 +175,7 @@ class Overlays:
         self._known[state.id] = state
 
     def _apply_mesh(self, led: Topology, *, thorough: bool) -> list[str]:
+        """Apply the topology's published ports to the routing mesh; return the problems."""
         ingress = next((state for state in led.networks if state.ingress), None)
         there = self._controller.containers_on(ingress.id) if ingress else {}
         self._ways.set(ingress, led.mesh, there)
@@ -268,6 +270,7 @@ class Overlays:
     # --- what is kept --------------------------------------------------------------------
 
     def _set_underlay(self, topology: Topology) -> None:
+        """Take this node's VXLAN address and port from the topology, if it has them."""
         if topology.vtep:
             if topology.vtep != self._provisioner.underlay.vtep:
                 self._underlay_mtu = 0
@@ -275,6 +278,7 @@ class Overlays:
             self._provisioner.underlay.port = topology.port
 
     def _store(self, topology: Topology) -> None:
+        """Save the topology to its file if it changed; an empty one removes the file."""
         path = self._settings.topology_path
         if path is None or topology == self._kept:
             return

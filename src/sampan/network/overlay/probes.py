@@ -85,6 +85,7 @@ class NodeWatch:
         self._door.setblocking(False)
 
     def _choose_next(self, nodes: Mapping[str, str]) -> dict[str, str]:
+        """Return the next batch of nodes to probe, going round all of them in turn."""
         if len(nodes) <= AT_ONCE:
             return dict(nodes)
         ordered = sorted(nodes.items())

@@ -63,6 +63,7 @@ def render_mesh_table(
 
 
 def _render_kept_sources(interface: str, ports: Iterable[MeshPort], around: IngressFacts) -> str:
+    """Render the nftables rules for the ports that keep their clients' source addresses."""
     kept = [port for port in ports if port.keeps_source]
     lines = [_FIT.format(table=MESH_TABLE)] if kept else []
     if any(port.proto == "tcp" for port in kept):

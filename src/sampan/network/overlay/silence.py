@@ -26,6 +26,7 @@ class Silence:
 
     @property
     def silent(self) -> frozenset[str]:
+        """Return the tunnel ends of the nodes that missed too many probes."""
         return frozenset(each for each, missed in self._missed.items() if missed >= MISSED)
 
     def note(self, asked: Iterable[str], answered: Container[str]) -> None:
@@ -71,6 +72,7 @@ def exclude_nodes(topology: Topology, silent: Collection[str]) -> Topology:
 
 
 def _drop_tasks(state: OverlayState, lost: set[str]) -> OverlayState:
+    """Return the state without the tasks and service backends at the `lost` addresses."""
     if not lost:
         return state
     return replace(

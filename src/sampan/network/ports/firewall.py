@@ -205,6 +205,7 @@ class Firewall:
         }
 
     def _render_target_changes(self, before: set[tuple[str, str, int]]) -> list[str]:
+        """Render the changes since `before` to the ports that trusted interfaces may reach."""
         now = self._list_direct_targets()
         gone = [render_direct_element(self._table, "delete", target) for target in before - now]
         return gone + [render_direct_element(self._table, "add", target) for target in now - before]
@@ -216,6 +217,7 @@ class Firewall:
         self._commit("".join(render_link_element(self._table, "add", link) for link in fresh))
 
     def forget_links(self, links: Iterable[LinkRule]) -> None:
+        """Delete the rules that let these linked containers reach each other."""
         gone = self._links.intersection(links)
         self._links -= gone
         self._commit("".join(render_link_element(self._table, "delete", link) for link in gone))
@@ -274,6 +276,7 @@ class Firewall:
             self._write_all()
 
     def _write_all(self) -> None:
+        """Rewrite our whole nftables tables, and open other firewalls for our bridges."""
         parts = self._render_table(IPV4)
         wanted = self._is_ipv6_needed()
         if wanted:
@@ -315,6 +318,7 @@ class Linking:
         self._forget([pair for pair in self._rules if container_id in pair])
 
     def _forget(self, pairs: Iterable[tuple[str, str]]) -> None:
+        """Delete the firewall rules of the links between these pairs of containers."""
         gone = [rule for pair in pairs for rule in self._rules.pop(pair, ())]
         if gone:
             self._firewall.forget_links(gone)

@@ -165,6 +165,7 @@ class ForeignChains:
 
 
 def _run(changes: Sequence[NftMessage]) -> None:
+    """Commit the nftables changes as one transaction; only log a failure."""
     try:
         commit(changes)
     except OSError as failure:  # they changed it meanwhile: a notice of that follows
@@ -181,6 +182,7 @@ def _open(family: str) -> list[NftMessage]:
 
 
 def _close(family: str) -> list[NftMessage]:
+    """Build the messages that make FORWARD drop by default, with a chain that marks this."""
     forward = Chain(family, _TABLE, _FORWARD)
     return [
         nfchains.add_table(family, _TABLE),
@@ -190,10 +192,12 @@ def _close(family: str) -> list[NftMessage]:
 
 
 def _is_iptables(chain: Chain) -> bool:
+    """Return whether the chain is the FORWARD chain of iptables' filter table."""
     return (chain.table, chain.name) == (_TABLE, _FORWARD)
 
 
 def _classify(rule: NftRule) -> ForwardRule:
+    """Tell whether the rule jumps, drops or rejects unconditionally, or only counts and logs."""
     deciding = [part for part in rule.parts if part[0] not in {"counter", "log"}]
     if len(deciding) != 1:
         return ForwardRule(idle=not deciding)

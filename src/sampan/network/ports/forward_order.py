@@ -31,6 +31,7 @@ def is_closing(rows: Sequence[ForwardRule], policy: str) -> bool:
 
 
 def find_user_jump(rows: Sequence[ForwardRule]) -> int | None:
+    """Return the index of the rule that jumps to the DOCKER-USER chain, or None."""
     return next((index for index, row in enumerate(rows) if row.jumps == USER_CHAIN), None)
 
 
@@ -60,4 +61,5 @@ def place_in_other(rows: Sequence[ForwardRule], own: str) -> int | None:
 
 
 def _find(rows: Sequence[ForwardRule], own: str) -> int | None:
+    """Return the index of the rule that jumps to the chain `own`, or None."""
     return next((index for index, row in enumerate(rows) if row.jumps == own), None)

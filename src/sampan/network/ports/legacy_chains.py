@@ -108,6 +108,7 @@ class LegacyChains:
     def _fill(
         self, tool: str, bridges: Sequence[str], present: Sequence[list[str]], *, keep: bool
     ) -> None:
+        """Add missing ACCEPT rules for the bridges to our chain; delete others unless `keep`."""
         wanted = [[way, name, "-j", "ACCEPT"] for name in bridges for way in ("-i", "-o")]
         for rule in wanted:
             if rule not in present:
@@ -145,6 +146,7 @@ def _classify(rule: Sequence[str]) -> ForwardRule:
 
 
 def _read(path: Path) -> str:
+    """Return the file's text, or "" if it can't be read."""
     try:
         return path.read_text()
     except OSError:  # a kernel without the older filter
@@ -152,6 +154,7 @@ def _read(path: Path) -> str:
 
 
 def _run(tool: str, *arguments: str) -> str:
+    """Run an iptables program, waiting for its lock, and return its output."""
     done = subprocess.run(
         [tool, *(() if arguments == ("--version",) else ("-w", _WAIT_S)), *arguments],
         check=True,

@@ -96,6 +96,7 @@ class PortReservations:
         raise HostPortsExhausted
 
     def _list_candidates(self, request: PortRequest) -> Iterator[int]:
+        """Yield the host ports to try: the requested range, or else the ephemeral ports."""
         if request.host_port:
             yield from range(request.host_port, request.host_port_end + 1)
             return
@@ -106,6 +107,7 @@ class PortReservations:
             yield port
 
     def _hold_named(self, proto: str, host_ips: Sequence[str], port: int) -> list[Reservation]:
+        """Reserve the port on all addresses; if it is taken, name its listener in the error."""
         try:
             return self._hold(proto, host_ips, port)
         except PortTaken as failure:
@@ -113,6 +115,7 @@ class PortReservations:
             raise PortTaken(proto, failure.host_ip, port, failure.reason, owner=owner) from failure
 
     def _hold(self, proto: str, host_ips: Sequence[str], port: int) -> list[Reservation]:
+        """Reserve the port on all of the host addresses, or on none."""
         if len(host_ips) == 1:
             return [self._hold_one(proto, host_ips[0], port)]
         held: list[Reservation] = []
@@ -124,6 +127,7 @@ class PortReservations:
         return held
 
     def _hold_one(self, proto: str, host_ip: str, port: int) -> Reservation:
+        """Reserve the port on one host address by binding a socket; raise if it is taken."""
         six = ":" in host_ip
         others = [other for other in self._held.get((proto, port), ()) if (":" in other) == six]
         if others and (host_ip in others or ANY_ADDRESSES & {host_ip, *others}):

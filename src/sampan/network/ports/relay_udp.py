@@ -62,6 +62,7 @@ class UdpRelay:
             self._drop(key)
 
     def _hear_clients(self) -> None:
+        """Forward a burst of waiting packets from clients to the container."""
         for _ in range(_BURST):
             try:
                 data, extra, _, client = self._door.recvmsg(_PACKET_BYTES, _PKTINFO)
@@ -75,6 +76,7 @@ class UdpRelay:
                     flow.socket.send(data)
 
     def _find_flow(self, key: tuple[Client, bytes]) -> Flow | None:
+        """Return the client's flow to the container, opening one if needed; None if that fails."""
         address = self._target()
         found = self._flows.get(key)
         if found and found.address == address:
@@ -98,6 +100,7 @@ class UdpRelay:
         return flow
 
     def _hear_container(self, key: tuple[Client, bytes], flow: Flow) -> None:
+        """Forward a burst of the container's replies to the flow's client."""
         client, spoken_to = key
         kind = (socket.IPPROTO_IPV6, socket.IPV6_PKTINFO)
         if not self._six:
@@ -120,6 +123,7 @@ class UdpRelay:
         self._sweep = self._loop.call_later(IDLE_S, self._drop_idle) if self._flows else None
 
     def _drop(self, key: tuple[Client, bytes]) -> None:
+        """Close the client's flow, and give its slot back."""
         flow = self._flows.pop(key)
         self._loop.remove_reader(flow.socket)
         flow.socket.close()

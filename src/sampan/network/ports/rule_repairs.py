@@ -48,6 +48,7 @@ class RuleRepairs:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _on_change(self) -> None:
+        """Read the ruleset's change notices, and start a repair if our rules may be affected."""
         change = self._watch.drain()
         self._damaged |= change.lost_notices or self._table in change.tables
         self._rearranged |= bool(change.structure)
@@ -55,6 +56,7 @@ class RuleRepairs:
             self._repair = asyncio.get_running_loop().create_task(self._put_right())
 
     async def _put_right(self) -> None:
+        """Repair the firewall after short pauses, until no more damage is reported."""
         try:
             while self._damaged or self._rearranged:
                 await asyncio.sleep(_SETTLE_S)
@@ -66,6 +68,7 @@ class RuleRepairs:
             self._repair = None
 
     async def _repair_unwatched(self) -> None:
+        """Periodically repair the firewall rules whose changes send no notices."""
         while True:
             await asyncio.sleep(_SILENT_CHECK_S)
             try:

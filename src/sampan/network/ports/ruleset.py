@@ -123,10 +123,12 @@ class PortRule:
 
     @property
     def key(self) -> tuple[str, str, int]:
+        """Return the protocol, host address and host port."""
         return self.proto, self.host_ip, self.host_port
 
     @property
     def target(self) -> tuple[str, str, int]:
+        """Return the container's address, the protocol and the container's port."""
         return self.target_ip, self.proto, self.target_port
 
 
@@ -181,6 +183,7 @@ def render_link_element(table: str, verb: str, link: LinkRule) -> str:
 
 
 def render_direct_element(table: str, verb: str, target: tuple[str, str, int]) -> str:
+    """Render the nft command that adds or deletes a port that trusted interfaces may reach."""
     address, proto, port = target
     return _render_element(
         get_family(address), table, verb, "direct", f"{address} . {proto} . {port}"

@@ -29,6 +29,7 @@ def read_dpkg(text: str, source: str) -> Iterator[Package]:
 
 
 def read_apk(text: str, source: str) -> Iterator[Package]:
+    """Yield the packages in Alpine's installed database; `source` is the file's path."""
     for paragraph in text.split("\n\n"):
         fields = _parse_fields(paragraph, ":")
         if fields.get("P"):
@@ -38,6 +39,7 @@ def read_apk(text: str, source: str) -> Iterator[Package]:
 
 
 def read_python(text: str, source: str) -> Iterator[Package]:
+    """Yield the package that a Python METADATA or PKG-INFO file at `source` describes."""
     fields = _parse_fields(text.partition("\n\n")[0], ": ")
     if fields.get("Name"):
         licence = fields.get("License-Expression", "")
@@ -57,6 +59,7 @@ class _Npm(msgspec.Struct, frozen=True):
 
 
 def read_npm(text: str, source: str) -> Iterator[Package]:
+    """Yield the package that a package.json at the path `source` describes."""
     try:
         found = msgspec.json.decode(text, type=_Npm)
     except (msgspec.MsgspecError, RecursionError):
@@ -67,6 +70,7 @@ def read_npm(text: str, source: str) -> Iterator[Package]:
 
 
 def read_maven(text: str, source: str) -> Iterator[Package]:
+    """Yield the package that a pom.properties at the path `source` describes."""
     fields = _parse_fields(text, "=")
     if fields.get("artifactId"):
         name = f"{fields.get('groupId', '')}/{fields['artifactId']}".lstrip("/")
@@ -74,6 +78,7 @@ def read_maven(text: str, source: str) -> Iterator[Package]:
 
 
 def read_gem(file_name: str, source: str) -> Iterator[Package]:
+    """Yield the Ruby gem that a gemspec's file name stands for; `source` is its path."""
     match = _GEM.fullmatch(file_name.removesuffix(".gemspec"))
     if match is not None:
         yield Package("gem", match["name"], match["version"], source=source)

@@ -42,6 +42,7 @@ Read = Callable[[bytes, str], Iterator[Package]]  # the file's bytes, its path
 
 
 def find_reader(path: str) -> Read | None:
+    """Return the function that lists the packages in the image's file at `path`, or None."""
     folder, _, name = path.rpartition("/")
     if name.endswith(_ARCHIVES):
         return _read_jar
@@ -55,6 +56,7 @@ def find_reader(path: str) -> Read | None:
 def _find_text_reader(
     path: str, folder: str, name: str
 ) -> Callable[[str, str], Iterator[Package]] | None:
+    """Return the parser for a dpkg, apk, Python or npm package file at `path`, or None."""
     if path == "var/lib/dpkg/status" or (
         folder == "var/lib/dpkg/status.d" and not name.endswith(".md5sums")
     ):
@@ -74,6 +76,7 @@ def _find_text_reader(
 
 
 def _of_text(read: Callable[[str, str], Iterator[Package]] | None) -> Read | None:
+    """Adapt a package parser that takes text to take bytes; None stays None."""
     if read is None:
         return None
     return lambda data, path: read(data.decode("utf-8", "replace"), path)

@@ -27,6 +27,7 @@ def read_go(blocks: Iterable[bytes], source: str) -> Iterator[Package]:
 
 
 def _read_modules(text: str, source: str) -> Iterator[Package]:
+    """Yield the modules in a Go program's build information, with replacements applied."""
     rows = [line.split("\t") for line in text.splitlines()]
     for row, after in zip(rows, [*rows[1:], [""]], strict=True):
         is_replaced = after[0] == "=>"  # by the row that follows
@@ -35,6 +36,7 @@ def _read_modules(text: str, source: str) -> Iterator[Package]:
 
 
 def _make(row: list[str], source: str) -> Package:
+    """Build a package from one module row of a Go program's build information."""
     version = row[2] if row[2] != "(devel)" else ""
     return Package("golang", row[1], version, source=source)
 

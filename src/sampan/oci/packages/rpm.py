@@ -54,6 +54,7 @@ def read_rpm(data: bytes, source: str) -> Iterator[Package]:
 
 
 def _read_sqlite(data: bytes) -> Iterator[bytes]:
+    """Yield the package headers in an rpm database in SQLite format."""
     plain = data[:18] + b"\x01\x01" + data[20:]  # else a database with a log wants its file
     with closing(sqlite3.connect(":memory:")) as connection, suppress(sqlite3.Error):
         connection.deserialize(plain)
@@ -65,6 +66,7 @@ def _read_sqlite(data: bytes) -> Iterator[bytes]:
 
 
 def _read_ndb(data: bytes) -> Iterator[bytes]:
+    """Yield the package headers in an rpm database in NDB format."""
     if len(data) < 2 * _SLOT_SIZE:
         return
     pages = int.from_bytes(data[12:16], "little")

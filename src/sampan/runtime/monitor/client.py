@@ -117,6 +117,7 @@ class Zygote:
         return ours
 
     def _send(self, state_dir: Path, descriptors: list[int]) -> None:
+        """Ask the zygote, started if needed, for a monitor; raise TimeoutError if it is stuck."""
         if self._channel is None:
             self.start()
         assert self._channel is not None
@@ -218,6 +219,7 @@ async def end_monitor(state_dir: Path) -> None:
 
 
 def _is_working_in(pid: int, state_dir: Path) -> bool:
+    """Return whether `state_dir` is the process's working directory."""
     try:
         return Path(f"/proc/{pid}/cwd").samefile(state_dir)
     except OSError:

@@ -68,6 +68,7 @@ class Listener:
         self._loop.watch(fd, READ, lambda _: self._read_first_line(client, received))
 
     def _read_first_line(self, client: _socket.socket, received: bytearray) -> None:
+        """Read more of the client's first JSON line, and pass the client on once it is whole."""
         try:  # what follows the first line belongs to whoever takes the connection over
             data = client.recv(CHUNK_BYTES, _socket.MSG_PEEK)
             data = client.recv(data.find(b"\n") + 1 or len(data)) if data else b""

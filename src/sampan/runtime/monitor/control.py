@@ -100,6 +100,7 @@ class ControlConnection(asyncio.Protocol):
                 raise MonitorSilent from None
 
     async def _request(self, op: str, arguments: dict[str, Any]) -> dict[str, Any]:
+        """Send the request `op` and await its result; raise MonitorRefused or MonitorGone."""
         if self._lost or self._transport is None:
             raise MonitorGone("the monitor is gone")
         serial = self._send(op, **arguments)
@@ -118,6 +119,7 @@ class ControlConnection(asyncio.Protocol):
         return result
 
     def _send(self, op: str, **arguments: Any) -> int:
+        """Write the request `op` to the monitor, and return its serial number."""
         self._serial += 1
         line = json.dumps({"n": self._serial, "op": op, **arguments})
         if self._transport is not None:
@@ -157,6 +159,7 @@ class ControlConnection(asyncio.Protocol):
         self._on_lost()
 
     def _dispatch(self, message: dict[str, Any]) -> None:
+        """Pass on an event or an answer; undo a pause whose caller has given up."""
         if "event" in message:
             self._on_event(message)
             return

@@ -39,6 +39,7 @@ OUTPUT_GRACE_S = 2.0
 
 
 def read_streams(request: Request) -> frozenset[int]:
+    """Return the output streams that the request asks for: 1 for stdout, 2 for stderr."""
     wanted = (1 if request.get("stdout") else 0, 2 if request.get("stderr") else 0)
     return frozenset(wanted) - {0}
 
@@ -89,6 +90,7 @@ class Exec:
         )
 
     def _on_started(self, error: str | None) -> None:
+        """Send the client the new process's pid, or the `error`, and start its output."""
         os.unlink(self._spec)
         if error is None:
             self.pid = self._starter.pid
@@ -107,5 +109,6 @@ class Exec:
         self._monitor.on_exec_end(self._name, code)
 
     def _on_output_changed(self) -> None:
+        """Finish the streams once the process has exited and its output has ended."""
         if self.pid == 0 and self.stdio.ended and not self.stdio.finished:
             self.stdio.finish()

@@ -30,6 +30,7 @@ class Hangup:
             loop.watch(self._epoll.fileno(), READ, self._end)
 
     def _end(self, _events: int = 0) -> None:
+        """Stop watching the terminal, and call `over`."""
         self.close()
         self._over()
 

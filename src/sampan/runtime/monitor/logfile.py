@@ -61,6 +61,7 @@ def _is_utf8(text: bytes) -> bool:
 
 
 def _escape(text: str, between: str) -> str:
+    """Escape the text for a JSON string, with `between` in place of each newline."""
     if _NEWLINE in text:
         return between.join(_json.encode_basestring(line)[1:-1] for line in text.split("\n"))
     return _json.encode_basestring(text.replace("\n", _NEWLINE))[1:-1].replace(_NEWLINE, between)
@@ -125,9 +126,11 @@ class LogFile:
         self._rotation.close()
 
     def _format_tail(self, stream: str) -> str:
+        """Return the end of a JSON record that follows its text: stream, attributes and time."""
         return f'","stream":"{stream}",{self._attrs}"time":"{self._stamp.now()}"}}\n'
 
     def _write_long(self, stream: str, text: bytes, tail: str) -> None:
+        """Log the text with long lines split into records, keeping an unfinished rest."""
         pieces = split_long(text)
         last = pieces[-1]
         whole = last.endswith(b"\n")
@@ -149,6 +152,7 @@ class LogFile:
             self._put(data)
 
     def _put(self, data: bytes) -> None:
+        """Append encoded records to the file; drop those that a full disk doesn't take."""
         if self._fd < 0:
             self._open()
         if self._fd < 0:

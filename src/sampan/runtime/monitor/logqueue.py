@@ -129,12 +129,14 @@ class QueueWriter:
         self._on_room()
 
     def _read_position(self) -> bytes:
+        """Return the content of the file in which the sender notes its progress, or b""."""
         try:
             return files.read(f"{self._folder}/position")
         except OSError:
             return b""
 
     def _begin_dropping(self) -> None:
+        """Note that the full queue drops lines, and report that once."""
         if not self._is_dropping:
             self._is_dropping = True
             self._loop.report(MonitorNotice("the log's queue is full: lines are dropped"))

@@ -49,6 +49,7 @@ class Loop:
         self._events[fd] = events
 
     def change(self, fd: int, events: int) -> None:
+        """Set the poll events that a watched descriptor waits for."""
         if self._events.get(fd, events) != events:
             self._events[fd] = events
             if fd not in self._resting:
@@ -106,12 +107,14 @@ class Loop:
         return True
 
     def _wait_ms(self) -> int | None:
+        """Return the milliseconds until the next timer is due, or None without timers."""
         if not self._timers:
             return None
         first = min(when for when, _ in self._timers.values())
         return max(0, int((first - time.monotonic()) * 1000) + 1)
 
     def _fire(self) -> None:
+        """Call the callbacks of all timers that are due."""
         if not self._timers:
             return
         now = time.monotonic()

@@ -88,6 +88,7 @@ class ContainerMonitor:
         self._controls[0].send({"event": "ready"})
 
     def _open_log(self, settings: object) -> LogFile | QueueWriter | None:
+        """Open the log file, or the queue of a remote log driver; None without settings."""
         if not isinstance(settings, dict):
             return None
         if "driver" not in settings:
@@ -112,6 +113,7 @@ class ContainerMonitor:
         self._quit_if_done()
 
     def _on_client(self, sock: _socket.socket, request: Request) -> None:
+        """Serve a new connection by its first request: control, attach or exec."""
         match request.get("op"):
             case "control":
                 self._add_control(sock)
@@ -127,6 +129,7 @@ class ContainerMonitor:
                 sock.close()
 
     def _tell(self, event: dict[str, object]) -> None:
+        """Send the event to all control connections."""
         for control in list(self._controls):
             control.send(event)
 
@@ -167,17 +170,20 @@ class ContainerMonitor:
         self.runtime.capture(["pause", self.id], paused)
 
     def _thaw(self) -> None:
+        """Resume the paused container, ignoring the outcome."""
         self._holder = None
         self.runtime.capture(["resume", self.id], lambda _code, _text: None)
 
     @staticmethod
     def _answer(control: ControlChannel, request: Request, code: int, text: str) -> None:
+        """Reply with success if the runtime's exit `code` is 0, else with the error `text`."""
         if code:
             control.reply(request, error=text or f"status {code}")
         else:
             control.reply(request, ok={})
 
     def _describe(self) -> dict[str, object]:
+        """Return the container's state, pid, start time and exit, for the daemon."""
         return {
             "state": self._state,
             "pid": self._pid,
@@ -325,6 +331,7 @@ class ContainerMonitor:
             os.close(folder)
 
     def _on_deleted(self, code: int, text: str) -> None:
+        """Report the container as gone once the runtime's `delete` has ended with `code`."""
         self._state = "gone"
         self._listener.close()
         self._tell({"event": "gone", "error": text if code else ""})
@@ -354,6 +361,7 @@ class ContainerMonitor:
     # -- the end
 
     def _on_output_changed(self) -> None:
+        """Record the exit once the container's output has ended, and quit if all is done."""
         if self._state == "draining" and self.stdio.ended:
             self._record()
         self._quit_if_done()

@@ -71,6 +71,7 @@ class ConsoleSocket:
 
 
 def _put_first(pid: int) -> None:
+    """Give the process real-time scheduling priority, if that is allowed."""
     try:
         os.sched_setscheduler(pid, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
     except OSError:

@@ -59,6 +59,7 @@ class OomWatch:
         return self._fds[-1]
 
     def _begin_v1(self) -> None:
+        """Register an eventfd for cgroup v1's out-of-memory notifications, and watch it."""
         events = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         self._fds.append(events)
         control = self._open(self._path)
@@ -69,6 +70,7 @@ class OomWatch:
         self._loop.watch(events, READ, self._on_signal)
 
     def _on_signal(self, _events: int = 0) -> None:
+        """Report an out-of-memory event of cgroup v1, or stop if the group was removed."""
         try:
             os.eventfd_read(self._fds[0])
         except BlockingIOError:
@@ -79,6 +81,7 @@ class OomWatch:
             self.end()
 
     def _on_change(self, _events: int = 0) -> None:
+        """Report new OOM kills in cgroup v2's events file, or stop if the group is gone."""
         try:  # one read, which it needs to be no longer ready: systemd may be removing the group
             kills = _count_kills(os.pread(self._fds[0], 4096, 0))
         except OSError:  # the group is gone
@@ -97,5 +100,6 @@ class OomWatch:
 
 
 def _count_kills(text: bytes) -> int:
+    """Return the `oom_kill` counter in the text of a cgroup's memory file, or 0."""
     rows = (row.split() for row in text.splitlines())
     return next((int(row[1]) for row in rows if row[0] == b"oom_kill"), 0)

@@ -157,6 +157,7 @@ class AttachedClient:
             sink(b"")
 
     def _update_events(self) -> None:
+        """Poll the socket for input if that is read, and for room if output waits."""
         if not self.closed:
             events = READ if self._reading else 0
             if self._started and (self._queue or self._spool_written > self._spool_read):
@@ -216,6 +217,7 @@ class AttachedClient:
             self.close()
 
     def _push_spool(self, data: bytes) -> None:
+        """Append output to the spool file; disconnect the client if that fails or overflows."""
         try:
             os.pwrite(self._spool, data, self._spool_written)
         except OSError:

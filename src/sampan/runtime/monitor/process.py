@@ -80,6 +80,7 @@ class ProcessLauncher:
         return self.stdio.abort() or said or f"the OCI runtime ended with status {code}"
 
     def _read_pid(self) -> int:
+        """Read and delete the runtime's pid file; return 0 if there is none."""
         try:
             text = files.read(self._pid_file)
             os.unlink(self._pid_file)

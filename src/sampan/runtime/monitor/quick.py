@@ -75,6 +75,7 @@ class QuickRuntime:
 
 
 def _remove_group(folder: str) -> None:
+    """Remove a control group's folder, if it exists."""
     try:
         os.rmdir(folder)
     except (FileNotFoundError, NotADirectoryError):

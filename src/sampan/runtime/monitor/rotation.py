@@ -99,6 +99,7 @@ class LogRotator:
                 return
 
     def _pack(self, number: int) -> None:
+        """Start a child process that compresses the rotated log file `number`."""
         try:
             source = os.open(f"{self._path}.{number}", os.O_RDONLY | os.O_CLOEXEC)
         except OSError:
@@ -124,6 +125,7 @@ class LogRotator:
             self._expect(child, lambda status: self._on_packed(child, status))
 
     def _on_packed(self, child: int, status: int) -> None:
+        """Replace the log file by its compressed copy if the child succeeded; start the next."""
         if child != self._child:
             return
         number, self._child, self._number = self._number, 0, 0

@@ -64,6 +64,7 @@ class Stdin:
         self.changed()
 
     def _on_hangup(self) -> None:
+        """Close a pipe that lost its reader; for a terminal only drop the buffered input."""
         if not self._terminal:
             self.close()
             return

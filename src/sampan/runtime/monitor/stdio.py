@@ -227,6 +227,7 @@ class Stdio:
         self._hangup = Hangup(self._loop, self._master, self._on_reopened)
 
     def _on_reopened(self) -> None:
+        """Watch the terminal's master again after a hangup."""
         self._loop.watch(self._master, 0 if self._held else READ, self._make_reader(self._master))
 
     def _spread(self, stream: int, data: bytes) -> None:
@@ -255,6 +256,7 @@ class Stdio:
                 self._loop.change(fd, 0 if held else READ)
 
     def _end_source(self, fd: int) -> None:
+        """Close an output pipe or terminal that has ended, and report if it was the last."""
         del self._sources[fd]
         self._loop.forget(fd)
         os.close(fd)
@@ -266,12 +268,14 @@ class Stdio:
             self.on_change()
 
     def _on_outlet_changed(self, outlet: AttachedClient) -> None:
+        """Drop the client if it has closed, and pause or resume the reading of output."""
         if outlet.closed and outlet in self.outlets:
             self.outlets.remove(outlet)
             self.on_change()
         self._hold()
 
     def _on_input(self, data: bytes) -> None:
+        """Pass a client's input to the process; b"" ends stdin if it is for one client only."""
         if self._stdin is None:
             return
         if data:
@@ -281,6 +285,7 @@ class Stdio:
         self._update_input()
 
     def _update_input(self) -> None:
+        """Let the attached clients send input only while the process's stdin has room."""
         wanted = self._stdin is not None and self._stdin.has_room
         for outlet in self.outlets:
             outlet.read_input(wanted)

@@ -41,6 +41,7 @@ class NoAppArmor(InvalidArgument):
 
 
 def is_enabled(parameter: Path = _PARAMETER, profiles: Path = _PROFILES) -> bool:
+    """Return whether the kernel has AppArmor turned on and its file system mounted."""
     try:
         return parameter.read_text().startswith("Y") and profiles.parent.is_dir()
     except OSError:
@@ -48,6 +49,7 @@ def is_enabled(parameter: Path = _PARAMETER, profiles: Path = _PROFILES) -> bool
 
 
 def is_loaded(profile: str, profiles: Path = _PROFILES) -> bool:
+    """Return whether the kernel has loaded the AppArmor profile."""
     try:
         lines = profiles.read_text().splitlines()
     except OSError:
@@ -106,4 +108,5 @@ def _ensure_default() -> bool:
 
 
 def _warn_not_loaded(why: str) -> None:
+    """Log a warning that the default AppArmor profile couldn't be loaded."""
     log.warning(fields("apparmor.not_loaded", profile=DEFAULT_PROFILE, why=why))

@@ -73,6 +73,7 @@ def list_host_devices(root: Path = Path("/dev")) -> tuple[Device, ...]:
 
 
 def _list_below(folder: Path, target: str, access: str) -> Iterator[Device]:
+    """Yield the device nodes below the host's folder, as they appear under `target`."""
     with os.scandir(folder) as listed:
         entries = sorted(listed, key=lambda entry: entry.name)
     for entry in entries:
@@ -121,6 +122,7 @@ def _render_limit(device: WeightDevice | ThrottleDevice) -> dict[str, int]:
 
 
 def _read_numbers(path: str) -> dict[str, int]:
+    """Return the major and minor numbers of the device at `path`, or raise NoSuchDevice."""
     try:
         facts = Path(path).stat()
     except OSError as error:

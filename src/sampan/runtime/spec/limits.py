@@ -190,6 +190,7 @@ def choose_capabilities(
 
 
 def _check_known(names: Iterable[str], field: str) -> set[str]:
+    """Return the capabilities as `CAP_` names or ALL; refuse unknown ones, naming `field`."""
     found = set()
     for name in names:
         upper = name.upper()
@@ -232,6 +233,7 @@ def _lower(limit: Ulimit, facts: HostLimits) -> Ulimit:
 
 
 def _make_unsigned(value: int) -> int:
+    """Return the resource limit, with RLIM_INFINITY in place of a negative value."""
     return value if value >= 0 else 2**64 - 1  # RLIM_INFINITY
 
 

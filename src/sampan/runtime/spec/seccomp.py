@@ -99,6 +99,7 @@ def check_profile(text: str) -> None:
 
 
 def _make_conflict(one: str, other: str) -> InvalidArgument:
+    """Build the error for a seccomp profile that has two mutually exclusive fields."""
     return InvalidArgument(
         f"both '{one}' and '{other}' are specified in the seccomp profile, "
         f"use either '{one}' or '{other}'"
@@ -142,26 +143,30 @@ def _is_applicable(
     capabilities: Collection[str],
     kernel: tuple[int, int],
 ) -> bool:
+    """Return whether the seccomp rule's `includes` and `excludes` let it apply here."""
     wanted, unwanted = rule.get("includes") or {}, rule.get("excludes") or {}
     if wanted.get("arches") and architecture not in wanted["arches"]:
         return False
     if not all(name in capabilities for name in wanted.get("caps") or ()):
         return False
-    if wanted.get("minKernel") and kernel < _parse_kernel(wanted["minKernel"]):
+    if wanted.get("minKernel") and kernel < _parse_kernel_version(wanted["minKernel"]):
         return False
     if architecture in (unwanted.get("arches") or ()):
         return False
     if any(name in capabilities for name in unwanted.get("caps") or ()):
         return False
-    return not (unwanted.get("minKernel") and kernel >= _parse_kernel(unwanted["minKernel"]))
+    return not (
+        unwanted.get("minKernel") and kernel >= _parse_kernel_version(unwanted["minKernel"])
+    )
 
 
-def _parse_kernel(text: str) -> tuple[int, int]:
+def _parse_kernel_version(text: str) -> tuple[int, int]:
     major, _, minor = text.partition(".")
     return int(major), int(minor or 0)
 
 
 def _strip_conditions(rule: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the seccomp rule in OCI's form, without `includes` and `excludes`."""
     names = rule.get("names") or [rule["name"]]
     plain: dict[str, Any] = {"names": list(names), "action": rule["action"]}
     if rule.get("args"):
@@ -196,6 +201,7 @@ class SeccompPrograms:
 
 
 def _compile(profile: bytes) -> str:
+    """Compile a seccomp profile's JSON to BPF in base64; return "" if that fails."""
     try:
         return base64.b64encode(compile_filter(msgspec.json.decode(profile))).decode()
     except SampanError as error:  # the runtime compiles it, and reports what is wrong

@@ -54,8 +54,10 @@ def find(options: Iterable[str] | None, wanted: str) -> str | None:
 
 
 def is_on(options: Iterable[str] | None, wanted: str, *, default: bool = False) -> bool:
+    """Return the boolean value of the security option `wanted`, or `default`."""
     return BOOLEANS.get(find(options, wanted) or "", default)
 
 
 def _split(text: str) -> tuple[str, str, str]:
+    """Partition a security option at its first `=`, or else at its first `:`."""
     return text.partition("=" if "=" in text else ":")

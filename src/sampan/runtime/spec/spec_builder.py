@@ -192,6 +192,7 @@ def _build_mounts(wanted: SpecInput) -> list[dict[str, Any]]:
 
 
 def _adjust_default(wanted: SpecInput, mount: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a default mount, writable if it is below /sys and the container may write there."""
     host, options = wanted.host, list(mount["options"])
     writable = host.Privileged
     if mount["type"] == "cgroup":
@@ -311,6 +312,7 @@ def _render_device(device: Device) -> dict[str, Any]:
 
 
 def _choose_masked(wanted: SpecInput) -> list[str]:
+    """Return the paths to hide in the container: none if privileged, else own or default."""
     if wanted.host.Privileged:
         return []
     if wanted.host.MaskedPaths is not None:
@@ -319,6 +321,7 @@ def _choose_masked(wanted: SpecInput) -> list[str]:
 
 
 def _choose_readonly(host: HostSettings) -> list[str]:
+    """Return the container's read-only paths: none if privileged, else own or default."""
     if host.Privileged:
         return []
     return list(

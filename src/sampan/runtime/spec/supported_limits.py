@@ -118,5 +118,6 @@ def _find_unsupported_on_v2(layout: CgroupLayout, blocks: Path) -> frozenset[str
 
 
 def _has_v2(layout: CgroupLayout, file: str) -> bool:
+    """Return whether cgroup v2 has the controller that the v1 setting `file` belongs to."""
     controller = file.partition(".")[0]
     return layout.has("io" if controller == "blkio" else controller)

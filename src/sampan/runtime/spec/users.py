@@ -86,6 +86,7 @@ def _find(rows: list[list[str]], wanted: str) -> list[str] | None:
 
 
 def _resolve_group(groups: list[list[str]], wanted: str) -> int:
+    """Return the gid for a group's name or number, given the rows of /etc/group."""
     row = _find(groups, wanted)
     if row is not None:
         return int(row[2])

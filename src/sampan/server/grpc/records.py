@@ -48,6 +48,7 @@ class RecordServices:
         }
 
     async def _listen(self, stream: GrpcStream) -> None:
+        """Stream the build history's events that the client's request selects."""
         request = await read(stream, HistoryRequest)
         events = self.history.listen(
             reference=request.Ref,
@@ -59,6 +60,7 @@ class RecordServices:
             await stream.send(encode(event))
 
     async def _update(self, request: HistoryUpdate) -> Message:
+        """Delete, pin or unpin a record of the build history."""
         if request.Delete:
             await self.history.remove(request.Ref)
         elif not request.Finalize:  # which asks for traces; records are whole without
@@ -70,6 +72,7 @@ class RecordServices:
         return ContentInfoResponse(BlobInfo(request.digest, path.stat().st_size))
 
     async def _read(self, stream: GrpcStream) -> None:
+        """Stream the requested range of a blob to the client."""
         request = await read(stream, ReadContentRequest)
         path = await self.workers.run(self._find_blob, request.digest)
         pieces = _read_pieces(path, request.offset, request.size)

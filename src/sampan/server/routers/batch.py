@@ -34,6 +34,7 @@ class BatchRouter:
         return [EngineRoute("POST", "/sampan/containers", self.bring_up)]
 
     async def bring_up(self, call: EngineCall) -> web.StreamResponse:
+        """Create and start the request's containers, and stream a report of each step."""
         request = await call.body(BringUpRequest)
         wanted = [_read_container(call, one) for one in request.Containers]
         return await streams.send_bytes(call, _encode_reports(self.together.bring_up(wanted)), JSON)
@@ -58,6 +59,7 @@ async def _encode_reports(news: AsyncIterator[Sequence[BringUpEvent]]) -> AsyncI
 
 
 def _describe(news: BringUpEvent) -> dict[str, Any]:
+    """Return the JSON fields that report a container as created, failed or started."""
     if news.created is not None:
         return {"Id": news.created.id, "Warnings": news.created.warnings}
     if news.failure is not None:

@@ -89,6 +89,7 @@ class BuildKitRouter:
         return NoResponse()
 
     async def serve_session(self, call: EngineCall) -> web.StreamResponse:
+        """Upgrade the connection to gRPC, so that builds can call the client's services."""
         _check_upgrade(call)
         identifier = call.request.headers.get(_SESSION_ID, "")
         self._sessions.check_free(identifier)
@@ -99,6 +100,7 @@ class BuildKitRouter:
         return NoResponse()
 
     async def _serve_nested_session(self, stream: GrpcStream) -> None:
+        """Serve a build client's session that is tunnelled through this gRPC call."""
         identifier = stream.headers.get(_SESSION_ID.lower(), "")
         self._sessions.check_free(identifier)
         methods = stream.values(_SESSION_METHOD.lower())
@@ -138,6 +140,7 @@ def _convert_failure(error: Exception, path: str) -> SampanError:
 
 
 def _check_upgrade(call: EngineCall) -> None:
+    """Raise NoUpgrade unless the request asks for an upgrade to h2c."""
     wanted = call.request.headers.get("Upgrade", "")
     if wanted.lower() != "h2c":
         raise NoUpgrade(wanted)

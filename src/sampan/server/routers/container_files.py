@@ -35,12 +35,14 @@ class ContainerFilesRouter:
         return web.Response(headers={STAT_HEADER: facts.header()})
 
     async def read(self, call: EngineCall) -> web.StreamResponse:
+        """Send a path of the container as a tar archive."""
         outlet = SocketOutlet(call)
         facts, chunks = await self._archives.get(call.params["id"], _read_path(call), outlet)
         headers = {STAT_HEADER: facts.header()}
         return await streams.send_bytes(call, chunks, TAR, headers=headers, outlet=outlet)
 
     async def write(self, call: EngineCall) -> web.Response:
+        """Extract the request's tar archive into a path of the container."""
         await self._archives.put(
             call.params["id"],
             _read_path(call),

@@ -105,6 +105,7 @@ def _choose_content_type(call: EngineCall) -> str:
 
 
 def _make_encoder(call: EngineCall, kind: str) -> Callable[[EngineEvent], bytes]:
+    """Return the function that encodes events for the client's API and content type `kind`."""
     begin = _RECORD if kind == _SEQUENCE else b""
     repeats = call.answers < recent.SINCE
     return lambda event: begin + encode(event, repeats=repeats)
@@ -146,6 +147,7 @@ def _matches_action(action: str, wanted: Filters) -> bool:
 
 
 def _matches_actor(event: EngineEvent, wanted: Filters, key: str) -> bool:
+    """Return whether the filter `key` is unset or has a prefix of the actor's id or name."""
     if key not in wanted:
         return True
     name = event.attributes.get("name", "")

@@ -73,6 +73,7 @@ def read_terminal_size(call: EngineCall) -> tuple[int, int]:
 
 
 def _read_extent(call: EngineCall, name: str, what: str) -> int:
+    """Parse the query parameter `name` as a terminal's height or width (`what`, for errors)."""
     text = call.request.query.get(name, "")
     digits = text.removeprefix("-")
     if not (digits.isascii() and digits.isdecimal()):

@@ -39,6 +39,7 @@ class RowCache:
         return [encoded for _, encoded in self._last.values()]
 
     def _encode(self, row: ContainerRow) -> tuple[ContainerRow, msgspec.Raw]:
+        """Return the row with its JSON, from the cache if the row hasn't changed."""
         known = self._last.get(row.container.id)
         if known is not None and known[0] == row:
             return known

@@ -42,6 +42,7 @@ class RunRouter:
         return [EngineRoute("POST", "/sampan/run", self.run)]
 
     async def run(self, call: EngineCall) -> web.StreamResponse:
+        """Create, attach to, start and wait for a container over one hijacked connection."""
         request = await call.body(CreateRequest)
         streams = {name: call.flag(name) for name in ("stdin", "stdout", "stderr")}
         run = await self.attendance.make(
@@ -106,5 +107,6 @@ class _RunSession:
 
 
 def _frame_status(what: dict[str, Any]) -> bytes:
+    """Encode a status message as JSON in a frame of the multiplexed stream."""
     text = codec.encode(what)
     return HEADER.pack(STATUS_STREAM, len(text)) + text

@@ -85,6 +85,7 @@ def _read_edition_request(call: EngineCall) -> "ContentUpdate":
 
 
 def _read_version(call: EngineCall, kind: str) -> int:
+    """Return the object version in the query, or raise an error that names the object's `kind`."""
     text = call.text("version")
     if not text.isdecimal():
         raise InvalidArgument(f"invalid {kind} version")

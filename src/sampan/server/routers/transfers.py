@@ -45,6 +45,7 @@ class TransfersRouter:
         ]
 
     async def create(self, call: EngineCall) -> web.StreamResponse:
+        """Pull an image, or import one from a tar archive or URL, and stream the progress."""
         name, source = call.text("fromImage"), call.text("fromSrc")
         if name:
             items = self.puller.pull(
@@ -87,10 +88,12 @@ class TransfersRouter:
         return await streams.send_progress(call, items)
 
     async def save(self, call: EngineCall) -> web.StreamResponse:
+        """Send the images named in the query as one tar archive."""
         names = [name for text in call.texts("names") for name in text.split(",")]
         return await self._send_archive(call, names)
 
     async def save_one(self, call: EngineCall) -> web.StreamResponse:
+        """Send the image named in the path as a tar archive."""
         return await self._send_archive(call, [call.params["name"]])
 
     async def _send_archive(self, call: EngineCall, names: Sequence[str]) -> web.StreamResponse:

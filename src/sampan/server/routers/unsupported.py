@@ -21,6 +21,7 @@ ENDPOINTS = (
 
 
 def make_refusals() -> list[EngineRoute]:
+    """Build the routes that answer for features the engine lacks: plugins and checkpoints."""
     actions = ("enable", "disable", "set", "push", "upgrade")
     return [
         EngineRoute("GET", "/plugins", _list_plugins),
@@ -35,14 +36,18 @@ def make_refusals() -> list[EngineRoute]:
 
 
 async def _list_plugins(call: EngineCall) -> web.Response:
+    """Answer with an empty list, because the engine has no managed plugins."""
     return call.reply([])
 
 
 async def _miss_plugin(call: EngineCall) -> web.Response:
+    """Raise NotFound for any plugin, because the engine has no managed plugins."""
     raise NotFound(f'plugin "{call.params["name"]}" not found')
 
 
 def _make_refusal(method: str, template: str, feature: str) -> EngineRoute:
+    """Build a route that always raises Unsupported, naming the missing `feature`."""
+
     async def refuse(call: EngineCall) -> web.StreamResponse:
         message = f"{method} {template} is not supported by this engine"
         raise Unsupported(message, hint=f"it has no {feature}")

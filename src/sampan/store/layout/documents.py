@@ -48,10 +48,12 @@ class SavedImage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def blob_path(digest: Digest) -> str:
+    """Return the blob's path within an image archive."""
     return BLOBS + encoded(digest)
 
 
 def parse_saved(data: bytes) -> list[SavedImage]:
+    """Parse the manifest.json of a `docker save` archive, or raise InvalidArchive."""
     try:
         found = msgspec.json.decode(data, type=list[SavedImage])
     except (msgspec.DecodeError, msgspec.ValidationError) as error:
@@ -61,5 +63,6 @@ def parse_saved(data: bytes) -> list[SavedImage]:
 
 
 def check_count(entries: int) -> None:
+    """Raise InvalidArchive if an archive lists too many images or names."""
     if entries > MAX_ENTRIES:
         raise InvalidArchive(f"it lists more than {MAX_ENTRIES} images or names")

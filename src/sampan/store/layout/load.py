@@ -143,6 +143,7 @@ class ImageLoader:
         raise InvalidArchive(f"layer {name!r} is missing")
 
     def _add_published(self, published: PublishedImage, parts: ArchiveMembers) -> LoadedImage:
+        """Store an archive's images with the manifests they were published as, and tag them."""
         members = {
             manifest: self._add_image(saved, parts).id
             for manifest, saved in published.images.items()
@@ -157,6 +158,7 @@ class ImageLoader:
         return LoadedImage(image, names, tuple(replaced))
 
     def _add(self, saved: SavedImage, parts: ArchiveMembers) -> LoadedImage:
+        """Store one image of the archive and tag it, noting the images that lose those tags."""
         references = load_index.parse_names(saved)
         image = self._add_image(saved, parts)
         replaced = []

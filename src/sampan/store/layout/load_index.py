@@ -37,6 +37,7 @@ def parse_names(saved: SavedImage) -> tuple[Reference, ...]:
 
 
 def _from_descriptor(descriptor: Descriptor, parts: ArchiveMembers) -> SavedImage:
+    """Turn an entry of index.json into one of manifest.json, choosing a single platform."""
     document = parse_manifest(
         parts.document(documents.BLOBS + encoded(descriptor.digest)),
         descriptor.mediaType,
@@ -61,6 +62,7 @@ def _from_descriptor(descriptor: Descriptor, parts: ArchiveMembers) -> SavedImag
 
 
 def _is_name(text: str) -> bool:
+    """Return whether the text is a valid image reference."""
     try:
         parse_reference(text)
     except SampanError:

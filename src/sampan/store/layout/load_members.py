@@ -83,6 +83,7 @@ class ArchiveMembers:
     document_bytes: int = 0
 
     def resolve(self, name: str) -> str:
+        """Follow the archive's links from `name`, and return the final member's name."""
         name = make_key(name)
         for _ in range(_MAX_LINKS):
             if name not in self.links:
@@ -142,6 +143,7 @@ class MemberReader:
         return self._ingest(iter(()), None, parts)
 
     def _take(self, name: str, entry: TarEntry, reader: TarReader, parts: ArchiveMembers) -> None:
+        """Read one archive member into `parts`: as a document, a new layer or an empty file."""
         if name in _TOP or name.endswith(".json"):
             parts.keep_document(name, reader.read_all(MAX_DOCUMENT))
             return
@@ -199,6 +201,7 @@ def parse_member_digest(name: str) -> Digest | None:
 
 
 def _guess_digest(name: str) -> Digest | None:
+    """Return the digest that a layer's file name suggests, or None."""
     match = _LAYER_NAME.fullmatch(posixpath.basename(name))
     return Digest(PREFIX + match[1]) if match else None
 

@@ -75,6 +75,7 @@ def _read_names(entry: Descriptor) -> Iterator[Reference]:
 
 
 def _collect(top: Descriptor, parts: ArchiveMembers) -> PublishedImage:
+    """Gather the archive's documents and images that the manifest or index `top` leads to."""
     images: dict[Digest, SavedImage] = {}
     documents: dict[Digest, bytes] = {}
     pending = deque([top])
@@ -126,10 +127,10 @@ def _select_platforms(
     """Return the images for the requested platforms; all if none was requested."""
     if not parts.platforms or not images:
         return images
-    offered = [_platform(saved, parts) for saved in images.values()]
+    offered = [_read_platform(saved, parts) for saved in images.values()]
     chosen = {place for wanted in parts.platforms if (place := best(offered, wanted)) is not None}
     return {key: saved for place, (key, saved) in enumerate(images.items()) if place in chosen}
 
 
-def _platform(saved: SavedImage, parts: ArchiveMembers) -> Platform:
+def _read_platform(saved: SavedImage, parts: ArchiveMembers) -> Platform:
     return image_config.decode(parts.documents[saved.Config]).platform

@@ -59,7 +59,7 @@ def convert_images(parts: ArchiveMembers, diff_id_of: DiffIdOf) -> list[SavedIma
         if name.endswith(_CONFIG) and name.count("/") == 1
     }
     configs = {old_id: _parse(old_id, data, _Config) for old_id, data in old.items()}
-    names = _names_by_id(parts.documents.get(documents.REPOSITORIES, b"{}"), set(configs))
+    names = _group_names_by_id(parts.documents.get(documents.REPOSITORIES, b"{}"), set(configs))
     lines = {"": _Line()}
     found = []
     for old_id in _order(configs):
@@ -113,6 +113,7 @@ def _make_entry(config: _Config) -> dict[str, str]:
 
 
 def _encode(config: dict[str, Any], line: _Line) -> bytes:
+    """Encode a pre-1.10 image's config in today's form, with the layers and history of `line`."""
     kept = {key: value for key, value in config.items() if key not in _OLD_FIELDS}
     kept["rootfs"] = {"type": "layers", "diff_ids": line.diff_ids}
     kept["history"] = line.history
@@ -122,7 +123,8 @@ def _encode(config: dict[str, Any], line: _Line) -> bytes:
     return data
 
 
-def _names_by_id(repositories: bytes, known: set[str]) -> dict[str, list[str]]:
+def _group_names_by_id(repositories: bytes, known: set[str]) -> dict[str, list[str]]:
+    """Parse the `repositories` file into `name:tag` lists by old image id, each one `known`."""
     found: dict[str, list[str]] = {}
     for name, tags in _parse(documents.REPOSITORIES, repositories, _Names).items():
         for tag, old_id in tags.items():

@@ -57,6 +57,7 @@ class _Archive:
         images: Sequence[tuple[Image, Sequence[Reference]]],
         published: Sequence[PublishedCopy],
     ) -> None:
+        """Write the whole `docker save` archive: the images' blobs, then the index files."""
         for folder in ("blobs/", documents.BLOBS):
             self._writer.add(TarEntry(name=folder, kind=TarKind.DIRECTORY, mode=0o755))
         index: list[Descriptor] = []
@@ -65,13 +66,13 @@ class _Archive:
         there = {image.id: image for image, _ in images}
         for copy in published:
             self._add_copy(copy)
-            index += _index_entries(copy.top, copy.references)
-            saved.append(_saved_image(copy.image, copy.layers, copy.references, there))
+            index += _make_index_entries(copy.top, copy.references)
+            saved.append(_make_saved_image(copy.image, copy.layers, copy.references, there))
             _add_names(repositories, copy.image, copy.references)
         for image, references in images:
             manifest = self._add_image(image)
-            index += _index_entries(manifest, references)
-            saved.append(_saved_image(image, self._describe_layers(image), references, there))
+            index += _make_index_entries(manifest, references)
+            saved.append(_make_saved_image(image, self._describe_layers(image), references, there))
             _add_names(repositories, image, references)
         document = manifests.Index(mediaType=mediatypes.OCI_INDEX, manifests=tuple(index))
         self._add(documents.INDEX, manifests.encode(document))
@@ -146,6 +147,7 @@ class _Archive:
         )
 
     def _measure_plain(self, layer: Descriptor) -> int:
+        """Return the layer's uncompressed size, decompressing it if needed."""
         with self._content.open(layer.digest) as blob:
             compression, plain = open_decompressed(blob)
             if compression is Compression.PLAIN:
@@ -189,7 +191,8 @@ def _add_names(
         names[reference.tag or "latest"] = encoded(top[0])
 
 
-def _index_entries(manifest: Descriptor, references: Sequence[Reference]) -> list[Descriptor]:
+def _make_index_entries(manifest: Descriptor, references: Sequence[Reference]) -> list[Descriptor]:
+    """Return the manifest's entries for index.json: one for each name, or a nameless one."""
     if not references:
         return [manifest]
     return [
@@ -205,12 +208,13 @@ def _index_entries(manifest: Descriptor, references: Sequence[Reference]) -> lis
     ]
 
 
-def _saved_image(
+def _make_saved_image(
     image: Image,
     layers: Sequence[Descriptor],
     references: Sequence[Reference],
     there: Mapping[Digest, Image],
 ) -> documents.SavedImage:
+    """Build the image's entry for manifest.json; `there` may supply its parent."""
     parent = there.get(image.parent) if image.parent else None
     return documents.SavedImage(
         Config=documents.blob_path(image.id),

@@ -36,6 +36,7 @@ def is_whiteout(found: os.stat_result) -> bool:
 
 
 def is_opaque(directory: str | int) -> bool:
+    """Return whether overlayfs's mark on the directory hides the lower layers' content."""
     try:
         return os.getxattr(directory, OPAQUE_XATTR) == b"y"
     except OSError:
@@ -160,6 +161,7 @@ class TreeWriter:
             self._writer.add(TarEntry(name=f"{name}/{OPAQUE_NAME}", mode=0))
 
     def _add_other(self, folder: int, name: str, full: str, found: os.stat_result) -> None:
+        """Add the non-directory `name` in the open folder to the archive as `full`."""
         if self._layer and is_whiteout(found):
             self._writer.add(TarEntry(name=f"{full[: -len(name)]}{WHITEOUT_PREFIX}{name}", mode=0))
             return
@@ -191,6 +193,7 @@ class TreeWriter:
 
 
 def _open_still(name: str, folder: int) -> int | None:
+    """Open a file of a tree that doesn't change, for reading, without following a link."""
     return os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=folder)
 
 
@@ -219,5 +222,6 @@ def _read_xattrs(descriptor: int) -> dict[str, bytes]:
 
 
 def _is_archived(xattr: str) -> bool:
+    """Return whether the extended attribute belongs in an archive."""
     is_users = xattr.startswith("user.") and not xattr.startswith("user.overlay.")
     return is_users or xattr == "security.capability"

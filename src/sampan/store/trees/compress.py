@@ -89,6 +89,7 @@ def _detect_compression(content: ContentStore, blob: Descriptor) -> Compression:
 
 
 def _repack(content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> Descriptor:
+    """Store the layer again in the compression of `form`, and return the new descriptor."""
     packer = _PACKERS[form.compression](form.level)
     with content.open(blob.digest) as file, content.writer() as writer:
         _, plain = open_decompressed(file)
@@ -109,14 +110,14 @@ class _Plain:
         return b""
 
 
-def _gzip(level: int | None) -> _Packer:
+def _make_gzip_packer(level: int | None) -> _Packer:
     if level is None:
         packer: _Packer = isal_zlib.compressobj(LEVEL, isal_zlib.DEFLATED, _GZIP_WINDOW)
         return packer
     return zlib.compressobj(level, zlib.DEFLATED, _GZIP_WINDOW)
 
 
-def _zstd(level: int | None) -> _Packer:
+def _make_zstd_packer(level: int | None) -> _Packer:
     packer: _Packer = zstandard.ZstdCompressor(
         level=3 if level is None else max(level, 1)
     ).compressobj()
@@ -125,8 +126,8 @@ def _zstd(level: int | None) -> _Packer:
 
 _PACKERS: dict[Compression, Callable[[int | None], _Packer]] = {
     Compression.PLAIN: lambda _: _Plain(),
-    Compression.GZIP: _gzip,
-    Compression.ZSTD: _zstd,
+    Compression.GZIP: _make_gzip_packer,
+    Compression.ZSTD: _make_zstd_packer,
 }
 
 

@@ -44,9 +44,9 @@ def list_changes(upper: Path, lowers: list[Path]) -> list[PathChange]:
     pending = [(os.fspath(upper), [os.fspath(lower) for lower in lowers], "")]
     while pending:
         directory, below, path = pending.pop()
-        here = _sorted_entries(directory)
+        here = _list_sorted_entries(directory)
         for entry in here:
-            change = _change(entry, below, path)
+            change = _classify_change(entry, below, path)
             if change is not None:
                 found.append(change)
             if entry.is_dir(follow_symlinks=False):
@@ -54,12 +54,13 @@ def list_changes(upper: Path, lowers: list[Path]) -> list[PathChange]:
                     (entry.path, _subdirectories(below, entry.name), f"{path}/{entry.name}")
                 )
         if path and is_opaque(directory):
-            gone = _visible_names(below) - {entry.name for entry in here}
+            gone = _list_visible_names(below) - {entry.name for entry in here}
             found.extend(PathChange(ChangeKind.DELETED, f"{path}/{name}") for name in gone)
     return sorted(found, key=lambda change: change.path)
 
 
-def _change(entry: os.DirEntry[str], below: list[str], path: str) -> PathChange | None:
+def _classify_change(entry: os.DirEntry[str], below: list[str], path: str) -> PathChange | None:
+    """Classify a layer's entry as added, modified or deleted against the directories `below`."""
     was = _find(below, entry.name)
     inside = f"{path}/{entry.name}"
     if is_whiteout(entry.stat(follow_symlinks=False)):
@@ -95,11 +96,12 @@ def _subdirectories(below: list[str], name: str) -> list[str]:
     return found
 
 
-def _visible_names(below: list[str]) -> set[str]:
+def _list_visible_names(below: list[str]) -> set[str]:
+    """Return the names in these stacked directories, top first, that no whiteout hides."""
     shown: set[str] = set()
     hidden: set[str] = set()
     for directory in below:
-        for entry in _sorted_entries(directory):
+        for entry in _list_sorted_entries(directory):
             if entry.name in shown or entry.name in hidden:
                 continue
             gone = is_whiteout(entry.stat(follow_symlinks=False))
@@ -107,7 +109,7 @@ def _visible_names(below: list[str]) -> set[str]:
     return shown
 
 
-def _sorted_entries(directory: str) -> list[os.DirEntry[str]]:
+def _list_sorted_entries(directory: str) -> list[os.DirEntry[str]]:
     try:
         with os.scandir(directory) as entries:
             return sorted(entries, key=lambda entry: entry.name)

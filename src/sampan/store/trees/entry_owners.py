@@ -30,6 +30,7 @@ class OwnerTranslation:
     xattr: Callable[[str, bytes], bytes]
 
     def entry(self, entry: TarEntry) -> TarEntry:
+        """Return the tar entry with its owner and extended attributes translated."""
         uid, gid = self.owner(entry.uid, entry.gid)
         xattrs = {name: self.xattr(name, value) for name, value in entry.xattrs.items()}
         return msgspec.structs.replace(entry, uid=uid, gid=gid, xattrs=xattrs)
@@ -37,11 +38,12 @@ class OwnerTranslation:
 
 def inward(ids: IdMap) -> OwnerTranslation:
     """Return the translation from the host's ids to the namespace's."""
-    return OwnerTranslation(ids.inside, _without_root)
+    return OwnerTranslation(ids.inside, _drop_root_uid)
 
 
 def outward(ids: IdMap) -> OwnerTranslation:
-    return OwnerTranslation(ids.outside, partial(_with_root, ids.root[0]))
+    """Return the translation of file owners from the user namespace's ids to the host's."""
+    return OwnerTranslation(ids.outside, partial(_add_root_uid, ids.root[0]))
 
 
 def from_machine(ids: IdMap) -> Change:
@@ -54,14 +56,16 @@ def to_machine(ids: IdMap) -> Change:
     return outward(ids).entry
 
 
-def _without_root(name: str, value: bytes) -> bytes:
+def _drop_root_uid(name: str, value: bytes) -> bytes:
+    """Drop the root uid from a file capability's xattr (version 3 to 2); keep other xattrs."""
     if name != CAPABILITY or len(value) != _BYTES_2 + _ROOT.size:
         return value
     flags = _MAGIC.unpack_from(value)[0] & 0xFF
     return _MAGIC.pack(_REVISION_2 | flags) + value[_MAGIC.size : _BYTES_2]
 
 
-def _with_root(root: int, name: str, value: bytes) -> bytes:
+def _add_root_uid(root: int, name: str, value: bytes) -> bytes:
+    """Add the `root` uid to a file capability's xattr (version 2 to 3); keep other xattrs."""
     if name != CAPABILITY or len(value) != _BYTES_2:
         return value
     flags = _MAGIC.unpack_from(value)[0] & 0xFF

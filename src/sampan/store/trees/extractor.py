@@ -146,7 +146,7 @@ class Extractor:
 
     def _add_file(self, parent: int, name: str, entry: TarEntry, reader: TarReader) -> None:
         # a file that is root's in the end may have its permissions from the start
-        mode = 0o600 if any(self._owner_of(entry)) else entry.mode & 0o777
+        mode = 0o600 if any(self._choose_owner(entry)) else entry.mode & 0o777
         try:
             descriptor = os.open(name, _NEW_FILE, mode, dir_fd=parent)
         except FileExistsError:
@@ -183,6 +183,7 @@ class Extractor:
         )
 
     def _add_special(self, parent: int, name: str, entry: TarEntry) -> None:
+        """Create a device node or FIFO with the entry's owner, mode and time."""
         kinds = {TarKind.CHARACTER: stat.S_IFCHR, TarKind.BLOCK_DEVICE: stat.S_IFBLK}
         kind = kinds.get(entry.kind, stat.S_IFIFO)
         device = os.makedev(*entry.device) if entry.kind in kinds else 0
@@ -190,14 +191,15 @@ class Extractor:
         descriptor = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
         try:
             path = f"/proc/self/fd/{descriptor}"  # fchmod refuses O_PATH
-            os.chown(path, *self._owner_of(entry))
+            os.chown(path, *self._choose_owner(entry))
             os.chmod(path, entry.mode)  # noqa: PTH101 - hot, and no Path
             os.utime(path, ns=(entry.mtime_ns, entry.mtime_ns))
         finally:
             os.close(descriptor)
 
     def _finish_link(self, parent: int, name: str, entry: TarEntry) -> None:
-        os.chown(name, *self._owner_of(entry), dir_fd=parent, follow_symlinks=False)
+        """Set a symbolic link's owner and times from the entry."""
+        os.chown(name, *self._choose_owner(entry), dir_fd=parent, follow_symlinks=False)
         times = (entry.mtime_ns, entry.mtime_ns)
         os.utime(name, ns=times, dir_fd=parent, follow_symlinks=False)
 
@@ -223,6 +225,7 @@ class Extractor:
     # --- names ------------------------------------------------------------------------------
 
     def _place(self, name: str) -> Parts:
+        """Return the parts of the path below the tree's root where the member `name` goes."""
         strict = self._refuse_climbing and not name.startswith("/")
         return self._into + (strict_parts(name) if strict else clean_parts(name))
 
@@ -236,7 +239,7 @@ class Extractor:
 
     # --- attributes -------------------------------------------------------------------------
 
-    def _owner_of(self, entry: TarEntry) -> tuple[int, int]:
+    def _choose_owner(self, entry: TarEntry) -> tuple[int, int]:
         return self._owner if self._owner is not None else (entry.uid, entry.gid)
 
     def _set_attributes(
@@ -246,7 +249,7 @@ class Extractor:
 
         Values that `found` shows to be right are skipped: looking costs a tenth of setting.
         """
-        owner = self._owner_of(entry)
+        owner = self._choose_owner(entry)
         if found is None or (found.st_uid, found.st_gid) != owner:
             os.fchown(descriptor, *owner)
             found = None

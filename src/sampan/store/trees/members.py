@@ -50,6 +50,7 @@ class NoSpace(Internal):
 
 
 def is_full(error: OSError) -> bool:
+    """Return whether the error means that the disk or its quota is full."""
     return error.errno in _FULL
 
 
@@ -76,6 +77,7 @@ def strict_parts(name: str) -> Parts:
 
 
 def _split(name: str) -> tuple[Parts, bool]:
+    """Return the path's parts with `.` and `..` resolved, and whether it climbs above its root."""
     parts: list[str] = []
     climbs = False
     for part in name.split("/"):

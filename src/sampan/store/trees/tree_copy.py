@@ -207,6 +207,7 @@ def _find_entry(folder: int, name: str) -> os.stat_result | None:
 
 
 def _is_copied(source: os.stat_result, target: os.stat_result) -> bool:
+    """Return whether size and times show that the target is a current copy of the source."""
     return (
         source.st_size == target.st_size
         and source.st_mtime_ns == target.st_mtime_ns
@@ -217,6 +218,7 @@ def _is_copied(source: os.stat_result, target: os.stat_result) -> bool:
 def _copy_file(
     held: int, folder: int, name: str, progress: Progress, translation: OwnerTranslation
 ) -> None:
+    """Clone or copy the open file `held`, with its attributes, to `name` in the open folder."""
     before = os.fstat(held)
     made = os.open(name, _WRITE, 0o600, dir_fd=folder)
     try:

@@ -87,6 +87,7 @@ class Agent:
             await self._worker.close()
 
     async def _try_session(self) -> None:
+        """Pick a manager and hold a session with it until that ends; log any failure."""
         try:
             link = self._managers.pick()
         except SampanError as error:
@@ -143,6 +144,7 @@ class Agent:
         logs: LogPublisher,
         passed: Callable[[int], Awaitable[None]],
     ) -> None:
+        """Act on the manager's messages until it says goodbye; `passed` confirms a barrier."""
         async with aclosing(coalesce_messages(messages)) as news:
             async for message in news:
                 match message:
@@ -167,12 +169,14 @@ class Agent:
         raise SessionEnded
 
     async def _beat(self, link: ManagerLink, welcome: Welcome) -> None:
+        """Send heartbeats at the period that the manager asks for, until cancelled."""
         period_ns = welcome.period_ns
         while True:
             await self._clock.sleep(int(period_ns * random.uniform(0.8, 1)))  # noqa: S311 - no secret
             period_ns = await link.beat(welcome.session)
 
     async def _report(self, link: ManagerLink, session: str) -> None:
+        """Send batches of task statuses to the manager, until cancelled."""
         while True:
             batch = await self._reports.wait_for_batch()
             await link.report(session, batch)

@@ -55,6 +55,7 @@ class LoadMeter:
                     log.exception(fields("task.metering_broke", task=manager.task.id))
 
     async def _measure(self, manager: TaskManager) -> None:
+        """Measure the task's CPU load and connection rate, and report them if they changed."""
         used, now_ns = await manager.measure_usage(), self._clock.now_ns()
         task = manager.task
         before = self._before.get(task.id)
@@ -71,10 +72,12 @@ class LoadMeter:
 
 
 def _has_moved(known: int | None, now: int, step: float) -> bool:
+    """Return whether the value is the first, or differs from `known` by `step` (at least 1)."""
     return known is None or abs(now - known) >= max(1, step)
 
 
 def _is_metered(manager: TaskManager) -> bool:
+    """Return whether the task is running and its load is wanted for automatic scaling."""
     return manager.task.metered and manager.status.state == TaskState.RUNNING
 
 
@@ -86,4 +89,5 @@ def compute_cpu_percent(used_ns: int, passed_ns: int, task: Task) -> int:
 
 
 def compute_rate(count: int, passed_ns: int) -> int:
+    """Return the count per second, rounded and never negative."""
     return max(0, round(count * NANOS / passed_ns))

@@ -52,6 +52,7 @@ class PeerLink:
             yield message
 
     async def beat(self, session: str) -> int:
+        """Send a heartbeat, and return the nanoseconds until the next one is due."""
         timeout_s = max(1.0, self._period_ns / NANOS)
         self._period_ns = await self._client.call(
             self._address, routes.BEAT, routes.Beat(session), timeout_s=timeout_s
@@ -59,9 +60,11 @@ class PeerLink:
         return self._period_ns
 
     async def passed(self, session: str, number: int) -> None:
+        """Tell the manager that all messages before the barrier `number` were applied."""
         await self._client.call(self._address, routes.PASSED, routes.Passed(session, number))
 
     async def settled(self, session: str, revision: int) -> None:
+        """Wait until no node routes to the tasks that were withdrawn at `revision`."""
         await self._client.call(self._address, routes.SETTLED, routes.Settled(session, revision))
 
     async def report(self, session: str, reports: Sequence[TaskReport]) -> None:
@@ -69,6 +72,7 @@ class PeerLink:
         await self._client.call(self._address, routes.REPORT, asked)
 
     async def logs(self, session: str, lines: LogLines) -> bool:
+        """Send log lines to the manager, and return whether they are still wanted."""
         return await self._client.call(self._address, routes.LOGS, routes.Logged(session, lines))
 
 
@@ -107,14 +111,17 @@ class PeerManagers:
         return PeerLink(self._client, known[0])
 
     def answered(self, link: ManagerLink) -> None:
+        """Note that this manager answered, so that all managers may be tried again."""
         self._tried.clear()
         self._addresses.answered(link.address)
 
     def failed(self, link: ManagerLink) -> None:
+        """Note that this manager failed, so that others are tried first."""
         self._tried.add(link.address)
         self._addresses.failed(link.address)
 
     def learn(self, addresses: Sequence[str]) -> None:
+        """Replace the known managers' addresses, if they changed."""
         if set(addresses) != set(self._addresses.addresses):
             self._addresses.replace(addresses)
 
@@ -141,16 +148,20 @@ class LocalLink:
             yield messages
 
     async def beat(self, session: str) -> int:
+        """Pass a heartbeat on, and return the nanoseconds until the next one is due."""
         return await self._dispatcher.beat(self._node_id, session)
 
     async def passed(self, session: str, number: int) -> None:
+        """Tell the dispatcher that all messages before the barrier `number` were applied."""
         self._dispatcher.passed(self._node_id, session, number)
 
     async def settled(self, session: str, revision: int) -> None:
+        """Wait until no node routes to the tasks that were withdrawn at `revision`."""
         await self._dispatcher.settled(self._node_id, session, revision)
 
     async def report(self, session: str, reports: Sequence[TaskReport]) -> None:
         await self._dispatcher.report(self._node_id, session, reports)
 
     async def logs(self, session: str, lines: LogLines) -> bool:
+        """Hand log lines to the log broker, and return whether they are still wanted."""
         return await self._broker.take(lines)

@@ -110,6 +110,7 @@ def _set_state(status: TaskStatus, state: TaskState, message: str, now_ns: int) 
 
 
 def _add_observed(status: TaskStatus, seen: ObservedTask) -> TaskStatus:
+    """Return the status with the observed container and ports, where there are any."""
     return msgspec.structs.replace(
         status, container=seen.container or status.container, ports=seen.ports or status.ports
     )

@@ -42,6 +42,7 @@ class StopBarrier:
         await self._clock.sleep(ON_THE_WAY_NS)
 
     async def _ask(self, revision: int) -> None:
+        """Wait until no node routes to tasks withdrawn at `revision`; callers share a request."""
         self._revision = max(self._revision, revision)
         asked = self._asked
         async with self._lock:

@@ -132,6 +132,7 @@ class TaskManager:
         return await run_until_first(action(), self._over.wait()) == 0
 
     async def _observe(self) -> ObservedTask:
+        """Return the container's observed state, or an empty one if that fails."""
         try:
             return await self._controller.observe()
         except SampanError as error:
@@ -156,5 +157,6 @@ class TaskManager:
         await self._tell(self.task, status)
 
     def _note_desired(self) -> None:
+        """Signal the task's end if its desired state says that it should stop."""
         if steps.is_over(self.desired):
             self._over.set()

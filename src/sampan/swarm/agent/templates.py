@@ -96,6 +96,7 @@ class Expander:
 
 
 def _require(text: str | None, kind: str, name: object) -> str:
+    """Return the text, or raise a template error that the `kind` target `name` is missing."""
     if text is None:
         raise FunctionError(f"{kind} target {show(name)} not found")
     return text

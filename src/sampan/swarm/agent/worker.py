@@ -97,6 +97,7 @@ class Worker:
     # --- one task ---------------------------------------------------------------------------------
 
     async def _assign(self, task: Task) -> None:
+        """Start managing a new task, or pass an update on to the task's manager."""
         manager = self._managers.get(task.id)
         if manager is None:
             if task.id in self._removals:
@@ -137,6 +138,7 @@ class Worker:
             log.warning(fields("task.not_recorded", task=task.id, why=error))
 
     def _manage(self, task: Task, status: TaskStatus) -> None:
+        """Create the task's manager, and start it in the background."""
         controller = self._executor.controller(task, self._dependencies)
         manager = TaskManager(
             task,
@@ -155,6 +157,7 @@ class Worker:
         self._reports.add(task.id, status)
 
     async def _drop(self, identifier: str) -> None:
+        """Stop managing the task, and start its removal in the background."""
         self._returned.pop(identifier, None)
         manager = self._managers.pop(identifier, None)
         if manager is None:
@@ -167,6 +170,7 @@ class Worker:
         )
 
     async def _remove(self, manager: TaskManager, running: asyncio.Task[None]) -> None:
+        """Remove the task's container and record, retrying until that works."""
         await asyncio.gather(running, return_exceptions=True)
         pause_ns, identifier = FIRST_PAUSE_NS, manager.task.id
         while True:

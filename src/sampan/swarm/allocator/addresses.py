@@ -72,6 +72,7 @@ class _Pool:
 
 
 def _list_auxiliary(network: Network) -> Iterable[str]:
+    """Yield the auxiliary addresses that the network's IPAM configuration reserves."""
     for config in (network.ipam.Config or ()) if network.ipam else ():
         yield from (config.AuxiliaryAddresses or {}).values()
 

@@ -56,9 +56,11 @@ class Allocator(Reconciler[Key]):
         self._crowded: dict[str, dict[Key, None]] = {}  # network -> who waits for an address in it
 
     def rank(self, key: Key) -> int:
+        """Return the order in which the key's kind of object is allocated."""
         return RANKS[key[0]]
 
     def seed(self) -> Iterable[Key]:
+        """Rebuild the allocations from the store, and return the keys of all objects to check."""
         self._addresses, self._ports, self._networks = AddressPools(), Ports(), _Networks()
         self._planned, self._crowded = {}, {}
         for network in self.tables.all(Network):
@@ -72,6 +74,7 @@ class Allocator(Reconciler[Key]):
         return [(item.KIND, item.id) for item in found]
 
     def keys(self, event: StoreEvent) -> Iterable[Key]:
+        """Update the allocations for a store event, and return the keys to plan again."""
         item = event.item
         if event.action == StoreAction.REMOVED:
             return list(self._note_removal(item))
@@ -88,6 +91,7 @@ class Allocator(Reconciler[Key]):
         return [(item.KIND, item.id)] if isinstance(item, Node) else ()
 
     def plan(self, key: Key) -> Iterable[Group]:
+        """Plan the allocation for a network, service, node or task; retry a failed one later."""
         kind, identifier = key
         try:
             match kind:
@@ -107,6 +111,7 @@ class Allocator(Reconciler[Key]):
             return self._refuse(key, error)
 
     def refused(self, group: Group) -> None:
+        """Reset the allocations of changes that the store refused to what is stored."""
         for change in group:
             self._planned.pop(change.item.id, None)
             stored = self.tables.find(type(change.item), change.item.id)
@@ -138,6 +143,7 @@ class Allocator(Reconciler[Key]):
         self._addresses.put_network(network)
 
     def _note_removal(self, item: Object) -> Iterable[Key]:
+        """Free a removed object's addresses and ports, and return the keys to plan again."""
         self._planned.pop(item.id, None)
         self._make_room(self._addresses.release(item.id))
         if isinstance(item, Service):
@@ -162,6 +168,7 @@ class Allocator(Reconciler[Key]):
                 self.ask(key)
 
     def _list_task_keys(self, task: Task, old: Object | None) -> Iterator[Key]:
+        """Yield the key of a new task, or of its node if the task came there or ended."""
         if _is_new(task):
             yield Task.KIND, task.id
         elif task.networks and task.node_id:
@@ -170,6 +177,7 @@ class Allocator(Reconciler[Key]):
                 yield Node.KIND, task.node_id
 
     def _list_new_tasks(self, service_id: str) -> Iterator[Key]:
+        """Return the keys of the service's unallocated tasks, once its endpoint is current."""
         found = self.tables.find(Service, service_id)
         if found is None or not is_current(found, self._networks):
             return iter(())
@@ -215,6 +223,7 @@ class Allocator(Reconciler[Key]):
         return [[Update(msgspec.structs.replace(service, endpoint=endpoint))]]
 
     def _plan_node(self, node_id: str) -> list[Group]:
+        """Plan the node's addresses: one in the ingress network and in each that its tasks use."""
         node = self.tables.find(Node, node_id)
         if node is None:
             return []
@@ -242,6 +251,7 @@ class Allocator(Reconciler[Key]):
                 yield network
 
     def _plan_task(self, task_id: str) -> list[Group]:
+        """Plan a new task's addresses and its move to the state PENDING."""
         task = self.tables.find(Task, task_id)
         if task is None or not _is_new(task):
             return []
@@ -326,4 +336,5 @@ def _has_other_addresses(old: Object, new: Object) -> bool:
 
 
 def _is_new(task: Task) -> bool:
+    """Return whether the task is in the state NEW and still wanted."""
     return task.status.state == TaskState.NEW and is_wanted(task)

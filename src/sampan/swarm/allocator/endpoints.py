@@ -87,6 +87,7 @@ def is_current(service: Service, networks: NetworkLookup) -> bool:
 
 
 def _is_given(asked: PortConfig, given: PortConfig) -> bool:
+    """Return whether the allocated port `given` satisfies the requested port `asked`."""
     number = asked.PublishedPort
     filled_in = is_ingress(asked) and not number and given.PublishedPort
     return (number == given.PublishedPort or bool(filled_in)) and (
@@ -111,6 +112,7 @@ def allocate_attachments(
 def _attach(
     task: Task, asked: NetworkAttachmentConfig, network: Network | None, addresses: AddressPools
 ) -> TaskAttachment:
+    """Build the task's attachment to the network, keeping or allocating overlay addresses."""
     given: tuple[str, ...] = ()
     if network is not None and _is_overlay(network):
         had = (each.addresses for each in task.networks if each.network_id == network.id)
@@ -124,6 +126,7 @@ def _attach(
 
 
 def _give_both(task: Task, network: Network, addresses: AddressPools) -> tuple[str, ...]:
+    """Allocate an IPv4 address for the task, and an IPv6 one if the network has IPv6."""
     four = addresses.give(task.id, network)
     return (four, addresses.give(task.id, network, 6)) if subnets.has_ipv6(network) else (four,)
 
@@ -140,6 +143,7 @@ def _list_overlays(service: Service, networks: NetworkLookup) -> list[Network]:
 def _resolve(
     asked: NetworkAttachmentConfig, networks: NetworkLookup
 ) -> tuple[NetworkAttachmentConfig, Network | None]:
+    """Pair the request with its network (None if predefined); raise if that isn't allocated."""
     network = networks.find(asked.Target)
     if network is None:
         if asked.Target in PREDEFINED:

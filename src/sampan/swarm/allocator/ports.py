@@ -26,6 +26,7 @@ class DynamicPortsExhausted(Unavailable):
 
 
 def _get_key(port: PortConfig) -> Published:
+    """Return the port's protocol and published number."""
     return get_protocol(port), port.PublishedPort
 
 

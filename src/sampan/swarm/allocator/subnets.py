@@ -102,6 +102,7 @@ def has_ipv6(network: Network) -> bool:
 
 
 def _derive_local_subnet(network_id: str) -> IPv6Network:
+    """Derive a unique local IPv6 /64 from a hash of the network's id."""
     drawn = hashlib.sha256(network_id.encode()).digest()[:7]
     return IPv6Network((b"\xfd" + drawn + bytes(8), 64))
 
@@ -124,6 +125,7 @@ def _list_hosts(nodes: Iterable[Node]) -> Iterator[Subnet]:
 
 
 def _check_requested(asked: IPAMConfig, taken: Sequence[Subnet]) -> tuple[str, str]:
+    """Return the requested subnet and its gateway; raise SubnetOverlaps if it is taken."""
     subnet = ip_network(asked.Subnet, strict=False)
     if any(_is_overlapping(subnet, other) for other in taken):
         raise SubnetOverlaps(subnet)
@@ -139,6 +141,7 @@ def _find_free_subnet(cluster: Cluster | None, taken: Sequence[Subnet]) -> Subne
 
 
 def _list_candidates(cluster: Cluster | None) -> Iterator[Subnet]:
+    """Yield all subnets into which the cluster's address pools divide."""
     pools = cluster.address_pools if cluster else DEFAULT_POOLS
     size = cluster.network_size if cluster else DEFAULT_SIZE
     for text in pools:

@@ -68,6 +68,7 @@ class Clusters:
         )
 
     def unlock_key(self) -> UnlockKey:
+        """Return the key that unlocks the swarm's managers."""
         return UnlockKey(UnlockKey=self._get().unlock_key)
 
     async def update(

@@ -106,6 +106,7 @@ async def update(
 
 
 def _choose_reaction(item: Secret | Config, asked: ContentUpdate) -> ContentReaction:
+    """Return how tasks react to new content: as the request says, else as the label says."""
     return parse_reaction(asked.reaction or (item.spec.Labels or {}).get(ON_UPDATE, ""))
 
 
@@ -152,6 +153,7 @@ def roll_back(item: Item, now_ns: int, reaction: ContentReaction) -> Item:
 
 
 def _limit_editions(earlier: Sequence[Edition], size: int) -> Iterator[Edition]:
+    """Yield as many earlier editions as fit in a record that already has `size` characters."""
     for each in earlier[:KEPT]:
         size += len(each.data)
         if size > RECORD_CHARACTERS:

@@ -49,6 +49,7 @@ def _get_name(item: Object) -> str:
 
 
 def _describe_changes(item: Object, old: Object) -> dict[str, str]:
+    """Return event attributes like `state.old` and `state.new` for a changed node or service."""
     pairs: dict[str, tuple[str, str]] = {}
     if isinstance(item, Node) and isinstance(old, Node):
         pairs = {

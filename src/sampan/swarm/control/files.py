@@ -104,6 +104,7 @@ class SwarmFiles(Generic[Item, Spec, View]):
 
 
 def check_name(name: str) -> None:
+    """Raise Refused unless the name is valid for a secret or config."""
     if not name:
         raise Refused("name must be provided")
     if len(name) > LONGEST_NAME or _NAME.fullmatch(name) is None:

@@ -66,6 +66,7 @@ class Logs:
         return self._open(lambda task: task.service_id == service.id, request, is_raw=is_raw)
 
     def of_task(self, text: str, request: LogRequest) -> tuple[bool, AsyncIterator[bytes]]:
+        """Open the logs of the task `text`; return whether they are raw (tty), and the stream."""
         wanted = find(self._store.tables, Task, text)
         container = wanted.spec.ContainerSpec
         is_raw = container is not None and container.TTY
@@ -74,6 +75,7 @@ class Logs:
     def _open(
         self, select: Callable[[Task], bool], request: LogRequest, *, is_raw: bool
     ) -> tuple[bool, AsyncIterator[bytes]]:
+        """Open the selected tasks' logs; return `is_raw` and the stream of bytes."""
         if not (request.options.stdout or request.options.stderr):
             raise NoStream
         return is_raw, self._stream(select, request, is_raw=is_raw)
@@ -118,6 +120,7 @@ class _Writer:
         return frame(Stream.STDERR if line.stream == "stderr" else Stream.STDOUT, text)
 
     def _format_details(self, line: TaskLogLine) -> bytes:
+        """Return the line's details with its node, service and task ids, as `key=value,...`."""
         told = self._told.get(line.task_id)
         if told is not None and told[0] == line.details:
             return told[1]

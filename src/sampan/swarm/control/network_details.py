@@ -61,6 +61,7 @@ def view_services(
 def _view_task(
     tables: Tables, task: Task, network: Network, ids: Mapping[str, str]
 ) -> NetworkServiceTask:
+    """Describe the task's endpoint in the network; `ids` maps addresses to endpoint ids."""
     node = tables.find(Node, task.node_id)
     address = _find_task_address(task, network)
     return NetworkServiceTask(

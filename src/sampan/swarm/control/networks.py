@@ -124,6 +124,7 @@ class SwarmNetworks:
         return replace(shown, Peers=network_details.list_peers(tables, network), Services=services)
 
     def _check_ingress(self, request: NetworkCreate) -> None:
+        """Refuse a new ingress network if it is attachable or one already exists."""
         if request.Attachable:
             raise Refused("An ingress network cannot be attachable")
         for network in self._store.tables.all(Network):

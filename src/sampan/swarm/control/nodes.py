@@ -113,6 +113,7 @@ class Nodes:
         await remove(self._store, node)
 
     def _check_demotion(self, node: Node) -> None:
+        """Refuse to demote the last manager, or one without which there is no quorum."""
         managers = [each for each in self._store.tables.all(Node) if each.spec.Role == "manager"]
         if len(managers) <= 1:
             raise FailedPrecondition("attempting to demote the last manager of the swarm")
@@ -129,6 +130,7 @@ class Nodes:
 
 
 def _get_state(node: Node, states: Mapping[str, ManagerState]) -> ManagerState:
+    """Return the manager's state; an unknown one counts as reachable and not leading."""
     return states.get(node.id, ManagerState(leads=False, is_reachable=True))
 
 

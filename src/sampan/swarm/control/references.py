@@ -76,6 +76,7 @@ def _resolve_network(
 
 
 def _check_files(tables: Tables, container: ServiceContainer) -> None:
+    """Raise Refused if a secret or config that the container refers to doesn't exist."""
     secrets = []
     for secret in container.Secrets or ():
         there = tables.find(Secret, secret.SecretID)

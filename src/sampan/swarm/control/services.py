@@ -216,6 +216,7 @@ class SwarmServices:
 
 
 def _warn_of_ignored_count(wanted: ServiceSpec, kept: ServiceSpec) -> list[str]:
+    """Return a warning if automatic scaling overrides the requested number of replicas."""
     asked, has = wanted.Mode.Replicated, kept.Mode.Replicated
     if find_scaling(kept) is None or asked == has or has is None:
         return []
@@ -246,6 +247,7 @@ def _is_selected(service: Service, filters: Filters) -> bool:
 
 
 def start_job(spec: ServiceSpec, now_ns: int) -> JobStatus:
+    """Return a new job's status: running now, or waiting for its schedule if it has one."""
     if get_schedule_text(spec)[0]:
         return JobStatus(considered_ns=now_ns)
     return JobStatus(last_execution_ns=now_ns)

@@ -98,6 +98,7 @@ def _check_swap(resources: ResourceRequirements) -> None:
 
 
 def _check_generic(resources: Iterable[GenericResource]) -> None:
+    """Refuse generic resources that aren't exactly one of a name and a non-negative count."""
     for resource in resources:
         named, discrete = resource.NamedResourceSpec, resource.DiscreteResourceSpec
         if (named is None) == (discrete is None) or (discrete is not None and discrete.Value < 0):
@@ -158,6 +159,7 @@ def _check_mounts(mounts: Iterable[Mount]) -> None:
 
 
 def _check_targets(container: ServiceContainer) -> None:
+    """Refuse malformed references to secrets or configs, and those with the same target file."""
     secrets: dict[str, str] = {}
     for secret in container.Secrets or ():
         if not secret.SecretID or not secret.SecretName:
@@ -176,6 +178,7 @@ def _check_targets(container: ServiceContainer) -> None:
 
 
 def _claim(taken: dict[str, str], target: str, name: str, kind: str) -> None:
+    """Record the file `target` as used by the secret or config `name`; refuse a duplicate."""
     if target in taken:
         raise Refused(
             f"{kind} references '{taken[target]}' and '{name}' have a conflicting target: "
@@ -185,6 +188,7 @@ def _claim(taken: dict[str, str], target: str, name: str, kind: str) -> None:
 
 
 def _check_policy(policy: UpdatePolicy, word: str) -> None:
+    """Refuse an invalid update or rollback policy; `word` says which, for the message."""
     if policy.Delay < 0:
         raise Refused(f"TaskSpec: {word}-delay cannot be negative")
     if policy.Monitor < 0:

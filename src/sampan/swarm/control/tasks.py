@@ -77,6 +77,7 @@ def _list_candidates(tables: Tables, filters: Filters) -> list[Task]:
 
 
 def _make_identity_tests(tables: Tables, filters: Filters) -> list[Test]:
+    """Build the predicates on tasks for the filters id, name, label and node."""
     tests: list[Test] = [
         lambda task: has_prefix(filters, "id", task.id),
         lambda task: has_prefix(filters, "name", task.name),
@@ -89,6 +90,7 @@ def _make_identity_tests(tables: Tables, filters: Filters) -> list[Test]:
 
 
 def _make_state_tests(tables: Tables, filters: Filters) -> list[Test]:
+    """Build the predicates on tasks for the filters runtime, desired-state and _up-to-date."""
     runtimes = set(filters.get("runtime")) or {"container"}
     tests: list[Test] = [lambda task: _get_runtime(task) in runtimes]
     if "desired-state" in filters:

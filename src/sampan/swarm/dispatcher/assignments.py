@@ -78,12 +78,14 @@ class Assignments:
         return None if found == nothing else found
 
     def _list_placed(self) -> list[Task]:
+        """Return this node's tasks that have reached the state ASSIGNED."""
         on_node = self._tables.tasks_on(self._node_id)
         return [task for task in on_node if task.status.state >= TaskState.ASSIGNED]
 
     def _collect_dependencies(
         self, tasks: list[Task]
     ) -> tuple[dict[str, Secret], dict[str, Config], dict[str, str]]:
+        """Return the secrets, configs and registry credentials that the live tasks need."""
         secrets: dict[str, Secret] = {}
         configs: dict[str, Config] = {}
         credentials: dict[str, str] = {}

@@ -47,6 +47,7 @@ class Barriers:
         await asyncio.gather(self.settle(revision), *others)
 
     async def _ask_manager(self, other: OtherNodes, revision: int) -> None:
+        """Wait until another manager's nodes have applied `revision`; ignore its failure."""
         with suppress(SampanError):
             await other.settle(revision)
 

@@ -166,6 +166,7 @@ class NodeDispatcher:
     # --- inside -----------------------------------------------------------------------------------
 
     async def _open(self, node_id: str, hello: Hello, addr: str) -> NodeSession:
+        """Mark the node as ready, and start a session for it that replaces any old one."""
         await self._following.wait()
         if self._closing:
             raise Unavailable("the manager stops")
@@ -211,6 +212,7 @@ class NodeDispatcher:
     # --- the store's commits ----------------------------------------------------------------------
 
     async def _follow(self) -> None:
+        """Watch the store, and pass its changes and new lists of managers on to the sessions."""
         with self._store.watch() as commits:
             self._networks = NetworkStates(self._store.tables)
             self._followed = self._store.tables.revision
@@ -241,10 +243,12 @@ class NodeDispatcher:
                 session.outdated()
 
     def _wake_session(self, node_id: str) -> None:
+        """Make the node's session, if there is one, compute its assignments again."""
         if (session := self._sessions.get(node_id)) is not None:
             session.outdated()
 
     def _note_node(self, event: StoreEvent, node: Node) -> None:
+        """Send a changed node its record, or end its session if that is no longer valid."""
         session = self._sessions.get(node.id)
         if session is None:
             return
@@ -261,6 +265,7 @@ class NodeDispatcher:
     # --- expiry -----------------------------------------------------------------------------------
 
     async def _expire(self) -> None:
+        """Periodically end the sessions whose heartbeats are overdue, until cancelled."""
         while True:
             await self._clock.sleep(EXPIRY_CHECK_NS)
             now_ns = self._clock.now_ns()
@@ -269,6 +274,7 @@ class NodeDispatcher:
                     await self._give_up(session)
 
     async def _give_up(self, session: NodeSession) -> None:
+        """End the session, and mark its node as down."""
         session.end()
         try:
             await self._registrar.mark_down(session.node_id, session.since_ns)

@@ -55,6 +55,7 @@ class Liveness:
             await self._clock.sleep(period_ns)
 
     async def _look(self, period_ns: int) -> None:
+        """Ask all managers for their sessions, and mark nodes that long had none as down."""
         claims = await self._collect_claims(period_ns)
         now_ns = self._clock.now_ns()
         ready = [
@@ -73,6 +74,7 @@ class Liveness:
                 await self._give_up(node)
 
     async def _collect_claims(self, period_ns: int) -> dict[str, set[int]]:
+        """Return the start times of the sessions that the managers have, by node id."""
         found: dict[str, set[int]] = {}
         asked = [self._ask_claims(each, period_ns) for each in self._claimants()]
         for claims in await asyncio.gather(*asked):
@@ -90,6 +92,7 @@ class Liveness:
             return {}
 
     async def _give_up(self, node: Node) -> None:
+        """Mark the node as down, and log the outcome."""
         try:
             await self._registrar.mark_down(node.id, node.status.since_ns)
         except SampanError as error:

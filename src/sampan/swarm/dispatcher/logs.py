@@ -162,6 +162,7 @@ class _LogReader:
         self.reasons: list[str] = []
 
     def begin(self, tasks: Sequence[Task]) -> None:
+        """Start fetching the logs of those tasks that have one and aren't being read yet."""
         by_node: dict[str, list[str]] = {}
         for task in tasks:
             if _has_log(task) and task.id not in self._known:
@@ -176,9 +177,11 @@ class _LogReader:
     def add_later(
         self, commits: AsyncIterator[StoreCommit], select: Callable[[Task], bool]
     ) -> None:
+        """Also read the logs of the selected tasks that appear in future commits."""
         self._spawn(self._watch(commits, select), self._queue)
 
     def lines(self) -> AsyncGenerator[Sequence[TaskLogLine], None]:
+        """Return the batches of lines: as they come when following, else merged by time."""
         if self._options.follow:
             return self._drain(self._queue)
         return merge_by_time([self._drain(queue) for queue in self._apart])
@@ -197,6 +200,7 @@ class _LogReader:
         await cancel_all(self._works)
 
     def _spawn(self, work: Coroutine[Any, Any, None], queue: _Queue) -> None:
+        """Start `work` in the background, counting it as a writer of the queue."""
         queue.writers += 1
         task = asyncio.ensure_future(work)
         self._works.add(task)
@@ -211,6 +215,7 @@ class _LogReader:
         await self._queue.put(None)
 
     async def _forward(self, node_id: str, tasks: Sequence[str], queue: _Queue) -> None:
+        """Put one node's logs into the queue, note any failure, and end with None."""
         try:
             await self._forward_from_any(node_id, tasks, queue)
         except SampanError as error:

@@ -102,9 +102,11 @@ class OtherManager:
         self._address = address
 
     async def claims(self) -> Mapping[str, int]:
+        """Return the start time of each session that this manager has, by node id."""
         return await self._client.call(self._address, CLAIMS, None)
 
     async def settle(self, revision: int) -> None:
+        """Wait until the nodes in session with this manager have applied `revision`."""
         await self._client.call(self._address, SETTLE, revision)
 
     async def read(

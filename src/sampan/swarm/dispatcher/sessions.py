@@ -79,6 +79,7 @@ class NodeSession:
         return self._barriers
 
     def pass_barrier(self, number: int) -> None:
+        """Record that the node has applied all messages before the barrier `number`."""
         self._passed = max(self._passed, number)
 
     def has_passed(self, number: int) -> bool:

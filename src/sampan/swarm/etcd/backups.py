@@ -66,6 +66,7 @@ class Backups:
         return self._folder / name
 
     async def _receive(self, path: Path) -> None:
+        """Download a snapshot of etcd into the file, and sync it."""
         with os.fdopen(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600), "wb") as out:
             async with self._client.stream("/v3/maintenance/snapshot", {}) as parts:
                 async for part in parts:
@@ -85,6 +86,7 @@ def list_snapshots(folder: Path) -> list[Path]:
 
 
 def _check(path: Path) -> None:
+    """Raise DataLoss unless the etcd snapshot ends with the SHA-256 of its content."""
     digest = hashlib.sha256()
     left = path.stat().st_size - _DIGEST_BYTES
     with path.open("rb") as source:

@@ -80,6 +80,7 @@ class Login:
     token: str = ""
 
     def make_request(self) -> dict[str, str]:
+        """Return the body of etcd's authentication request: the name and the password."""
         return {"name": self.user, "password": self.password()}
 
     def drop_stale_token(self, code: int, why: str) -> bool:
@@ -121,10 +122,12 @@ class EtcdClient:
         return await self._call(path, body or {}, timeout_s)
 
     async def _call(self, path: str, body: Answer, timeout_s: float) -> Answer:
+        """Log in if needed, then send the request and return etcd's answer."""
         await self._log_in(timeout_s)
         return await self._ask(path, body, timeout_s)
 
     async def _ask(self, path: str, body: Answer, timeout_s: float) -> Answer:
+        """Send one request; if the endpoint fails, switch to the next and raise EtcdSilent."""
         at = self._at
         try:
             async with asyncio.timeout(timeout_s), self._post(path, body) as response:
@@ -176,6 +179,7 @@ class EtcdClient:
     async def _read_results(
         self, response: aiohttp.ClientResponse, at: int
     ) -> AsyncIterator[Answer]:
+        """Yield the result in each line of a streamed answer from the endpoint number `at`."""
         rest: list[bytes] = []
         async for chunk in response.content.iter_any():
             first, *lines = chunk.split(b"\n")
@@ -185,6 +189,7 @@ class EtcdClient:
                 rest = [line]
 
     def _decode_result(self, line: bytes, at: int) -> Answer:
+        """Return the result in a stream's line, or raise the error of the endpoint `at`."""
         answer = msgspec.json.decode(line, type=Answer)
         if "result" not in answer:
             try:
@@ -198,6 +203,7 @@ class EtcdClient:
         return dict(answer["result"])
 
     def _refuse(self, answer: Answer, at: int) -> None:
+        """Raise the error answer as EtcdRefused, or as EtcdSilent after leaving endpoint `at`."""
         code = int(answer.get("code") or answer.get("grpc_code") or 2)
         why = str(answer.get("message") or answer.get("error") or "no reason given")
         if code not in _REFUSALS:

@@ -74,6 +74,7 @@ class Election:
             return self._last
 
     async def list(self) -> tuple[EtcdMember, ...]:
+        """Return no members, because managers aren't members of an external etcd."""
         return ()
 
     async def remove(self, member_id: str) -> None:
@@ -103,6 +104,7 @@ class Election:
         return bool(self._lease) and self._clock() < self._asked_at + self._ttl_s
 
     async def _ask_status(self, timeout_s: float) -> EtcdStatus:
+        """Renew the lease if due, and find the leader, campaigning if there is none."""
         if not self._holds or self._clock() > self._asked_at + self._ttl_s / 3:
             await self._extend(timeout_s)
         # a campaign goes through etcd's log, and is refused when that has no more room
@@ -130,6 +132,7 @@ class Election:
 
     @property
     def _stands_back(self) -> bool:
+        """Return whether this manager is staying out of elections for now."""
         return self._clock() < self._stands_back_until
 
     def _make_query(self) -> Answer:
@@ -137,6 +140,7 @@ class Election:
         return {"success": [{"request_range": {"key": self._key}}]}
 
     def _make_campaign(self) -> Answer:
+        """Build the transaction that takes the leader's key if it is free, or else reads it."""
         absent = {"key": self._key, "target": "CREATE", "create_revision": "0"}
         put = {"key": self._key, "value": encode_base64(self._own), "lease": self._lease}
         return {
@@ -154,6 +158,7 @@ class Election:
         return ""
 
     async def _extend(self, timeout_s: float) -> None:
+        """Keep this manager's lease alive, or get a new one if it has expired."""
         limit_s = self._limit_timeout(timeout_s) if self._holds else timeout_s
         if self._lease and not await self._keep_alive(limit_s):
             self._lease = ""
@@ -164,6 +169,7 @@ class Election:
             self._lease, self._ttl_s, self._asked_at = answer["ID"], float(answer["TTL"]), now
 
     async def _keep_alive(self, timeout_s: float) -> bool:
+        """Renew the lease, and return whether it still existed."""
         now = self._clock()
         body: Answer = {"ID": self._lease}
         answer = await self._client.call("/v3/lease/keepalive", body, timeout_s=timeout_s)

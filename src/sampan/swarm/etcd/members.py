@@ -101,6 +101,7 @@ class Members:
         self._client = client
 
     def check_removal(self, reachable: Mapping[str, bool], leaving: str) -> None:
+        """Raise if the removal of the member `leaving` would cost the quorum."""
         check_removal(reachable, leaving)
 
     async def status(self, timeout_s: float = 1.0) -> EtcdStatus:
@@ -156,6 +157,7 @@ class Members:
         await self._change("/v3/maintenance/transfer-leadership", body)
 
     async def _change(self, path: str, body: Answer) -> Answer:
+        """Send a change of membership to etcd; raise NoQuorum if it doesn't answer."""
         try:
             return await self._client.call(path, body)
         except EtcdSilent as error:

@@ -84,6 +84,7 @@ class MemberSettings:
 
     @property
     def has_been_member(self) -> bool:
+        """Return whether the data folder holds an etcd member's state from an earlier run."""
         return (self.data_dir / "member").is_dir()
 
 
@@ -127,6 +128,7 @@ def make_arguments(
     force_new_cluster: bool = False,
     version: tuple[int, int] = OLDEST,
 ) -> list[str]:
+    """Build the command-line flags for an etcd of this version."""
     initial = settings.initial or {settings.name: settings.peer_url}
     words = {
         "name": settings.name,
@@ -206,6 +208,7 @@ class EtcdProcess:
 
     @property
     def last_words(self) -> str:
+        """Return the last lines of etcd's error output, joined into one."""
         return " | ".join(self._words)
 
     @property
@@ -257,6 +260,7 @@ def _parse_log_line(line: str) -> str:
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:
+    """Terminate the process, and kill it if it doesn't exit in time."""
     if process.returncode is not None:
         return
     with suppress(ProcessLookupError):

@@ -54,10 +54,12 @@ class EtcdSpace:
 
     @property
     def used(self) -> float:
+        """Return the used share of the quota, where 1.0 is all of it."""
         return self.used_bytes / self.quota_bytes
 
     @property
     def fits(self) -> bool:
+        """Return whether the database's file is small enough not to count as full."""
         return self.size_bytes < FULL * self.quota_bytes
 
 
@@ -108,7 +110,7 @@ class Upkeep:
         if self._prefix:
             self._warn(await self._compact_in_time(fullest))
         else:
-            self._warn(_warn_filling(fullest) if fullest.used > SCARCE else "")
+            self._warn(_format_filling_warning(fullest) if fullest.used > SCARCE else "")
         return False
 
     def _warn(self, text: str) -> None:
@@ -119,6 +121,7 @@ class Upkeep:
         self.warnings = found
 
     async def _list_alarms(self) -> list[Answer]:
+        """Return etcd's active NOSPACE alarms."""
         answer = await self._first.call("/v3/maintenance/alarm", {"action": "GET"})
         return [alarm for alarm in answer.get("alarms", []) if alarm.get("alarm") == "NOSPACE"]
 
@@ -136,8 +139,8 @@ class Upkeep:
         if not shared or room.used > SCARCE:
             if old:
                 await self._compact(old[-1])
-            return _warn_filling(room) if room.used > SCARCE else ""
-        return _warn_never_compacted(room) if room.used > EARLY else ""
+            return _format_filling_warning(room) if room.used > SCARCE else ""
+        return _format_never_compacted_warning(room) if room.used > EARLY else ""
 
     async def _is_shared(self) -> bool:
         """Return whether others have keys in this etcd; true if this user may not look."""
@@ -173,11 +176,11 @@ class Upkeep:
                 try:
                     await client.call("/v3/maintenance/defragment", timeout_s=DEFRAGMENTING_S)
                 except SampanError as error:  # etcd lets only its administrators
-                    return _warn_not_allowed(room, error)
+                    return _format_not_allowed_warning(room, error)
                 self._defragmented[room.member] = room.revision
                 room = await _measure_space(client)
             if room is not None and not room.fits:
-                return _warn_full(room)
+                return _format_full_warning(room)
             if room is not None:
                 reached.add(room.member)
         for alarm in alarms:
@@ -188,6 +191,7 @@ class Upkeep:
         return ""
 
     def _may_shrink(self, room: EtcdSpace) -> bool:
+        """Return whether defragmenting may help: not if full and unchanged since the last."""
         return room.used < FULL or self._defragmented.get(room.member) != room.revision
 
 
@@ -209,17 +213,19 @@ async def _measure_space(client: EtcdClient) -> EtcdSpace | None:
 
 
 def _format_share(room: EtcdSpace) -> str:
+    """Format the used space and the quota, like "1GiB of 2GiB"."""
     return f"{binary_size(room.used_bytes)} of {binary_size(room.quota_bytes)}"
 
 
-def _warn_full(room: EtcdSpace) -> str:
+def _format_full_warning(room: EtcdSpace) -> str:
     return (
         f"The swarm's store is full ({_format_share(room)}) and takes no changes but removals: "
         "remove services, configs or secrets, or raise etcd's --quota-backend-bytes"
     )
 
 
-def _warn_not_allowed(room: EtcdSpace, error: SampanError) -> str:
+def _format_not_allowed_warning(room: EtcdSpace, error: SampanError) -> str:
+    """Return the warning for a full etcd that only its administrator may defragment."""
     return (
         f"The swarm's etcd is full ({binary_size(room.size_bytes)}) and takes no changes but "
         "removals. It has been compacted; `etcdctl defrag` and `etcdctl alarm disarm` are its "
@@ -227,11 +233,11 @@ def _warn_not_allowed(room: EtcdSpace, error: SampanError) -> str:
     )
 
 
-def _warn_filling(room: EtcdSpace) -> str:
+def _format_filling_warning(room: EtcdSpace) -> str:
     return f"The swarm's store is filling up: {_format_share(room)} are used"
 
 
-def _warn_never_compacted(room: EtcdSpace) -> str:
+def _format_never_compacted_warning(room: EtcdSpace) -> str:
     return (
         f"The external etcd of the swarm is filling up ({_format_share(room)}), and others use it "
         "as well: have it compacted (--auto-compaction-retention)"

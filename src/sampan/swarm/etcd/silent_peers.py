@@ -60,6 +60,7 @@ class SilentPeers:
                     log.info(fields("store.silent_peer", peer=connection.remote))
 
     def _end(self) -> list[TcpConnection]:
+        """Abort the connections to other etcd members that don't answer, and return them."""
         ports = {port for _, port in self._peers}
         there = tcpdiag.list_established(local_port=self._own_port)
         for port in ports:

@@ -120,6 +120,7 @@ def resolve(
 
 
 def _resolve_advertised(interfaces: Sequence[Interface], text: str, port: int) -> str:
+    """Turn an address or interface name into `host:port`, with `port` as the default."""
     try:
         host, given = split_address(text)
     except ValueError:
@@ -130,6 +131,7 @@ def _resolve_advertised(interfaces: Sequence[Interface], text: str, port: int) -
 def _resolve_host(
     interfaces: Sequence[Interface], text: str, refusal: str, *, unspecified: bool = False
 ) -> str:
+    """Return the IP address that `text` is or names as an interface; else raise `refusal`."""
     for interface in interfaces:
         if interface.name == text:
             return _get_only_address(interface)

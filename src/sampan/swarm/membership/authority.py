@@ -47,12 +47,14 @@ def get_roots(cluster: Cluster) -> str:
 
 
 def get_signing_root(cluster: Cluster) -> KeyPair:
+    """Return the CA that signs new certificates: the next root during a rotation."""
     if cluster.next_ca_certificate:
         return KeyPair(cluster.next_ca_certificate.encode(), cluster.next_ca_key.encode())
     return KeyPair(cluster.ca_certificate.encode(), cluster.ca_key.encode())
 
 
 def get_issuer_key(cluster: Cluster) -> str:
+    """Return the public key of the root CA that signs new certificates."""
     return describe_issuer(cluster).issuer_public_key
 
 
@@ -181,6 +183,7 @@ class Authority:
         return {node.id: node.manager.addr for node in nodes if node.manager}
 
     async def _register(self, cluster: Cluster, request: CertificateRequest) -> Node:
+        """Return the node for the request's key, creating it in the role of its join token."""
         role = get_token_role(cluster, request.token)
         node_id = derive_node_id(request.csr)
         found = self._store.tables.find(Node, node_id)

@@ -163,6 +163,7 @@ class ExternalSigner:
         return ca.normalize(answer)
 
     async def _ask(self, url: str, root: str, asked: object) -> str:
+        """Post a signing request to a CFSSL server, trusting `root`; return the certificate."""
         try:
             async with (
                 self._open_session(root) as session,

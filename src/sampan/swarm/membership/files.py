@@ -119,6 +119,7 @@ class NodeFiles:
 
     @property
     def is_locked(self) -> bool:
+        """Return whether the stored keyring is encrypted with an unlock key."""
         sealed = _load_json(self.folder / "keyring", _Sealed)
         return sealed is not None and bool(sealed.nonce)
 

@@ -37,6 +37,7 @@ class Roles:
         self._strangers: dict[str, float] = {}  # since when
 
     async def run(self) -> None:
+        """Promote and demote nodes as their specs ask, and tidy etcd's members, until cancelled."""
         with self._store.watch() as commits:
             while True:
                 for node in self._store.tables.all(Node):
@@ -46,6 +47,7 @@ class Roles:
                 await _wait_for_node_change(commits)
 
     async def _change(self, node: Node) -> None:
+        """Give the node the role that its spec asks for; this leader hands over first."""
         try:
             if node.spec.Role == "manager":
                 await self._store.apply(Update(replace(node, role="manager")))

@@ -150,6 +150,7 @@ class RootRotation:
                     await self._finish()
 
     async def _finish(self) -> None:
+        """Make the next root CA the current one once all nodes have certificates from it."""
         cluster = get_cluster(self._store)
         if not cluster.next_ca_certificate:
             return

@@ -95,6 +95,7 @@ class MembershipRoutes:
         return Nothing()
 
     async def _join(self, node_id: str, wanted: ManagerJoin) -> ManagerJoined:
+        """Admit the node as a manager, and return its etcd membership and the store's keys."""
         if (self._members is None) != (not wanted.peer_url):
             raise OtherStore(external=self._members is None)
         member_id = node_id
@@ -111,6 +112,7 @@ class MembershipRoutes:
         )
 
     async def _promote(self, node_id: str, wanted: Promotion) -> Nothing:
+        """Promote a new manager's etcd member from learner to voter."""
         if self._members is None:
             raise OtherStore(external=True)
         try:

@@ -58,6 +58,7 @@ class SwarmApi:
             await self._node.store().refresh()
 
     def standing(self) -> SwarmStanding:
+        """Return this node's swarm status for `docker info`, with the cluster's on a manager."""
         standing = self._node.standing()
         if not standing.ControlAvailable:
             return standing

@@ -49,4 +49,5 @@ class ExchangeServer:
             await server.close()
 
     def _admit(self, identity: NodeSubject) -> NodeSubject | None:
+        """Return the identity if it belongs to this node's swarm, else None."""
         return identity if identity.cluster_id == self._identity.state.cluster_id else None

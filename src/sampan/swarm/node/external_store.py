@@ -51,11 +51,13 @@ class ExternalStore:
                 await asyncio.sleep(AGAIN_S)
 
     def store(self, sealer: ObjectCipher) -> AbstractAsyncContextManager[EtcdStore]:
+        """Return a context that opens the swarm's store in the external etcd."""
         return EtcdStore.opened(
             self.client, sealer, self._state.node_id, self._etcd.prefix, own_member=False
         )
 
     def upkeep(self) -> Upkeep:
+        """Build the component that keeps the external etcd below its quota."""
         return Upkeep(self.members, self._etcd.prefix)
 
     async def erase(self) -> None:

@@ -51,6 +51,7 @@ class KeyringLock:
                     await self._keep_up()
 
     async def _keep_up(self) -> None:
+        """Store the keyring anew if the cluster's unlock key has changed."""
         unlock_key, keyring = get_cluster(self._store).unlock_key, self._identity.keyring
         if keyring is not None and keyring.unlock_key != unlock_key:
             await self._identity.keep(replace(keyring, unlock_key=unlock_key))
@@ -66,6 +67,7 @@ def get_store_addresses(state: MemberState) -> tuple[str, str]:
 
 
 def _derive_store_port(port: int) -> int:
+    """Derive etcd's peer port from the swarm's port, by an offset that wraps around."""
     return (port + PEER_PORT_OFFSET - 1024) % (65536 - 1024) + 1024
 
 

@@ -137,6 +137,7 @@ class ManagerRole:
         }
 
     def reachable(self) -> Mapping[str, bool]:
+        """Return whether each manager is reachable, by node id; nothing before serving begins."""
         return {} if self._reachability is None else self._reachability.map_reachable()
 
     async def leave(self, member_id: str) -> None:
@@ -155,6 +156,7 @@ class ManagerRole:
         self._roster.check_removal(self.reachable(), leaving)
 
     def _drop_store(self) -> None:
+        """Mark the manager as not ready, and let go of its store object."""
         self.ready.clear()
         self.store = None
 
@@ -162,6 +164,7 @@ class ManagerRole:
         return self._leadership is not None and self._leadership.status is None
 
     async def _start_member(self, stack: AsyncExitStack, *, force_new_cluster: bool) -> None:
+        """Start this manager's etcd, joining or restoring it if needed, or use the external one."""
         settings = self.process.settings
         if self._outside is not None:
             if settings.has_been_member:
@@ -194,6 +197,7 @@ class ManagerRole:
         await self._identity.save(replace(self._identity.state, store_joined=True))
 
     async def _start_outside(self, stack: AsyncExitStack, outside: ExternalStore) -> None:
+        """Join the swarm's store in an external etcd; resign from its election at the end."""
         identity = self._identity
         if not identity.state.store_joined:
             await self._join_store("")
@@ -257,6 +261,7 @@ class ManagerRole:
                 await asyncio.sleep(AGAIN_S)
 
     async def _serve(self, stack: AsyncExitStack, store: EtcdStore, listener: socket) -> None:
+        """Start the manager's components and its server for other nodes; `stack` stops them."""
         identity = self._identity
         assert identity.keyring is not None
         node_id = identity.state.node_id

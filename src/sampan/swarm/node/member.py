@@ -99,6 +99,7 @@ class MemberRole:
             await self._client.aclose()
 
     def _open_exchange(self) -> None:
+        """Start the server by which this worker exchanges data directly with other nodes."""
         self._exchange.start(
             [ExchangeServer(self._identity, self._credentials, self._duties.exchange)]
         )
@@ -144,6 +145,7 @@ class MemberRole:
         return others or [join_address(host, state.listen_port)]
 
     async def _keep_up(self) -> None:
+        """Ask a manager for this node's membership and follow it; note or log failures."""
         try:
             membership = await self._asked.ask(MEMBERSHIP, None)
             await self._follow(membership)
@@ -156,6 +158,7 @@ class MemberRole:
             log.warning(fields("swarm membership not kept up", reason=error))
 
     async def _follow(self, membership: MembershipState) -> None:
+        """Adopt the current managers, root CAs and role, renewing the certificate if needed."""
         identity = self._identity
         if membership.managers and membership.managers != identity.state.managers:
             await identity.save(replace(identity.state, managers=membership.managers))
@@ -174,11 +177,13 @@ class MemberRole:
             await self._change_role()
 
     def _must_renew(self, membership: MembershipState) -> bool:
+        """Return whether this node's certificate is from an old root CA or due for renewal."""
         keyring = self._keyring
         by_old_root = membership.issuer != _find_issuer_key(keyring.roots, keyring.certificate)
         return by_old_root or datetime.now(UTC) >= self._renew_at
 
     async def _renew(self) -> None:
+        """Get and store a new certificate for a new key."""
         keyring, state = self._keyring, self._identity.state
         key = ca.generate_key().decode()
         csr, address = ca.make_request(key.encode()).decode(), split_address(state.advertise)[0]
@@ -191,6 +196,7 @@ class MemberRole:
         log.info(fields("certificate renewed", node=issued.node_id, role=issued.role))
 
     async def _change_role(self) -> None:
+        """Start the manager after a promotion; after a demotion stop it and erase its store."""
         identity = self._identity
         if self.role == "manager":
             await self._exchange.stop()  # the store takes its port
@@ -212,6 +218,7 @@ class MemberRole:
             self.manager.process.restart()
 
     def _choose_renewal(self) -> datetime:
+        """Choose the time at which this node's certificate is to be renewed."""
         return ca.choose_renewal(self._keyring.certificate.encode(), CHANCE)
 
 
@@ -235,4 +242,5 @@ END = "-----END CERTIFICATE-----\n"
 
 
 def split_roots(roots: str) -> list[str]:
+    """Split a PEM bundle into its certificates."""
     return [part + END for part in roots.split(END) if part.strip()]

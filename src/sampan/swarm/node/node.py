@@ -250,6 +250,7 @@ class SwarmNode:
         return self._member.role == "worker" or (manager is not None and manager.ready.is_set())
 
     def _is_coming(self) -> bool:
+        """Return whether the node is a member that is still starting, without an error."""
         return self._member is not None and not (self.is_ready or self._member.error)
 
     def manager_states(self) -> Mapping[str, ManagerState]:
@@ -294,6 +295,7 @@ class SwarmNode:
         )
 
     async def _begin(self, cluster: Cluster, where: NodeAddresses, availability: str) -> str:
+        """Found the swarm with this node as its first manager, and return the node's id."""
         state, keyring = records.make_founder(cluster, where, availability)
         listener = records.open_listener(where)
         try:
@@ -371,6 +373,7 @@ class SwarmNode:
         self._error = error
 
     async def _forget(self) -> None:
+        """Stop all swarm components, and delete this node's membership files."""
         await self._crew.stop()
         await self._workers.run(self._files.forget)
         self._identity = self._member = self._error = None

@@ -34,9 +34,11 @@ class Autoscaler(Reconciler[str]):
     """Adjusts the replicas of services. Keys are ids of services."""
 
     def seed(self) -> Iterator[str]:
+        """Yield the ids of all services that scale by themselves, to plan at the start."""
         return (service.id for service in self.tables.all(Service) if find_scaling(service.spec))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
+        """Return the id of the service to plan again, if the event changed it or its load."""
         item, old = event.item, event.old
         if isinstance(item, Service) and event.action != StoreAction.REMOVED:
             return (item.id,) if find_scaling(item.spec) else ()
@@ -45,6 +47,7 @@ class Autoscaler(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
+        """Plan the metering of the service's tasks, and the replicas that their load calls for."""
         service = self.tables.find(Service, key)
         scaling = find_scaling(service.spec) if service else None
         if service is None or scaling is None:

@@ -71,6 +71,7 @@ def _is_movable(task: Task) -> bool:
 
 
 def _list_levels(service: Service, node: Node) -> Levels:
+    """Return the node's values of the labels that the service spreads over, then its id."""
     preferences = get_placement(service.spec.TaskTemplate).Preferences or ()
     over = (each.Spread.SpreadDescriptor for each in preferences if each.Spread)
     return (*(get_label_value(each, node) for each in over), node.id)
@@ -81,6 +82,7 @@ def _list_prefixes(levels: Levels) -> Iterator[Levels]:
 
 
 def _compute_gain(source: Levels, target: Levels, count: Counter[Levels]) -> int:
+    """Return how many more tasks `source` has than `target` at the first level that differs."""
     for one, other in zip(_list_prefixes(source), _list_prefixes(target), strict=True):
         if one != other:
             return count[one] - count[other]

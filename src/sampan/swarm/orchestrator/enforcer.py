@@ -31,15 +31,18 @@ class ConstraintEnforcer(Reconciler[str]):
     """Rejects tasks that no longer fit their node. Keys are ids of nodes."""
 
     def seed(self) -> Iterator[str]:
+        """Yield the ids of all nodes, to plan at the start."""
         return (node.id for node in self.tables.all(Node))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
+        """Return the node's id if the event changed something that placement depends on."""
         item = event.item
         if not isinstance(item, Node) or event.action == StoreAction.REMOVED:
             return ()
         return (item.id,) if affects_placement(event) else ()
 
     def plan(self, key: str) -> Iterable[Group]:
+        """Plan the rejection of the node's tasks that violate constraints or exceed resources."""
         node = self.tables.find(Node, key)
         if node is None or node.spec.Availability == DRAIN:
             return

@@ -41,9 +41,11 @@ class GlobalServices(Reconciler[Key]):
         self._updates = updates
 
     def seed(self) -> Iterator[Key]:
+        """Yield a key for each global service on all nodes, to plan at the start."""
         return ((service.id, ALL) for service in self._list_services())
 
     def keys(self, event: StoreEvent) -> Iterable[Key]:
+        """Return the (service, node) pairs to plan again after a service or node changed."""
         item = event.item
         if isinstance(item, Service):
             return () if event.action == StoreAction.REMOVED else ((item.id, ALL),)
@@ -55,6 +57,7 @@ class GlobalServices(Reconciler[Key]):
         return 0 if key[1] == ALL else 1  # never both at once: they look at the same places
 
     def plan(self, key: Key) -> Iterable[Group]:
+        """Plan a global service's tasks on one node or on all, and request updates if needed."""
         service_id, node_id = key
         service = self.tables.find(Service, service_id)
         if service is None or get_mode(service.spec) != Mode.GLOBAL:
@@ -72,6 +75,7 @@ class GlobalServices(Reconciler[Key]):
             self.ask((service_id, ALL))
 
     def refused(self, group: Group) -> None:
+        """Forget the start delays of tasks whose creation the store refused."""
         for change in group:
             if isinstance(change, Create):
                 self._starter.forget(change.item.id)

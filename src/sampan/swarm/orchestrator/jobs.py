@@ -37,9 +37,11 @@ class Jobs(Reconciler[str]):
     """Creates the tasks of jobs. Keys are ids of services."""
 
     def seed(self) -> Iterator[str]:
+        """Yield the ids of all jobs, to plan at the start."""
         return (service.id for service in self.tables.all(Service) if is_job(service))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
+        """Return the ids of the jobs to plan now; after a task's end, plan its job later."""
         item = event.item
         if isinstance(item, Service):
             return () if event.action == StoreAction.REMOVED or not is_job(item) else (item.id,)
@@ -58,6 +60,7 @@ class Jobs(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
+        """Plan the tasks of the job's current iteration, and retire those of earlier ones."""
         service = self.tables.find(Service, key)
         if service is None or not is_job(service):
             return []

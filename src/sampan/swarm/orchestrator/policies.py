@@ -116,6 +116,7 @@ def get_restart_policy(spec: TaskSpec) -> TaskRestartPolicy:
 
 
 def get_rollout(asked: UpdatePolicy | None) -> Rollout:
+    """Return the settings of an update or rollback, with the defaults filled in."""
     if asked is None:
         return Rollout()
     return Rollout(

@@ -39,9 +39,11 @@ class ServiceRemoval(Reconciler[str]):
     """Marks the tasks of removed services for removal. Keys are ids of services."""
 
     def seed(self) -> Iterable[str]:
+        """Return the ids of all services that tasks refer to, to plan at the start."""
         return {task.service_id for task in self.tables.all(Task) if task.service_id}
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
+        """Return the id of a service that was removed, or that a new task refers to in vain."""
         item = event.item
         if isinstance(item, Service):
             return (item.id,) if event.action == StoreAction.REMOVED else ()
@@ -51,6 +53,7 @@ class ServiceRemoval(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
+        """Plan the removal of the service's tasks if the service no longer exists."""
         if self.tables.find(Service, key) is not None:
             return []
         return [plan_desired(task, TaskState.REMOVE) for task in self.tables.tasks_of(key)]
@@ -60,15 +63,18 @@ class TaskReaper(Reconciler[str]):
     """Deletes tasks that have nothing left on a node. Keys are ids of tasks."""
 
     def seed(self) -> Iterator[str]:
+        """Yield the ids of all tasks that can be deleted, to plan at the start."""
         return (task.id for task in self.tables.all(Task) if _can_delete(task))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
+        """Return the task's id if the event leaves it ready for deletion."""
         item = event.item
         if isinstance(item, Task) and event.action != StoreAction.REMOVED and _can_delete(item):
             return (item.id,)
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
+        """Plan the task's deletion, if it still can be deleted."""
         task = self.tables.find(Task, key)
         return [[Remove(task)]] if task is not None and _can_delete(task) else []
 
@@ -83,9 +89,11 @@ def _can_delete(task: Task) -> bool:
 
 class HistoryReaper(Reconciler[Place]):
     def seed(self) -> Iterable[Place]:
+        """Return the places (a service's slot or node) of all tasks, to plan at the start."""
         return {get_place(task) for task in self.tables.all(Task)}
 
     def keys(self, event: StoreEvent) -> Iterable[Place]:
+        """Return the place of a new or ended task, or all places if the history limit changed."""
         item = event.item
         if isinstance(item, Cluster):
             return self.seed() if _has_new_limit(event) else ()
@@ -98,6 +106,7 @@ class HistoryReaper(Reconciler[Place]):
         )
 
     def plan(self, key: Place) -> Iterable[Group]:
+        """Plan the deletion of the place's oldest finished tasks beyond the history limit."""
         service = self.tables.find(Service, key[0])
         limit = get_history_limit(self.tables)
         if service is None or limit < 0:
@@ -123,6 +132,7 @@ def get_history_limit(tables: Tables) -> int:
 
 
 def _has_new_limit(event: StoreEvent) -> bool:
+    """Return whether the cluster's event may have changed the limit of task history."""
     old, new = event.old, event.item
     if not isinstance(old, Cluster) or not isinstance(new, Cluster):
         return True
@@ -133,9 +143,11 @@ class OrphanReaper(Reconciler[str]):
     """Marks the tasks of lost nodes as orphaned. Keys are ids of nodes."""
 
     def seed(self) -> Iterable[str]:
+        """Return the ids of all nodes that have tasks, to plan at the start."""
         return {task.node_id for task in self.tables.all(Task) if task.node_id}
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
+        """Return the id of the node that the event shows as down or removed, if any."""
         item = event.item
         if isinstance(item, Node):
             down = item.status.state == NodeState.DOWN
@@ -146,6 +158,7 @@ class OrphanReaper(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
+        """Plan to orphan the node's tasks if it was removed or has been down for long."""
         node = self.tables.find(Node, key)
         message = NODE_DELETED
         if node is not None:

@@ -26,11 +26,13 @@ class Rebalancer(Reconciler[str]):
     """Moves tasks of services with the rebalance label. Keys are ids of services."""
 
     def seed(self) -> Iterator[str]:
+        """Yield the ids of all services with the rebalance label, to plan at the start."""
         return (
             service.id for service in self.tables.all(Service) if get_rebalance_ns(service.spec)
         )
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
+        """Return the ids of the rebalanced services that a change of service or node affects."""
         item = event.item
         if isinstance(item, Service) and event.action != StoreAction.REMOVED:
             return (item.id,) if get_rebalance_ns(item.spec) else ()
@@ -39,6 +41,7 @@ class Rebalancer(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
+        """Plan at most one move of a task that evens the service out, at its label's pace."""
         service = self.tables.find(Service, key)
         pace_ns = get_rebalance_ns(service.spec) if service else 0
         if service is None or not pace_ns or find_unsettled(service, self.tables):

@@ -57,9 +57,11 @@ class ReplicatedServices(Reconciler[str]):
         self._updates = updates
 
     def seed(self) -> Iterator[str]:
+        """Yield the ids of all services, to plan at the start."""
         return (service.id for service in self.tables.all(Service))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
+        """Return the service's id if it changed, or a wanted task was removed or is to move."""
         item = event.item
         if isinstance(item, Service):
             return () if event.action == StoreAction.REMOVED else (item.id,)
@@ -69,6 +71,7 @@ class ReplicatedServices(Reconciler[str]):
         return (item.service_id,) if event.action == StoreAction.REMOVED or begins_to_move else ()
 
     def plan(self, key: str) -> Iterable[Group]:
+        """Plan new and removed tasks to match the replica count, and request updates if needed."""
         service = self.tables.find(Service, key)
         if service is None or get_mode(service.spec) != Mode.REPLICATED:
             return
@@ -96,6 +99,7 @@ class ReplicatedServices(Reconciler[str]):
         self._updates.consider(service, kept)
 
     def refused(self, group: Group) -> None:
+        """Forget the start delays of tasks whose creation the store refused."""
         for change in group:
             if isinstance(change, Create):
                 self._starter.forget(change.item.id)

@@ -96,9 +96,11 @@ class Restarter(Reconciler[str]):
         self._starter = starter
 
     def seed(self) -> Iterator[str]:
+        """Yield the ids of all tasks that may need a successor, to plan at the start."""
         return (task.id for task in self.tables.all(Task) if self._needs_care(task))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
+        """Return the ids of the tasks that the event ended or left on an unusable node."""
         item = event.item
         if isinstance(item, Task):
             gone = event.action == StoreAction.REMOVED
@@ -109,6 +111,7 @@ class Restarter(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
+        """Plan the task's shutdown and, if its restart policy allows it, a successor."""
         task = self.tables.find(Task, key)
         service = self.tables.find(Service, task.service_id) if task else None
         if task is None or service is None or not self._needs_care(task):
@@ -148,10 +151,12 @@ class Restarter(Reconciler[str]):
         return [[Create(successor)] if stays else [*retired, Create(successor)]]
 
     def refused(self, group: Group) -> None:
+        """Forget the start delays of tasks whose changes the store refused."""
         for change in group:
             self._starter.forget(change.item.id)
 
     def _needs_care(self, task: Task) -> bool:
+        """Return whether a service's wanted task has ended or is on an unusable node."""
         if not is_wanted(task) or not task.service_id:
             return False
         if has_task_ended(task):

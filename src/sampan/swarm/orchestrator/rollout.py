@@ -57,6 +57,7 @@ def _set_status(service: Service, now_ns: int, state: str, message: str) -> Serv
 
 
 def mark_begun(service: Service, now_ns: int) -> Service | None:
+    """Return the service marked as updating, or None if an update or rollback is under way."""
     if service.update_state in GOING_ON:
         return None
     fresh = msgspec.structs.replace(service, update_status=None)
@@ -64,6 +65,7 @@ def mark_begun(service: Service, now_ns: int) -> Service | None:
 
 
 def mark_finished(service: Service, now_ns: int) -> Service | None:
+    """Return the service with its update or rollback completed, or None if none runs."""
     if service.update_state == "rollback_started":
         return _set_status(service, now_ns, "rollback_completed", "rollback completed")
     if service.update_state == "updating":
@@ -72,6 +74,7 @@ def mark_finished(service: Service, now_ns: int) -> Service | None:
 
 
 def mark_paused(service: Service, now_ns: int, *, task_id: str) -> Service | None:
+    """Return the service with its update or rollback paused because this task failed."""
     back = service.update_state == "rollback_started"
     state, what = ("rollback_paused", "rollback") if back else ("paused", "update")
     message = f"{what} paused due to failure or early termination of task {task_id}"
@@ -133,6 +136,7 @@ class RollingUpdate:
             self.task.cancel()
 
     def is_for(self, service: Service) -> bool:
+        """Return whether this update is for the service's current spec and direction."""
         return (
             service.spec_version == self.service.spec_version
             and (service.update_state in ROLLING_BACK) == self._rolls_back
@@ -194,11 +198,13 @@ class RollingUpdate:
         return False
 
     def _expect(self, task: Task) -> asyncio.Event:
+        """Track a new task, and return the event that is set when it runs or fails."""
         self._ran_at[task.id] = 0
         arrived = self._arrived[task.id] = asyncio.Event()
         return arrived
 
     def _count_failure(self, task: Task) -> None:
+        """Count a new task's failure; pause or roll back once too many have failed."""
         policy, ran_at = self._policy, self._ran_at[task.id]
         late = ran_at and self._clock.now_ns() - ran_at > self._monitor_ns
         if late or task.id in self._failed or policy.failure_action == FailureAction.CONTINUE:
@@ -220,6 +226,7 @@ class RollingUpdate:
             telling.close()
 
     async def _work(self, slots: Iterator[Slot]) -> None:
+        """Replace the slots' tasks one slot at a time, with the policy's delay, until stopped."""
         for slot in slots:  # one iterator for all workers
             await self._replace(slot)
             if self.stopped:
@@ -230,6 +237,7 @@ class RollingUpdate:
                 return
 
     async def _replace(self, slot: Slot) -> None:
+        """Replace the slot's task by one of the new spec, and wait until that runs or fails."""
         first = find_heir(slot) or slot[0]
         if first.id in self._arrived:
             await self._arrived[first.id].wait()
@@ -260,6 +268,7 @@ class RollingUpdate:
             await self._write(partial(self._plan_retirement, successor.id))
 
     def _plan_slot(self, slot: Slot, successor: Task, starts_first: bool) -> list[Change]:
+        """Plan the successor's creation and the old tasks' shutdown; `starts_first` spares one."""
         present = [task for task in self._list_slot(slot[0]) if is_wanted(task)]
         heir = find_heir(present)
         if heir is not None and not self._is_dirty(heir):
@@ -305,6 +314,7 @@ class RollingUpdate:
         return self._store.tables.tasks_at(get_place(task))
 
     def _is_dirty(self, task: Task) -> bool:
+        """Return whether the task is out of date and must be replaced."""
         return is_dirty(self.service, task, self._find_node)
 
     def _find_node(self, node_id: str) -> Node | None:

@@ -41,6 +41,7 @@ class Scaling:
 
     @property
     def aims(self) -> dict[str, int]:
+        """Return the target load of one task by metric, for the metrics that have one."""
         found = {CPU: self.cpu, REQUESTS: self.requests}
         return {unit: aim for unit, aim in found.items() if aim}
 
@@ -59,6 +60,7 @@ def compute_replicas(scaling: Scaling, count: int, loads: Loads) -> tuple[int, s
 def _compute_for_aim(
     scaling: Scaling, count: int, loads: Sequence[int], aim: int, unit: str
 ) -> tuple[int, str]:
+    """Return the replicas that bring the mean load to `aim` (at most double), and why."""
     mean = sum(loads) / len(loads)
     reason = describe_load(scaling, unit, loads)
     if abs(mean / aim - 1) <= NEAR:

@@ -25,9 +25,11 @@ class ScheduledJobs(Reconciler[str]):
     """Starts the runs of jobs with a schedule. Keys are ids of services."""
 
     def seed(self) -> Iterator[str]:
+        """Yield the ids of all jobs with a schedule, to plan at the start."""
         return (service.id for service in self.tables.all(Service) if find_schedule(service.spec))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
+        """Return the job's id if a scheduled job changed or a job's task ended."""
         item = event.item
         if isinstance(item, Service) and event.action != StoreAction.REMOVED:
             return (item.id,) if find_schedule(item.spec) else ()
@@ -36,6 +38,7 @@ class ScheduledJobs(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
+        """Plan the job's next run when it is due; skip or delay it if the last still runs."""
         service = self.tables.find(Service, key)
         schedule = find_schedule(service.spec) if service else None
         if service is None or schedule is None or (job := service.job) is None:

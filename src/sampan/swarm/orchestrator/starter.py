@@ -45,12 +45,15 @@ class TaskStarter(Reconciler[str]):
         self._delays[task_id] = delay_ns
 
     def forget(self, task_id: str) -> None:
+        """Drop the start delay that was noted for the task."""
         self._delays.pop(task_id, None)
 
     def seed(self) -> Iterator[str]:
+        """Yield the ids of all tasks that wait to start, to plan at the start."""
         return (task.id for task in self.tables.all(Task) if _is_waiting(task))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
+        """Return the ids of the waiting tasks that the event may allow to start."""
         item = event.item
         if isinstance(item, Task):
             if event.action == StoreAction.REMOVED or item.desired_state != TaskState.READY:
@@ -73,6 +76,7 @@ class TaskStarter(Reconciler[str]):
         return task.created_ns + self._get_delay_ns(task)
 
     def plan(self, key: str) -> Iterable[Group]:
+        """Plan to start the waiting task once its delay is over and its predecessors are gone."""
         task = self.tables.find(Task, key)
         if task is None or not _is_waiting(task):
             return []
@@ -102,6 +106,7 @@ class TaskStarter(Reconciler[str]):
         return [each for each in older if not has_task_ended(each) and not self._is_away(each)]
 
     def _is_away(self, task: Task) -> bool:
+        """Return whether the task's node is down or gone, or it has none and is unwanted."""
         node = self.tables.find(Node, task.node_id)
         if not task.node_id:
             return not is_wanted(task)
@@ -118,9 +123,11 @@ class TaskStarter(Reconciler[str]):
         return get_restart_policy(task.spec).delay_ns if found is None else found
 
     def _list_others(self, task: Task) -> Iterator[Task]:
+        """Yield the other tasks in the same slot as this one."""
         return (each for each in self.tables.tasks_at(get_place(task)) if each.id != task.id)
 
     def _is_blocking(self, other: Task) -> bool:
+        """Return whether `other` is a predecessor that is still stopping on a live node."""
         if is_wanted(other) or not is_on_node(other):
             return False
         node = self.tables.find(Node, other.node_id)
@@ -131,6 +138,7 @@ class TaskStarter(Reconciler[str]):
 
 
 def _is_waiting(task: Task) -> bool:
+    """Return whether the task is held in the desired state READY and hasn't ended."""
     return task.desired_state == TaskState.READY and not has_task_ended(task)
 
 

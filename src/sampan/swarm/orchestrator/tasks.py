@@ -154,6 +154,7 @@ def find_heir(slot: Iterable[Task]) -> Task | None:
 
 
 def is_slot_dirty(service: Service, slot: Slot, find_node: FindNode) -> bool:
+    """Return whether the slot needs an update: its task is out of date, or it has several."""
     heir = find_heir(slot)
     if heir is not None:
         return is_dirty(service, heir, find_node)

@@ -66,6 +66,7 @@ class Updates:
         self._wake.set()
 
     def has_dirty(self, service: Service, slots: Iterable[Slot]) -> bool:
+        """Return whether any of the slots needs an update to the service's spec."""
         return any(is_slot_dirty(service, slot, self._find_node) for slot in slots)
 
     async def run(self) -> None:
@@ -78,6 +79,7 @@ class Updates:
                         self._note(event)
 
     def _note(self, event: StoreEvent) -> None:
+        """Tell a running update about its task's event, or cancel it if its service is removed."""
         item = event.item
         if isinstance(item, Task):
             running = self._running.get(item.service_id)
@@ -93,6 +95,7 @@ class Updates:
             running.cancel()
 
     async def _serve(self, group: TaskGroup) -> None:
+        """Start each requested rolling update, in place of the service's running one."""
         while True:
             await self._wake.wait()
             self._wake = asyncio.Event()

@@ -62,9 +62,11 @@ class KnownManagers:
         return [self._favourite, *others] if self._favourite in self._addresses else others
 
     def answered(self, address: str) -> None:
+        """Prefer this manager from now on, because it answered."""
         self._favourite = address
 
     def failed(self, address: str) -> None:
+        """Stop preferring this manager, because it failed."""
         if self._favourite == address:
             self._favourite = ""
 

@@ -37,6 +37,7 @@ class NodeCredentials:
         return self._server
 
     def _choose(self, connection: ssl.SSLObject, name: str | None, outer: ssl.SSLContext) -> None:
+        """Switch a new TLS connection to the current context, as an SNI callback."""
         connection.context = self._inner
 
     def _make_context(self, purpose: int) -> ssl.SSLContext:

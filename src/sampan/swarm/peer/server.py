@@ -131,6 +131,8 @@ class PeerServer:
             self._runner = None
 
     def _guard(self, route: PeerRoute) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
+        """Wrap the route's handler with authorization, and turn its errors into responses."""
+
         async def handle(request: web.Request) -> web.StreamResponse:
             task = asyncio.current_task()
             assert task is not None

@@ -33,6 +33,7 @@ class _Heap:
         heapq.heapify(self._entries)
 
     def take(self, fits: Fits) -> NodeInfo | None:
+        """Return the best node that fits, ranked anew with one more task; drop unfit ones."""
         while self._entries:
             info = self._entries[0][1]
             if fits(info):
@@ -42,9 +43,11 @@ class _Heap:
         return None
 
     def add_taken(self, info: NodeInfo) -> None:
+        """Add a node that was just chosen, ranked with one more task."""
         heapq.heappush(self._entries, (self._rank(info, 1), info))
 
     def _rank(self, info: NodeInfo, more: int = 0) -> Rank:
+        """Return the node's sort key: failures, the service's tasks, all tasks (plus `more`)."""
         penalty = info.compute_penalty(self._version, self._now_ns)
         own = info.by_service.get(self._version[0], 0)
         return penalty, own + more, info.active + more, info.node.id
@@ -59,6 +62,7 @@ class Levelled:
         self._others = self._list_unused(nodes, set(known))
 
     def take(self, fits: Fits) -> NodeInfo | None:
+        """Choose the node for one more task among those that fit, or return None."""
         for info in self._others:
             if fits(info):
                 self._heap.add_taken(info)
@@ -98,6 +102,7 @@ class SpreadTree:
         heapq.heapify(self._branches)
 
     def take(self, fits: Fits) -> NodeInfo | None:
+        """Choose a fitting node from the branch with the fewest tasks, or return None."""
         info = self._leaf.take(fits) if self._leaf else self._take_from_branch(fits)
         if info is not None:
             self.count += 1
@@ -117,6 +122,7 @@ class SpreadTree:
 def make_choice(
     nodes: NodeSet, descriptors: Sequence[str], version: Version, now_ns: int
 ) -> Choice:
+    """Build the chooser of nodes: one that spreads over the labels `descriptors`, or by load."""
     if descriptors:
         return SpreadTree(list(nodes.all()), descriptors, version, now_ns)
     return Levelled(nodes, version, now_ns)

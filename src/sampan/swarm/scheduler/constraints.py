@@ -114,4 +114,5 @@ def get_label_value(descriptor: str, node: Node) -> str:
 
 
 def _get_go_name(architecture: str) -> str:
+    """Return Go's name for the architecture, like `amd64` for `x86_64`."""
     return _GO_ARCHITECTURES.get(architecture, architecture)

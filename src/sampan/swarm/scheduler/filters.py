@@ -39,6 +39,7 @@ class _Counted:
     WHY: ClassVar[str]
 
     def explain(self, count: int) -> str:
+        """Return the filter's reason for refusing `count` nodes."""
         return f"{self.WHY} on {_format_nodes(count)}"
 
 
@@ -49,6 +50,7 @@ def _format_nodes(count: int) -> str:
 class ReadyFilter:
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self:
+        """Build the filter, which every task needs."""
         return cls()
 
     def check(self, info: NodeInfo) -> bool:
@@ -56,6 +58,7 @@ class ReadyFilter:
         return node.status.state == NodeState.READY and node.spec.Availability in {"", "active"}
 
     def explain(self, count: int) -> str:
+        """Return the message that `count` nodes aren't available."""
         return f"{_format_nodes(count)} not available for new tasks"
 
 
@@ -67,6 +70,7 @@ class ResourceFilter(_Counted):
 
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
+        """Build the filter for the task's reservations, or return None if it has none."""
         wanted = Amounts.of_task(task)
         return None if wanted.is_nothing else cls(wanted)
 
@@ -84,10 +88,12 @@ class PluginFilter(_Counted):
 
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
+        """Build the filter for the plugins that the task needs, or return None for none."""
         wanted = frozenset(_list_wanted_plugins(task, tables))
         return cls(wanted) if wanted else None
 
     def check(self, info: NodeInfo) -> bool:
+        """Return whether the node has each needed plugin, or lists none of its type."""
         plugins = info.node.description.plugins
         types = {plugin.type for plugin in plugins}
         return all(each in plugins or each.type not in types for each in self._wanted)
@@ -116,6 +122,7 @@ class EncryptionFilter(_Counted):
 
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
+        """Build the filter if the task is in an encrypted network, else return None."""
         networks = (tables.find(Network, place.network_id) for place in task.networks)
         return cls() if any(each and is_encrypted(each) for each in networks) else None
 
@@ -131,6 +138,7 @@ class ConstraintFilter(_Counted):
 
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
+        """Build the filter for the task's constraints; None if they are absent or invalid."""
         try:
             wanted = constraints.parse(get_placement(task.spec).Constraints or ())
         except InvalidArgument:  # the API refuses such
@@ -149,6 +157,7 @@ class PlatformFilter(_Counted):
 
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
+        """Build the filter for the task's platforms, or return None if it names none."""
         platforms = get_placement(task.spec).Platforms
         return cls(platforms) if platforms else None
 
@@ -164,10 +173,12 @@ class HostPortFilter(_Counted):
 
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
+        """Build the filter for the task's fixed host ports, or return None if it has none."""
         ports = list_fixed_host_ports(task)
         return cls(ports) if ports else None
 
     def check(self, info: NodeInfo) -> bool:
+        """Return whether all of the task's host ports are free on the node."""
         return not any(port in info.ports for port in self._ports)
 
 
@@ -177,6 +188,7 @@ class MaxReplicasFilter:
 
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
+        """Build the filter for the task's limit of replicas per node, or return None."""
         limit = get_placement(task.spec).MaxReplicas
         return cls(task.service_id, limit) if limit else None
 
@@ -184,6 +196,7 @@ class MaxReplicasFilter:
         return info.by_service.get(self._service_id, 0) < self._limit
 
     def explain(self, count: int) -> str:
+        """Return swarmkit's message for this filter, which leaves out the count of nodes."""
         return "max replicas per node limit exceed"  # so in swarmkit
 
 
@@ -194,9 +207,11 @@ class VolumesFilter(_Counted):
 
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
+        """Build the filter if the task mounts a cluster volume, else return None."""
         return cls() if _has_cluster_volume(task.spec) else None
 
     def check(self, info: NodeInfo) -> bool:
+        """Refuse every node, because none has cluster volumes."""
         return False
 
 

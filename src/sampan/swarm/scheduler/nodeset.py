@@ -62,6 +62,7 @@ class NodeInfo:
         self.node = node
 
     def put(self, task: Task) -> None:
+        """Add or replace the task, and count its resources and ports as taken."""
         self.drop(task.id)
         self.tasks[task.id] = task
         self.free.take(Amounts.of_task(task))
@@ -99,9 +100,11 @@ class NodeInfo:
         return count if count >= MANY_FAILURES else 0
 
     def failing_versions(self) -> Iterable[Version]:
+        """Return the (service id, spec version) pairs whose tasks have failed on this node."""
         return self._failures
 
     def _list_recent(self, version: Version, now_ns: int) -> list[int]:
+        """Return the times of the recent failures of this service version on the node."""
         moments = self._failures.get(version, [])
         return [moment for moment in moments if moment > now_ns - FAILURES_NS]
 
@@ -177,9 +180,11 @@ class NodeSet:
         return sorted(self._levels)
 
     def list_at_load(self, load: int) -> list[NodeInfo]:
+        """Return the nodes that have exactly `load` active tasks."""
         return list(self._levels.get(load, {}).values())
 
     def _relist(self, info: NodeInfo, before: int, service_id: str) -> None:
+        """Update the node's place in the indexes by load (it was `before`) and by service."""
         node_id = info.node.id
         if info.active != before:
             self._unlist(self._levels, before, node_id)

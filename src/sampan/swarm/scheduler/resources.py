@@ -64,6 +64,7 @@ class Amounts:
 
 
 def _count(resource: GenericResource) -> Iterator[tuple[str, int]]:
+    """Yield the generic resource's kind and amount; a named one counts as 1."""
     if resource.NamedResourceSpec is not None:
         yield resource.NamedResourceSpec.Kind, 1
     if resource.DiscreteResourceSpec is not None:
@@ -71,6 +72,7 @@ def _count(resource: GenericResource) -> Iterator[tuple[str, int]]:
 
 
 def list_pieces(resources: Iterable[GenericResource] | None) -> list[Piece]:
+    """Return the (kind, name) pairs of the named generic resources, such as single GPUs."""
     found = (resource.NamedResourceSpec for resource in resources or ())
     return [(named.Kind, named.Value) for named in found if named is not None]
 

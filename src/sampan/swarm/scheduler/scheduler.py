@@ -43,6 +43,7 @@ class Scheduler(Reconciler[Key]):
         self.checks = 0  # nodes looked at so far, for whoever measures
 
     def seed(self) -> Iterable[Key]:
+        """Rebuild the view of the nodes from the store, and return the keys of pending tasks."""
         self._nodes, self._waiting, self._tried_ns = NodeSet(), {}, {}
         for node in self.tables.all(Node):
             self._nodes.put_node(node, self.tables.tasks_on(node.id))
@@ -52,6 +53,7 @@ class Scheduler(Reconciler[Key]):
         return list(self._waiting)
 
     def keys(self, event: StoreEvent) -> Iterable[Key]:
+        """Update the view of the nodes for a store event, and return the keys to plan again."""
         if isinstance(event.item, Node):
             return self._note_node(event, event.item)
         if isinstance(event.item, Volume):
@@ -62,6 +64,7 @@ class Scheduler(Reconciler[Key]):
         return ()
 
     def plan(self, key: Key) -> Iterable[Group]:
+        """Assign the key's pending tasks to nodes, or confirm a task's preassigned node."""
         self._tried_ns[key] = self.clock.now_ns()
         found = [self.tables.find(Task, each) for each in self._waiting.get(key, ())]
         tasks = [task for task in found if task is not None and _is_pending(task)]
@@ -72,6 +75,7 @@ class Scheduler(Reconciler[Key]):
         return self._confirm(tasks[0]) if key[2] else self._place(tasks)
 
     def refused(self, group: Group) -> None:
+        """Free the nodes' resources for assignments that the store refused."""
         for change in group:
             if isinstance(change.item, Task) and holds_place(change.item):
                 self._nodes.drop_task(change.item)
@@ -79,6 +83,7 @@ class Scheduler(Reconciler[Key]):
     # --- what happens ------------------------------------------------------------------------
 
     def _note_node(self, event: StoreEvent, node: Node) -> Iterable[Key]:
+        """Update the node in the view; return all waiting keys if placement may have changed."""
         if event.action == StoreAction.REMOVED:
             self._nodes.drop_node(node.id)
         else:
@@ -86,6 +91,7 @@ class Scheduler(Reconciler[Key]):
         return list(self._waiting) if affects_placement(event) else ()
 
     def _note_task(self, action: StoreAction, task: Task, old: Task | None) -> Iterable[Key]:
+        """Update the task in the view; return its key if it has just become pending."""
         if action == StoreAction.REMOVED or not holds_place(task):
             self._nodes.drop_task(task)
             if old is not None and holds_place(old):
@@ -99,6 +105,7 @@ class Scheduler(Reconciler[Key]):
         return ()
 
     def _note_end(self, task: Task) -> None:
+        """Note a failed task against its node, and retry the waiting tasks soon."""
         now_ns = self.clock.now_ns()
         if task.status.state in {TaskState.FAILED, TaskState.REJECTED}:
             self._nodes.note_failure(task, now_ns)
@@ -106,6 +113,7 @@ class Scheduler(Reconciler[Key]):
             self.ask_at(key, max(now_ns, self._tried_ns.get(key, 0) + RETRY_NS))
 
     def _wait_for_node(self, task: Task) -> Key:
+        """Add the task to those that wait for a node, and return its key."""
         key = _make_key(task)
         self._waiting.setdefault(key, {})[task.id] = None
         return key
@@ -143,6 +151,7 @@ class Scheduler(Reconciler[Key]):
         self.checks += pipeline.checks
 
     def _confirm(self, task: Task) -> list[Group]:
+        """Assign the task to its preassigned node if that fits, or else record why not."""
         info = self._nodes.find(task.node_id)
         infos = [] if info is None else [info]
         pipeline = FilterPipeline(task, self.tables)
@@ -151,6 +160,7 @@ class Scheduler(Reconciler[Key]):
         return [self._plan_waiting(task, pipeline.explain(infos))]
 
     def _put(self, task: Task, info: NodeInfo, message: str) -> Task:
+        """Return the task as assigned to the node, and count it there."""
         wanted = Amounts.of_task(task).kinds
         has = list_pieces(info.node.description.resources.GenericResources)
         assigned = msgspec.structs.replace(
@@ -169,6 +179,7 @@ class Scheduler(Reconciler[Key]):
         return assigned
 
     def _plan_waiting(self, task: Task, why: str) -> Group:
+        """Plan to record `why` the task has no node, unless its status says so already."""
         if task.status.err == why:
             return []
         status = msgspec.structs.replace(task.status, timestamp_ns=self.clock.now_ns(), err=why)
@@ -182,6 +193,7 @@ def _is_pending(task: Task) -> bool:
 
 
 def _make_key(task: Task) -> Key:
+    """Return the task's scheduling group: service, spec version, and its id if it has a node."""
     return task.service_id, task.spec_version, task.id if task.node_id else ""
 
 
@@ -199,6 +211,7 @@ class Home:
     why: str = ""
 
     def take(self, nodes: NodeSet, fits: Callable[[NodeInfo], bool]) -> NodeInfo | None:
+        """Return the node with the task's volumes if it is known and fits, else None."""
         info = nodes.find(self.node_id) if self.node_id else None
         return info if info is not None and fits(info) else None
 

@@ -114,6 +114,7 @@ class EtcdStore:
         return self._replica.tables
 
     async def refresh(self) -> None:
+        """Wait briefly until the replica has all confirmed changes; give up silently."""
         with suppress(NoQuorum):
             await self._wait_for(await self._freshness.revision(), CATCH_UP_S)
 
@@ -189,10 +190,10 @@ class EtcdStore:
             version = 0 if isinstance(change, Create) else item.version
             transaction.compare.append(_compare_revision(key, version))
             if isinstance(change, Remove):
-                transaction.success.append(_delete(key))
+                transaction.success.append(_make_delete_request(key))
             else:
                 stored = stamp_object(item, 0, now_ns, is_new=isinstance(change, Create))
-                transaction.success.append(_put(key, self._sealer.seal(key, stored)))
+                transaction.success.append(_make_put_request(key, self._sealer.seal(key, stored)))
             self._add_names(transaction, change)
         return transaction
 
@@ -203,11 +204,11 @@ class EtcdStore:
         before = None if old is None else old.unique_name
         after = None if isinstance(change, Remove) else item.unique_name
         if before is not None and before != after:
-            transaction.success.append(_delete(self._make_name_key(item.KIND, before)))
+            transaction.success.append(_make_delete_request(self._make_name_key(item.KIND, before)))
         if after is not None and before != after:
             key = self._make_name_key(item.KIND, after)
             transaction.compare.append(_compare_revision(key, 0))
-            transaction.success.append(_put(key, item.id.encode()))
+            transaction.success.append(_make_put_request(key, item.id.encode()))
 
     def _make_name_key(self, kind: str, name: str) -> str:
         return f"{self._prefix}name/{kind}/{name}"
@@ -231,16 +232,18 @@ def _explain_refusal(changes: Sequence[Change], answers: Sequence[Answer]) -> Ex
 
 
 def _read_revision(read: Answer) -> int:
+    """Return the latest modification revision among the keys of an etcd range answer, or 0."""
     return max((int(value["mod_revision"]) for value in read.get("kvs", [])), default=0)
 
 
 def _compare_revision(key: str, revision: int) -> Answer:
+    """Build etcd's condition that the key was last modified at `revision` (0: absent)."""
     return {"key": encode_base64(key), "target": "MOD", "mod_revision": str(revision)}
 
 
-def _put(key: str, value: bytes) -> Answer:
+def _make_put_request(key: str, value: bytes) -> Answer:
     return {"request_put": {"key": encode_base64(key), "value": encode_base64(value)}}
 
 
-def _delete(key: str) -> Answer:
+def _make_delete_request(key: str) -> Answer:
     return {"request_delete_range": {"key": encode_base64(key)}}

@@ -44,6 +44,7 @@ class Freshness:
             return self._revision
 
     async def _ask(self) -> int:
+        """Return the revision of any manager's latest write, or 0 if etcd doesn't answer."""
         loop = asyncio.get_running_loop()
         if loop.time() < self._silent_until:
             return 0

@@ -91,6 +91,7 @@ class Lanes:
 
     @asynccontextmanager
     async def _take(self) -> AsyncIterator[_Lane]:
+        """Borrow a free lane for one write; after a failure its revision counts as unknown."""
         lane = await self._free.get()
         try:
             yield lane
@@ -130,12 +131,14 @@ def _make_key(lane: _Lane) -> Answer:
 
 
 def _read_lane(read: Answer) -> tuple[int, str]:
+    """Return a lane's revision and last transaction number from etcd's answer, or (0, "")."""
     for value in read.get("kvs", []):
         return int(value["mod_revision"]), decode_base64(value["value"]).decode()
     return 0, ""
 
 
 def _make_request(lane: _Lane, number: str, transaction: Transaction) -> Answer:
+    """Wrap the transaction so that it only runs on an unchanged lane, marked with `number`."""
     unchanged = {**_make_key(lane), "target": "MOD", "mod_revision": str(lane.revision)}
     mark = {"request_put": {**_make_key(lane), "value": encode_base64(number)}}
     return {

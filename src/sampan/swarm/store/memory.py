@@ -57,6 +57,7 @@ class MemoryStore:
         self._watchers.close()
 
     def _carry_out(self, change: Change, revision: int, now_ns: int) -> StoreEvent:
+        """Apply one change to the tables, and return its event."""
         item = change.item
         if isinstance(change, Remove):
             old = self._tables.drop(item.KIND, item.id)

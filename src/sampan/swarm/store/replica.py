@@ -149,6 +149,7 @@ class Replica:
         return int(answer["header"].get("revision", 0)) < self.tables.revision
 
     def _take(self, events: Iterable[Answer]) -> None:
+        """Apply a watch's events to the tables, publishing one commit for each new revision."""
         for revision, group in groupby(events, key=lambda event: int(event["kv"]["mod_revision"])):
             if revision > self.tables.revision:
                 self._publish(revision, [seen for one in group for seen in self._apply_event(one)])
@@ -166,6 +167,7 @@ class Replica:
         return [StoreEvent(StoreAction.CREATED if old is None else StoreAction.UPDATED, item, old)]
 
     def _read(self, value: Answer) -> Object | None:
+        """Decrypt an etcd key-value into an object; return None for other or unreadable keys."""
         key = decode_base64(value["key"]).decode()
         kind, _ = self._split_key(key)
         if kind not in _KINDS:

@@ -57,6 +57,7 @@ class Tables:
         return list(self._by_node.get(node_id, _NOTHING).values())
 
     def tasks_at(self, place: Place) -> list[Task]:
+        """Return the tasks of one place: a service's slot, or its node for a global service."""
         return list(self._by_place.get(place, _NOTHING).values())
 
     def everything(self) -> Iterator[Object]:

@@ -64,46 +64,57 @@ def _declare_collection(shape: _Shape, make: Callable[[], Any]) -> Any:
 
 
 def text(number: int) -> Any:
+    """Declare a string field with this protobuf field number."""
     return _declare_scalar(_Shape(number, _Kind.TEXT), "")
 
 
 def data(number: int) -> Any:
+    """Declare a bytes field with this protobuf field number."""
     return _declare_scalar(_Shape(number, _Kind.BYTES), b"")
 
 
 def integer(number: int) -> Any:
+    """Declare an integer field with this protobuf field number."""
     return _declare_scalar(_Shape(number, _Kind.INTEGER), 0)
 
 
 def boolean(number: int) -> Any:
+    """Declare a boolean field with this protobuf field number."""
     return _declare_scalar(_Shape(number, _Kind.BOOLEAN), default=False)
 
 
 def message(number: int, of: type[Message]) -> Any:
+    """Declare a field that holds a message of the type `of`, with this protobuf field number."""
     return _declare_scalar(_Shape(number, _Kind.MESSAGE, of), None)
 
 
 def texts(number: int) -> Any:
+    """Declare a repeated string field with this protobuf field number."""
     return _declare_collection(_Shape(number, _Kind.TEXT, repeated=True), list)
 
 
 def datas(number: int) -> Any:
+    """Declare a repeated bytes field with this protobuf field number."""
     return _declare_collection(_Shape(number, _Kind.BYTES, repeated=True), list)
 
 
 def messages(number: int, of: type[Message]) -> Any:
+    """Declare a repeated field of messages of the type `of`, with this protobuf field number."""
     return _declare_collection(_Shape(number, _Kind.MESSAGE, of, repeated=True), list)
 
 
 def text_map(number: int) -> Any:
+    """Declare a map from strings to strings with this protobuf field number."""
     return _declare_collection(_Shape(number, _Kind.TEXT, mapped=True), dict)
 
 
 def data_map(number: int) -> Any:
+    """Declare a map from strings to bytes with this protobuf field number."""
     return _declare_collection(_Shape(number, _Kind.BYTES, mapped=True), dict)
 
 
 def message_map(number: int, of: type[Message]) -> Any:
+    """Declare a map from strings to messages `of` a type, with this protobuf field number."""
     return _declare_collection(_Shape(number, _Kind.MESSAGE, of, mapped=True), dict)
 
 
@@ -111,6 +122,7 @@ _TABLES: dict[type[Message], dict[int, tuple[str, _Shape]]] = {}
 
 
 def _get_table(kind: type[Message]) -> dict[int, tuple[str, _Shape]]:
+    """Return the message type's field names and shapes by protobuf field number, cached."""
     table = _TABLES.get(kind)
     if table is None:
         declared = fields(kind)  # type: ignore[arg-type] # every Message is a dataclass
@@ -202,6 +214,7 @@ def _decode(kind: type[M], source: memoryview, depth: int) -> M:
 
 
 def _decode_entry(shape: _Shape, raw: int | memoryview, depth: int) -> dict[str, Any]:
+    """Decode one entry of a protobuf map into a dict with a single key."""
     if isinstance(raw, int):
         raise BadMessage("a number where a map entry should be")
     key, value = "", _make_default(shape)

@@ -30,6 +30,7 @@ def get_attachment_type(blob: BlobDescriptor) -> str:
 
 
 def list_attachments(record: HistoryRecord) -> list[BlobDescriptor]:
+    """Return the attestations of a build's result, sorted by type."""
     return sorted(
         record.Result.Attestations if record.Result is not None else [], key=get_attachment_type
     )

@@ -97,6 +97,7 @@ def describe(context: Context, record: HistoryRecord) -> Document:
 
 
 def _describe_outcome(record: HistoryRecord) -> Document:
+    """Return a past build's times, status, error and step counts."""
     status = get_status(record)
     error = record.error
     return {

@@ -75,6 +75,7 @@ class _Layout:
         return {"mediaType": kind, "digest": digest, "size": len(data)}
 
     def add_document(self, kind: str, document: Document) -> Document:
+        """Add a JSON document as a blob of media type `kind`; return its descriptor."""
         return self.add(kind, encode_indented(document, "  ").encode())
 
     def pack(self, manifests: list[Document]) -> bytes:
@@ -98,6 +99,7 @@ class _Layout:
 
 
 def _add_record(context: Context, layout: _Layout, record: HistoryRecord) -> Document:
+    """Add a build's record and blobs to the layout; return its manifest's descriptor."""
     blobs = [blob for blob in (record.logs, record.externalError) if blob is not None]
     layers = []
     for blob in [*blobs, *list_attachments(record)]:
@@ -115,6 +117,7 @@ def _add_record(context: Context, layout: _Layout, record: HistoryRecord) -> Doc
 
 
 def _describe(context: Context, record: HistoryRecord) -> Document:
+    """Convert a build record to its exported JSON form, with platform and local paths."""
     found = _list_members(record)
     found["DefaultPlatform"] = str(host_platform())
     source, dockerfile = recall(context, record.Ref)

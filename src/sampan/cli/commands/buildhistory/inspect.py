@@ -92,18 +92,21 @@ def _tabulate(rows: Sequence[tuple[str, ...]]) -> str:
 
 
 def _format_value(value: object) -> str:
+    """Format a value for display: a list joined by commas, a boolean in lower case."""
     if isinstance(value, list):
         return ", ".join(map(str, value))
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def _pick_rows(found: Document, names: dict[str, str]) -> list[tuple[str, str]]:
+    """Return (title, value) rows for the non-empty members that `names` maps to titles."""
     return [
         (f"{title}:", _format_value(found[name])) for name, title in names.items() if found[name]
     ]
 
 
 def _format_record(found: Document) -> Iterator[str]:
+    """Yield the sections of `history inspect`'s readable text for a build."""
     yield _tabulate(_pick_rows(found, _FACTS)) + "\n"
     yield _format_pairs("NAMED CONTEXT", found["NamedContexts"])
     yield _tabulate(list(_list_outcome_rows(found))) + "\n"
@@ -122,6 +125,7 @@ def _format_record(found: Document) -> Iterator[str]:
 
 
 def _list_outcome_rows(found: Document) -> Iterator[tuple[str, str]]:
+    """Yield (title, value) rows for a build's start, duration, failure and steps."""
     yield "Started:", found["StartedAt"][:19].replace("T", " ")
     running = " (running)" if found["Status"] == "running" else ""
     yield "Duration:", format_duration(found["Duration"]) + running
@@ -135,6 +139,7 @@ def _list_outcome_rows(found: Document) -> Iterator[tuple[str, str]]:
 
 
 def _format_pairs(title: str, pairs: list[dict[str, str]]) -> str:
+    """Format names and values as a table headed `title`; return "" if there are none."""
     rows = [(one["Name"], one["Value"]) for one in pairs]
     return _tabulate([(title, "VALUE"), *rows]) + "\n" if rows else ""
 

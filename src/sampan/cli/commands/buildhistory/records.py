@@ -66,6 +66,7 @@ def find_record(context: Context, reference: str = "") -> HistoryRecord:
 
 
 def _read_offset(reference: str) -> int:
+    """Parse a build reference of the form `^N` and return N."""
     if not reference[1:].isdecimal():
         raise Exit(1, f'ERROR: invalid offset "{reference}"')
     return int(reference[1:])
@@ -94,6 +95,7 @@ def get_status(record: HistoryRecord) -> str:
 
 
 def get_repository(record: HistoryRecord) -> str:
+    """Return the git repository that a build came from, or "" if unknown."""
     source = record.FrontendAttrs.get("context", "")
     return record.FrontendAttrs.get("vcs:source") or (source if ".git" in source else "")
 
@@ -123,12 +125,14 @@ def read_filter(text: str) -> Test:
 def _compare_text(
     read: Callable[[HistoryRecord], str], value: str, *, whole: bool, equal: bool
 ) -> Test:
+    """Build a record filter on the text from `read`: equal, containing, or unequal."""
     if not equal:
         return lambda record: read(record) != value
     return lambda record: read(record) == value if whole else value in read(record)
 
 
 def _compare_time(key: str, value: str, compare: Callable[[int, int], bool]) -> Test:
+    """Build a record filter that compares the duration, start or end with `value`."""
     try:
         length_ns: int | None = parse_duration_ns(value)
     except ValueError:

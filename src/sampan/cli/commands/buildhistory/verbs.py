@@ -56,10 +56,13 @@ def run_buildx_history_ls(context: Context, flags: Flags, _arguments: list[str])
 
 
 def _name_record(context: Context, record: HistoryRecord) -> str:
+    """Return a past build's display name."""
     return name_build(record.FrontendAttrs, *recall(context, record.Ref))
 
 
 def _make_listing(context: Context, *, whole: bool) -> Listing:
+    """Define the table of `buildx history ls`; `whole` keeps long names uncut."""
+
     def name(record: HistoryRecord) -> str:
         found = _name_record(context, record)
         return found if whole or len(found) <= _NAME_WIDTH else f"..{found[2 - _NAME_WIDTH :]}"
@@ -83,6 +86,7 @@ def _make_listing(context: Context, *, whole: bool) -> Listing:
 
 
 def _describe_record(context: Context, record: HistoryRecord) -> dict[str, object]:
+    """Return a build's summary for `buildx history ls --format json`."""
     found: dict[str, object] = {
         "ref": f"default/default/{record.Ref}",
         "name": _name_record(context, record),

@@ -37,6 +37,7 @@ def run_buildx_du(context: Context, flags: Flags, _arguments: list[str]) -> int:
 
 
 def _list_records(context: Context) -> list[Item]:
+    """Fetch the build cache's records from the engine."""
     found = context.client.get("/system/df", [("type", "build-cache")])
     items: list[Item] = found.get("BuildCache") or []
     return items
@@ -80,6 +81,7 @@ def _format_last_used(item: Item) -> str:
 
 
 def _make_columns() -> dict[str, Any]:
+    """Define the columns of `buildx du`, each as a heading and a cell function."""
     return {
         "ID": ("ID", lambda item: item["ID"]),
         "Reclaimable": ("RECLAIMABLE", lambda item: str(not item.get("InUse")).lower()),
@@ -95,6 +97,7 @@ def _make_columns() -> dict[str, Any]:
 
 
 def _describe(item: Item) -> str:
+    """Format a build cache record as a block of lines for `buildx du --verbose`."""
     parents = "".join(f" - {parent}\n" for parent in item.get("Parents") or ())
     created = item.get("CreatedAt", "").replace("T", " ").replace("Z", " +0000 UTC")
     facts = {
@@ -113,6 +116,7 @@ def _describe(item: Item) -> str:
 
 
 def _format_totals(items: list[Item]) -> str:
+    """Format the build cache's shared, private, reclaimable and total sizes."""
     shared = sum(item["Size"] for item in items if item.get("Shared"))
     free = sum(item["Size"] for item in items if not item.get("InUse"))
     total = sum(item["Size"] for item in items)

@@ -40,7 +40,7 @@ def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> i
         if flags.given(name):
             context.err(f"WARNING: --{name} has no effect: builds run in the engine itself\n")
     builders = Builders(context)
-    name = flags.text("name") or _make_name()
+    name = flags.text("name") or _generate_builder_name()
     if name in builders.list_all() and flags.text("name"):
         raise Exit(1, f'ERROR: existing instance for "{name}" but no append mode')
     builders.create(name, driver, address)
@@ -50,7 +50,7 @@ def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> i
     return 0
 
 
-def _make_name() -> str:
+def _generate_builder_name() -> str:
     import os
 
     return f"builder-{os.urandom(4).hex()}"
@@ -73,6 +73,7 @@ def run_buildx_rm(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def _remove(builders: Builders, name: str, flags: Flags) -> str:
+    """Remove a builder and return the line to print; `--force` allows a missing one."""
     if not (flags.on("force") and name not in builders.list_all()):
         builders.remove(name)
     return f"{name} removed"

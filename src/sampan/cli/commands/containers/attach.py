@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 
 def _check_running(inspected: dict[str, Any]) -> None:
+    """Exit with an error if the container is stopped, paused or restarting."""
     state = inspected["State"]
     if not state["Running"]:
         raise Exit(1, "You cannot attach to a stopped container, start it first")

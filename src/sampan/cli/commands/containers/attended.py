@@ -36,6 +36,7 @@ class _Frames(FrameWriter):
         self.last = b""
 
     def _deliver(self, part: bytes) -> None:
+        """Collect the engine's own message in `last`; write other frame parts as output."""
         if self._stream == NEWS:
             self.last += part
         else:
@@ -62,6 +63,7 @@ class SingleRequestRun:
         return told
 
     def _fill_buffer(self, size: int) -> None:
+        """Receive until the buffer has at least `size` bytes; raise if the stream ends."""
         while len(self._data) < size:
             try:
                 more = self._stream.recv(CHUNK)

@@ -131,6 +131,7 @@ def _pack(source: CopySource, name: str, *, follow: bool) -> Iterator[bytes]:
 
 
 def _find_container_target(context: Context, container: str, path: str) -> CopyTarget:
+    """Stat a copy's destination in the container, following one symbolic link."""
     found = _stat(context, container, path)
     if found is not None and found.link_target:
         path = _resolve_link(path.rstrip("/"), found.link_target)
@@ -170,6 +171,7 @@ def _copy_to_container(
 
 
 def _report(context: Context, flags: Flags, target: str) -> None:
+    """Print "Successfully copied to ..." on a terminal, unless `--quiet` is set."""
     if not flags.on("quiet") and sys.stderr.isatty():
         context.err(f"Successfully copied to {target}\n")
 

@@ -45,6 +45,7 @@ class CopySource:
 
 
 def get_base_name(path: str) -> str:
+    """Return a path's last component, ignoring final slashes; "dir/." gives "."."""
     if path.endswith(("/.", "/")) or path == ".":
         tail = path.rstrip("/")
         return "." if path.endswith("/.") or path == "." else posixpath.basename(tail)

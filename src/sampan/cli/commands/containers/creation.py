@@ -39,14 +39,14 @@ def make_create_body(context: Context, flags: Flags, words: list[str]) -> dict[s
     from sampan.cli.runflags.body import make_body
 
     try:
-        _check_policy(flags.text("pull"))
+        _check_pull_policy(flags.text("pull"))
         proxies = context.config.proxy_variables(context.client.endpoint.address)
         return make_body(flags, words, proxies)
     except InvalidArgument as error:
         raise make_usage_error(context, error) from error
 
 
-def _check_policy(policy: str) -> None:
+def _check_pull_policy(policy: str) -> None:
     if policy not in {ALWAYS, MISSING, NEVER, ""}:
         raise InvalidArgument(
             f"invalid pull option: '{policy}': must be one of "
@@ -73,6 +73,7 @@ class CidFile:
             raise SampanError(f"failed to create the container ID file: {error}") from error
 
     def write(self, container: str) -> None:
+        """Write the container's id to the file and close it, if a file was asked for."""
         if self._file is not None:
             self._file.write(container)
             self._file.close()
@@ -140,6 +141,7 @@ def _create_or_pull(
     image: str,
     reference: tuple[str, str] | None,
 ) -> str:
+    """Create a container with `post`, pulling as `--pull` says; return its id."""
     platform, policy = flags.text("platform"), flags.text("pull")
     quiet = flags.on("quiet")
     query = [(key, flags.text(key)) for key in ("name", "platform") if flags.text(key)]
@@ -193,6 +195,7 @@ def _encode_login(auth: dict[str, str]) -> dict[str, str]:
 
 
 def copy_logins(context: Context, container: str, file: bytes) -> None:
+    """Copy a Docker config.json with registry credentials into the container."""
     from sampan.cli.tarwriter import END, pack_bytes
 
     data = b"".join([*pack_bytes(f"{_FOLDER}/config.json", file), END])

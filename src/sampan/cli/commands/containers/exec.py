@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 
 def _read_environment(flags: Flags) -> list[str] | None:
+    """Return the `NAME=value` entries of `--env-file` and `--env`, or None."""
     if not flags.items("env-file"):
         return flags.items("env") or None
     from sampan.cli.runflags.keyvalues import read_environment
@@ -24,6 +25,7 @@ def _read_environment(flags: Flags) -> list[str] | None:
 
 
 def _get_console_size(flags: Flags) -> dict[str, object]:
+    """Return the request's `ConsoleSize` member for `--tty`, else an empty dict."""
     if not flags.on("tty"):
         return {}
     from sampan.cli.terminal import get_size
@@ -32,6 +34,7 @@ def _get_console_size(flags: Flags) -> dict[str, object]:
 
 
 def _make_request(flags: Flags, command: list[str], keys: str) -> dict[str, object]:
+    """Build the body that creates an exec process; `keys` are the detach keys."""
     detach = flags.on("detach")
     return {
         "User": flags.text("user"),
@@ -50,6 +53,7 @@ def _make_request(flags: Flags, command: list[str], keys: str) -> dict[str, obje
 
 
 def _start_attached(context: Context, flags: Flags, process: str, keys: str) -> int:
+    """Start an exec process with our streams attached, and return its exit code."""
     from sampan.cli.attachment import AttachSession, Detached
 
     tty = flags.on("tty")

@@ -34,6 +34,7 @@ FIELDS = ("ID", "Image", "Command", "RunningFor", "Status", "Ports", "Names")
 
 
 def _format_names(item: Item, *, full: bool) -> str:
+    """Join a container's names with commas; leave out link aliases unless `full`."""
     names = [str(name).removeprefix("/") for name in item.get("Names") or ()]
     if not full:
         names = [name for name in names if "/" not in name][:1] or names
@@ -41,6 +42,7 @@ def _format_names(item: Item, *, full: bool) -> str:
 
 
 def _format_image(item: Item, *, full: bool) -> str:
+    """Format a container's image for `ps`, shortened unless `full`."""
     image = str(item.get("Image") or "")
     if not image:
         return "<no image>"
@@ -58,6 +60,7 @@ def format_command(item: Item, *, full: bool) -> str:
 
 
 def _format_size(item: Item) -> str:
+    """Format a container's writable size, followed by its virtual size if known."""
     text = format_size(item.get("SizeRw") or 0)
     whole = item.get("SizeRootFs") or 0
     return f"{text} (virtual {format_size(whole)})" if whole else text
@@ -114,6 +117,7 @@ def format_ports(ports: list[Item]) -> str:
 
 
 def _get_platform(item: Item, *, as_json: bool) -> object:
+    """Return a container's platform: the raw object if `as_json`, else "os/arch"."""
     found = (item.get("ImageManifestDescriptor") or {}).get("platform")
     if as_json or not found:
         return found
@@ -121,10 +125,12 @@ def _get_platform(item: Item, *, as_json: bool) -> object:
 
 
 def _format_host(address: str) -> str:
+    """Put an IPv6 address in brackets; return any other unchanged."""
     return f"[{address}]" if ":" in address else address
 
 
 def _format_range(address: str, kind: str, held: list[int]) -> str:
+    """Format the ports `held` (first, last) of protocol `kind` as `ps` shows them."""
     first, last = held
     text = str(first) if first == last else f"{first}-{last}"
     return f"{_format_host(address)}:{text}->{text}/{kind}" if address else f"{text}/{kind}"

@@ -17,6 +17,7 @@ def _format_address(binding: dict[str, str]) -> str:
 
 
 def _make_sort_key(port: str) -> tuple[int, str]:
+    """Split a port such as "80/tcp" into its number and protocol, for sorting."""
     number, _, kind = port.partition("/")
     return int(number), kind
 

@@ -66,6 +66,7 @@ def _make_start_error(context: Context, error: SampanError) -> Exit:
 
 
 def _print_id(context: Context, container: str, body: dict[str, Any]) -> None:
+    """Print the container's id, unless stdout or stderr is attached."""
     if not (body["AttachStdout"] or body["AttachStderr"]):
         context.say(container)
 
@@ -97,6 +98,7 @@ class _FirstRequest:
         return self._client.post("/containers/create", query, self._body)
 
     def _attend(self, query: list[tuple[str, str]]) -> Any:
+        """Create and run the container over one connection; return the first answer."""
         query = [*query, *self._query]
         hijacked = self._client.hijack("/sampan/run", query, self._body, _load_the_rest)
         from sampan.cli.commands.containers.attended import SingleRequestRun
@@ -137,6 +139,7 @@ def run_run(context: Context, flags: Flags, words: list[str]) -> int:
 def _follow_single_request(
     context: Context, flags: Flags, body: dict[str, Any], container: str, attended: SingleRequestRun
 ) -> int:
+    """Await a container's start, stay attached unless `--detach`; return the status."""
     try:
         if flags.on("sig-proxy") and not flags.on("detach"):
             attended.forward_signals(container)
@@ -205,6 +208,7 @@ RUN = Command(
 
 
 def run_create(context: Context, flags: Flags, words: list[str]) -> int:
+    """Create a container without starting it, and print its id."""
     body = make_create_body(context, flags, words)
     context.say(create_container(context, flags, body, words[0]))
     return 0

@@ -78,6 +78,7 @@ def _format_memory_usage(sample: Sample) -> str:
 
 
 def _format_pids(sample: Sample) -> str:
+    """Return the number of processes in a stats sample, as text."""
     return str((sample.get("pids_stats") or {}).get("current") or 0)
 
 
@@ -91,6 +92,7 @@ class Reading:
         self.ended = False
 
     def follow(self, context: Context, *, stream: bool) -> None:
+        """Read the container's stats, keeping the newest sample or the failure."""
         query = [("stream", "1" if stream else "0")]
         try:
             response = context.client.call("GET", container_path(self.asked, "/stats"), query=query)
@@ -111,6 +113,7 @@ def _make_cell(part: Any, placeholder: str = NOTHING) -> Any:
 
 
 def make_listing(*, full: bool) -> Listing:
+    """Define the table of `stats`; `full` keeps the container ids uncut."""
     columns: dict[str, Any] = {
         "Container": ("CONTAINER", lambda reading: reading.asked),
         "Name": ("NAME", _make_cell(lambda sample: sample["name"].removeprefix("/"))),
@@ -131,6 +134,7 @@ def make_listing(*, full: bool) -> Listing:
 def _start_readers(
     context: Context, names: list[str], *, stream: bool
 ) -> list[tuple[Reading, Any]]:
+    """Start a stats thread for each container; return (reading, thread) pairs."""
     from threading import Thread
 
     readings = [Reading(name) for name in names]
@@ -149,6 +153,7 @@ def _list_container_ids(context: Context, *, stopped_too: bool) -> list[str]:
 
 
 def _print_once(context: Context, names: list[str], shown: Listing, format_text: str) -> int:
+    """Fetch one stats sample of each container and print them as a table."""
     started = _start_readers(context, names, stream=False)
     for _, thread in started:
         thread.join()
@@ -160,6 +165,7 @@ def _print_once(context: Context, names: list[str], shown: Listing, format_text:
 
 
 def _print_live(context: Context, names: list[str], shown: Listing, flags: Flags) -> int:
+    """Redraw the containers' stats until interrupted or all named ones have ended."""
     format_text = flags.text("format") or context.config.text("statsFormat")
     readings: dict[str, Reading] = {}
     deadline = time.monotonic() + FIRST_WAIT_S

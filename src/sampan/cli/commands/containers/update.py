@@ -48,6 +48,7 @@ TEXTS = {"cpuset-cpus": "CpusetCpus", "cpuset-mems": "CpusetMems"}
 
 
 def run_update(context: Context, flags: Flags, names: list[str]) -> int:
+    """Change the resource limits and restart policy of existing containers."""
     declared = [flag.name for flag in UPDATE.flags]
     if not any(flags.given(name) for name in declared):
         raise Exit(1, "you must provide one or more flags when using this command")

@@ -27,6 +27,7 @@ MOST_BYTES = 10 << 20  # of a whole archive: it holds a page of JSON and three c
 
 
 def _pack(found: StoredContext) -> bytes:
+    """Pack a context's metadata and TLS files into a tar archive."""
     files = {META: encode(found.values).encode()}
     files |= {f"{TLS}{name}": content for name, content in found.read_tls().items()}
     packed = io.BytesIO()

@@ -39,6 +39,7 @@ def _list_rows(context: Context) -> list[dict[str, Any]]:
 
 
 def _mark_current(row: dict[str, Any]) -> str:
+    """Return a context's name, followed by " *" if it is the current context."""
     return f"{row['Name']} *" if row["Current"] else str(row["Name"])
 
 

@@ -31,6 +31,7 @@ def describe_default(context: Context) -> dict[str, Any]:
 
 
 def _read(context: Context, name: str) -> StoredContext:
+    """Load the named Docker context; "default" is made up from the environment."""
     if name == DEFAULT_CONTEXT:
         return StoredContext(context.directory, name, describe_default(context))
     return read_context(context.directory, name)

@@ -24,14 +24,17 @@ def show(columns: Columns, items: Sequence[object], format_text: str) -> str:
 
 
 def run_hub_user(_context: Context, _flags: Flags, words: list[str]) -> int:
+    """Run `hub user`, which manages the registry's user accounts."""
     return enter_hub("sampan.hub.commands.accounts", "user_entry", words, show)
 
 
 def run_hub_org(_context: Context, _flags: Flags, words: list[str]) -> int:
+    """Run `hub org`, which manages the registry's organisations."""
     return enter_hub("sampan.hub.commands.accounts", "organisation_entry", words, show)
 
 
 def run_hub_rules(_context: Context, _flags: Flags, words: list[str]) -> int:
+    """Run `hub rules`, which manages the registry's rules for tags."""
     return enter_hub("sampan.hub.commands.tag_rules", "rules_entry", words, show)
 
 

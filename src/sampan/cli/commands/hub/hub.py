@@ -27,6 +27,7 @@ def enter_hub(module: str, entry: str, *given: object) -> int:
 
 
 def run_hub(_context: Context, _flags: Flags, words: list[str]) -> int:
+    """Run the image registry server in this process."""
     if words and not words[0].startswith("-"):
         from sampan.cli.usage import complain
 

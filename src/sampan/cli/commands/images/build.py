@@ -39,12 +39,14 @@ def _check_tag(text: str) -> str:
 
 
 def _read_call(text: str) -> object:
+    """Parse the value of `--call`, importing its parser only when needed."""
     from sampan.cli.building.calls import read_call
 
     return read_call(text)
 
 
 def _read_check(text: str) -> object:
+    """Parse the value of `--check`, importing its parser only when needed."""
     from sampan.cli.building.calls import read_check
 
     return read_check(text)

@@ -59,6 +59,7 @@ def _format_optional_size(value: Any) -> str:
 
 
 def make_listing(*, full: bool, digests: bool = False) -> Listing:
+    """Define the table of `images`; `full` keeps ids uncut, `digests` adds a column."""
     columns: dict[str, Any] = {
         "ID": ("IMAGE ID", lambda row: row["Id"] if full else shorten_id(row["Id"])),
         "Repository": ("REPOSITORY", lambda row: row["_name"][0]),
@@ -85,6 +86,7 @@ def make_listing(*, full: bool, digests: bool = False) -> Listing:
 
 
 def _format_unique_size(row: Item) -> str:
+    """Format the size that an image shares with no other image, or "N/A"."""
     shared = row.get("SharedSize", -1)
     if shared is None or shared < 0:
         return "N/A"
@@ -92,6 +94,7 @@ def _format_unique_size(row: Item) -> str:
 
 
 def _show_tree(context: Context, query: list[tuple[str, str]], *, untagged: bool) -> int:
+    """Print the images with their platforms as a tree; `untagged` includes all."""
     from sampan.cli.commands.images.tree import render
 
     images = context.client.get("/images/json", [*query, ("manifests", "1")])

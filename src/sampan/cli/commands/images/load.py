@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 
 def run_load(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    """Load images into the engine from a tar archive in a file or on stdin."""
     source = flags.text("input")
     if not source and sys.stdin.isatty():
         raise Exit(1, "requested load from stdin, but stdin is empty")
@@ -38,6 +39,7 @@ def run_load(context: Context, flags: Flags, _arguments: list[str]) -> int:
 
 
 def run_save(context: Context, flags: Flags, names: list[str]) -> int:
+    """Write the named images as a tar archive to a file or to stdout."""
     target = flags.text("output")
     if not target and sys.stdout.isatty():
         raise Exit(1, "cowardly refusing to save to a terminal. Use the -o flag or redirect")
@@ -47,6 +49,7 @@ def run_save(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def run_import(context: Context, flags: Flags, words: list[str]) -> int:
+    """Create an image from a file system tarball in a file, at a URL or on stdin."""
     source = words[0]
     query = [("changes", change) for change in flags.items("change")]
     if flags.text("message"):

@@ -102,6 +102,7 @@ def _list_image_rows(image: Item) -> list[Row]:
 
 
 def _list_platform_rows(manifests: list[Item]) -> Iterator[Row]:
+    """Yield a row of the image tree for each platform's manifest."""
     for one in manifests:
         branch = "└─" if one is manifests[-1] else "├─"
         sizes = one["Size"]
@@ -115,6 +116,7 @@ def _list_platform_rows(manifests: list[Item]) -> Iterator[Row]:
 
 
 def _is_used(manifest: Item) -> bool:
+    """Tell whether any container uses the manifest's image."""
     return bool((manifest.get("ImageData") or {}).get("Containers"))
 
 

@@ -48,6 +48,7 @@ def read_source(text: str) -> SourceArgument:
 
 
 def _read_sources(flags: Flags, names: list[str], tags: list[Reference]) -> list[SourceArgument]:
+    """Parse the source images from `--file` and `names`; `--append` adds the first tag."""
     texts = []
     for name in flags.items("file"):
         try:
@@ -113,6 +114,7 @@ async def _push(
     places: list[Reference],
     tags: list[Reference],
 ) -> None:
+    """Copy the index's manifests to the tags' repositories, then push it to each tag."""
     for target in {tag.name: tag for tag in tags}.values():
         for entry, number in found.parts:
             if places[number].name != target.name:
@@ -125,6 +127,7 @@ async def _push(
 
 
 def _write_metadata(path: str, found: Combined, tags: list[Reference]) -> None:
+    """Write the new image's descriptor and repository names to a JSON file."""
     document = {
         "containerimage.descriptor": found.entry,
         "image.name": ",".join(sorted({tag.name for tag in tags})),

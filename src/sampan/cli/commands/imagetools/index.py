@@ -121,16 +121,19 @@ def _choose(entries: Sequence[Entry], wanted: Sequence[Platform]) -> list[Entry]
 
 
 def _is_for_platform(entry: Entry, wanted: Sequence[Platform]) -> bool:
+    """Tell whether an index entry serves a wanted platform or names no platform."""
     offered = get_platform(entry)
     return offered is None or any(serves(offered, one) for one in wanted)
 
 
 def _get_attested_digest(entry: Entry) -> str:
+    """Return the digest that an attestation entry refers to, or "" for other entries."""
     annotations: Mapping[str, str] = entry.get("annotations") or {}
     return annotations.get(REFERENCE_DIGEST, "") if REFERENCE_TYPE in annotations else ""
 
 
 def _annotate(index: Entry, annotations: Sequence[Annotation]) -> None:
+    """Set the annotations on the index, or on its entries of the matching platform."""
     own = {one.name: one.value for one in annotations if one.on_index}
     if own:
         index["annotations"] = own

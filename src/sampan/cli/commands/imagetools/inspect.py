@@ -64,6 +64,7 @@ def run_buildx_imagetools_inspect(context: Context, flags: Flags, names: list[st
 async def _describe_reference(
     context: Context, reference: Reference, format_text: str, *, raw: bool
 ) -> str:
+    """Fetch an image's manifest and return it raw, readable, or through a template."""
     async with open_registries(context) as images:
         repository, blob = await images.find(reference)
         if raw:
@@ -80,6 +81,7 @@ async def _describe_reference(
 
 
 def _render(text: str, found: GoStruct) -> str:
+    """Render the Go template `text` with the image's data."""
     functions = {**FUNCTIONS, "json": (1, 1, _indent)}
     try:
         template = Template(unescape(text), functions=functions)
@@ -89,6 +91,7 @@ def _render(text: str, found: GoStruct) -> str:
 
 
 def _indent(value: object) -> str:
+    """Encode a template value as indented JSON."""
     return encode_indented(decode(to_json(value)), "  ")
 
 
@@ -112,6 +115,7 @@ def _get_annotations(entry: Document) -> dict[str, str]:
 
 
 def _format_entry(reference: Reference, entry: Document, width: int) -> str:
+    """Format one manifest of an index as lines, with labels padded to `width`."""
     facts = {
         "Name": f"{reference}@{entry['digest']}",
         "MediaType": entry["mediaType"],
@@ -139,6 +143,7 @@ def _to_go_struct(value: object, key: str = "") -> object:
 
 
 def _describe_manifest(blob: ManifestBlob) -> object:
+    """Return a manifest's descriptor, with an index's entries, as a template value."""
     described = blob.descriptor
     facts = {"mediaType": described.mediaType, "digest": described.digest, "size": described.size}
     document = decode(blob.data)
@@ -176,6 +181,7 @@ class _Parts:
         return {kind: {name: one[kind] for name, one in found.items()} for kind in kinds}
 
     async def _load_attested(self, entries: list[Document]) -> Document:
+        """Fetch the SBOM and the provenance from the attestation manifests in `entries`."""
         found: Document = {"SBOM": GoStruct({}), "Provenance": GoStruct({})}
         for entry in entries:
             for layer in decode((await self._fetch(entry["digest"])).data)["layers"]:
@@ -188,9 +194,11 @@ class _Parts:
         return found
 
     async def _fetch(self, digest: str) -> ManifestBlob:
+        """Fetch the manifest with this digest; "" stands for the top manifest."""
         return await fetch_manifest(self._repository, digest) if digest else self._blob
 
     async def _read(self, descriptor: Document) -> Document:
+        """Fetch the blob that the descriptor names, and decode it as JSON."""
         part = Descriptor(
             mediaType=descriptor["mediaType"],
             digest=Digest(descriptor["digest"]),
@@ -201,10 +209,12 @@ class _Parts:
 
 
 def _is_about(entry: Document, digest: str) -> bool:
+    """Tell whether an index entry is an attestation of the manifest with this digest."""
     return bool(digest) and _get_annotations(entry).get(REFERENCE_DIGEST) == digest
 
 
 def _pick_platform(config: Document) -> Document:
+    """Return the os, architecture and variant members of an image config."""
     return {name: config[name] for name in ("os", "architecture", "variant") if name in config}
 
 

@@ -122,6 +122,7 @@ async def _copy(theirs: Repository, ours: BlobPusher, digest: Digest, mounts: st
 async def _copy_blobs(
     theirs: Repository, ours: BlobPusher, parts: Sequence[Descriptor], mounts: str
 ) -> None:
+    """Copy missing blobs between repositories, first trying a mount from `mounts`."""
     for part in parts:
         digest = parse_digest(part.digest)
         if part.urls or await ours.has_blob(digest):

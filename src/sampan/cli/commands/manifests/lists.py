@@ -64,6 +64,7 @@ class ImageManifest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
     @property
     def fields(self) -> dict[str, Any]:
+        """Return the decoded manifest, whether it is in Docker's or OCI's format."""
         return self.SchemaV2Manifest or self.OCIManifest or {}
 
 
@@ -134,6 +135,7 @@ class ManifestLists:
         self._root = configuration / "manifests"
 
     def names(self, chosen: Reference) -> list[str]:
+        """Return the file names of the images in the list `chosen`; none if it is absent."""
         folder = self._get_folder(chosen)
         if not folder.is_dir():
             return []
@@ -144,10 +146,12 @@ class ManifestLists:
         return [_read(self._get_folder(chosen) / name) for name in self.names(chosen)]
 
     def find(self, chosen: Reference, image: Reference) -> ImageManifest | None:
+        """Return an image's manifest from the list `chosen`, or None."""
         path = self._get_folder(chosen) / _make_file_name(image)
         return _read(path) if path.exists() else None
 
     def put(self, chosen: Reference, image: Reference, manifest: ImageManifest) -> None:
+        """Store an image's manifest in the list `chosen`, creating the list if needed."""
         folder = self._get_folder(chosen)
         folder.mkdir(parents=True, exist_ok=True, mode=0o755)
         write_atomic(folder / _make_file_name(image), msgspec.json.encode(manifest))

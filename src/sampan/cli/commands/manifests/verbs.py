@@ -43,10 +43,12 @@ def _parse_name(text: str) -> Reference:
 
 
 def _open_lists(context: Context) -> ManifestLists:
+    """Open the store of local manifest lists, beside the client's config file."""
     return ManifestLists(Path(context.config.path).parent)
 
 
 async def _find(remote: RemoteImages, reference: Reference) -> tuple[Repository, ManifestBlob]:
+    """Fetch an image's manifest from its registry; raise NotFound if there is none."""
     try:
         return await remote.find(reference)
     except NotFound as error:
@@ -153,6 +155,7 @@ def _show_image(context: Context, manifest: ImageManifest, *, verbose: bool) -> 
 def _show_list(
     context: Context, whole: bytes, images: Iterable[ImageManifest], *, verbose: bool
 ) -> None:
+    """Print a manifest list's bytes `whole`, or with `verbose` its images' details."""
     context.say(_format_json(msgspec.to_builtins(list(images))) if verbose else whole.decode())
 
 

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
 
 def _contains(subnet: str, address: str) -> bool:
+    """Tell whether an address lies in the subnet, or a CIDR range overlaps it."""
     from ipaddress import ip_address, ip_interface, ip_network
 
     network = ip_network(subnet, strict=False)
@@ -45,6 +46,7 @@ def read_pools(flags: Flags) -> list[dict[str, object]]:
 
 
 def _find_subnet(found: dict[str, dict[str, object]], address: str) -> str | None:
+    """Return the first subnet among the keys of `found` that contains the address."""
     return next((subnet for subnet in found if _contains(subnet, address)), None)
 
 

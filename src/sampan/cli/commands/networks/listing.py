@@ -44,6 +44,7 @@ def _format_bool(value: object) -> str:
 
 
 def make_listing(*, full: bool) -> Listing:
+    """Define the table of `network ls`; `full` keeps the ids uncut."""
     columns: dict[str, Any] = {
         "ID": ("NETWORK ID", lambda item: item["Id"] if full else shorten_id(item["Id"])),
         "Name": ("NAME", lambda item: item["Name"]),

@@ -57,6 +57,7 @@ def format_node(node: dict[str, Any]) -> str:
 
 
 def _format_machine(description: dict[str, Any]) -> str:
+    """Format a node's platform, resources, plugins, engine and TLS details as text."""
     from sampan.lib.units import binary_size
 
     platform, resources = description.get("Platform") or {}, description.get("Resources") or {}

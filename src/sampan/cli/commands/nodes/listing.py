@@ -27,6 +27,7 @@ def format_manager_status(node: dict[str, Any]) -> str:
 
 
 def _format_tls_status(node: dict[str, Any], root: str) -> str:
+    """Return "Ready" if the node trusts the CA `root`, "Needs Rotation" or "Unknown"."""
     if not root:
         return "Unknown"
     return "Ready" if node["Description"]["TLSInfo"].get("TrustRoot") == root else "Needs Rotation"

@@ -44,6 +44,8 @@ def _change(client: Client, name: str, change: Callable[[dict[str, Any]], bool])
 
 
 def _make_role_setter(role: str) -> Callable[[dict[str, Any]], bool]:
+    """Return a function that sets a node spec's role and tells whether it changed."""
+
     def change(spec: dict[str, Any]) -> bool:
         if spec.get("Role") == role:
             return False

@@ -19,6 +19,7 @@ HUB_NAMES = frozenset({"", "docker.io", "index.docker.io", "registry-1.docker.io
 
 
 def _make_auth_key(server: str) -> str:
+    """Return the key under which the config file stores a registry's credentials."""
     bare = server.partition("://")[2] or server
     bare = bare.partition("/")[0]
     return INDEX_KEY if bare in HUB_NAMES else bare
@@ -87,6 +88,7 @@ def _try_stored_login(context: Context, key: str) -> bool:
 
 
 def _authenticate(context: Context, auth: dict[str, str]) -> dict[str, str]:
+    """Have the engine check registry credentials, and return its answer."""
     answer = context.client.post("/auth", body=auth)
     return answer if isinstance(answer, dict) else {}
 

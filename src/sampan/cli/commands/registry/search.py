@@ -30,10 +30,12 @@ def _format_description(item: Item, *, full: bool) -> str:
 
 
 def _format_tick(item: Item, member: str) -> str:
+    """Return "[OK]" if the item's member is true, else ""."""
     return "[OK]" if item.get(member) else ""
 
 
 def make_listing(*, full: bool) -> Listing:
+    """Define the table of `search`; `full` keeps the descriptions uncut."""
     columns: dict[str, Any] = {
         "Name": ("NAME", lambda item: item["name"]),
         "Description": ("DESCRIPTION", lambda item: _format_description(item, full=full)),

@@ -97,6 +97,7 @@ def _show_tasks(display: Display, service: Document, tasks: list[Document]) -> b
 
 
 def _show_bar(display: Display, name: str, task: Document) -> None:
+    """Show a task's state as a progress row, or its error if it has ended."""
     state, error = _get_state(task), task["Status"].get("Err")
     if error and (task.get("DesiredState") in ENDED or state in ENDED):
         display.row(name, " ".join(str(error).split())[: ERROR_WIDTH - 1])
@@ -128,6 +129,7 @@ def _get_state(task: Document) -> str:
 
 
 def _is_wanted(task: Document) -> bool:
+    """Tell whether the task's desired state is neither shutdown nor remove."""
     return task.get("DesiredState") not in {"shutdown", "remove"}
 
 
@@ -208,6 +210,7 @@ class _Watch:
 
 
 def _get_monitor_s(service: Document) -> float:
+    """Return the monitoring period of the service's update or rollback, in seconds."""
     spec = service["Spec"]
     back = (service.get("UpdateStatus") or {}).get("State", "").startswith("rollback")
     config = spec.get("RollbackConfig" if back else "UpdateConfig") or {}

@@ -88,6 +88,7 @@ def _get_image(service: Service) -> str:
 
 
 def make_listing() -> Listing:
+    """Define the table of `service ls`."""
     columns: dict[str, Any] = {
         "ID": ("ID", lambda service: service["ID"][:SHORT_ID]),
         "Name": ("NAME", lambda service: service["Spec"]["Name"]),

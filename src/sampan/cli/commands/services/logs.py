@@ -61,6 +61,7 @@ class TaskPrefixes:
         return text.ljust(self.width)
 
     def _name_task(self, identifier: str) -> str:
+        """Look a task up by id and return its name for log prefixes, or else its id."""
         short = identifier if self._flags.on("no-trunc") else identifier[:SHORT_ID]
         try:
             task = self._client.get(f"/tasks/{quote(identifier)}")
@@ -71,6 +72,7 @@ class TaskPrefixes:
 
 
 def _parse_details(text: str) -> dict[str, str]:
+    """Parse a log line's URL-encoded, comma-separated `key=value` attributes."""
     from urllib.parse import unquote_plus
 
     pairs = (pair.partition("=") for pair in text.split(",") if pair)
@@ -120,18 +122,18 @@ def run_service_logs(context: Context, flags: Flags, words: list[str]) -> int:
     chunks = context.client.call("GET", target, query=query).chunks()
     if container.get("TTY"):
         for chunk in chunks:
-            _write(sys.stdout, chunk)
+            _write_and_flush(sys.stdout, chunk)
         return 0
     names = TaskPrefixes(context, flags)
     for stream, record in read_frames(chunks):
         if stream == SYSTEM_ERROR:
             raise Exit(1, record.decode("utf-8", "replace").strip())
         line = record if is_raw else _format_line(record, names, flags)
-        _write(sys.stderr if stream == STDERR else sys.stdout, line)
+        _write_and_flush(sys.stderr if stream == STDERR else sys.stdout, line)
     return 0
 
 
-def _write(out: Any, data: bytes) -> None:
+def _write_and_flush(out: Any, data: bytes) -> None:
     out.buffer.write(data)
     out.buffer.flush()
 

@@ -35,7 +35,7 @@ def format_service(client: Client, service: Document) -> str:
         text += "".join(f" {key}{value and '='}{value}\n" for key, value in sorted(labels.items()))
     return (
         text
-        + _format_mode(spec["Mode"])
+        + _format_service_mode(spec["Mode"])
         + _format_scaling(service.get("Scaling") or {})
         + (f" Load:\t{service['Load']}\n" if "Load" in service else "")
         + _format_schedule(service.get("JobStatus") or {})
@@ -54,7 +54,7 @@ def format_service(client: Client, service: Document) -> str:
     )
 
 
-def _format_mode(mode: Document) -> str:
+def _format_service_mode(mode: Document) -> str:
     word = next((word for key, word in MODES.items() if mode.get(key) is not None), "")
     text = f"Service Mode:\t{word}\n"
     if (replicated := mode.get("Replicated")) is not None:
@@ -66,6 +66,7 @@ def _format_mode(mode: Document) -> str:
 
 
 def _format_scaling(scaling: Document) -> str:
+    """Format a service's scaling status as a "Scaled:" line, or "" if it has none."""
     return f" Scaled:\t{describe_scaling(scaling)}\n" if scaling else ""
 
 
@@ -112,6 +113,7 @@ def _format_placement(placement: Document) -> str:
 
 
 def _format_policy(title: str, policy: Document | None) -> str:
+    """Format a service's update or rollback settings under the heading `title`."""
     if not policy:
         return ""
     text = f"{title}:\n Parallelism:\t{policy.get('Parallelism', 0)}\n"

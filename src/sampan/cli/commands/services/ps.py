@@ -44,6 +44,7 @@ class IdResolver:
         return self._resolve("nodes", identifier)
 
     def _resolve(self, kind: str, identifier: str) -> str:
+        """Return the cached name of a service or node; its id if resolving is off."""
         if not identifier or not self._resolves:
             return identifier
         key = (kind, identifier)
@@ -52,6 +53,7 @@ class IdResolver:
         return self._names[key]
 
     def _ask(self, kind: str, identifier: str) -> str:
+        """Fetch a service's or node's name from the engine, falling back to its id."""
         query = [("insertDefaults", "false")] if kind == "services" else []
         try:
             found = self._client.get(f"/{kind}/{quote(identifier)}", query)
@@ -64,6 +66,7 @@ class IdResolver:
 
 
 def name_task(task: Task, resolver: IdResolver) -> str:
+    """Return a task's name: `service.slot`, or `service.node` if it has no slot."""
     service = resolver.service(task.get("ServiceID", ""))
     place = task.get("Slot") or task.get("NodeID", "")
     return f"{service}.{place}" if service else str(task["ID"])
@@ -97,6 +100,7 @@ def _format_ports(task: Task) -> str:
 
 
 def make_listing(names: dict[str, str], nodes: dict[str, str], *, full: bool) -> Listing:
+    """Define the table of tasks; `names` and `nodes` give those cells by task id."""
     columns: dict[str, Any] = {
         "ID": ("ID", lambda task: task["ID"] if full else task["ID"][:SHORT_ID]),
         "Name": ("NAME", lambda task: names[task["ID"]]),
@@ -197,6 +201,7 @@ def _find_service_id(name: str, services: list[dict[str, Any]]) -> str:
 
 
 def _resolve_self_filter(context: Context, filters: dict[str, list[str]]) -> dict[str, list[str]]:
+    """Replace "self" in the node filter with this node's id, in place."""
     if "self" in filters.get("node", ()):
         own = context.client.get("/info")["Swarm"]["NodeID"]
         filters["node"] = [own if name == "self" else name for name in filters["node"]]

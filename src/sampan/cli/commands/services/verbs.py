@@ -156,6 +156,7 @@ def _scale_one(context: Context, name: str, count: int) -> str:
 
 
 def run_service_rebalance(context: Context, flags: Flags, names: list[str]) -> int:
+    """Have the swarm spread each service's tasks anew, and wait for the moves."""
     moved: list[str] = []
 
     def one(name: str) -> str:

@@ -33,14 +33,14 @@ if TYPE_CHECKING:
 POLICIES = ("always", "changed", "never")
 
 
-def _check_name(name: str) -> None:
+def _check_stack_name(name: str) -> None:
     if not name or name.strip("'\" ") != name:
         raise Exit(1, f"invalid stack name: {name!r}")
 
 
 def run_stack_deploy(context: Context, flags: Flags, words: list[str]) -> int:
     name = words[0]
-    _check_name(name)
+    _check_stack_name(name)
     policy = flags.text("resolve-image")
     if policy not in POLICIES:
         raise Exit(1, f"Invalid option {policy} for flag --resolve-image")
@@ -68,12 +68,14 @@ def run_stack_deploy(context: Context, flags: Flags, words: list[str]) -> int:
 
 
 def _prune(context: Context, project: Project) -> None:
+    """Remove the stack's services that its Compose files no longer name."""
     for service in list_unwanted_services(context, project):
         context.say(f"Removing service {service['Spec']['Name']}")
         context.client.delete(service_path(service["ID"]))
 
 
 def _make_networks(context: Context, project: Project) -> None:
+    """Create the stack's networks that don't exist yet."""
     for name, network in list_missing_networks(context, project).items():
         context.say(f"Creating network {name}")
         context.client.post("/networks/create", body=_make_network_body(project, network, name))

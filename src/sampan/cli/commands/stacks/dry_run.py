@@ -41,6 +41,7 @@ def show_plan(context: Context, flags: Flags, project: Project) -> int:
 
 
 def _plan(context: Context, flags: Flags, project: Project) -> Iterator[Line]:
+    """Yield (action, kind, name, reason) for each object of a stack's deployment."""
     for service in list_unwanted_services(context, project):
         reason = "the files don't name it any more"
         if flags.on("prune"):
@@ -56,6 +57,7 @@ def _plan(context: Context, flags: Flags, project: Project) -> Iterator[Line]:
 
 
 def _plan_file(context: Context, kind: str, body: Document, found: Document | None) -> Line:
+    """Decide whether a secret or config is created, updated or kept, with the reason."""
     name = body["Name"]
     if found is None:
         return "create", kind, name, NEW
@@ -84,6 +86,8 @@ def _has_other_content(context: Context, kind: str, body: Document, found: Docum
 
 
 def _plan_services(context: Context, flags: Flags, project: Project) -> Iterator[Line]:
+    """Yield whether each service of the stack is created, updated or kept, and why."""
+
     def identify(kind: str, name: str) -> str:
         """Return a secret's or config's id, or "" if it is yet to be created."""
         return str((context.client.find(f"/{kind}s/{quote(name)}") or {}).get("ID", ""))

@@ -55,6 +55,7 @@ def list_missing_networks(context: Context, project: Project) -> dict[str, Compo
 
 
 def _check_external(context: Context, name: str) -> None:
+    """Exit unless the external network is predefined or exists with swarm scope."""
     if name in GLOBAL_NETWORKS:
         return
     found = context.client.find(f"/networks/{quote(name)}")
@@ -92,6 +93,7 @@ def pair_files(
 
 
 def _read_content(project: Project, each: FileObject, name: str) -> bytes:
+    """Return a secret's or config's content, from its file or its inline text."""
     if not each.file:
         return each.content.encode("utf-8", "surrogateescape")
     file = project.working_dir / each.file

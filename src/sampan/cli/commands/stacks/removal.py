@@ -60,6 +60,7 @@ def _remove(context: Context, kind: str, item: dict[str, Any]) -> bool:
 
 
 def _wait_for_tasks(context: Context, name: str) -> None:
+    """Poll until all tasks of the named stack have ended."""
     query = encode_filters({"label": [f"{NAMESPACE}={name}"]})
     while any(
         task["Status"].get("State") not in ENDED for task in context.client.get("/tasks", query)

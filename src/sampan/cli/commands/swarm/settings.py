@@ -19,7 +19,7 @@ PAUSE_S = 0.2
 KEEP = [(f"rotate{name}", "false") for name in ("WorkerToken", "ManagerToken", "ManagerUnlockKey")]
 
 
-def _post(client: Client, swarm: dict[str, Any], spec: dict[str, Any]) -> None:
+def _post_swarm_update(client: Client, swarm: dict[str, Any], spec: dict[str, Any]) -> None:
     client.post("/swarm/update", [("version", str(swarm["Version"]["Index"])), *KEEP], spec)
 
 
@@ -31,7 +31,7 @@ def run_swarm_update(context: Context, flags: Flags, _words: list[str]) -> int:
     spec = swarm["Spec"]
     locked = spec["EncryptionConfig"]["AutoLockManagers"]
     apply_settings(spec, flags)
-    _post(client, swarm, spec)
+    _post_swarm_update(client, swarm, spec)
     context.say("Swarm updated.")
     if flags.on("autolock") and not locked:
         context.out(format_unlock_notice(client.get("/swarm/unlockkey")["UnlockKey"]))
@@ -58,7 +58,7 @@ def run_swarm_ca(context: Context, flags: Flags, _words: list[str]) -> int:
     config["ForceRotate"] = config.get("ForceRotate", 0) + 1
     config["SigningCACert"] = flags.text("ca-cert")
     config["SigningCAKey"] = flags.text("ca-key")
-    _post(client, swarm, spec)
+    _post_swarm_update(client, swarm, spec)
     if flags.on("detach"):
         return 0
     context.out(_wait_for_rotation(client))

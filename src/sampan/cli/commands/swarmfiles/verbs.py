@@ -43,6 +43,7 @@ def _read_content(path: str) -> bytes:
 
 
 def format_file(item: dict[str, Any], kind: str) -> str:
+    """Format a secret or config, as `kind` says, for `inspect --pretty`."""
     import base64
 
     spec = item["Spec"]
@@ -73,9 +74,11 @@ class SwarmFileVerbs:
         self.name = name
 
     def path(self, name: str) -> str:
+        """Return the API path of the named secret or config."""
         return f"/{self.name}s/{quote(name)}"
 
     def create(self, context: Context, flags: Flags, words: list[str]) -> int:
+        """Create a secret or config from a file or stdin, and print its id."""
         import base64
 
         driver = flags.text("driver")
@@ -94,12 +97,15 @@ class SwarmFileVerbs:
         return 0
 
     def inspect(self, context: Context, flags: Flags, names: list[str]) -> int:
+        """Print the details of the named secrets or configs."""
+
         def get(name: str) -> Any:
             return context.client.get(self.path(name))
 
         return show_or_describe(context, flags, get, names, lambda one: format_file(one, self.name))
 
     def show_all(self, context: Context, flags: Flags, _words: list[str]) -> int:
+        """List the secrets or configs, sorted by name."""
         query = encode_filters(flags.filters())
         items = context.client.get(f"/{self.name}s", query)
         items.sort(key=lambda item: make_natural_key(item["Spec"]["Name"]))
@@ -111,6 +117,7 @@ class SwarmFileVerbs:
         return 0
 
     def _make_listing(self) -> Listing:
+        """Define the table of `secret ls` or `config ls`."""
         columns: dict[str, Any] = {
             "ID": ("ID", lambda item: item["ID"]),
             "Name": ("NAME", lambda item: item["Spec"]["Name"]),
@@ -129,6 +136,7 @@ class SwarmFileVerbs:
         return Listing(f"*{self.name}.{self.name}Context", columns, fields)
 
     def update(self, context: Context, flags: Flags, words: list[str]) -> int:
+        """Give a secret or config new content from a file or stdin."""
         import base64
 
         data = base64.b64encode(_read_content(words[1])).decode()
@@ -136,6 +144,7 @@ class SwarmFileVerbs:
         return 0
 
     def rollback(self, context: Context, flags: Flags, words: list[str]) -> int:
+        """Return a secret or config to its previous content."""
         self._change(context, flags, words[0], "previous", {})
         return 0
 
@@ -155,6 +164,7 @@ class SwarmFileVerbs:
         context.say(name)
 
     def remove(self, context: Context, _flags: Flags, names: list[str]) -> int:
+        """Remove the named secrets or configs."""
         return for_each(context, names, lambda name: context.client.delete(self.path(name)) or name)
 
 

@@ -23,6 +23,7 @@ CHUNK = 65536
 
 
 def _send_input(stream: Stream) -> None:
+    """Copy stdin to the stream, then close the stream's sending side."""
     try:
         while data := os.read(0, CHUNK):
             stream.sendall(data)

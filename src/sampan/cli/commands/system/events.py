@@ -73,6 +73,7 @@ def _format_line(event: dict[str, Any]) -> str:
 
 
 def _parse_format(text: str) -> Template | None:
+    """Parse `--format` as a Go template; return None for "" and "json"."""
     if text in {"", "json"}:
         return None
     from sampan.lib.gotemplate.nodes import TemplateError

@@ -24,6 +24,7 @@ def _format_line(label: str, value: object, indent: int = 1) -> str:
 
 
 def _format_present(info: Info, *fields: tuple[str, str]) -> str:
+    """Format a line for each (label, key) field that has a value in `info`."""
     return "".join(_format_line(label, info[key]) for label, key in fields if info.get(key))
 
 
@@ -32,6 +33,7 @@ def _format_bool(value: object) -> str:
 
 
 def _format_counts(info: Info) -> str:
+    """Format the numbers of containers, by state, and of images."""
     return (
         _format_line("Containers", info.get("Containers", 0))
         + _format_line("Running", info.get("ContainersRunning", 0), 2)
@@ -154,6 +156,7 @@ def _format_security(info: Info) -> str:
 
 
 def _format_machine(info: Info) -> str:
+    """Format the host's lines of `info`: system, resources, debug state and proxies."""
     from sampan.lib.units import binary_size
 
     text = _format_present(
@@ -180,6 +183,7 @@ def _format_machine(info: Info) -> str:
 
 
 def _format_registries(info: Info) -> str:
+    """Format the last lines of `info`: labels, registries, features and address pools."""
     text = ""
     if info.get("Labels"):
         text += " Labels:\n" + "".join(f"  {label}\n" for label in info["Labels"])
@@ -206,6 +210,7 @@ def _format_registries(info: Info) -> str:
 
 
 def format_server(info: Info) -> str:
+    """Format the Server section of `info`."""
     return (
         _format_counts(info)
         + _format_drivers(info)

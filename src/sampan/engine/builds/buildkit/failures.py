@@ -60,6 +60,7 @@ def list_source_details(definition: Definition, digest: str) -> list[AnyValue]:
 
 
 def _make_detail(source: SourceInfo, ranges: Sequence[Range]) -> AnyValue | None:
+    """Build a gRPC error detail with a source file's failed lines; None if too large."""
     if len(source.data) > _SHOWN_BYTES:
         return None
     info = {

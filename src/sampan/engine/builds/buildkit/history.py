@@ -151,16 +151,19 @@ class BuildHistory:
         return next(iter(list(self._root.glob(f"*/{digest}"))), None)
 
     def _notify(self, kind: HistoryEventType, record: HistoryRecord) -> None:
+        """Queue a history event for each listener whose queue isn't full."""
         for queue in self._listeners:
             with suppress(asyncio.QueueFull):
                 queue.put_nowait(HistoryEvent(kind, record))
 
     def _locate(self, reference: str) -> Path:
+        """Return the folder that holds the record of the build with this reference."""
         return self._root / hashlib.sha256(reference.encode()).hexdigest()
 
     # --- in a worker ------------------------------------------------------------------------
 
     def _save(self, ended: EndedBuild) -> None:
+        """Store an ended build's record, log, error and attestations; trim old records."""
         record, folder = ended.record, self._locate(ended.record.Ref)
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(mode=0o700)
@@ -207,11 +210,13 @@ def _hide_secrets(record: HistoryRecord) -> None:
 
 
 def _get_start(record: HistoryRecord) -> tuple[int, int]:
+    """Return a build's creation time as (seconds, nanoseconds), for sorting."""
     created = record.CreatedAt
     return (0, 0) if created is None else (created.seconds, created.nanos)
 
 
 def _put(folder: Path, data: bytes, media_type: str) -> BlobDescriptor:
+    """Write a blob into the folder under its digest, and return its descriptor."""
     digest = sha256_of(data)
     (folder / digest).write_bytes(data)
     return BlobDescriptor(media_type=media_type, digest=digest, size=len(data))

@@ -42,6 +42,7 @@ class StatusLog:
         self._changed = asyncio.Event()
 
     def add(self, update: StatusResponse) -> None:
+        """Append an update and wake the readers, dropping the oldest beyond the size limit."""
         size = _UPDATE_BYTES + sum(len(one.msg) for one in update.logs)
         self._updates.append((update, size))
         self._kept_bytes += size
@@ -88,6 +89,7 @@ class StatusLog:
             reader.pace.note_read()
 
     def _is_behind(self, reader: _Reader) -> bool:
+        """Tell whether an active reader has too many bytes of the log still to read."""
         return reader in self._readers and self._written_bytes - reader.offset > BEHIND_BYTES
 
     def _wake(self) -> None:

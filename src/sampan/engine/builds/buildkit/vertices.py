@@ -73,6 +73,7 @@ class VertexProgress:
             self._publish(completed=_read_clock(), error=self._error)
 
     def output(self, data: bytes, *, is_stderr: bool = False) -> None:
+        """Add a chunk of the step's stdout or stderr to the build's log."""
         stream = _STDERR if is_stderr else _STDOUT
         self._log.add(StatusResponse(logs=[VertexLog(self.digest, _read_clock(), stream, data)]))
 
@@ -114,6 +115,7 @@ class VertexProgress:
             self._publish(completed=_read_clock(), error=error)
 
     def _publish(self, completed: Timestamp | None = None, error: str = "") -> None:
+        """Add the vertex's current record to the build's status log."""
         record = VertexRecord(
             digest=self.digest,
             inputs=self._inputs,
@@ -155,11 +157,13 @@ class Vertices:
         self._own(event)
 
     def stage(self, index: int) -> "StageVertices":
+        """Create the receiver of one build stage's progress events."""
         steps = StageVertices(self)
         self._all.append(steps)
         return steps
 
     async def ready(self) -> None:
+        """Wait while a watcher of the build's progress is far behind."""
         await self._log.ready()
 
     def fail(self, message: str) -> None:
@@ -168,6 +172,7 @@ class Vertices:
             steps.fail(message)
 
     def lint(self, found: progress.LintFound) -> None:
+        """Show a lint finding as a warning of the build."""
         line = found.where.first_line
         text = f"{found.rule}: {found.message}" + (f" (line {line})" if line else "")
         self.warn(text, where=found.where, detail=found.detail, url=make_rule_url(found.rule))
@@ -227,14 +232,17 @@ class StageVertices:
                 self._show_event(self._step, event)
 
     async def ready(self) -> None:
+        """Wait while a watcher of the build's progress is far behind."""
         await self._owner.ready()
 
     def fail(self, message: str) -> None:
+        """End the current step, if any, with this error or as cancelled."""
         if self._step is not None:
             self._step.fail("context canceled" if self._cancelled else message)
             self._step = None
 
     def _start(self, event: progress.StepStarted) -> None:
+        """End the current step and begin the vertex of the step that the event announces."""
         self._finish()
         self._where = event.where
         if not self._owner.failed:
@@ -248,6 +256,7 @@ class StageVertices:
             self._last, self._owner.last = self._step.digest, self._step
 
     def _finish(self) -> None:
+        """Mark the current step, if any, as done."""
         if self._step is not None:
             self._step.done()
             self._step = None
@@ -314,6 +323,7 @@ def explain_miss(reasons: Sequence[Reason]) -> str:
 
 
 def _word_reason(reason: Reason) -> str:
+    """Describe one reason for a cache miss, with the old and the new value if known."""
     form = _NAMED.get(reason.changed)
     text = form.format(name=reason.name) if form and reason.name else str(reason.changed.value)
     if reason.before or reason.after:
@@ -322,6 +332,7 @@ def _word_reason(reason: Reason) -> str:
 
 
 def _shorten(value: str) -> str:
+    """Cut a SHA-256 digest to 12 digits, and show an empty value as "unset"."""
     if value.startswith("sha256:"):
         return value[: len("sha256:") + 12]
     return value or "unset"

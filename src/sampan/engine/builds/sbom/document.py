@@ -62,4 +62,5 @@ def make_document(name: str, found: ScannedPackages) -> dict[str, object]:
 
 
 def _relate(one: str, kind: str, other: str) -> dict[str, str]:
+    """Build an SPDX relationship of type `kind` from element `one` to `other`."""
     return {"spdxElementId": one, "relationshipType": kind, "relatedSpdxElement": other}

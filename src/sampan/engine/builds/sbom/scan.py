@@ -56,6 +56,7 @@ def scan(tree: DirectoryTree) -> ScannedPackages:
 
 
 def _read_file(tree: DirectoryTree, entry: TarEntry) -> Iterator[Package]:
+    """Yield the packages that a package database, manifest or Go binary lists."""
     read = find_reader(entry.name)
     if read is not None:
         if entry.size_bytes <= LIMIT_BYTES:
@@ -68,6 +69,7 @@ def _read_file(tree: DirectoryTree, entry: TarEntry) -> Iterator[Package]:
 
 
 def _find_release(tree: DirectoryTree) -> dict[str, str]:
+    """Return the fields of the tree's /etc/os-release, or an empty dict."""
     found = resolve(tree, "etc/os-release")
     if found is None or found.entry.kind is not TarKind.REGULAR:
         return {}

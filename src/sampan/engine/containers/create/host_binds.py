@@ -82,4 +82,5 @@ class HostBinds:
 
 
 def _overlap(one: Path, other: Path) -> bool:
+    """Tell whether the paths are equal or one lies below the other."""
     return one.is_relative_to(other) or other.is_relative_to(one)

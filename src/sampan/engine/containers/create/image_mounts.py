@@ -56,6 +56,7 @@ class ImageMounts:
             yield found
 
     def _resolve(self, point: MountPoint, identifier: ContainerId, number: int) -> MountPoint:
+        """Complete a container's image mount `number` with its host path and image ids."""
         source = str(self.paths.image_mount(identifier, number))
         if point.image_id:  # inherited (`--volumes-from`)
             return replace(point, source=source)

@@ -58,6 +58,7 @@ def find_bridge_address(container: Container) -> str:
 
 
 def describe_link(container: Container, target: Container, alias: str) -> str:
+    """Format a link as `inspect` shows it: `/TARGET:/CONTAINER/ALIAS`."""
     return f"/{target.name}:/{container.name}/{alias}"
 
 
@@ -88,6 +89,7 @@ def make_link_environment(
 
 
 def _describe_ports(prefix: str, address: str, run: Sequence[Port]) -> Iterator[str]:
+    """Yield the `--link` environment variables for a run of consecutive ports."""
     if len(run) > 1:
         (start, proto), (end, _) = run[0], run[-1]
         base = f"{prefix}_PORT_{start}_{proto.upper()}"

@@ -104,6 +104,7 @@ def _check_no_nul(point: MountPoint) -> None:
 
 
 def _read_requested(host: HostSettings) -> Iterable[MountPlan]:
+    """Yield a plan for each of the host config's `Binds` and `Mounts`."""
     for text in host.Binds or ():
         yield MountPlan(parse_bind(text, driver=host.VolumeDriver))
     for mount in host.Mounts or ():
@@ -174,6 +175,7 @@ def parse_bind(text: str, *, driver: str = "") -> MountPoint:
 
 
 def _check_words(kind: str, words: set[str]) -> None:
+    """Refuse `-v` options that don't suit the mount's kind, bind or volume."""
     if kind == "bind" and words & _COPY:
         raise InvalidMount(kind, "field VolumeOptions must not be specified")
     if kind == "volume" and words & _PROPAGATION:
@@ -181,6 +183,7 @@ def _check_words(kind: str, words: set[str]) -> None:
 
 
 def _is_mode(text: str) -> bool:
+    """Tell whether the text consists only of `-v` options, such as "ro,z"."""
     words = text.split(",")
     return all(any(word in kind for kind in _KINDS) for word in words)
 
@@ -214,6 +217,7 @@ def plan_mount(mount: Mount) -> MountPlan:
 
 
 def _forbid(mount: Mount, *names: str) -> None:
+    """Raise InvalidMount if any of the mount's named fields is set."""
     for name in names:
         if getattr(mount, name):
             raise InvalidMount(mount.Type, f"field {name} must not be specified")

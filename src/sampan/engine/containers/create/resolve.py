@@ -110,12 +110,14 @@ def merge_env(asked: Sequence[str] | None, image: Sequence[str] | None) -> list[
 def unite(
     image: Mapping[str, Any] | None, asked: Mapping[str, Any] | None
 ) -> dict[str, Any] | None:
+    """Merge the request's mapping over the image's; return None if the result is empty."""
     if image is None and asked is None:
         return None
     return {**(image or {}), **(asked or {})} or None
 
 
 def _merge_health(asked: HealthConfig | None, image: HealthSpec | None) -> HealthConfig | None:
+    """Fill the request's unset health check fields from the image's."""
     if image is None:
         return asked
     base = HealthConfig(**{name: getattr(image, name) for name in HealthConfig.__struct_fields__})
@@ -196,6 +198,7 @@ def _choose_swap(host: HostSettings) -> int:
 def _choose_paths(
     asked: list[str] | None, defaults: tuple[str, ...], *, unconfined: bool
 ) -> list[str] | None:
+    """Choose masked or read-only paths: as asked, none if unconfined, or the defaults."""
     if asked is not None:
         return asked
     return None if unconfined else list(defaults)

@@ -93,6 +93,7 @@ def check_health(health: HealthConfig | None) -> None:
 
 
 def check_host(config: ContainerConfig, host: HostSettings) -> None:
+    """Refuse a host config that is invalid, unsupported or conflicts with `config`."""
     restart.check(host.RestartPolicy, auto_remove=host.AutoRemove)
     for entry in host.ExtraHosts or ():
         check_extra_host(entry)
@@ -178,6 +179,7 @@ def parse_container_mode(mode: str) -> str | None:
 
 
 def _check_modes(host: HostSettings) -> None:
+    """Refuse an invalid network, user, UTS, PID or IPC namespace mode."""
     if parse_container_mode(host.NetworkMode) == "":
         raise InvalidArgument("Invalid network mode: invalid container format container:<name|id>")
     if host.UsernsMode not in {"", "host"}:

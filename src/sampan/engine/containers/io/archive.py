@@ -68,6 +68,7 @@ class Archives(ContainerVerb):
     async def _read(
         self, container: Container, path: str, outlet: ThreadOutlet | None
     ) -> AsyncIterator[bytes]:
+        """Yield a path of the container as a tar stream, then publish "archive-path"."""
         ids = self.remapping.ids(container)
         async with self.views.open(container) as root:
             folder, name = await self.workers.run(_open_parent, root, path)
@@ -152,6 +153,7 @@ def _filter_kernel_files(place: Path, shown: str) -> Callable[[str], bool]:
 
 
 def _check_directory(root: Path, path: str, container: str) -> None:
+    """Raise unless the path is an existing directory below the container's root."""
     try:
         os.close(open_beneath(root, path, _DIRECTORY))
     except FileNotFoundError as error:

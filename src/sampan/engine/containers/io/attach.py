@@ -43,9 +43,11 @@ class _Run:
     ended: asyncio.Future[WaitOutcome]
 
     async def stream(self) -> TaskStream | None:
+        """Return the process's stream once it has started, or None if there is none."""
         return await self.source.stream()
 
     async def cancel(self) -> None:
+        """Stop waiting for the run's end, and cancel the attachment."""
         self.ended.cancel()
         await self.source.cancel()
 
@@ -85,6 +87,7 @@ class ContainerAttacher(ContainerVerb):
         )
 
     async def _open_source(self, container: Container, options: AttachOptions) -> StreamSource:
+        """Attach to the container's running task, or register to be attached at its start."""
         stdin = options.stdin and container.config.OpenStdin
         task = self.live.find_task(container.id)
         if task is None:

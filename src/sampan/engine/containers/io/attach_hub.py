@@ -56,6 +56,7 @@ class AttachHub:
     def register(
         self, container: ContainerId, *, stdin: bool, stdout: bool, stderr: bool
     ) -> PendingAttach:
+        """Queue a client to be attached to these streams when the container starts."""
         pending = PendingAttach(stdin, stdout, stderr, self, container)
         self._waiting.setdefault(container, []).append(pending)
         return pending

@@ -65,6 +65,7 @@ class Changes(ContainerVerb):
         self.registry.get(container.id)
 
     def _list(self, container: Container) -> Sequence[FilesystemChange]:
+        """List the files that the container has added, changed or deleted."""
         snapshots = self.rootfs.snapshots
         upper, lowers = snapshots.upper(container.id), snapshots.lowers(container.id)
         hidden = find_placeholders(upper, lowers)
@@ -81,6 +82,7 @@ class Changes(ContainerVerb):
     async def _export(
         self, container: Container, outlet: ThreadOutlet | None
     ) -> AsyncIterator[bytes]:
+        """Yield the container's file system as a tar stream, then publish "export"."""
         with self._refusing_removed(container):
             ids = self.remapping.ids(container)
             async with self.rootfs.mounted(container.id) as root:

@@ -220,6 +220,7 @@ class Execs(ContainerVerb):
         )
 
     async def _watch(self, this: _Exec, task: ExecTask) -> None:
+        """Wait for an exec process, record its exit code, and publish "exec_die"."""
         this.exit_code = await task.wait()
         this.finished.set()
         self._publish(this, "exec_die", exitCode=str(this.exit_code))

@@ -106,6 +106,7 @@ class LogReading(ContainerVerb):
     async def _follow(
         self, container: Container, path: Path, options: LogSelection
     ) -> AsyncIterator[list[JsonLogRecord]]:
+        """Yield batches from the container's log file, with new ones until its run ends."""
         end = self._watch_end(container)
         try:
             async for records in reader.follow(
@@ -178,6 +179,7 @@ class _Renderer:
         return self.batch(next(batches, []))
 
     def batch(self, records: list[JsonLogRecord]) -> bytes:
+        """Render log records as bytes: raw for a terminal, else one frame each."""
         if self._options.details or self._options.timestamps:
             lines = [self._add_head(record) for record in records]
         else:
@@ -190,6 +192,7 @@ class _Renderer:
         return b"".join(parts)
 
     def _add_head(self, record: JsonLogRecord) -> bytes:
+        """Prefix a record with timestamp and details as asked, unless it continues a line."""
         line = record.line
         inside = self._inside.get(record.stream, False)
         self._inside[record.stream] = record.goes_on

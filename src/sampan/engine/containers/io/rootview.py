@@ -59,6 +59,7 @@ class RootViews(ContainerVerb):
     def _mount_view(
         self, container: Container, files: Sequence[MountPoint], pins: ExitStack, root: Path
     ) -> Path:
+        """Mount a view of the container's root with its mounts, and return its path."""
         userns = self.remapping.of(container.host)
         if userns and self.volumes:
             shown = self.volumes.shown(userns, pins)
@@ -118,5 +119,6 @@ def _mount_view(container: Container, files: Sequence[MountPoint], root: Path) -
 
 
 def _drop_view(view: Path) -> None:
+    """Unmount a view of a container's files, and remove its directory."""
     unmount(view, lazy=True)  # with all that is mounted below
     view.rmdir()

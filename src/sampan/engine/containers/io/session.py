@@ -24,7 +24,8 @@ class StreamSource(Protocol):
 
     async def stream(self) -> TaskStream | None: ...
 
-    async def cancel(self) -> None: ...
+    async def cancel(self) -> None:
+        """Give up the attachment, closing its stream if there is one."""
 
 
 class Ready:
@@ -37,6 +38,7 @@ class Ready:
         return self._stream
 
     async def cancel(self) -> None:
+        """Close the stream, if there is one."""
         if self._stream is not None:
             await self._stream.aclose()
 
@@ -93,6 +95,7 @@ class ProcessSession:
         return await self._read_until_detached()
 
     async def _read_stream(self) -> bytes:
+        """Return the process's next chunk of output, or b"" at its end."""
         stream = await self._source.stream()
         while data := b"" if stream is None else await stream.read():
             if shaped := self._reshape(data) if self._reshape else data:
@@ -102,6 +105,7 @@ class ProcessSession:
         return b""
 
     async def _read_until_detached(self) -> bytes:
+        """Return the next chunk of output, or b"" at its end or when the client detaches."""
         reading = asyncio.ensure_future(self._read_stream())
         leaving = asyncio.ensure_future(self._detached.wait())
         try:
@@ -146,6 +150,7 @@ def parse_detach_keys(keys: str) -> bytes:
 
 
 def _parse_key(word: str, keys: str) -> int:
+    """Convert one of the detach `keys`, such as "ctrl-p", to its byte value."""
     if len(word) == 1 and word.isascii():
         return ord(word)
     if word == "DEL":
@@ -168,6 +173,7 @@ class DetachScanner:
 
     @property
     def armed(self) -> bool:
+        """Tell whether there is a detach key sequence to watch for."""
         return bool(self._sequence)
 
     def feed(self, data: bytes) -> tuple[bytes, bool]:

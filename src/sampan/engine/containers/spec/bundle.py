@@ -108,6 +108,7 @@ class BundleWriter:
     # --- links ------------------------------------------------------------------------------------
 
     def _resolve_links(self, container: Container) -> LinkFacts:
+        """Collect the hosts entries and variables of a container's default bridge links."""
         if BRIDGE not in container.networks:
             return LinkFacts()
         hosts, env = [], []
@@ -162,6 +163,7 @@ class BundleWriter:
         namespaces: RunNamespaces,
         held: ExitStack,
     ) -> None:
+        """Write a container's /etc files, prepare its mounts, and write its config.json."""
         root = namespaces.ids.root if namespaces.ids else None
         if parse_container_mode(container.host.NetworkMode) is None:
             self.files.write(container, self._gather_etc_facts(container, link_facts))

@@ -87,7 +87,9 @@ class EtcFiles:
         wanted = container.host.ExtraHosts or ()
         extra = [*resolve_extra_hosts(wanted, lambda: facts.host_gateways), *facts.links]
         if container.host.NetworkMode == HOST:
-            text = _read(HOST_HOSTS) + "".join(f"{address}\t{names}\n" for names, address in extra)
+            text = _read_or_empty(HOST_HOSTS) + "".join(
+                f"{address}\t{names}\n" for names, address in extra
+            )
         else:
             text = files.render_hosts(
                 hostname=container.config.Hostname,
@@ -129,7 +131,7 @@ class EtcFiles:
         search = tuple(host.DnsSearch or names.search)
         options = tuple(host.DnsOptions or names.options)
         shares_host = host.NetworkMode == HOST
-        host_text = _read(HOST_RESOLV_CONF) if shares_host else read_host_resolv_conf()
+        host_text = _read_or_empty(HOST_RESOLV_CONF) if shares_host else read_host_resolv_conf()
         if shares_host and not (servers or search or options):
             return host_text
         return files.render_resolv_conf(
@@ -147,6 +149,7 @@ def has_embedded_dns(container: Container) -> bool:
 
 
 def _render_own_lines(container: Container) -> list[str]:
+    """Return the /etc/hosts lines for the container's own name and addresses."""
     config = container.config
     return files.render_own_hosts(config.Hostname, config.Domainname, addresses(container))
 
@@ -157,7 +160,7 @@ def addresses(container: Container) -> list[str]:
     return [text for end in endpoints for text in (end.ipv4, end.ipv6) if text]
 
 
-def _read(path: Path) -> str:
+def _read_or_empty(path: Path) -> str:
     try:
         return path.read_text(errors="replace")
     except OSError:

@@ -25,6 +25,7 @@ def find_flat(runtimes: Runtimes) -> frozenset[str]:
 
 
 def _is_flat(program: str) -> bool:
+    """Tell whether the runtime is a crun before 1.9, whose binds omit submounts."""
     found = (
         re.match(r"(\d+)\.(\d+)", read_version(program)) if Path(program).name == "crun" else None
     )
@@ -48,6 +49,7 @@ def with_mounts_below(
 
 
 def _bind_below(mount: SpecMount, own: Path, root: tuple[int, int]) -> Iterator[SpecMount]:
+    """Yield a bind for each submount of the source that `root` can reach, outside `own`."""
     source = Path(mount.source).resolve()
     options = tuple(_OWN_WORDS.get(word, word) for word in mount.options)
     for point in dict.fromkeys(map(Path, list_mounts_below(source))):
@@ -60,6 +62,7 @@ def _bind_below(mount: SpecMount, own: Path, root: tuple[int, int]) -> Iterator[
 
 
 def _can_enter(folder: Path, user: tuple[int, int]) -> bool:
+    """Tell whether the folder's mode lets the (uid, gid) `user` enter it."""
     try:
         found = folder.stat()
     except OSError:

@@ -93,6 +93,7 @@ def with_modes(mounts: Sequence[SpecMount], rootfs: Path) -> tuple[SpecMount, ..
 
 
 def _is_on_rootfs(destination: str, places: Collection[str]) -> bool:
+    """Tell whether a destination lies below none of the other mounts in `places`."""
     return not any(f"{parent}/" in places for parent in PurePath(destination).parents)
 
 
@@ -116,6 +117,7 @@ def _read_covered_mode(rootfs: Path, place: str) -> int:
 
 
 def _mount(point: MountPoint) -> SpecMount:
+    """Convert a container's mount point to a mount of the OCI runtime spec."""
     access = "rw" if point.rw else "ro"
     if point.type == "tmpfs":
         return SpecMount("tmpfs", "tmpfs", point.destination, (*point.options, access))

@@ -92,6 +92,7 @@ class Namespaces:
         return path
 
     def _resolve_pid(self, mode: str) -> str:
+        """Resolve a PID mode to the host's, a private one, or a container's namespace path."""
         if mode == "host":
             return HOST
         name = parse_container_mode(mode)
@@ -100,6 +101,7 @@ class Namespaces:
         return f"/proc/{self._get_running(name, 'PID').state.pid}/ns/pid"
 
     def _get_running(self, name: str, kind: str) -> Container:
+        """Return the running container whose `kind` namespace is to be joined, or raise."""
         target = self.registry.find(name)
         if target is None:
             raise CannotJoin(kind, f"No such container: {name}")
@@ -123,6 +125,7 @@ class Namespaces:
         return PRIVATE, ""
 
     def _join_ipc(self, target: Container) -> tuple[str, str]:
+        """Return the IPC namespace and the /dev/shm path for sharing with `target`."""
         if name := parse_container_mode(target.host.IpcMode):
             return self._join_ipc(self._get_running(name, "IPC"))
         if target.host.IpcMode == "host":

@@ -45,6 +45,7 @@ class SeccompChoice:
     def _compute(
         self, text: str, capabilities: tuple[str, ...]
     ) -> tuple[dict[str, Any], Mapping[str, str]]:
+        """Resolve a seccomp profile for the capabilities; return it with its annotations."""
         profile = resolve(
             load_default_profile() if text == BUILTIN else parse_profile(text),
             machine=self._facts.machine,

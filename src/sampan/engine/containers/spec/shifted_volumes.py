@@ -30,6 +30,7 @@ class ShiftedVolumes:
         return partial(self._show, userns, held)
 
     def _show(self, userns: UserNamespace, held: ExitStack, point: MountPoint) -> MountPoint:
+        """Give a volume's mount an id-mapped source until `held` closes; keep other mounts."""
         volume = self.store.find(point.name) if point.type == "volume" else None
         if volume is None or is_host_bind(volume.options):
             return point

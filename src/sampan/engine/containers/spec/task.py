@@ -52,22 +52,23 @@ class TaskFiles:
 
 
 def log_target(container: Container) -> LogTarget | RemoteLog | None:
+    """Return where the monitor sends the container's log: file, remote driver or None."""
     settings = container.host.LogConfig
     options = settings.Config or {}
-    file = _log_file(container, options) if container.log_path else None
+    file = _make_file_target(container, options) if container.log_path else None
     if settings.Type not in REMOTES:
         return file
     buffering = drivers.parse_buffering(options)
     return RemoteLog(
         driver=settings.Type,
-        settings=REMOTES[settings.Type].settings(options, _facts(container)),
+        settings=REMOTES[settings.Type].settings(options, _collect_tag_facts(container)),
         buffer_bytes=buffering.size_bytes,
         drops=buffering.drops,
         cache=file,
     )
 
 
-def _log_file(container: Container, options: Mapping[str, str]) -> LogTarget | None:
+def _make_file_target(container: Container, options: Mapping[str, str]) -> LogTarget | None:
     driver = container.host.LogConfig.Type
     if not drivers.has_log_file(driver, options):
         return None
@@ -77,11 +78,11 @@ def _log_file(container: Container, options: Mapping[str, str]) -> LogTarget | N
         max_size_bytes=rotation.max_size_bytes,
         max_files=rotation.max_files,
         compress=rotation.compress,
-        attrs=tags.build_attributes(options, _facts(container)) if options else {},
+        attrs=tags.build_attributes(options, _collect_tag_facts(container)) if options else {},
     )
 
 
-def _facts(container: Container) -> tags.LogTagFacts:
+def _collect_tag_facts(container: Container) -> tags.LogTagFacts:
     return tags.LogTagFacts(
         id=container.id,
         name=container.name,

@@ -104,6 +104,7 @@ class LayerFetcher:
         publish: Callable[[LayerState], None],
         held: AsyncExitStack,
     ) -> FetchedLayer:
+        """Download a layer once a slot is free, unless it is stored; publish the progress."""
         lease = held.enter_context(self._leases.hold())
         lease.add_content(layer.digest)
         if repository.download_slots.locked():
@@ -163,6 +164,7 @@ class LayerFetcher:
         lease: Lease,
         resumed: list[int],
     ) -> IngestedLayer:
+        """Download, verify and unpack a layer; append the resumed offset to `resumed`."""
         async with layer_ingest(
             self._workers,
             self._content,
@@ -181,6 +183,7 @@ class LayerFetcher:
             return await self._workers.run(ingest.finish, layer.digest, layer.size)
 
     async def _drop_unclaimed(self, fetched: FetchedLayer) -> None:
+        """Delete a fetched layer's unpacked files if no pull has claimed them."""
         if fetched.ingested is not None:
             await self._workers.run(self._snapshots.drop_stage, fetched.ingested.stage)
 

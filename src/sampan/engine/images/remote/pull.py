@@ -174,6 +174,7 @@ class Puller:
         proven: bool,
         report: Report,
     ) -> Pulled:
+        """Pull one tag or digest, moving on to the next endpoint when a mirror fails."""
         failed: list[str] = []  # mirrors
         while True:
             resolved = await resolver.resolve(
@@ -197,6 +198,7 @@ class Puller:
     async def _fetch_and_name(
         self, resolved: ResolvedManifest, lease: Lease, report: Report
     ) -> Pulled:
+        """Fetch the image, if missing, and its attachments, then give it its names."""
         for attempt in range(ATTEMPTS):
             async with AsyncExitStack() as stack:
                 attached = asyncio.ensure_future(
@@ -265,10 +267,11 @@ class Puller:
         report: Report,
         lease: Lease,
     ) -> Image:
-        _parse_pull_name = resolved.manifest.layers
+        """Download and unpack the missing layers, then add the image to the store."""
+        wanted = resolved.manifest.layers
         diff_ids = spec.rootfs.diff_ids
-        present = await self._workers.run(self._here.find, spec, _parse_pull_name, lease)
-        layers = tuple(here or layer for here, layer in zip(present, _parse_pull_name, strict=True))
+        present = await self._workers.run(self._here.find, spec, wanted, lease)
+        layers = tuple(here or layer for here, layer in zip(present, wanted, strict=True))
         async with AsyncExitStack() as stack:
             fetched = await self._fetch_layers(resolved, present, report, stack)
             staged = {
@@ -288,6 +291,7 @@ class Puller:
             )
 
     async def _drop(self, staged: dict[Digest, IngestedLayer]) -> None:
+        """Delete the unpacked files of the layers that weren't committed."""
         for layer in staged.values():
             await self._workers.run(self._snapshots.drop_stage, layer.stage)
 

@@ -156,6 +156,7 @@ class Pusher:
         return [(one, self._select_platform(one, platform)) for one in sorted(wanted, key=str)]
 
     def _select_platform(self, reference: Reference, platform: Platform | None) -> NamedImage:
+        """Resolve the image to push, narrowed to one platform's manifest if one is given."""
         found = self.images.resolve_named(str(reference), platform)
         if platform is None or found.top is None:
             return found

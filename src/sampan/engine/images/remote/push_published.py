@@ -83,6 +83,7 @@ class Origins:
     async def _open(
         self, known: Iterable[Reference], credentials: Credentials
     ) -> AsyncIterator[Repository]:
+        """Yield each of the known repositories that can be opened for pulling."""
         for one in known:
             with suppress(SampanError):
                 yield await self._registries.repository(one, credentials, actions=PULL)
@@ -108,6 +109,7 @@ class PublishedPusher:
         await self._send(top, self.reference.tag or top.digest)
 
     async def _send(self, entry: Descriptor, target: str) -> None:
+        """Push a manifest or index, after all it refers to, as the tag or digest `target`."""
         data = await self._read_document(entry)
         document = parse_manifest(data, entry.mediaType, skip_foreign=True)
         if isinstance(document, Index):
@@ -119,6 +121,7 @@ class PublishedPusher:
         await self.pusher.put_manifest(target, data, entry.mediaType)
 
     async def _read_document(self, entry: Descriptor) -> bytes:
+        """Read a manifest from the content store, or else from a repository that had it."""
         self.lease.add_content(entry.digest)
         try:
             return await self.workers.run(self.content.read, entry.digest)
@@ -184,6 +187,7 @@ class PublishedPusher:
         return "Pushed"
 
     def _list_mount_sources(self, blob: Descriptor, known: LocalLayer | None) -> Iterator[str]:
+        """Yield the repositories from which the registry might mount the blob."""
         yield from self.origins.mountable
         for entry in self.pushed.known(known.diff_id) if known is not None else ():
             if entry.blob.digest == blob.digest:
@@ -198,5 +202,6 @@ class PublishedPusher:
         )
 
     def _watch(self, blob: Descriptor) -> Progress:
+        """Return a callback that shows the bytes sent of a blob as a progress bar."""
         bars, row = ProgressThrottle(self.report), short(blob.digest)
         return lambda sent: bars.show("Pushing", row, sent, blob.size)

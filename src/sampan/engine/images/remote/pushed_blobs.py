@@ -55,6 +55,7 @@ class PushedBlobs:
         )
 
     def _prepend(self, diff_id: Digest, blob: Descriptor, repository: str) -> list[KnownBlob]:
+        """Return the layer's known blobs with this blob and repository first, capped."""
         before = self.known(diff_id)
         old = next((entry for entry in before if entry.blob.digest == blob.digest), None)
         names = [name for name in (old.repositories if old else ()) if name != repository]

@@ -110,9 +110,12 @@ class RemoteArchives:
             size_bytes = response.content_length or 0
             if size_bytes > limits.max_bytes:
                 raise TooLarge(url, limits.max_bytes)
-            yield RemoteArchive(size_bytes, self._chunks(url, response))
+            yield RemoteArchive(size_bytes, self._read_chunks(url, response))
 
-    async def _chunks(self, url: str, response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
+    async def _read_chunks(
+        self, url: str, response: aiohttp.ClientResponse
+    ) -> AsyncIterator[bytes]:
+        """Yield the response's body in chunks; raise TooLarge beyond the size limit."""
         count = 0
         pieces = response.content.iter_chunked(_CHUNK)
         while True:

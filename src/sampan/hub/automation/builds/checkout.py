@@ -116,6 +116,7 @@ class Checkout:
         )
 
     def _make_ssh_command(self, remote: GitRemote, address: str, home: Path | None) -> str:
+        """Build git's ssh command line, pinned to `address`, with the key in `home` if given."""
         words = [
             *("ssh", "-F", "/dev/null", "-oBatchMode=yes", "-oStrictHostKeyChecking=accept-new"),
             *(f"-oUserKnownHostsFile={self.known_hosts}", f"-oHostName={address}"),
@@ -133,6 +134,7 @@ class Checkout:
     async def _fetch_submodules(
         self, parent: GitRemote, tree: Path, scratch: Path, key: str, *, depth: int
     ) -> None:
+        """Check out the submodules of `tree` recursively; only the parent's host gets `key`."""
         if not (tree / ".gitmodules").is_file():
             return
         plain = Git(tree, home=scratch / "home", protocols=())
@@ -180,10 +182,12 @@ def _name_host_key(remote: GitRemote) -> str:
 
 
 def _bracket(address: str) -> str:
+    """Put an IPv6 address in brackets; return any other address unchanged."""
     return f"[{address}]" if ":" in address else address
 
 
 def _prepare(home: Path, key: str) -> None:
+    """Set up a home folder for git, with its configuration and the ssh key, if there is one."""
     home.mkdir(exist_ok=True, mode=0o700)
     (home / CONFIG).write_text(_ANY_OWNER)
     path = home / "key"

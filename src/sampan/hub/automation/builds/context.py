@@ -61,6 +61,7 @@ def _walk(root: Path) -> Iterator[Path]:
 
 
 def _give_to_root(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    """Make the member root's and readable by all; return None for a device or FIFO."""
     if not (member.isfile() or member.isdir() or member.issym() or member.islnk()):
         return None
     member.uid = member.gid = 0

@@ -133,13 +133,14 @@ class Engine:
         )
 
     async def _ask(self, method: str, path: str, query: Mapping[str, str]) -> bytes:
+        """Send a request to the engine's API, and return the answer's body."""
         try:
             async with (
                 self._open_session() as session,
                 session.request(method, self._base + path, params=query) as answer,
             ):
                 if answer.status >= 400:
-                    raise EngineRefused(answer.status, await _read_message(answer))
+                    raise EngineRefused(answer.status, await _read_error_message(answer))
                 return await answer.read()
         except (aiohttp.ClientError, OSError) as error:
             raise EngineUnreachable(describe_failure(error)) from error
@@ -147,6 +148,7 @@ class Engine:
     async def _stream(
         self, path: str, query: Mapping[str, str], headers: Mapping[str, str], body: Path | None
     ) -> AsyncIterator[dict[str, Any]]:
+        """POST the file `body`, if any, to the engine, and yield the answer's JSON lines."""
         try:
             async with self._open_session() as session:
                 with _open_body(body) as source:
@@ -154,7 +156,7 @@ class Engine:
                         self._base + path, params=query, headers=headers, data=source
                     ) as answer:
                         if answer.status >= 400:
-                            raise EngineRefused(answer.status, await _read_message(answer))
+                            raise EngineRefused(answer.status, await _read_error_message(answer))
                         async for line in answer.content:
                             if line.strip():
                                 yield msgspec.json.decode(line, type=dict[str, Any])
@@ -182,7 +184,7 @@ def _open_body(path: Path | None) -> AbstractContextManager[BinaryIO | None]:
     return path.open("rb") if path is not None else nullcontext()
 
 
-async def _read_message(answer: aiohttp.ClientResponse) -> str:
+async def _read_error_message(answer: aiohttp.ClientResponse) -> str:
     text = (await answer.content.read(8192)).decode("utf-8", "replace")
     try:
         return str(msgspec.json.decode(text)["message"])
@@ -195,6 +197,7 @@ def _encode_json(value: object) -> str:
 
 
 def _encode_header(value: object) -> str:
+    """Encode the value as JSON in URL-safe base64, for an HTTP header."""
     return base64.urlsafe_b64encode(msgspec.json.encode(value)).decode()
 
 

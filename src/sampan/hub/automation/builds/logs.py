@@ -66,6 +66,7 @@ class LogWriter:
             self._waiting.append(text)
 
     def line(self, text: str) -> None:
+        """Add a line that begins with the time of day to the buffer."""
         self.write(f"[{time.strftime('%H:%M:%S', time.gmtime())}] {text}\n")
 
     async def flush(self) -> None:
@@ -74,6 +75,7 @@ class LogWriter:
             await self._workers.run(self._append, text)
 
     def _append(self, text: str) -> None:
+        """Append the text to the log file, up to the log's size limit."""
         if self._full:
             return
         content = _NOT_TEXT.sub("", text).encode("utf-8", "replace")

@@ -89,6 +89,7 @@ class Poller:
                 tasks.create_task(self._poll_once(source))
 
     async def _poll_once(self, source: GitBuildSource) -> None:
+        """Poll the source, log any failure, and mark the source as no longer busy."""
         try:
             await self._poll(source)
         except Exception:  # the boundary of the task: the source stays due
@@ -97,6 +98,7 @@ class Poller:
             self._busy.discard(source.repository_id)
 
     async def _poll(self, source: GitBuildSource) -> None:
+        """Fetch the source's refs, record the poll, and queue builds for refs that moved."""
         error, refs = "", {}
         try:
             refs = await self._fetch_refs(source)

@@ -73,6 +73,7 @@ class AutomatedBuild:
 
     @property
     def is_open(self) -> bool:
+        """Return whether the build is still waiting or running."""
         return self.state in OPEN
 
 
@@ -131,7 +132,7 @@ def enqueue(
         )
     ).inserted_primary_key
     assert made is not None
-    _prune(connection, repository_id)
+    _prune_ended_builds(connection, repository_id)
     return int(made.id)
 
 
@@ -153,7 +154,7 @@ def is_newest(
     return made == (ref.kind, ref.name, rule.dockerfile, rule.build_context, commit[:64])
 
 
-def _prune(connection: Connection, repository_id: int) -> None:
+def _prune_ended_builds(connection: Connection, repository_id: int) -> None:
     ended = (
         select(builds.c.id)
         .where(builds.c.repository_id == repository_id, builds.c.state.not_in(OPEN))
@@ -211,6 +212,7 @@ def recover(connection: Connection) -> list[AutomatedBuild]:
 
 
 def note_commit(connection: Connection, build_id: int, commit: str) -> None:
+    """Record the git commit that the build uses."""
     connection.execute(update(builds).where(builds.c.id == build_id).values(commit=commit[:64]))
 
 

@@ -47,6 +47,7 @@ class SourceRef:
 
     @property
     def full(self) -> str:
+        """Return git's full name of the ref, like `refs/heads/main`."""
         return _REF[self.kind] + self.name
 
 
@@ -137,6 +138,7 @@ def check_rule(rule: BuildRule) -> BuildRule:
 
 
 def _check_source(source: str) -> None:
+    """Raise BadBuildRule unless `source` is a branch or tag name, a pattern or a /regex/."""
     if not source:
         raise BadBuildRule("a rule needs a source: a name or /regex/")
     if is_expression(source):
@@ -148,6 +150,7 @@ def _check_source(source: str) -> None:
 
 
 def _check_tag(rule: BuildRule) -> None:
+    """Raise BadBuildRule unless the rule's tag template can yield a valid image tag."""
     wanted = {int(number) for number in _GROUP.findall(rule.docker_tag)}
     have = _compile(rule.source[1:-1]).groups if is_expression(rule.source) else 0
     if any(number > have for number in wanted):

@@ -87,6 +87,7 @@ class BuildRunner:
                 self._wake = asyncio.Event()
 
     async def _recover(self) -> None:
+        """Clear the scratch folder, and requeue the builds that the hub's stop interrupted."""
         await self._workers.run(_clear, self._scratch)
         for build in await self._database.write(queue.recover):
             out = self._logs.writer(build.id)
@@ -114,6 +115,7 @@ class BuildRunner:
             tasks.create_task(self._run(build))
 
     async def _run(self, build: AutomatedBuild) -> None:
+        """Run a claimed build and record its end, unless the hub's shutdown interrupts it."""
         log.info(fields("build started", build=build.id, tag=build.tag, attempt=build.attempts))
         ending = Ending(BuildStatus.CANCELLED, "cancelled")
         try:

@@ -167,12 +167,14 @@ def set_rules(connection: Connection, repository_id: int, rules: Sequence[BuildR
 
 
 def set_poll(connection: Connection, repository_id: int, poll_s: int) -> None:
+    """Set the seconds between polls of the repository's git source, and reset its last poll."""
     if poll_s not in POLL_CHOICES_S:
         raise InvalidArgument("choose how often the source is looked at")
     _set(connection, repository_id, poll_s=poll_s, polled_ns=0, poll_error="")
 
 
 def renew_trigger(connection: Connection, repository_id: int, sealer: SecretSealer) -> None:
+    """Replace the secret with which git servers trigger the repository's builds."""
     _set(connection, repository_id, trigger_secret=sealer.seal(secrets.token_urlsafe(32)))
 
 
@@ -192,10 +194,12 @@ def parse_arguments(text: str) -> dict[str, str]:
 def set_arguments(
     connection: Connection, repository_id: int, arguments: Mapping[str, str], sealer: SecretSealer
 ) -> None:
+    """Store the build arguments of the repository's git source, encrypted."""
     _set(connection, repository_id, arguments=sealer.seal(json.dumps(dict(arguments))))
 
 
 def read_arguments(source: GitBuildSource, sealer: SecretSealer) -> dict[str, str]:
+    """Decrypt and return the source's build arguments."""
     found: dict[str, str] = json.loads(sealer.open(source.arguments))
     return found
 
@@ -210,10 +214,12 @@ def list_due(connection: Connection, now_ns: int) -> list[GitBuildSource]:
 
 
 def note_poll(connection: Connection, repository_id: int, now_ns: int, error: str) -> None:
+    """Record the time and the error ("" for none) of a poll of the repository's git source."""
     _set(connection, repository_id, polled_ns=now_ns, poll_error=error[:255])
 
 
 def read_known_refs(connection: Connection, repository_id: int) -> dict[str, str]:
+    """Return the last seen commit of each ref of the repository's git source."""
     rows = connection.execute(
         select(build_source_refs.c.ref, build_source_refs.c.commit).where(
             build_source_refs.c.repository_id == repository_id
@@ -244,12 +250,14 @@ def note_ref(connection: Connection, repository_id: int, ref: str, commit: str) 
 
 
 def _forget_refs(connection: Connection, repository_id: int) -> None:
+    """Delete the recorded refs of the repository's git source."""
     connection.execute(
         delete(build_source_refs).where(build_source_refs.c.repository_id == repository_id)
     )
 
 
 def _set(connection: Connection, repository_id: int, **values: object) -> None:
+    """Update these columns of the repository's build source."""
     connection.execute(
         update(build_sources).where(build_sources.c.repository_id == repository_id).values(**values)
     )

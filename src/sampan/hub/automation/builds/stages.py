@@ -29,6 +29,7 @@ class StageImages:
         return tuple(self._found) if self._is_sound else ()
 
     def see(self, text: str) -> None:
+        """Read one build message, and keep a stage's last image when the next stage begins."""
         image, step = _IMAGE.fullmatch(text), _STEP.match(text)
         if image is not None:
             self._last = image[1]

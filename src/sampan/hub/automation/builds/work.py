@@ -227,11 +227,13 @@ class BuildWork:
         return _hash(self.settings.registry, permit.caller.name, account and account.created_ns)
 
     def _name_cache(self, build: AutomatedBuild, permit: _Permit) -> str:
+        """Return the image name under which the engine keeps this build's cache."""
         made = (permit.repository.id, permit.repository.created_ns)
         place = (build.build_context, build.dockerfile)
         return f"{CACHE_HOST}/{_hash(self._name_cache_space(permit), *made, *place)}"
 
     async def _push(self, build: AutomatedBuild, image: str, out: LogWriter) -> str:
+        """Push the built image to the hub under the build's tag, and return its digest."""
         permit, host = await self._check_rights(build), self.settings.registry
         name = f"{host}/{permit.repository.path}"
         out.line(f"Pushing {name}:{build.tag}")
@@ -260,6 +262,7 @@ class BuildWork:
 
 
 def _hash(*parts: object) -> str:
+    """Return a 32-digit hexadecimal hash of the parts."""
     return hashlib.sha256(repr(parts).encode()).hexdigest()[:32]
 
 

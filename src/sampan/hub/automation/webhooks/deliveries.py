@@ -98,6 +98,7 @@ class DeliveryNotFound(NotFound):
 
 
 def has_events(connection: Connection) -> bool:
+    """Return whether any push events wait to be turned into webhook deliveries."""
     return connection.execute(select(push_events.c.id).limit(1)).first() is not None
 
 
@@ -156,11 +157,11 @@ def add(connection: Connection, webhook_id: int, message: WebhookMessage, now_ns
             replay_of=message.replay_of,
         )
     )
-    _prune(connection, webhook_id)
+    _prune_ended_deliveries(connection, webhook_id)
     return delivery_id
 
 
-def _prune(connection: Connection, webhook_id: int) -> None:
+def _prune_ended_deliveries(connection: Connection, webhook_id: int) -> None:
     ended = (
         select(webhook_deliveries.c.id)
         .where(webhook_deliveries.c.webhook_id == webhook_id, webhook_deliveries.c.state != PENDING)
@@ -221,6 +222,7 @@ def list_due(connection: Connection, now_ns: int, busy: Collection[str]) -> list
 
 
 def find_next_due_ns(connection: Connection) -> int | None:
+    """Return the time of the next attempt of any pending delivery, or None."""
     query = select(func.min(webhook_deliveries.c.next_try_ns)).where(
         webhook_deliveries.c.state == PENDING
     )
@@ -248,10 +250,14 @@ def claim(
     number = row.attempts + 1
     # what waited for its next try since before its owner lost the repository isn't sent either
     if number > schedule.attempts or not can_act(connection, row.creator, row.repository_id):
-        _set(connection, delivery_id, state=FAILED, next_try_ns=None, finished_ns=now_ns)
+        _update_pending_delivery(
+            connection, delivery_id, state=FAILED, next_try_ns=None, finished_ns=now_ns
+        )
         return None
     pause_ns = schedule.pause_ns(number, chance)
-    _set(connection, delivery_id, attempts=number, next_try_ns=now_ns + pause_ns)
+    _update_pending_delivery(
+        connection, delivery_id, attempts=number, next_try_ns=now_ns + pause_ns
+    )
     connection.execute(
         insert(webhook_attempts).values(delivery_id=delivery_id, number=number, started_ns=now_ns)
     )
@@ -280,12 +286,16 @@ def record(
         )
     )
     if outcome.succeeded:
-        _set(connection, claimed.id, state=DELIVERED, next_try_ns=None, finished_ns=now_ns)
+        _update_pending_delivery(
+            connection, claimed.id, state=DELIVERED, next_try_ns=None, finished_ns=now_ns
+        )
     elif claimed.number >= schedule.attempts:
-        _set(connection, claimed.id, state=FAILED, next_try_ns=None, finished_ns=now_ns)
+        _update_pending_delivery(
+            connection, claimed.id, state=FAILED, next_try_ns=None, finished_ns=now_ns
+        )
 
 
-def _set(connection: Connection, delivery_id: str, **values: object) -> None:
+def _update_pending_delivery(connection: Connection, delivery_id: str, **values: object) -> None:
     connection.execute(
         update(webhook_deliveries)
         .where(webhook_deliveries.c.id == delivery_id, webhook_deliveries.c.state == PENDING)

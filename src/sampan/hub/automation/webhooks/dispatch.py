@@ -97,6 +97,7 @@ class WebhookDispatcher:
         return bool(collected or claimed)
 
     async def _collect(self) -> int:
+        """Turn the waiting push events into deliveries, and return the number of events."""
         if not await self._database.read(deliveries.has_events):
             return 0
         now = self._clock_ns()
@@ -105,6 +106,8 @@ class WebhookDispatcher:
         )
 
     async def _claim(self, now: int) -> list[Claimed]:
+        """Claim as many due deliveries as may be sent now, and mark them as busy."""
+
         def begin(connection: Connection) -> list[tuple[DueDelivery, Claimed]]:
             # those being sent may be due again already, when their receiver is slow
             waiting = deliveries.list_due(connection, now, busy.keys())
@@ -122,6 +125,7 @@ class WebhookDispatcher:
         return [claimed for _, claimed in begun]
 
     async def _send(self, claimed: Claimed) -> None:
+        """Send a claimed delivery, record the outcome, and free its slot."""
         try:
             outcome = await self._post(claimed)
             ended = self._clock_ns()

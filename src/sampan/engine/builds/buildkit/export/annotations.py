@@ -30,6 +30,7 @@ class NoIndex(InvalidArgument):
 
 
 def is_annotation(name: str) -> bool:
+    """Tell whether an exporter's attribute name asks for an annotation."""
     return _ANNOTATION.fullmatch(name) is not None
 
 

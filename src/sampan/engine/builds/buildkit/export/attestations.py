@@ -225,6 +225,7 @@ def _convert_to_v02(metadata: Mapping[str, Any]) -> dict[str, object]:
 
 
 def _describe_base(name: str, image: Image, digest: str) -> dict[str, object]:
+    """Describe a base image for a provenance attestation: package URL and digest."""
     platform = quote(str(image.spec.platform), safe="")
     found = Digest(digest) if digest else image.id
     try:

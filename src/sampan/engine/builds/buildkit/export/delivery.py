@@ -114,6 +114,7 @@ class Deliverer:
         return {**make_answer(published.top), **named}
 
     def _find_blobs(self, published: StoredResult, names: Sequence[Reference]) -> PublishedCopy:
+        """Collect the stored manifests and blobs of a build's result, for its export."""
         copy = find_copy(self.images, self.content, published.found, names)
         assert copy is not None  # all of it was written a moment ago, and is leased
         return replace(copy, top=published.top)

@@ -162,5 +162,6 @@ class ResultExporter:
         return answer | ({"image.name": naming.told} if naming.told else {})
 
     async def _describe(self, image: Image, exporter: Exporter) -> Image:
+        """Give the image the exporter's annotations, and an OCI manifest if asked."""
         describe = partial(self.manifests.describe, oci=is_on(exporter, "oci-mediatypes"))
         return await self.workers.run(describe, image, select_image_annotations(exporter))

@@ -103,6 +103,7 @@ class FilesExporter:
 
 
 def _name_folder(platform: Platform) -> str:
+    """Return a platform's output folder name, such as "linux_amd64"."""
     return str(platform).replace("/", "_")
 
 

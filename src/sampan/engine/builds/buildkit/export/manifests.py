@@ -92,6 +92,7 @@ class ResultWriter:
         evidence: Attester,
         lease: Lease,
     ) -> tuple[Descriptor, Sequence[IndexPart]]:
+        """Write each platform's manifest and attestations, then the index over them."""
         parts, form = [], parse_exporter_form(exporter)
         if not form.is_oci:
             _check_docker_types(result, exporter)

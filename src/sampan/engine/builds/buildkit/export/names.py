@@ -73,10 +73,12 @@ def plan_naming(exporter: Exporter) -> ImageNaming:
 
 
 def _parse_names(exporter: Exporter) -> list[Reference]:
+    """Parse the comma-separated image names in the exporter's `name` attribute."""
     return [parse_reference(name) for name in exporter.Attrs.get("name", "").split(",") if name]
 
 
 def _list_repositories(exporter: Exporter, given: list[Reference]) -> list[str]:
+    """List the repositories in which the built image is also named by its digest."""
     if is_off(exporter, "store"):
         return []
     found = [name.name for name in given] if is_on(exporter, "name-canonical") else []

@@ -130,6 +130,7 @@ def _parse_address(source: SourceOp) -> GitUrl | str:
 
 
 def _make_context(files: ClientFiles, source: SourceOp) -> BuildContext:
+    """Return the files of an LLB source: a client's directory, or a remote address."""
     if source.identifier.startswith(_LOCAL):
         return _Local(files, source)
     return _Remote(_parse_address(source), source.attrs, files.job)
@@ -143,6 +144,7 @@ class _Local:
         self._source = source
 
     async def tree(self, *, whole: bool) -> FileTree:
+        """Fetch the client's directory, narrowed by the LLB source's patterns."""
         name = self._source.identifier.removeprefix(_LOCAL)
         return await self._files.directory(
             f"[internal] load {name}",
@@ -153,6 +155,7 @@ class _Local:
         )
 
     def _parse_list(self, attribute: str) -> list[str]:
+        """Decode a source attribute as a JSON list of strings; empty if it is absent."""
         text = self._source.attrs.get(attribute, "")
         try:
             return msgspec.json.decode(text, type=list[str] | None) or [] if text else []
@@ -169,6 +172,7 @@ class _Remote:
     job: BuildJob
 
     async def tree(self, *, whole: bool) -> FileTree:
+        """Clone, download or receive the source, and return its files."""
         address, job = self.address, self.job
         if isinstance(address, GitUrl):
             keep = self.attributes.get("git.keepgitdir") == "true"
@@ -187,6 +191,7 @@ class _Remote:
         return self._make_tree(found)
 
     def _make_tree(self, file: Downloaded) -> FileTree:
+        """Return a tree of this one file; the attributes may set its name and mode."""
         name = Path(self.attributes.get("http.filename", "") or file.name).name
         mode = 0o600
         with suppress(ValueError):

@@ -145,6 +145,7 @@ class FrontendConnection:
             raise NoFrontend(self.name, "; ".join([reason, *self._said]))
 
     async def _explain_end(self, running: asyncio.Future[int]) -> str:
+        """Await the frontend's program, and say why it ended without a result."""
         try:
             return f"it ended with exit code {await running} and without a result"
         except SampanError as error:  # it couldn't be started
@@ -194,6 +195,7 @@ def _parse_capabilities(text: str) -> set[str]:
 
 
 def _choose_network(image: Image) -> str:
+    """Return "none" if a frontend image's label asks for no network, else ""."""
     wanted = (image.spec.config.Labels or {}).get(_NO_NETWORK, "")
     return "none" if BOOLEANS.get(wanted) else ""
 

@@ -97,6 +97,7 @@ def _collect_results(
     check: Callable[[Dockerfile], Linted],
     sources: list[_Source],
 ) -> _Results:
+    """Parse and lint a Dockerfile's text; return its warnings and any build error."""
     linted = Linted((), is_error=False)
     failed: _Error | None = None
     try:
@@ -122,6 +123,7 @@ def _collect_results(
 
 
 def _locate(where: SourceRange | None) -> _Location:
+    """Convert a range of Dockerfile lines to a location in the lint result."""
     if where is None:
         return _Location()
     return _Location(
@@ -130,6 +132,7 @@ def _locate(where: SourceRange | None) -> _Location:
 
 
 def _render_text(name: str, text: str, results: _Results) -> str:
+    """Format lint warnings with excerpts of the Dockerfile `text`, then any error."""
     lines: list[str] = []
     source = text.split("\n")
     for warning in results.warnings:

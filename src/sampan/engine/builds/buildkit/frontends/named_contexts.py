@@ -48,6 +48,7 @@ def define_failure(name: str) -> Definition:
 
 
 def _define(identifier: str) -> Definition:
+    """Build an LLB definition that consists of the one source `identifier`."""
     source = encode(Op(source=SourceOp(identifier)))
     digest = sha256_of(source)
     return Definition([source, encode(Op(inputs=[OpInput(digest)]))], {digest: OpMetadata()})
@@ -77,6 +78,7 @@ class RemoteContext:
     _tree: FileTree | None = None
 
     async def tree(self, *, whole: bool) -> FileTree:
+        """Fetch the context from its URL, only once, and return its files."""
         async with self._lock:
             if self._tree is None:
                 self._tree, _ = await self.job.open_context(

@@ -167,10 +167,12 @@ def _refuse(attributes: Mapping[str, str]) -> None:
 
 
 def _is_known(name: str) -> bool:
+    """Tell whether this engine recognises the frontend attribute's name."""
     return name in _USED or name.startswith((*_PREFIXES, *_TOLD))
 
 
 def _parse_imports(attributes: Mapping[str, str]) -> tuple[CacheOption, ...]:
+    """Return the cache sources in `cache-imports`, or else those in `cache-from`."""
     names = filter(None, attributes.get("cache-from", "").split(","))
     found = [CacheOption(REGISTRY, {"ref": name}) for name in names]
     text = attributes.get("cache-imports", "")

@@ -176,6 +176,7 @@ def _list_mounts(
 
 
 def _list_lent(mounts: list[tuple[RunMount, SourceRange]], kind: MountKind) -> list[_Lent]:
+    """List the distinct secrets or ssh agents, as `kind` says, that the mounts use."""
     found: dict[str, _Lent] = {}
     for mount, where in mounts:
         if mount.kind is kind:
@@ -195,10 +196,12 @@ def _find_description(file: Dockerfile, where: SourceRange, name: str) -> str:
 
 
 def _get_line(arg: _Arg) -> int:
+    """Return the Dockerfile line that declares the argument, or 0."""
     return arg.location.ranges[0].start.line if arg.location is not None else 0
 
 
 def _locate(where: SourceRange) -> _Location:
+    """Convert a range of Dockerfile lines to a location in the outline."""
     return _Location([LintSpan(LintPosition(where.first_line), LintPosition(where.last_line))])
 
 
@@ -207,6 +210,7 @@ def _encode_text(text: str) -> bytes:
 
 
 def _make_metadata(result: object, text: str) -> Mapping[str, bytes]:
+    """Build the answer to a frontend request: `result.json`, `result.txt` and version."""
     return {
         "result.json": msgspec.json.format(msgspec.json.encode(result)),
         "result.txt": text.encode("utf-8", "replace"),

@@ -74,4 +74,5 @@ def find_state(states: States, reference: str, otherwise: ImageState) -> ImageSt
 
 
 def make_platform_reference(identifier: str, platform: Platform) -> str:
+    """Return the id of one platform's part of the build result `identifier`."""
     return f"{identifier}-{platform}"

@@ -78,6 +78,7 @@ class LeftSteps:
         return AnyValue(DETAIL, msgspec.json.encode(solve))
 
     def _get_source(self, step: FailedStep, place: int) -> "ImageState | _Left":
+        """Return the state behind the failed step's mount at index `place`."""
         if place in step.files:
             return _Left(ImageState(), step.files[place])
         number = step.program.mounts[place].source
@@ -100,6 +101,7 @@ class LeftSteps:
             return await self._workers.run(self._commit_layer, one)
 
     def _commit_layer(self, one: "_Left") -> ImageState:
+        """Commit a snapshot that a failed step left, once, and return it as a state."""
         layer = ChainId(f"{LEFT_LAYERS}{one.key}")
         if not self._snapshots.exists(layer):
             self._keys.append(SnapshotKey(layer))

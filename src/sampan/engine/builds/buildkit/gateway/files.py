@@ -50,10 +50,12 @@ def stat_tree(tree: FileTree, path: str) -> TarEntry:
 
 
 def _shorten(entry: TarEntry) -> TarEntry:
+    """Return the entry with only the last component of its path as its name."""
     return msgspec.structs.replace(entry, name=entry.name.rpartition("/")[2])
 
 
 def _resolve(tree: FileTree, path: str) -> ResolvedEntry:
+    """Look a path up in the tree, following links; raise NothingThere if it is absent."""
     found = resolve(tree, path.strip("/"))
     if found is None:
         raise NothingThere(path)
@@ -120,6 +122,7 @@ def list_folder(root: Path, path: str, pattern: str) -> list[TarEntry]:
 
 @contextmanager
 def _open_inside(root: Path, path: str, flags: int) -> Iterator[int]:
+    """Open a path confined to `root`, and yield its file descriptor."""
     try:
         held = open_beneath(root, path, flags)
     except NotADirectoryError:

@@ -161,6 +161,7 @@ class _BuildCalls:
         return FrontendResponse(result=result)
 
     async def _run_frontend(self, request: FrontendRequest) -> Result:
+        """Run the requested frontend, and register its result under a new reference."""
         build, options, inputs = self.build, request.FrontendOpt, request.FrontendInputs
         result = await self.bridge.run_frontend(build, request.Frontend, options, inputs)
         # An answer about the Dockerfile has no files that a client could go on with.
@@ -179,6 +180,7 @@ class _BuildCalls:
     async def _run_definition(
         self, definition: Definition, imports: Sequence[CacheEntry]
     ) -> Result:
+        """Solve an LLB definition, and register its result under a new reference."""
         build, identifier = self.build, random_id()[:24]
         tree = await build.within(fetch_source, self.bridge.jobs, definition, build)
         if tree is not None:
@@ -214,15 +216,18 @@ class _BuildCalls:
         return StatFileResponse(make_stat(await self._workers.run(stat_tree, tree, request.Path)))
 
     async def read(self, request: ReadFileRequest) -> Message:
+        """Read a file, or a range of it, from one of the build's results."""
         tree, span = await self._open_tree(request.Ref), request.Range or FileRange()
         return ReadFileResponse(await self._workers.run(read_tree, tree, request.FilePath, span))
 
     async def list(self, request: ReadDirRequest) -> Message:
+        """List a directory in one of the build's results."""
         tree = await self._open_tree(request.Ref)
         found = await self._workers.run(list_tree, tree, request.DirPath, request.IncludePattern)
         return ReadDirResponse([make_stat(one) for one in found])
 
     async def _open_tree(self, identifier: str) -> FileTree:
+        """Return the files of the result with this id, kept open for the build's life."""
         build = self.build
         if identifier not in build.trees:
             files = self.bridge.jobs.builds.files_of(await self.bridge.get_state(build, identifier))
@@ -256,14 +261,17 @@ class _BuildCalls:
         return ReadDirResponse([make_stat(one) for one in found])
 
     def _get_root(self, request: StatFileRequest | ReadFileRequest | ReadDirRequest) -> Path:
+        """Return the host path of the container's mount that the request names."""
         return self.containers.find(self.build, request.Ref).root(request.MountIndex)
 
     # --- the rest ---------------------------------------------------------------------------
 
     async def list_inputs(self, _: Empty) -> Message:
+        """Return the LLB definitions that were passed to the frontend as inputs."""
         return InputsResponse(dict(self.build.inputs))
 
     async def evaluate(self, request: EvaluateRequest) -> None:
+        """Raise the failure of the referenced result, if solving it has failed."""
         self.build.check_result(request.Ref)
 
     async def warn(self, warning: VertexWarning) -> None:

@@ -64,6 +64,7 @@ class ExecProcesses:
                 await asyncio.wait(self._tasks)
 
     async def _take(self, message: ExecMessage) -> None:
+        """Start a process for an Init message; pass any other message to its process."""
         name = message.ProcessID
         if not name:
             raise InvalidArgument("ProcessID required")
@@ -152,6 +153,7 @@ class _Process:
         return code
 
     async def _feed(self, program: HeldProgram) -> None:
+        """Write the client's queued input to the program's stdin, until EOF."""
         while True:
             message = await self._input.get()
             if message.Data:
@@ -161,6 +163,7 @@ class _Process:
                 return
 
     async def _apply_orders(self, program: HeldProgram) -> None:
+        """Apply the client's resize and signal requests to the program until cancelled."""
         while True:
             order = await self._orders.get()
             try:

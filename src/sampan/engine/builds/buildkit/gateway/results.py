@@ -80,10 +80,12 @@ def join_results(
 
 
 def _configure_state(one: FrontendResult, config: bytes | None, configure: Configure) -> ImageState:
+    """Return the result's state, with the image config applied if it came from LLB."""
     return configure(one.state, config) if one.is_llb and config else one.state
 
 
 def _parse_platforms(result: Result) -> dict[str, Platform]:
+    """Return the platforms in a result's metadata, by their ids."""
     text = result.metadata.get(_PLATFORMS, b"")
     try:
         listed = msgspec.json.decode(text, type=_Platforms).Platforms if text else []

@@ -91,6 +91,7 @@ class SessionAgents:
         self._forwarding: set[asyncio.Task[None]] = set()
 
     async def open(self, id: str) -> Path | None:  # noqa: A002 - BuildKit's word
+        """Return a new socket that forwards to the client's ssh agent `id`, or None."""
         caller = await self._caller()
         if not (caller.supports(CHECK_AGENT) and caller.supports(FORWARD_AGENT)):
             return None
@@ -155,6 +156,7 @@ async def _forward(
 
 
 async def _pass_to_client(reader: asyncio.StreamReader, exchange: GrpcExchange) -> None:
+    """Forward a step's ssh agent requests to the build's client until they end."""
     with suppress(SampanError, OSError):
         while data := await reader.read(_READ_BYTES):
             await exchange.send(encode(BytesMessage(data)))

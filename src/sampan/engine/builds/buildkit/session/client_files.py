@@ -52,6 +52,7 @@ class ClientFiles:
     shared_keys: Mapping[str, str] = field(default_factory=dict)  # tell equal names apart
 
     def _get_session(self, directory: str) -> str:
+        """Return the id of the session that serves the named directory."""
         return self.sessions.get(directory) or self.job.call.session
 
     async def _open_copy(self, directory: str) -> ContextCopy | None:
@@ -116,6 +117,7 @@ class ClientFiles:
         within: Sequence[str] = (),
         copy: ContextCopy | None = None,
     ) -> ContextTree:
+        """Transfer a client's directory, shown as a progress step called `title`."""
         vertex = self.job.call.vertices.begin(title)
         size_bytes = 0
 
@@ -161,6 +163,7 @@ class FetchedContext:
         self._only = only
 
     async def tree(self, *, whole: bool) -> FileTree:
+        """Fetch the context without ignored files: the needed paths, or all if `whole`."""
         whole = whole or self._only is None
         if not whole and not self._only:
             return FlatTree()  # nothing is named, and no path at all would mean everything
@@ -233,6 +236,7 @@ def _list_sources(step: kinds.Instruction, name: str) -> list[str]:
 
 
 def _find_text(tree: ContextTree, name: str) -> str | None:
+    """Return a context file's text, or None if it is missing, forbidden or no file."""
     try:
         return tree.read_text(name)
     except (ContextFileMissing, ContextPathForbidden, NotAFile):

@@ -49,6 +49,7 @@ class ClientStore:
             await self._write(digest, size_bytes, data)
 
     async def _write(self, digest: Digest, size_bytes: int, data: AsyncIterator[bytes]) -> None:
+        """Stream a blob to the client's content store and commit it."""
         offset = 0
         try:
             async with self._caller.call(WRITE, self._headers) as exchange:

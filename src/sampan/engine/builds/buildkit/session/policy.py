@@ -53,6 +53,7 @@ class SessionPolicy:
         platform: Platform | None,
         learn: Callable[[], Awaitable[ImageFacts]],
     ) -> Reference:
+        """Ask the client's policy about an image; return the name to use, or raise."""
         wanted = platform or host_platform()
         told = PlatformMessage(wanted.architecture, wanted.os, wanted.variant)
 
@@ -77,12 +78,16 @@ class SessionPolicy:
         await self._check_fixed(SourceOp(f"local://{name}"), find)
 
     async def check_file(self, url: str, learn: Callable[[], Awaitable[str]]) -> None:
+        """Raise unless the client's policy allows the URL; `learn` gives its checksum."""
+
         async def find() -> SourceMeta:
             return SourceMeta(HTTP=HttpMeta(await learn()))
 
         await self._check_fixed(SourceOp(url), find)
 
     async def check_repository(self, url: GitUrl, learn: Callable[[], Awaitable[str]]) -> None:
+        """Raise unless the client's policy allows the repository; `learn` gives its commit."""
+
         async def find() -> SourceMeta:
             return SourceMeta(Git=GitMeta(await learn(), url.ref))
 

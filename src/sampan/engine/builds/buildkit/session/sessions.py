@@ -53,6 +53,7 @@ class ClientSessions:
         self._shared_keys.pop(identifier, None)
 
     def shared_key(self, identifier: str) -> str:
+        """Return the key that a session shares with others of the same directories, or ""."""
         return self._shared_keys.get(_strip_prefix(identifier), "")
 
     async def get(self, identifier: str) -> GrpcCaller:

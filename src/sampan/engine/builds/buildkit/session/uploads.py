@@ -71,6 +71,7 @@ class _Meeting:
         self.ended = asyncio.Event()
 
     def arrive(self, body: AsyncIterator[bytes]) -> None:
+        """Hand an uploaded context to the build that awaits it; refuse a second upload."""
         if self.body.done():
             raise InvalidArgument("the build context of this build was sent before")
         self.body.set_result(body)
@@ -114,6 +115,7 @@ async def _write(pieces: AsyncIterator[bytes], path: Path) -> None:
 
 
 async def _receive_pieces(caller: GrpcCaller, url: str) -> AsyncIterator[bytes]:
+    """Yield the chunks of the client's upload that the URL names."""
     async with caller.call(UPLOAD, [(UPLOAD_PATH_HEADER, urlsplit(url).path)]) as exchange:
         while (message := await exchange.receive()) is not None:
             yield decode(BytesMessage, message).data
