@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from sampan.lib.tls import client_context
+from sampan.lib.web.bodies import read_up_to
 from sampan.logs.queue import QueuedLine
 
 if TYPE_CHECKING:
@@ -180,9 +181,7 @@ class HttpDestination(Destination):
         async with self._session.post(
             url, data=body, headers=headers, server_hostname=name, allow_redirects=False
         ) as answer:
-            said = b""
-            while len(said) < ANSWER_BYTES and (part := await answer.content.read(ANSWER_BYTES)):
-                said += part
+            said = await read_up_to(answer, ANSWER_BYTES)
         return answer.status, f"status {answer.status}: {said[:500].decode(errors='replace')}"
 
     async def close(self) -> None:

@@ -15,6 +15,7 @@ import msgspec
 
 from sampan.errors import DataLoss, Internal
 from sampan.lib.dataclass import dataclass
+from sampan.lib.web.bodies import read_up_to
 from sampan.lib.web.failures import describe_failure
 
 CAP_BYTES = 64 * 1024  # of an error body; the rest isn't read
@@ -99,7 +100,7 @@ async def read_error(response: aiohttp.ClientResponse) -> ErrorAnswer:
     items: tuple[ErrorItem, ...] = ()
     body = b""
     try:
-        body = await response.content.read(CAP_BYTES)
+        body = await read_up_to(response, CAP_BYTES)
         parsed = msgspec.json.decode(body, type=_ErrorBody)
         items = tuple(ErrorItem(entry.code, entry.message) for entry in parsed.errors)
         if not items and (parsed.details or parsed.message):

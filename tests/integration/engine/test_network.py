@@ -218,6 +218,9 @@ def test_a_container_that_has_left_none_may_join_others(engine):
         assert "10.214.8.9/24" in engine.docker("exec", "cc", "ip", "addr").stdout
         refused = engine.docker("network", "connect", "later", "cc", check=False)
         assert "endpoint with name cc already exists in network later" in refused.stderr
+        engine.docker("stop", "-t", "0", "cc")
+        engine.docker("network", "connect", "--link-local-ip", "169.254.8.9", "later", "cc")
+        assert "169.254.8.9" in engine.docker("inspect", "cc").stdout
     finally:
         engine.docker("rm", "-f", "cc")
         engine.docker("network", "rm", "later")

@@ -211,7 +211,7 @@ def mounted(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     module = "sampan.volumes.store"
     monkeypatch.setattr(f"{module}.mount_all", lambda _, target: found.append(target))
     monkeypatch.setattr(f"{module}.unmount", lambda target, **_: found.remove(target))
-    monkeypatch.setattr(f"{module}.mounts_below", lambda _: found)
+    monkeypatch.setattr(f"{module}.list_mounts_below", lambda _: found)
     return found
 
 

@@ -1,12 +1,14 @@
 """A project's services as containers of a swarm's tasks (ContainerSpec). Pure; see spec.py."""
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from sampan.compose.apply.translate import format_environment
 from sampan.compose.model.attributes import Healthcheck, VolumeMount
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
+from sampan.lib.units import parse_size_bytes
 
 Json = dict[str, Any]
 
@@ -51,7 +53,7 @@ def make_container_spec(
         "User": service.user or None,
         "Groups": list(service.group_add),
         "Mounts": [_translate_mount(project, each) for each in service.volumes]
-        + [{"Type": "tmpfs", "Target": each.partition(":")[0]} for each in service.tmpfs],
+        + [_translate_tmpfs(each) for each in service.tmpfs],
         "StopGracePeriod": service.stop_grace_period,
         "StopSignal": service.stop_signal or None,
         "TTY": service.tty or None,
@@ -135,6 +137,18 @@ def _translate_mount(project: Project, volume: VolumeMount) -> Json:
     if volume.tmpfs is not None and volume.tmpfs.size:
         found["TmpfsOptions"] = {"SizeBytes": int(volume.tmpfs.size)}
     return found
+
+
+def _translate_tmpfs(entry: str) -> Json:
+    """Return the mount for `PATH[:OPTIONS]`, with the size and the mode among the options."""
+    target, _, text = entry.partition(":")
+    options = dict(each.partition("=")[::2] for each in text.split(","))
+    limits = {}
+    with suppress(KeyError, ValueError):  # a mount has no size in percent
+        limits["SizeBytes"] = parse_size_bytes(options["size"])
+    with suppress(KeyError, ValueError):
+        limits["Mode"] = int(options["mode"], 8)
+    return {"Type": "tmpfs", "Target": target} | ({"TmpfsOptions": limits} if limits else {})
 
 
 def _add_volume(project: Project, volume: VolumeMount, found: Json) -> None:

@@ -126,7 +126,7 @@ class _PayloadRenderer:
             if each.File is not None and each.File.Name == target:
                 return _decode_base64(
                     self._get_secret(each.SecretID, each.SecretName).spec.Data
-                ).decode()
+                ).decode("utf-8", "surrogateescape")
         return None
 
     def _read_config_at(self, target: str) -> str | None:
@@ -135,7 +135,7 @@ class _PayloadRenderer:
             if each.File is not None and each.File.Name == target:
                 return _decode_base64(
                     self._get_config(each.ConfigID, each.ConfigName).spec.Data
-                ).decode()
+                ).decode("utf-8", "surrogateescape")
         return None
 
 

@@ -21,6 +21,7 @@ from sampan.errors import InvalidArgument, SampanError
 from sampan.hub.automation.addresses import AddressGuard
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tls import client_context
+from sampan.lib.web.bodies import read_up_to
 
 LIMIT_S = 15.0
 EXCERPT_BYTES = 2048
@@ -136,24 +137,13 @@ class Poster:
                 server_hostname=host if secure else None,
             ) as answer,
         ):
-            head = await _read_head(answer)
+            head = await read_up_to(answer, EXCERPT_BYTES)
             return answer.status, head, answer.headers.get("Location", "")
 
 
 def _format_host(url: URL) -> str:
     host = url.host or ""
     return f"[{host}]" if ":" in host else host
-
-
-async def _read_head(answer: aiohttp.ClientResponse) -> bytes:
-    """Read the beginning of the answer's body, and no more."""
-    found = b""
-    while len(found) < EXCERPT_BYTES:
-        piece = await answer.content.read(EXCERPT_BYTES - len(found))
-        if not piece:
-            break
-        found += piece
-    return found
 
 
 def _check_redirect(url: str, location: str) -> str:

@@ -28,6 +28,7 @@ from sampan.hub.company.people import SUBJECT_MOST, Person
 from sampan.hub.company.settings import Oidc
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tls import client_context
+from sampan.lib.web.bodies import read_up_to
 
 KEEP_S = 3600.0
 KEYS_AGAIN_S = 5.0  # made-up key ids don't make us ask for each
@@ -75,9 +76,7 @@ async def _ask_json(
                 allow_redirects=method == "GET",
             ) as answer,
         ):
-            body = await answer.content.read(ANSWER_MOST)
-            while not answer.content.at_eof() and len(body) < ANSWER_MOST:
-                body += await answer.content.read(ANSWER_MOST)
+            body = await read_up_to(answer, ANSWER_MOST)
             status = answer.status
     except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
         raise ProviderFailed(str(error) or "no answer in time") from error

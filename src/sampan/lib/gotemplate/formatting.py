@@ -86,4 +86,8 @@ def _format_number(verb: str, value: float, precision: str | None) -> str | None
     if verb in "gG" and precision is None:
         text = format_float(value)
         return text.upper() if verb == "G" else text
-    return format(value, f".{precision or 6}{verb}") if verb in "fFeEgG" else None
+    return (
+        format(value, f".{6 if precision is None else precision or 0}{verb}")
+        if verb in "fFeEgG"
+        else None
+    )

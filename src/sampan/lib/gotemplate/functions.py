@@ -52,11 +52,12 @@ def _index(value: object, *keys: object) -> object:
         if isinstance(value, dict):
             value = value.get(show(key), "")
         elif isinstance(value, list | tuple | str):
+            value = value.encode() if isinstance(value, str) else value
             if not isinstance(key, int) or isinstance(key, bool):
                 raise FunctionError(f"cannot index slice/array with type {name_type(key)}")
             if not 0 <= key < len(value):
                 raise FunctionError(f"index out of range: {key}")
-            value = value[key] if not isinstance(value, str) else ord(value[key])
+            value = value[key]
         elif value is None or isinstance(value, NoValue):
             raise FunctionError("index of untyped nil")
         else:
@@ -65,14 +66,17 @@ def _index(value: object, *keys: object) -> object:
 
 
 def _slice(value: object, *bounds: object) -> object:
+    """Cut a list, or a string by its bytes, as Go's `slice` does."""
     if not isinstance(value, str | list):
         raise FunctionError(f"can't slice item of type {name_type(value)}")
+    items = value.encode() if isinstance(value, str) else value
     numbers = [bound for bound in bounds if isinstance(bound, int)]
     for bound in numbers:
-        if not 0 <= bound <= len(value):
+        if not 0 <= bound <= len(items):
             raise FunctionError(f"index out of range: {bound}")
     start = numbers[0] if numbers else 0
-    return value[start : numbers[1]] if len(numbers) > 1 else value[start:]
+    part = items[start : numbers[1]] if len(numbers) > 1 else items[start:]
+    return part.decode(errors="replace") if isinstance(part, bytes) else part
 
 
 def _classify(value: object) -> str:

@@ -20,6 +20,7 @@ from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.tls import client_context
+from sampan.lib.web.bodies import read_up_to
 from sampan.lib.web.failures import describe_failure
 from sampan.swarm import ca
 from sampan.swarm.ca import NodeSubject
@@ -169,7 +170,7 @@ class ExternalSigner:
                 self._open_session(root) as session,
                 session.post(url, data=msgspec.json.encode(asked)) as response,
             ):
-                body = await response.content.read(MOST_BYTES)
+                body = await read_up_to(response, MOST_BYTES)
                 status = response.status
         except (TimeoutError, aiohttp.ClientError, OSError, ValueError) as error:
             raise SigningFailed(url, describe_failure(error)) from error

@@ -66,6 +66,7 @@ def test_version_templates(sampan, engine):
     engine.on("GET", "/version", {"Version": "9", "ApiVersion": "1.41", "Components": []})
     text = "{{.Server.Version}} {{.Server.APIVersion}} {{.Client.APIVersion}}"
     assert sampan("version", "-f", text).out == "9 1.41 1.41\n"
+    assert "\nServer:\n" in sampan("version").out
 
 
 def test_info_prints_what_is_there(sampan, engine):

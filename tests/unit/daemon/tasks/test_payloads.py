@@ -61,8 +61,8 @@ def test_templates_are_expanded_where_that_is_asked_for():
     text = b'{{.Service.Name}} {{env "A"}} {{secret "s"}} \xff'
     file = FileTarget(Name="a")
     assert found(config=text, file=file)[1].content == text
-    made = found(config=text, secret=b"geheim", templating="golang", file=file)
-    assert made[1].content == b"web 3 geheim \xff"
+    made = found(config=text, secret=b"geheim\xfe", templating="golang", file=file)
+    assert made[1].content == b"web 3 geheim\xfe \xff"
 
 
 def test_what_cannot_be_read_is_refused():

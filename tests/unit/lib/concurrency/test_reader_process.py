@@ -12,13 +12,13 @@ from sampan.lib.concurrency.workers import Workers
 MODULE = """\
 import os, signal, sys
 from pathlib import Path
-from sampan.lib import readerprocess
+from sampan.lib.concurrency import reader_process
 
 def work():
     {work}
 
-readerprocess.TIME_S = 1
-readerprocess.serve_reader(work)
+reader_process.TIME_S = 1
+reader_process.serve_reader(work)
 """
 
 

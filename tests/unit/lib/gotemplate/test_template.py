@@ -61,6 +61,7 @@ DATA = GoStruct(
         ('{{/* note */ -}}  x  {{- "y" -}}  z', "xyz"),
         ("{{`raw\\n`}} {{'a'}} {{\"\\t\"}}", "raw\\n 97 \t"),
         ("{{.Volumes}} {{json .Volumes}} {{len .Volumes}}", "map[] null 0"),
+        ('{{slice "süß" 1 (len "süß")}} {{index "ü" 0}} {{printf "%.f" 2.7}}', "üß 195 3"),
         ('{{slice .Name 1 3}} {{print 1 2 "x"}} {{println 1}}', "c1 1 2x 1\n"),
         ('{{html "<"}} {{urlquery "a b"}} {{js "\'"}}', "&lt; a+b \\'"),
         ("no action", "no action"),

@@ -106,7 +106,7 @@ def _format_component(name: str, version: str, details: dict[str, Any]) -> str:
 
 def _format_server(server: dict[str, Any]) -> str:
     title = (server.get("Platform") or {}).get("Name") or ""
-    text = f"\nServer: {title}".rstrip() + ("\n" if title else ":\n").replace("::", ":")
+    text = f"\nServer: {title}".rstrip() + "\n"
     components = server.get("Components") or [
         {"Name": "Engine", "Version": server.get("Version", ""), "Details": server}
     ]

@@ -208,5 +208,5 @@ def _asks_nothing(asked: EndpointSettings) -> bool:
     addressing = asked.IPAMConfig
     given = (asked.Aliases, asked.Links, asked.DriverOpts, asked.MacAddress, asked.GwPriority)
     return not any(given) and not (
-        addressing and (addressing.IPv4Address or addressing.IPv6Address)
+        addressing and (addressing.IPv4Address or addressing.IPv6Address or addressing.LinkLocalIPs)
     )

@@ -16,6 +16,7 @@ from yarl import URL
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unavailable
 from sampan.lib.dataclass import dataclass
 from sampan.lib.units import human_size
+from sampan.lib.web.bodies import read_up_to
 from sampan.lib.web.download import open_url
 from sampan.lib.web.failures import describe_failure
 from sampan.lib.web.url_secrets import hide_credentials
@@ -142,7 +143,7 @@ def _reporting_failures(url: str) -> Iterator[None]:
 
 async def _check_status(url: str, response: aiohttp.ClientResponse) -> None:
     if response.status >= 400:
-        said = (await response.content.read(_SAID_BYTES)).decode(errors="replace").strip()
+        said = (await read_up_to(response, _SAID_BYTES)).decode(errors="replace").strip()
         text = (
             f"failed to GET {hide_credentials(url)} with status {response.status} {response.reason}"
         )

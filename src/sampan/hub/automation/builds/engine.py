@@ -21,6 +21,7 @@ import msgspec
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tls import client_context
+from sampan.lib.web.bodies import read_up_to
 from sampan.lib.web.failures import describe_failure
 
 _LINE_BYTES = 4 << 20
@@ -185,7 +186,7 @@ def _open_body(path: Path | None) -> AbstractContextManager[BinaryIO | None]:
 
 
 async def _read_error_message(answer: aiohttp.ClientResponse) -> str:
-    text = (await answer.content.read(8192)).decode("utf-8", "replace")
+    text = (await read_up_to(answer, 8192)).decode("utf-8", "replace")
     try:
         return str(msgspec.json.decode(text)["message"])
     except (msgspec.MsgspecError, KeyError, TypeError):
