@@ -26,6 +26,9 @@ VERBS: dict[str, tuple[str, str, str]] = {
         "Attach the terminal's input and output to a running container",
         "running -",
     ),
+    "backup": ("backups:BACKUP", "Back up volumes and projects, now and on a schedule", "-"),
+    "backup ls": ("backups:LS", "List backups and the results of their tests", "-"),
+    "backup test": ("backups:TEST", "Restore a backup into a temporary project", "-"),
     "commit": (
         "containers.commit:COMMIT",
         "Create a new image from a container's changes",
@@ -87,6 +90,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     ),
     "rename": ("containers.lifecycle:RENAME", "Rename a container", "container -"),
     "restart": ("containers.lifecycle:RESTART", "Restart one or more containers", "container"),
+    "restore": ("backups:RESTORE", "Restore projects, a volume or a file", "volume -"),
     "rm": ("containers.lifecycle:RM", "Remove one or more containers", "container"),
     "rmi": ("images.tags:RM", "Remove one or more images", "image"),
     "save": (
@@ -423,6 +427,7 @@ ALIASES = {
 MOST_WORDS = 4  # of a spelling
 
 GROUPS = {
+    "backup": "Back up volumes and projects",
     "builder": "Manage builds",
     "buildx": "Build with BuildKit",
     "buildx history": "Look at builds that have been",

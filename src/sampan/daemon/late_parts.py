@@ -6,6 +6,7 @@ containers are served; requests for these routes wait until then (server/app.py)
 
 import os
 
+from sampan.backup.service import BackupService
 from sampan.daemon.building import Building, make_builds
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.containers import ContainerWiring
@@ -40,6 +41,7 @@ class LateEngineParts:
 
     images: ImageWiring
     registries: Registries
+    backups: BackupService
     routes: list[EngineRoute]
 
     def reconfigure(self, config: DaemonConfig) -> None:
@@ -55,7 +57,13 @@ async def make_late_parts(
     images = ImageWiring(core, registries)
     builds = await make_builds(core, parts, images, registries)
     UpdateWiring(core, containers)
+    backups = BackupService(
+        core.shared,
+        folder=core.instance.data_root / "backup",
+        address=core.instance.exec_root / "backup.sock",
+    )
     routes = [
+        *backups.routes(),
         *images.make_routes(),
         *builds.routes,
         *_make_file_routes(core, parts, containers, images.committer),
@@ -73,7 +81,7 @@ async def make_late_parts(
         ),
         *make_refusals(),
     ]
-    return LateEngineParts(images, registries, routes)
+    return LateEngineParts(images, registries, backups, routes)
 
 
 def _make_network_routes(

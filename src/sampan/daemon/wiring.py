@@ -151,6 +151,7 @@ class Daemon:
         parts = self._parts, self._containers, self._swarm
         self._rest = await make_rest(self._core, *parts)
         self._rest.reconfigure(self._config)  # it may have been reloaded meanwhile
+        await self._rest.backups.start(self.server.listen)
         await self._swarm.start()
         self.server.add(self._rest.routes)
 

@@ -152,6 +152,13 @@ SETPRIV = Need(
     programs=("setpriv",),
     area="swarm",
 )
+RESTIC = Need(
+    "restic",
+    "sampan backup and sampan restore",
+    _name_everywhere("restic"),
+    programs=("restic",),
+    area="backups",
+)
 MMDEBSTRAP = Need(
     "mmdebstrap",
     "stand-in images where no registry is reached (scripts/offline-images)",
@@ -192,6 +199,7 @@ NEEDS = (
     ETCD,
     ETCD_RESTORE,
     SETPRIV,
+    RESTIC,
     MMDEBSTRAP,
     BUSYBOX,
 )

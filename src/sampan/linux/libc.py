@@ -63,6 +63,7 @@ CLONE_NEWNS = 0x20000
 CLONE_NEWNET = 0x40000000
 
 _FALLOC_FL_KEEP_SIZE, _FALLOC_FL_PUNCH_HOLE = 0x01, 0x02  # <linux/falloc.h>
+_RENAME_EXCHANGE = 2  # <linux/fs.h>
 
 _CAPABILITY_VERSION, _CAPABILITIES_BYTES = 0x20080522, 24  # <linux/capability.h>: version 3
 
@@ -119,6 +120,12 @@ def mount(source: StrPath, target: StrPath, fstype: str, flags: int = 0, data: s
 def umount2(target: StrPath, flags: int = 0) -> None:
     if _libc.umount2(os.fsencode(target), flags) < 0:
         _raise("umount2", target)
+
+
+def exchange(dirfd: int, path: StrPath, other_dirfd: int, other: StrPath) -> None:
+    """Swap two files or directories in one step."""
+    if _libc.renameat2(dirfd, os.fsencode(path), other_dirfd, os.fsencode(other), _RENAME_EXCHANGE):
+        _raise("renameat2", other)
 
 
 def punch_hole(descriptor: int, offset: int, size_bytes: int) -> None:

@@ -14,8 +14,11 @@ from sampan.runtime.monitor.control import MonitorGone
 
 
 class Pauser(ContainerVerb):
-    async def pause(self, text: str) -> None:
-        """Raises NoSuchContainer and Conflict (not running, restarting, paused already)."""
+    async def pause(self, text: str, *, held: bool = False) -> None:
+        """Freeze the container; with `held` its processes run again when this daemon ends.
+
+        Raises NoSuchContainer and Conflict (not running, restarting, paused already).
+        """
         settled = await self.live.starts.wait_settled(self.registry, text)
         async with self.registry.lock_in_time(settled.id):
             container = self.registry.get(settled.id)
@@ -30,7 +33,7 @@ class Pauser(ContainerVerb):
             task = self.live.task(container.id)
             await self.registry.update(container.id, partial(record.set_paused, value=True))
             try:
-                await task.pause()
+                await task.pause(held=held)
             except BaseException as error:
                 await self.registry.update(container.id, partial(record.set_paused, value=False))
                 if isinstance(error, MonitorGone):  # it ends just now

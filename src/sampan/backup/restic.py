@@ -1,0 +1,159 @@
+"""Run restic, 0.14 or later, on one repository."""
+
+import json
+import os
+import re
+import subprocess
+import tempfile
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cached_property
+from pathlib import Path
+from typing import IO
+
+from sampan.backup.model import BackupSettings, Json
+from sampan.errors import Unavailable, Unsupported
+from sampan.lib.needs import RESTIC
+
+_INCOMPLETE = 3  # restic's status for a snapshot that lacks unreadable files
+_LOOK_S = 0.2
+_CHUNK = 1 << 18
+_INHERITED = ("PATH", "HOME", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
+
+Watch = Callable[[], None]  # called while restic works; raises to end it
+
+
+class ResticFailed(Unavailable):
+    """restic has ended with an error. Before 0.17 only its words tell one error from another."""
+
+    def __init__(self, verb: str, said: str) -> None:
+        self.is_wrong_key = "wrong password" in said
+        hint = "give the repository's key with --key-file" if self.is_wrong_key else ""
+        super().__init__(f"restic {verb}: {' '.join(said.split())[-600:]}", hint=hint)
+
+
+class Restic:
+    """A repository. `host` names this engine in it, as several may share one."""
+
+    def __init__(self, settings: BackupSettings, cache: Path, host: str) -> None:
+        self._program = RESTIC.find()
+        if not self._program:
+            raise Unsupported("backups need restic", hint=RESTIC.hint())
+        self.host = host
+        self._environment = {
+            "HOME": "/root",
+            **{name: os.environ[name] for name in _INHERITED if name in os.environ},
+            **settings.environment,
+            "RESTIC_REPOSITORY": settings.repository,
+            "RESTIC_PASSWORD": settings.key,
+            "RESTIC_CACHE_DIR": str(cache),
+        }
+
+    @contextmanager
+    def _start(self, words: Sequence[str], out: IO[bytes] | int) -> Iterator["_Run"]:
+        with (
+            tempfile.TemporaryFile() as errors,
+            subprocess.Popen(
+                [self._program, *words],
+                env=self._environment,
+                bufsize=0,
+                stdin=subprocess.PIPE,
+                stdout=out,
+                stderr=errors,
+            ) as process,
+        ):
+            try:
+                yield _Run(words[0], process, errors)
+            finally:
+                process.kill()  # before its input is closed, which would commit a part
+
+    def _call(
+        self, words: Sequence[str], feed: Iterable[bytes] = (), watch: Watch | None = None
+    ) -> tuple[bytes, str]:
+        """Return restic's output, and its complaints if a snapshot is incomplete."""
+        with tempfile.TemporaryFile() as out, self._start(words, out) as run:
+            run.write(feed)
+            complaints = run.wait(watch)
+            out.seek(0)
+            return out.read(), complaints
+
+    def run(self, *words: str, watch: Watch | None = None) -> bytes:
+        """Run a command and return its output. Raises ResticFailed."""
+        return self._call(words, watch=watch)[0]
+
+    def list_snapshots(self) -> list[Json]:
+        """Return all snapshots, oldest first, with `facts`: the values of `name=value` tags."""
+        found: list[Json] = json.loads(self.run("snapshots", "--json", "--no-lock")) or []
+        for one in found:
+            one["facts"] = dict(tag.partition("=")[::2] for tag in one.get("tags") or [])
+        return found
+
+    def _back_up(
+        self, words: Sequence[str], tags: Sequence[str], feed: Iterable[bytes], watch: Watch | None
+    ) -> tuple[Json, str]:
+        common = ["backup", "--json", "--quiet", "--host", self.host, "--tag", ",".join(tags)]
+        out, complaints = self._call([*common, *words], feed, watch)
+        lines = [json.loads(line) for line in out.splitlines() if b'"snapshot_id"' in line]
+        if not lines:
+            raise ResticFailed("backup", complaints or "no snapshot was made")
+        return lines[-1], complaints
+
+    def save_paths(
+        self, paths: Sequence[str], part: str, options: Sequence[str], watch: Watch | None = None
+    ) -> tuple[Json, str]:
+        """Make a snapshot; return restic's summary and its complaints about unreadable files."""
+        words = ["--one-file-system", "--files-from-raw", "-", *options]
+        names = [os.fsencode(path) + b"\0" for path in paths]
+        return self._back_up(words, [f"sampan={part}"], names, watch)
+
+    def save_stream(self, name: str, chunks: Iterable[bytes], tags: Sequence[str]) -> str:
+        """Make a snapshot of one file and return its id; there is none if `chunks` raises."""
+        summary, _ = self._back_up(["--stdin", "--stdin-filename", name], tags, chunks, None)
+        return str(summary["snapshot_id"])[:8]
+
+    def read_file(self, snapshot: str, name: str) -> Iterator[bytes]:
+        with self._start(["dump", "--no-lock", snapshot, f"/{name}"], subprocess.PIPE) as run:
+            yield from run.read()
+            run.wait(None)
+
+    def restore(self, snapshot: str, paths: Sequence[str], target: Path, watch: Watch) -> None:
+        """Restore the paths, each below `target` with its whole path."""
+        patterns = [re.sub(r"[\\*?[]", r"\\\g<0>", path) for path in paths]
+        words = [f"--include={pattern}" for pattern in patterns]
+        sparse = ["--sparse"] if self._has_sparse else []
+        self.run(
+            "restore", "--no-lock", snapshot, f"--target={target}", *sparse, *words, watch=watch
+        )
+
+    @cached_property
+    def _has_sparse(self) -> bool:
+        return b"--sparse" in self.run("restore", "--help")
+
+
+class _Run:
+    def __init__(self, verb: str, process: "subprocess.Popen[bytes]", errors: IO[bytes]) -> None:
+        self._verb, self._process, self._errors = verb, process, errors
+
+    def write(self, chunks: Iterable[bytes]) -> None:
+        assert self._process.stdin is not None
+        with suppress(BrokenPipeError):  # `wait` says why
+            for chunk in chunks:
+                self._process.stdin.write(chunk)
+        self._process.stdin.close()
+
+    def read(self) -> Iterator[bytes]:
+        assert self._process.stdout is not None
+        while chunk := self._process.stdout.read(_CHUNK):
+            yield chunk
+
+    def wait(self, watch: Watch | None) -> str:
+        while self._process.poll() is None:
+            if watch:
+                watch()
+            with suppress(subprocess.TimeoutExpired):
+                self._process.wait(_LOOK_S)
+        self._errors.seek(0)
+        said, status = self._errors.read().decode(errors="replace"), self._process.returncode
+        if status and (self._verb, status) != ("backup", _INCOMPLETE):
+            raise ResticFailed(self._verb, said or f"ended with status {status}")
+        return said if status else ""

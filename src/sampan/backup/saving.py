@@ -1,0 +1,262 @@
+"""Make a backup: dumps, images, files, the index; then remove what the retention rules let go.
+
+All files are first read while the containers run. A group whose containers wrote meanwhile is read
+again with these paused, which takes only the changed files. Where the file system has reflinks,
+such a group is cloned instead, and runs again while restic reads the clone.
+"""
+
+import fcntl
+import hashlib
+import json
+import os
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+
+import msgspec
+
+from sampan.backup.dumps import DumpFailed, read_dump
+from sampan.backup.groups import find_tree, inspect_containers, is_writer, plan_index
+from sampan.backup.model import DUMP_LABEL, BackupIndex, Json, SavedGroup, SavedTree, get_label
+from sampan.backup.restic import Watch
+from sampan.backup.session import INDEX, BackupSession, select_backups
+from sampan.client.errors import EngineError
+from sampan.errors import InvalidArgument, Unavailable
+from sampan.lib.go.goduration import parse_duration_ns
+from sampan.lib.units import human_size
+from sampan.store.trees.tree_copy import TreeCopy
+from sampan.takeover.bodies import name_container
+from sampan.takeover.images import save_image
+from sampan.takeover.inventory import ImageItem
+
+_FICLONE = 0x40049409  # <linux/fs.h>
+_PERIODS = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
+
+
+def parse_keep(text: str) -> list[str]:
+    """Turn `daily=7,weekly=4` into restic's options. Raises InvalidArgument."""
+    rules = [rule.strip().partition("=")[::2] for rule in text.split(",")]
+    if not all(name in _PERIODS and count.isdecimal() and int(count) for name, count in rules):
+        hint = f"give counts for {', '.join(_PERIODS)}, such as daily=7,weekly=4"
+        raise InvalidArgument(f'invalid retention rule "{text}"', hint=hint)
+    return [f"--keep-{name}={count}" for name, count in rules]
+
+
+class BackupWriter:
+    """One backup; `snapshots` are those that the repository has before it."""
+
+    def __init__(self, session: BackupSession, snapshots: list[Json]) -> None:
+        self._session, self._client, self._restic = session, session.client, session.restic
+        self._own = [
+            one
+            for one in snapshots
+            if one["hostname"] == self._restic.host and "sampan" in one["facts"]
+        ]
+        committed = _list_parts(select_backups(self._own))
+        self._earlier = [one for one in self._own if one["short_id"] in committed]
+        self._size_bytes = 0
+
+    def save(self) -> str:
+        """Make the backup and return its id."""
+        self._restic.run("unlock")  # removes only the locks of dead processes
+        containers = inspect_containers(self._client)
+        index = plan_index(self._client, containers)
+        saved = [one for group in index.groups for one in group.containers]
+        for container in saved:
+            self._save_dump(index, container)
+            self._save_image(index, container)
+        trees = [tree for group in index.groups for tree in group.trees]
+        parts = {self._save_files(index.groups, containers)} if trees else set()
+        self._warn_of_unsaved(saved, trees)
+        parts |= {*index.images.values(), *index.dumps.values(), *(one.snapshot for one in trees)}
+        facts = {
+            "sampan": "index",
+            "parts": "+".join(sorted(parts)),
+            "volumes": len(index.volumes),
+            "containers": len(saved),
+            "size": self._size_bytes,
+            "problems": len(self._session.problems),
+        }
+        tags = [f"{name}={value}" for name, value in facts.items()]
+        name = self._restic.save_stream(INDEX, [msgspec.json.encode(index)], tags)
+        self._session.say(
+            f"Backup {name}: {len(index.volumes)} volumes, {len(saved)} containers, "
+            f"{human_size(self._size_bytes)} of files"
+        )
+        self._forget(parts)
+        return name
+
+    def _warn_of_unsaved(self, containers: list[Json], trees: list[SavedTree]) -> None:
+        for container in containers:
+            for mount in container["Mounts"]:
+                has_data = mount.get("RW") and mount["Type"] in {"bind", "volume"}
+                if has_data and not find_tree(mount, trees):
+                    what = mount.get("Name") or mount["Source"]
+                    self._session.say(f"Not saved: {what}, mounted by {name_container(container)}")
+
+    def _save_dump(self, index: BackupIndex, container: Json) -> None:
+        label, name = get_label(container, DUMP_LABEL), name_container(container)
+        if label and container["State"]["Status"] == "running":
+            self._session.say(f"Dumping {name}")
+            try:
+                dump = read_dump(self._client, container["Id"], label)
+                index.dumps[name] = self._restic.save_stream(f"{name}.dump", dump, ["sampan=dump"])
+            except (DumpFailed, EngineError) as error:
+                self._session.problems.append(f"container {name}: {error.message}")
+
+    def _save_image(self, index: BackupIndex, container: Json) -> None:
+        """Save the container's image, unless an earlier backup has it."""
+        image = container["Image"]
+        if image in index.images:
+            return
+        known = [one["short_id"] for one in self._earlier if one["facts"].get("image") == image]
+        try:
+            index.tags[image] = self._client.get(f"/images/{image}/json").get("RepoTags") or []
+            if not known:
+                self._session.say(f"Saving image {container['Config']['Image']}")
+                archive = save_image(self._client, ImageItem(image, [], 0), lambda _: None)
+                tags = ["sampan=image", f"image={image}"]
+                known = [self._restic.save_stream("image.tar", archive, tags)]
+            index.images[image] = known[-1]
+        except EngineError as error:
+            self._session.problems.append(f"image of {name_container(container)}: {error.detail}")
+
+    def _save_files(self, groups: list[SavedGroup], before: list[Json]) -> str:
+        """Save all trees and note their snapshots; return the snapshot of the first reading."""
+        groups = [group for group in groups if group.trees]
+        cloned = [group for group in groups if self._clone(group, before)]
+        self._session.say("Saving files")
+        parents = [one["id"] for one in self._earlier if one["facts"]["sampan"] == "files"]
+        options = [f"--parent={one}" for one in parents[-1:]]
+        options += ["--ignore-inode"] if cloned else []  # clones have new ones each time
+        trees = [tree for group in groups for tree in group.trees]
+        summary, complaints = self._read(trees, "files", options)
+        first, self._size_bytes = summary["snapshot_id"][:8], summary["total_bytes_processed"]
+        for group in groups:
+            unread = complaints
+            if group not in cloned and self._was_written(group, before):
+                with self._pause(group) as watch:
+                    summary, unread = self._read(
+                        group.trees, "moment", [f"--parent={first}"], watch
+                    )
+                for tree in group.trees:
+                    tree.snapshot = summary["snapshot_id"][:8]
+            for tree in group.trees:
+                tree.snapshot = tree.snapshot or first
+                if lines := [line for line in unread.splitlines() if tree.stored in line]:
+                    self._session.problems.append(f"{group.name}: not all was read: {lines[0]}")
+        return str(first)
+
+    def _read(
+        self, trees: list[SavedTree], part: str, options: list[str], watch: Watch | None = None
+    ) -> tuple[Json, str]:
+        repository = self._session.settings.repository
+        if repository.startswith("/"):  # it may be in a project's folder
+            options = [*options, f"--exclude={os.path.realpath(repository)}"]
+        return self._restic.save_paths([tree.stored for tree in trees], part, options, watch)
+
+    def _was_written(self, group: SavedGroup, before: list[Json]) -> bool:
+        """Return whether a container that may write to the group's trees has run since `before`."""
+        idle = {
+            one["Id"]: one["State"]["StartedAt"] for one in before if not one["State"]["Running"]
+        }
+        return any(
+            idle.get(one["Id"]) != one["State"]["StartedAt"]
+            for one in (*before, *self._list_writers(group))
+            if is_writer(one, group.trees)
+        )
+
+    def _list_writers(self, group: SavedGroup) -> list[Json]:
+        listed = self._client.get("/containers/json", [("all", "1")])
+        paths = [f"/containers/{one['Id']}/json" for one in listed if is_writer(one, group.trees)]
+        return [found for path in paths if (found := self._client.find(path))]
+
+    def _clone(self, group: SavedGroup, containers: list[Json]) -> bool:
+        """Replace the trees that are written to by clones; return whether that was possible."""
+        written = [one for one in group.trees if any(is_writer(each, [one]) for each in containers)]
+        if not written or not all(_can_clone(one.stored, self._session.work) for one in written):
+            return False
+        with self._pause(group) as watch:
+            for tree in written:
+                clone = self._session.work / hashlib.sha256(tree.path.encode()).hexdigest()[:16]
+                clone.mkdir()
+                TreeCopy(Path(tree.stored), clone, lambda _: watch()).run()
+                tree.stored = os.path.realpath(clone)
+        return True
+
+    @contextmanager
+    def _pause(self, group: SavedGroup) -> Iterator[Watch]:
+        """Keep the group's writers paused, and yield a function that raises when the time is up.
+
+        The daemon holds the pause for as long as the request is open, so it ends with this process.
+        """
+        limit, began = self._session.settings.max_pause, time.monotonic()
+        running = [one for one in self._list_writers(group) if one["State"]["Running"]]
+
+        def watch() -> None:
+            if time.monotonic() - began > parse_duration_ns(limit) / 1e9:
+                hint = "allow more with --max-pause"
+                raise Unavailable(f"{group.name} wasn't saved within {limit}", hint=hint)
+
+        query = [("id", one["Id"]) for one in running]
+        with closing(self._client.call("POST", "/backups/pause", query=query)):
+            paused = [one["Id"] for one in self._list_writers(group) if one["State"]["Paused"]]
+            _touch_mapped_files(running, group.trees)
+            yield watch
+            _touch_mapped_files(running, group.trees)
+            now = {one["Id"]: one["State"]["Status"] for one in self._list_writers(group)}
+            if "running" in now.values() or any(now.get(one) != "paused" for one in paused):
+                self._session.problems.append(f"{group.name} didn't stay paused while it was saved")
+        self._client.post("/backups/pause")  # waits for the end of the pause before it
+        if running:
+            self._session.say(f"Paused {group.name} for {time.monotonic() - began:.1f} s")
+
+    def _forget(self, used: set[str]) -> None:
+        """Forget this engine's expired backups, then the snapshots that no backup needs."""
+        if not self._own or self._session.problems:  # an incomplete backup replaces none
+            return
+        which = ["--host", self._restic.host, "--tag", "sampan=index", "--group-by", "host"]
+        rules = parse_keep(self._session.settings.keep)
+        answer = self._restic.run("forget", "--json", *which, *rules)
+        groups = json.loads(answer.splitlines()[0])
+        kept = {one["id"] for group in groups for one in group["keep"]}
+        used = used | _list_parts([one for one in select_backups(self._own) if one["id"] in kept])
+        parts = [one for one in self._own if one["facts"]["sampan"] != "index"]
+        if unused := [one["id"] for one in parts if one["short_id"] not in used]:
+            self._restic.run("forget", *unused)
+
+
+def _list_parts(backups: list[Json]) -> set[str]:
+    return {part for one in backups for part in one["facts"]["parts"].split("+")}
+
+
+def _can_clone(folder: str, work: Path) -> bool:
+    """Return whether the folder's files can be cloned into `work` by reflinks."""
+    try:
+        with tempfile.TemporaryFile(dir=folder) as source, tempfile.TemporaryFile(dir=work) as copy:
+            fcntl.ioctl(copy, _FICLONE, source.fileno())
+    except OSError:
+        return False
+    return True
+
+
+def _touch_mapped_files(containers: Sequence[Json], trees: Sequence[SavedTree]) -> None:
+    """Set the time of the files that the containers write through memory maps.
+
+    The kernel does so only for a page's first change, so restic would take them for unchanged.
+    """
+    spaces, devices = set(), {Path(tree.path).stat().st_dev for tree in trees}
+    for container in containers:
+        with suppress(OSError):  # it has ended
+            spaces.add(Path(f"/proc/{container['State']['Pid']}/ns/mnt").readlink())
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if (process / "ns/mnt").readlink() not in spaces:
+                continue
+            for line in (process / "maps").read_text(errors="replace").splitlines():
+                span, access = line.split()[:2]
+                file = process / "map_files" / "-".join(one.lstrip("0") for one in span.split("-"))
+                if access[1::2] == "ws" and file.stat().st_dev in devices:
+                    os.utime(file)

@@ -1,0 +1,45 @@
+"""The things that every job works with: the engine, the repository, and the way to the user."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import msgspec
+
+from sampan.backup.model import BackupIndex, BackupSettings, Json
+from sampan.backup.restic import Restic
+from sampan.client.api import Client
+from sampan.errors import NotFound
+from sampan.lib.dataclass import dataclass
+
+INDEX = "index.json"
+
+
+@dataclass(frozen=True, slots=True)
+class BackupSession:
+    """`problems` gathers the failures that don't stop the job, but make it fail in the end."""
+
+    client: Client
+    restic: Restic
+    settings: BackupSettings
+    work: Path
+    say: Callable[[str], None]
+    problems: list[str]
+
+    def read_index(self, wanted: str) -> tuple[str, BackupIndex]:
+        """Return a backup's id and index. Without `wanted` that is this engine's last backup, or
+        the repository's last if this engine has made none. Raises NotFound.
+        """
+        found = select_backups(self.restic.list_snapshots())
+        own = [one for one in found if one["hostname"] == self.restic.host]
+        found = [one for one in found if one["id"].startswith(wanted)] if wanted else own or found
+        if not found:
+            raise NotFound(
+                f"no such backup: {wanted}" if wanted else "the repository has no backup"
+            )
+        name: str = found[-1]["short_id"]
+        text = b"".join(self.restic.read_file(name, INDEX))
+        return name, msgspec.json.decode(text, type=BackupIndex)
+
+
+def select_backups(snapshots: list[Json]) -> list[Json]:
+    return [one for one in snapshots if one["facts"].get("sampan") == "index"]

@@ -1,0 +1,140 @@
+"""`backup`, `backup ls`, `backup test` and `restore`. The engine does the work, on its machine."""
+
+from __future__ import annotations
+
+import binascii
+import sys
+from pathlib import Path
+
+from sampan.cli.command import Command, Exit
+from sampan.cli.flags import Flag
+from sampan.cli.human import format_age, format_local_time, format_size, parse_seconds
+from sampan.cli.output import align
+from sampan.errors import SampanError
+from sampan.lib.jsontext import encode
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+    from sampan.cli.context import Context
+    from sampan.cli.flags import Flags
+
+_SERVERS = ("sftp:", "s3:", "rest:", "b2:", "azure:", "gs:")
+_CREDENTIALS = ("AWS_", "B2_", "AZURE_", "GOOGLE_", "RESTIC_REST_", "RESTIC_CACERT")
+_STORED = ("schedule", "timezone", "keep", "max-pause", "webhook")
+
+
+def _read_settings(context: Context, flags: Flags) -> dict[str, object]:
+    given: dict[str, object] = {
+        name.replace("-", "_"): flags.text(name) for name in _STORED if flags.given(name)
+    }
+    if place := flags.text("to") or flags.text("from"):
+        given["repository"] = place if place.startswith(_SERVERS) else str(Path(place).absolute())
+        if ":" in place.partition("/")[0] and not place.startswith(_SERVERS):
+            raise Exit(1, f"a repository is a folder, or begins with {', '.join(_SERVERS)}")
+        variables = context.environment.items()
+        if found := {name: value for name, value in variables if name.startswith(_CREDENTIALS)}:
+            given["environment"] = found
+    if file := flags.text("key-file"):
+        try:
+            given["key"] = (sys.stdin.readline() if file == "-" else Path(file).read_text()).strip()
+        except (OSError, UnicodeError) as error:
+            raise Exit(1, f"can't read the key: {error}") from error
+        if not given["key"]:
+            raise Exit(1, f"no key in {file}")
+    return given
+
+
+def _run_job(context: Context, flags: Flags, kind: str, **request: object) -> Any:
+    """Run a job and print its messages; return its listing, if it has one."""
+    body = {"settings": _read_settings(context, flags), "backup": flags.text("backup"), **request}
+    listing = None
+    for message in context.client.objects(context.client.post_raw(f"/backups/{kind}", body=body)):
+        if "text" in message:
+            context.say(message["text"])
+        elif "data" in message:
+            sys.stdout.buffer.write(binascii.a2b_base64(message["data"]))
+        elif "listing" in message:
+            listing = message["listing"]
+        elif error := message["outcome"]["error"]:
+            raise SampanError(f"Error: {error}", hint=message["outcome"]["hint"])
+    return listing
+
+
+def run_backup(context: Context, flags: Flags, _names: list[str]) -> int:
+    _run_job(context, flags, "save")
+    return 0
+
+
+def run_backup_test(context: Context, flags: Flags, _names: list[str]) -> int:
+    _run_job(context, flags, "test")
+    return 0
+
+
+def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> int:
+    listing = _run_job(context, flags, "list")
+    if flags.on("json"):
+        context.say(encode(listing))
+        return 0
+    rows = [["BACKUP", "CREATED", "ENGINE", "VOLUMES", "CONTAINERS", "SIZE", "STATUS", "TEST"]]
+    rows += [
+        [
+            *(one["ID"], format_age(parse_seconds(one["Created"])), one["Engine"]),
+            *(str(one["Volumes"]), str(one["Containers"]), format_size(one["Size"])),
+            *("incomplete" if one["Problems"] else "complete", one["Test"]),
+        ]
+        for one in listing["Backups"]
+    ]
+    context.out(align(rows))
+    if listing["Failure"]:
+        context.err(f"The last backup failed: {listing['Failure']}\n")
+    if listing["Next"]:
+        context.err(f"Next backup: {format_local_time(listing['Next'])}\n")
+    return 0
+
+
+def run_restore(context: Context, flags: Flags, names: list[str]) -> int:
+    if not names and (flags.given("as") or flags.on("replace")):
+        raise Exit(1, "--as and --replace need a VOLUME")
+    if not flags.given("dump"):
+        rename, replace = flags.text("as"), flags.on("replace")
+        _run_job(context, flags, "restore", target="".join(names), rename=rename, replace=replace)
+    elif names or sys.stdout.isatty():
+        raise Exit(1, "--dump takes no VOLUME, and its output must go to a file or a pipe")
+    else:
+        _run_job(context, flags, "dump", target=flags.text("dump"))
+    return 0
+
+
+_KEY = Flag("key-file", "", "string", "File with the key of an existing repository (- for STDIN)")
+_FROM = (Flag("from", "", "string", "Repository, if not that of this engine's backups"), _KEY)
+_WHICH = Flag("backup", "", "string", "ID of the backup, if not the last")
+
+BACKUP = Command(
+    run_backup,
+    "[OPTIONS] | ls | test",
+    flags=(
+        Flag("to", "", "string", "Repository: a folder, sftp:USER@HOST:PATH or s3:HOST/BUCKET"),
+        _KEY,
+        Flag("schedule", "", "string", "Cron's five fields, or off", shown='"0 3 * * *"'),
+        Flag("timezone", "", "string", "Time zone of the schedule", shown="UTC"),
+        Flag("keep", "", "string", "Backups to keep", shown="last=5,daily=7,weekly=4,monthly=6"),
+        Flag("max-pause", "", "string", "Longest pause of a project", shown="10m"),
+        Flag("webhook", "", "string", "URL that is told of failed and missed backups"),
+    ),
+)
+LS = Command(run_backup_ls, "[OPTIONS]", flags=(*_FROM, Flag("json", "", "bool", "Print JSON")))
+TEST = Command(run_backup_test, "[OPTIONS]", flags=(*_FROM, _WHICH))
+RESTORE = Command(
+    run_restore,
+    "[OPTIONS] [VOLUME[:FILE]]",
+    flags=(
+        *_FROM,
+        _WHICH,
+        Flag("as", "", "string", "Restore into the volume of this name"),
+        Flag("replace", "", "bool", "Overwrite the volume or file if it exists"),
+        Flag("dump", "", "string", "Write the database dump of this container to STDOUT"),
+    ),
+    most=1,
+)

@@ -1,0 +1,207 @@
+"""`sampan backup` and `sampan restore` with the real restic, on a small Compose project.
+
+The project counts into two volumes, first one and then the other: a backup of one moment has two
+counts that differ by one at most.
+"""
+
+import json
+import os
+import re
+import shutil
+import signal
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import pytest
+
+from integration.harness import running_engine
+from integration.killing import kill, wait_until
+from turns import choose_by_turn
+
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+
+COMPOSE = """
+name: shop
+services:
+  app:
+    image: busybox
+    init: true
+    env_file: app.env
+    command: sh /conf/count.sh
+    ports: ["127.0.0.1::80"]
+    volumes: [one:/one, two:/two, ./conf:/conf:ro]
+    labels: {org.sampan.backup.dump: "test ! -e /one/broken && echo dumped $$WORD"}
+volumes: {one: , two: }
+"""
+COUNT = "while sleep 0.05; do echo >> /one/count; echo >> /two/count; done"
+FILL = (
+    "cd /one; mkdir -p 'a[1]/b'; echo text > 'a[1]/b/file'; ln 'a[1]/b/file' hard; "
+    "ln -s /etc/passwd soft; chown -R 7:8 'a[1]'; chmod 4750 hard; chmod 770 ."
+)
+LIST = "cd /one; stat -c '%N %u:%g %a %h' . hard soft a* a*/b a*/b/file; cat hard"
+
+
+class Shop:
+    def __init__(self, engine, folder):
+        self.engine, self.project, self.repository = engine, folder / "shop", folder / "repository"
+        self.key, self.home = folder / "key", engine.home / "data/backup"
+        (self.project / "conf").mkdir(parents=True)
+        (self.project / "compose.yaml").write_text(COMPOSE)
+        (self.project / "app.env").write_text("WORD=ahoy\n")
+        (self.project / "conf/count.sh").write_text(COUNT)
+        engine.sampan("compose", "-f", self.project / "compose.yaml", "up", "-d")
+        self.files = self.run(f"{FILL}; {LIST}")
+        self.first = engine.sampan("backup", "--to", self.repository, timeout=200).stdout
+        self.key.write_text(re.search(r"^    (\S+)$", self.first, re.MULTILINE)[1] + "\n")
+
+    def run(self, script):
+        return self.engine.docker("exec", "shop-app-1", "sh", "-c", script).stdout
+
+    def list_backups(self):
+        return json.loads(self.engine.sampan("backup", "ls", "--json").stdout)
+
+    def read_state(self):
+        return json.loads((self.home / "state.json").read_text())
+
+    def list_objects(self):
+        kinds = ("container ls -aq", "volume ls -q", "network ls -q")
+        return [sorted(self.engine.docker(*kind.split()).stdout.split()) for kind in kinds]
+
+    def start(self, *words):
+        """Start a job, and return the thread that waits for its client."""
+        options = {"check": False, "timeout": 200}
+        thread = threading.Thread(target=self.engine.sampan, args=words, kwargs=options)
+        thread.start()
+        return thread
+
+    def find_job(self):
+        for path in Path(f"/proc/{self.engine.process.pid}/task").glob("*/children"):
+            for pid in path.read_text().split():
+                if b"sampan.backup.job" in Path(f"/proc/{pid}/cmdline").read_bytes():
+                    return int(pid)
+        raise AssertionError("no job runs")
+
+    def check_counting(self):
+        count = self.engine.home / "data/volumes/shop_two/_data/count"
+        before = count.stat().st_size
+        wait_until(lambda: count.stat().st_size > before + 2, "the project stands still")
+
+    def show_status(self):
+        return self.engine.docker("inspect", "-f", "{{.State.Status}}", "shop-app-1").stdout.strip()
+
+
+@pytest.fixture(scope="module")
+def shop(file_engine, tmp_path_factory):
+    return Shop(file_engine, tmp_path_factory.mktemp("backup"))
+
+
+@pytest.fixture
+def webhook():
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            calls.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+            self.send_response(204)
+            self.end_headers()
+
+    calls = []
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"http://127.0.0.1:{server.server_port}/", calls
+        server.shutdown()
+
+
+def test_an_empty_engine_gets_the_project_back(shop):
+    assert "Paused project shop" in shop.first
+    lost = shop.project.rename(shop.project.with_name("lost"))
+    with running_engine(busybox=False) as empty:
+        source = ("--from", shop.repository, "--key-file")
+        refused = empty.sampan("restore", *source, "-", stdin="wrong", check=False)
+        assert "wrong password" in refused.stderr
+        empty.sampan("restore", *source, shop.key, timeout=200)
+        assert empty.docker("exec", "shop-app-1", "sh", "-c", LIST).stdout == shop.files
+        empty.docker("stop", "shop-app-1")
+        one, two = (path.stat().st_size for path in empty.home.glob("data/volumes/*/_data/count"))
+        assert abs(one - two) <= 1
+        container = empty.docker("ps", "-aq").stdout
+        empty.sampan("compose", "-f", shop.project / "compose.yaml", "up", "-d")
+        assert empty.docker("ps", "-q").stdout == container
+        empty.sampan("compose", "-f", shop.project / "compose.yaml", "down")
+    shutil.rmtree(shop.project)
+    lost.rename(shop.project)
+
+
+def test_a_volume_a_file_and_a_dump_are_restored(shop):
+    sampan = shop.engine.sampan
+    assert "--replace" in sampan("restore", "shop_one", check=False).stderr
+    shop.run("rm -r /one/a*")
+    sampan("restore", "shop_one:a[1]/b/file")
+    assert shop.run("cat /one/a*/b/file; stat -c %u /one/a*") == "text\n7\n"
+    shop.engine.docker("run", "--rm", "-v", "copy:/one", "busybox", "touch", "/one/old")
+    sampan("restore", "--as", "copy", "--replace", "shop_one")
+    copy = ("run", "--rm", "-v", "copy:/one", "busybox", "sh", "-c", f"ls /one/old; {LIST}")
+    assert shop.engine.docker(*copy).stdout == shop.files
+    assert sampan("restore", "--dump", "shop-app-1").stdout == "dumped ahoy\n"
+
+
+@pytest.mark.parametrize("victim", choose_by_turn(["job", "daemon"], "backup"))
+def test_a_kill_leaves_nothing_paused(shop, victim):
+    client = shop.start("backup")
+    wait_until((shop.home / "paused.json").exists, "nothing is paused", 200)
+    job = shop.find_job()
+    os.kill(job, signal.SIGSTOP)
+    wait_until(lambda: shop.show_status() == "paused", "it isn't paused")
+    if victim == "job":
+        os.kill(job, signal.SIGKILL)
+    else:
+        kill(shop.engine)
+        shop.check_counting()  # without any daemon
+        shop.engine.start()
+    client.join()
+    wait_until(lambda: shop.show_status() == "running", "it stays paused")
+    shop.check_counting()
+    wait_until(lambda: not Path(f"/proc/{job}/cwd").exists(), "the job goes on")
+    assert shop.read_state()["failure"]
+
+
+def test_the_restore_test_is_apart_and_cleaned_after_a_kill(shop):
+    before, docker = shop.list_objects(), shop.engine.docker
+    client = shop.start("backup", "test")
+    copy = "sampan-restore-test-shop-app-1"
+    trials = ("ps", "-aq", "--filter", f"name={copy}")
+    wait_until((shop.engine.home / "data/volumes/sampan-restore-test-shop_two").exists, "no copy")
+    wait_until(lambda: docker(*trials).stdout, "no copy", 200)
+    shown = docker("inspect", copy, check=False).stdout
+    shop.engine.restart()
+    client.join()
+    [found] = json.loads(shown)
+    assert not found["HostConfig"]["PortBindings"]
+    assert list(found["NetworkSettings"]["Networks"]) == ["sampan-restore-test"]
+    assert all("restore" in mount["Source"] for mount in found["Mounts"])
+    assert not found["Config"]["Labels"]["com.docker.compose.project"]
+    wait_until(lambda: not (shop.home / "work").exists(), "the test's remains stay")
+    assert shop.list_objects() == before
+
+
+def test_failed_and_missed_backups_are_reported_and_the_schedule_tests(shop, webhook):
+    address, calls = webhook
+    shop.run("touch /one/broken")
+    words = ("backup", "--webhook", address, "--keep", "last=1")
+    failed = shop.engine.sampan(*words, check=False, timeout=200)
+    assert (failed.returncode, "key" in failed.stdout) == (1, False)
+    assert "the dump ended with status 1" in failed.stderr
+    wait_until(lambda: calls, "no call")
+    shop.run("rm /one/broken")
+
+    shop.engine.stop()
+    state = shop.read_state()
+    (shop.home / "state.json").write_text(json.dumps(state | {"due_ns": 1}))
+    shop.engine.start()
+    tested = ("events", "--since", "1", "--filter", "type=backup", "--format", "{{.Action}}")
+    wait_until(lambda: shop.read_state()["tests"], "no test", 400)
+    listing = shop.list_backups()
+    assert [(one["Problems"], one["Test"]) for one in listing["Backups"]] == [(0, "passed")]
+    assert (listing["Failure"], listing["Next"] > 1) == ("", True)
+    assert [call["event"] for call in calls] == ["save-failed", "missed"]
+    events = shop.engine.docker(*tested, "--until", "0s").stdout.split()
+    assert events == ["missed", "save", "test"]
