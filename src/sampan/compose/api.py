@@ -6,11 +6,13 @@ from `find_...` and an EngineError with status 404 everywhere else.
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from sampan.client.api import Client, Hijacked, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import Response, quote
+from sampan.errors import Unsupported
 
 Json = dict[str, Any]
 Query = list[tuple[str, str]]
@@ -54,6 +56,31 @@ class EngineApi:
         except EngineError:
             return None
         return self.client.objects(response)
+
+    def replace_container(self, container: str, body: Json) -> Iterator[Json]:
+        """Have the engine replace a container, and return the stream of its stages."""
+        with _explaining_missing_route():
+            path = f"/sampan/containers/{quote(container)}/replace"
+            return self.client.objects(self.client.post_raw(path, body=body))
+
+    def proceed(self, container: str, error: str = "") -> None:
+        """End the pause of a replacement; with `error`, as a failure."""
+        self.client.post(f"/sampan/containers/{container}/proceed", [("error", error[:1000])])
+
+    def note_change(self, project: str, command: str, containers: Sequence[str]) -> bool:
+        """Note containers that are about to be replaced; return False if no history is kept."""
+        if "+sampan" not in self.client.engine:
+            return False
+        body = {"Command": command, "Containers": list(containers)}
+        try:
+            self.client.post(f"/sampan/projects/{quote(project)}/history", body=body)
+        except EngineError:  # an older engine, or a proxy that allows only Docker's routes
+            return False
+        return True
+
+    def list_changes(self, project: str) -> list[Json]:
+        with _explaining_missing_route():
+            return list(self.client.get(f"/sampan/projects/{quote(project)}/history"))
 
     def start_container(self, container: str) -> None:
         self.client.post(_make_container_path(container, "/start"))
@@ -181,6 +208,16 @@ class EngineApi:
 
     def events(self, query: Query) -> Response:
         return self.client.call("GET", "/events", query=query)
+
+
+@contextmanager
+def _explaining_missing_route() -> Iterator[None]:
+    try:
+        yield
+    except EngineError as error:
+        if error.status != NOT_FOUND:
+            raise
+        raise Unsupported("this engine has no rolling updates, history or rollback") from error
 
 
 def _make_container_path(container: str, rest: str = "") -> str:

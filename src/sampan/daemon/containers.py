@@ -1,7 +1,9 @@
 """The wiring of containers, from create to remove, and of their execs and routes."""
 
 import socket
+from functools import cached_property
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
@@ -61,6 +63,9 @@ from sampan.server.routers.run import RunRouter
 from sampan.server.routes import EngineRoute
 from sampan.wire.containers import Ulimit
 
+if TYPE_CHECKING:
+    from sampan.engine.replacement.replacer import Replacer
+
 
 @dataclass(frozen=True, slots=True)
 class ContainerVerbs:
@@ -110,6 +115,25 @@ class ContainerWiring:
             networking=self._networking,
             files=self._etc_files,
             workers=core.workers,
+        )
+
+    @cached_property
+    def replacer(self) -> "Replacer":
+        """The verb of rolling updates; its modules are loaded on first use."""
+        from sampan.engine.replacement.handover import Handover
+        from sampan.engine.replacement.readiness import ReadinessWatch
+        from sampan.engine.replacement.replacer import Replacer
+
+        shared, verbs = self._shared, self.lifecycle
+        return Replacer(
+            **shared,
+            creator=verbs.creator,
+            starter=verbs.starter,
+            stopper=verbs.stopper,
+            remover=verbs.remover,
+            logs=verbs.logs,
+            watch=ReadinessWatch(**shared),
+            handover=Handover(**shared, networking=self._networking),
         )
 
     def reconfigure(self, config: DaemonConfig) -> None:

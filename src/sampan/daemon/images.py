@@ -1,5 +1,6 @@
 """The wiring of images, their registries and their routes."""
 
+from collections.abc import Callable
 from pathlib import Path
 
 from sampan.daemon.configuration.config import DaemonConfig
@@ -121,7 +122,8 @@ class ImageWiring:
             workers=workers,
         )
 
-    def make_routes(self) -> list[EngineRoute]:
+    def make_routes(self, list_kept: Callable[[], set[str]]) -> list[EngineRoute]:
+        """Return the routes of images; prunes pass over the images that `list_kept` returns."""
         core, events, workers = self._core, self._events, self._core.workers
         images, snapshots, users = core.storage.images, core.storage.snapshots, core.image_users
         remover = ImageRemover(
@@ -139,6 +141,7 @@ class ImageWiring:
             users=users,
             events=events,
             workers=workers,
+            list_kept=list_kept,
         )
         inspector = ImageInspector(
             images=images, platforms=self._platforms, snapshots=snapshots, workers=workers

@@ -20,6 +20,8 @@ from sampan.engine.containers.io.changes import Changes, ImageFromContainer
 from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.disk_usage import DiskUsages
 from sampan.engine.networks import LocalNetworks
+from sampan.engine.replacement.history import KIND as HISTORY
+from sampan.engine.replacement.history import ProjectHistories
 from sampan.lib.dataclass import dataclass
 from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
@@ -27,6 +29,7 @@ from sampan.server.routers.container_files import ContainerFilesRouter
 from sampan.server.routers.disk_usage import DiskUsageRouter
 from sampan.server.routers.login import LoginRouter
 from sampan.server.routers.networks import NetworksRouter
+from sampan.server.routers.replacement import ReplacementRouter
 from sampan.server.routers.services import ServicesRouter
 from sampan.server.routers.swarm import SwarmRouter, refresh_before
 from sampan.server.routers.swarm_files import SwarmFilesRouter
@@ -62,9 +65,11 @@ async def make_late_parts(
         folder=core.instance.data_root / "backup",
         address=core.instance.exec_root / "backup.sock",
     )
+    histories = ProjectHistories(**core.shared, documents=core.storage.documents(HISTORY))
+    await histories.load()
     routes = [
         *backups.routes(),
-        *images.make_routes(),
+        *images.make_routes(histories.list_images),
         *builds.routes,
         *_make_file_routes(core, parts, containers, images.committer),
         *DiskUsageRouter(usage=_make_disk_usage(core, parts, containers, images, builds)).routes(),
@@ -79,6 +84,7 @@ async def make_late_parts(
                 *SwarmFilesRouter(swarm=swarm).routes(),
             ],
         ),
+        *ReplacementRouter(replacer=containers.replacer, histories=histories).routes(),
         *make_refusals(),
     ]
     return LateEngineParts(images, registries, backups, routes)

@@ -104,6 +104,8 @@ class Daemon:
 
         containers = ContainerWiring(core, parts)
         await containers.restorer.restore()
+        if any(one.succession for one in core.containers.list()):
+            await containers.replacer.recover()
         self._core, self._parts, self._containers = core, parts, containers
         stack.push_async_callback(self._stop_containers)
         self._swarm = SwarmSeat(

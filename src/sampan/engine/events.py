@@ -35,6 +35,7 @@ class EventLog:
         self._live: Broadcaster[EngineEvent] = Broadcaster()
         self.published = 0
         self.observers: list[Callable[[EngineEvent], None]] = []  # the engine's own; lose nothing
+        self.hidden: set[str] = set()  # containers whose events are dropped
 
     def publish(
         self,
@@ -47,6 +48,8 @@ class EventLog:
         time_ns: int = 0,
     ) -> None:
         """Record an event and pass it to all readers; `time_ns` 0 means now."""
+        if self.hidden and self.hidden & {actor_id, (attributes or {}).get("container")}:
+            return
         moment = time_ns or gotime.now_ns()
         event = EngineEvent(kind, action, actor_id, dict(attributes or {}), scope, moment)
         self._history.append(event)

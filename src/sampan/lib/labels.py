@@ -4,4 +4,5 @@ Small on purpose: the command line imports it at every start of a container.
 """
 
 HEALTH_ON_FAILURE = "org.sampan.health-on-failure"
+UPDATE_SETTING = "org.sampan.update."  # and order, drain, timeout, monitor or share-volumes
 HEALTH_REACTIONS = ("none", "kill", "restart", "stop")

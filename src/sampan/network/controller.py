@@ -11,7 +11,7 @@ can fail undoes the ones before it; `destroy` may be called at any time, any num
 
 import logging
 import socket
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -26,6 +26,7 @@ from sampan.network.bridge import sandbox
 from sampan.network.bridge.attachments import EndpointDevices
 from sampan.network.bridge.outlets import GatewayBridge
 from sampan.network.bridge.provision import Provisioner
+from sampan.network.ipam import NetworkAddresses
 from sampan.network.model import (
     BRIDGE,
     OPTION_HOST_IP,
@@ -44,6 +45,7 @@ from sampan.network.networks import NetworkTable
 from sampan.network.overlay.attacher import NoPlace
 from sampan.network.overlay.return_ways import ReturnWays
 from sampan.network.overlay.vips import VirtualAddresses
+from sampan.network.permanent import PermanentAddresses
 from sampan.network.ports.publisher import PortPublisher, PortTarget
 from sampan.network.unsettled import UnsettledEndpoints
 
@@ -77,6 +79,7 @@ class SandboxController:
         outlets: GatewayBridge,
         vips: VirtualAddresses,
         ways: ReturnWays,
+        addresses: NetworkAddresses,
     ) -> None:
         self._settings = settings
         self._table = table
@@ -87,6 +90,7 @@ class SandboxController:
         self._outlets = outlets
         self._vips = vips
         self._ways = ways
+        self.permanent = PermanentAddresses(settings, addresses, self.containers_on)
         self._unsettled = UnsettledEndpoints(settings.unsettled_root)
         self._sandboxes: dict[str, Sandbox] = {}
 
@@ -134,6 +138,7 @@ class SandboxController:
         found = self._sandboxes.pop(container_id, None)
         with ExitStack() as steps:  # each is done even if another fails; the last one first
             steps.callback(self._vips.forget, container_id)
+            steps.callback(self.permanent.forget, container_id)
             steps.callback(namespaces.remove_netns, self.sandbox_path(container_id))
             for endpoint in found.endpoints.values() if found else ():
                 steps.callback(self._release, self.sandbox_path(container_id), endpoint)
@@ -142,6 +147,7 @@ class SandboxController:
     def _release(self, path: Path, endpoint: SandboxEndpoint) -> None:
         self._names.remove(endpoint)
         self._attachments.abandon(path, endpoint)
+        self.permanent.refresh(endpoint.network_id)
 
     def open_name_server(
         self, container_id: str, *, visible: bool, restored: bool
@@ -209,6 +215,7 @@ class SandboxController:
                 self._ways.enter(container_id, endpoint)
             self._enter(container_id, found, endpoint)
             self._ensure_outlet(container_id, found)
+            self.permanent.refresh(network.id)
             undo.pop_all()
         return endpoint
 
@@ -258,6 +265,7 @@ class SandboxController:
         self._take_out(container_id, found, endpoint)
         if network.driver == OVERLAY:
             self._vips.leave(container_id, found.path, network.id)
+        self.permanent.leave(container_id, network.id)
         self._ensure_outlet(container_id, found)
         self.settle(container_id)
         return endpoint
@@ -324,9 +332,37 @@ class SandboxController:
         if not any(target):
             return ()
         outward = endpoints.find_gateway_endpoint(found.endpoints.values()) or endpoint
+        return self._publisher.publish(container_id, target, requests, self._get_host_ip(outward))
+
+    def _get_host_ip(self, outward: SandboxEndpoint) -> str:
         network = self._table.get(outward.network_id)
-        host_ip = network.options.get(OPTION_HOST_IP) or self._settings.host_ip
-        return self._publisher.publish(container_id, target, requests, host_ip)
+        return network.options.get(OPTION_HOST_IP) or self._settings.host_ip
+
+    def hand_over(
+        self,
+        source: str,
+        heir: str,
+        changed: Mapping[str, SandboxEndpoint],
+        requests: Sequence[PortRequest],
+    ) -> tuple[PublishedPort, ...]:
+        """Move published ports from one container to another, and give the endpoints of both the
+        names and virtual addresses of `changed` (by endpoint id). Return the heir's ports.
+        """
+        found, ports = self._sandboxes[heir], tuple[PublishedPort, ...]()
+        outward = endpoints.find_gateway_endpoint(found.endpoints.values())
+        if outward and any(target := self._choose_ports_target(found)):
+            host_ip = self._get_host_ip(outward)
+            ports = self._publisher.hand_over(source, heir, target, requests, host_ip)
+        for each in filter(None, (found, self._sandboxes.get(source))):  # no name is ever unknown
+            for network_id, endpoint in each.endpoints.items():
+                each.endpoints[network_id] = endpoint = changed.get(endpoint.id, endpoint)
+                if endpoint.dns_names:
+                    self._names.add(endpoint)
+        for network_id, endpoint in found.endpoints.items():
+            if endpoint.virtual or endpoint.virtual6:
+                self.permanent.open(network_id)
+            self.permanent.refresh(network_id)
+        return ports
 
     def find_interface_name(self, index: int) -> str:
         """Return the name of the host's interface with this index; "" if it is gone."""
@@ -380,6 +416,7 @@ class SandboxController:
     def drop_strays(self) -> None:
         """Remove the namespaces of containers that ended while no daemon ran."""
         self._unsettled.settle_all()
+        self.permanent.resume()
         for path in self._settings.netns_root.iterdir():
             if path.name not in self._sandboxes:
                 log.info(fields("sandbox.stray_dropped", container=path.name))

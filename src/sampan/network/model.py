@@ -279,6 +279,8 @@ class SandboxEndpoint:
     driver: str = BRIDGE
     direct: bool = False  # leads outside without a gateway
     outside: bool = False  # something outside is there, though no gateway is known
+    virtual: str = ""  # the address that its names resolve to, if it's not its own: see `permanent`
+    virtual6: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -55,6 +55,7 @@ class NetworkParts:
             for one in (self.netlink, self.nft, self.watch):
                 closing.callback(one.close)
             closing.callback(self.overlays.close)
+            closing.callback(self.controller.permanent.close)
             self.publisher.close()
             if remove:
                 self.overlays.withdraw()
@@ -93,6 +94,7 @@ def open_parts(
         outlets=outlets,
         vips=vips,
         ways=ways,
+        addresses=addresses,
     )
     mesh = Mesh(settings=settings, controller=controller, publisher=publisher)
     return NetworkParts(

@@ -328,6 +328,19 @@ class NodeNetworking:
             raise
         return ports
 
+    async def hand_over(
+        self,
+        source: str,
+        heir: str,
+        changed: Mapping[str, SandboxEndpoint],
+        requests: Sequence[PortRequest],
+    ) -> tuple[PublishedPort, ...]:
+        """Lead new connections to `heir` in place of `source`: see the controller's method."""
+        ports = await self._call(self._controller.hand_over, source, heir, changed, requests)
+        await self._relays.retire(source)
+        await self._relays.ensure(heir, ports)
+        return ports
+
     async def unpublish(self, container_id: str) -> None:
         await self._relays.stop(container_id)
         await self._call(self._parts.publisher.withdraw, container_id)

@@ -16,6 +16,7 @@ from sampan.linux import libc
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/reliability", description=__doc__)
     rounds = ("kills", "disk", "power", "masses", "hub", "stalls", "hub-stalls")
+    rounds += ("updates", "update-kills")
     parser.add_argument("rounds", nargs="*", metavar="round", help=f"{', '.join(rounds)} (all)")
     parser.add_argument("--kills", type=int, default=200, help="of the daemon")
     parser.add_argument("--load", type=int, default=20, help="containers while it is killed")
@@ -27,6 +28,8 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, default=5, help="of the load on the hub")
     parser.add_argument("--stalled", type=int, default=1000, help="clients of each kind")
     parser.add_argument("--kind", action="append", default=[], help="only stalls with this word")
+    parser.add_argument("--updates", type=int, default=20, help="rolling ones, under load")
+    parser.add_argument("--update-kills", type=int, default=50, help="of the daemon, in updates")
     parser.add_argument("--seed", type=int, default=1, help="of the random moments")
     parser.add_argument("--report", action="store_true", help="begin with machine and command")
     options = parser.parse_args()
@@ -44,6 +47,7 @@ def _works(options: argparse.Namespace) -> dict[str, Callable[[], Outcome]]:
     from integration.reliability.power_cut import cuts
     from integration.reliability.stalled_engine import stall_engine
     from integration.reliability.stalled_hub import stall_hub
+    from integration.updates.rounds import soak_kills, soak_updates
 
     return {
         "kills": partial(kills, options.kills, options.load, options.seed),
@@ -53,6 +57,8 @@ def _works(options: argparse.Namespace) -> dict[str, Callable[[], Outcome]]:
         "hub": partial(hub_load, options.clients, options.minutes * 60, options.seed),
         "stalls": partial(stall_engine, options.stalled, kinds=options.kind),
         "hub-stalls": partial(stall_hub, options.stalled, kinds=options.kind),
+        "updates": partial(soak_updates, options.updates),
+        "update-kills": partial(soak_kills, options.update_kills, options.seed),
     }
 
 

@@ -22,6 +22,7 @@ from sampan.compose.apply.parallel import UNLIMITED, ParallelStep, run_steps
 from sampan.compose.apply.progress import Progress, StepReporter, name_container, report_step
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
 from sampan.compose.apply.resources import make_network_body, make_volume_body
+from sampan.compose.apply.rolling import plan_pauses, record_change, replace_container
 from sampan.compose.apply.translate import make_create_body, name_image
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject
@@ -34,13 +35,14 @@ class ApplyOptions(LightRecord, frozen=True, kw_only=True):
     """Options of a plan's execution.
 
     Without `stop_timeout_s` each container's own counts. `renew_volumes` starts anonymous volumes
-    empty.
+    empty. With a `command`, replacements are put into the project's history under that name.
     """
 
     stop_timeout_s: int | None = None
     wait_timeout_s: float = 0
     renew_volumes: bool = False
     parallel: int = UNLIMITED
+    command: str = ""
 
 
 class Apply:
@@ -86,7 +88,10 @@ class Apply:
         )
         actions = self._bring_up(plan) if self._options.parallel == UNLIMITED else plan.actions
         steps = [self._make_step(action) for action in actions]
-        run_steps(self._add_waits(plan, steps), self._options.parallel)
+        kinds = {ActionKind.RECREATE, ActionKind.REPLACE}
+        going = [one.container.id for one in actions if one.container and one.kind in kinds]
+        with record_change(self._api, self._project.name, self._options.command, going):
+            run_steps(self._add_waits(plan, steps), self._options.parallel)
 
     def _bring_up(self, plan: ProjectPlan) -> Sequence[PlanAction]:
         """Create and start containers in one request if possible; return the remaining actions."""
@@ -121,9 +126,8 @@ class Apply:
 
     def _add_waits(self, plan: ProjectPlan, steps: list[ParallelStep]) -> list[ParallelStep]:
         """Return the steps with a wait for each service's dependencies before its starts."""
-        starts = {
-            action.id: action.key for action in plan.actions if action.kind is ActionKind.START
-        }
+        kinds = {ActionKind.START, ActionKind.REPLACE, ActionKind.RESTART}
+        starts = {action.id: action.key for action in plan.actions if action.kind in kinds}
         waits: dict[str, ParallelStep] = {}
         found = []
         for step in steps:
@@ -215,6 +219,25 @@ class Apply:
             self.containers.drop(action.key, old.id)
             self._api.rename_container(new, action.name)
             self.containers.put(action.key, new, action.name)
+
+    def replace_container(self, action: PlanAction) -> None:
+        """Have the engine put a new container in the place of a running one."""
+        old, service = action.container, self._project.services[action.key]
+        assert old is not None
+        request = {
+            "Config": self._make_body(service, action, old),
+            "Platform": service.platform,
+            "RenewVolumes": self._options.renew_volumes,
+            "StopTimeout": self._options.stop_timeout_s,
+        }
+        pauses = plan_pauses(self._api, self._project, service)
+        new = replace_container(self._api, self._progress, action.name, request, pauses)
+        self.containers.drop(action.key, old.id)
+        self.containers.put(action.key, new, action.name)
+
+    def restart_container(self, action: PlanAction) -> None:
+        self.stop_container(action)
+        self.start_container(action)
 
     def _create(
         self, action: PlanAction, name: str, replaced: ObservedContainer | None = None
@@ -316,6 +339,8 @@ _ACTS = {
     (Subject.VOLUME, ActionKind.RECREATE): Apply.recreate_volume,
     (Subject.CONTAINER, ActionKind.CREATE): Apply.create_container,
     (Subject.CONTAINER, ActionKind.RECREATE): Apply.recreate_container,
+    (Subject.CONTAINER, ActionKind.REPLACE): Apply.replace_container,
+    (Subject.CONTAINER, ActionKind.RESTART): Apply.restart_container,
     (Subject.CONTAINER, ActionKind.START): Apply.start_container,
     (Subject.CONTAINER, ActionKind.STOP): Apply.stop_container,
     (Subject.CONTAINER, ActionKind.REMOVE): Apply.remove_container,

@@ -6,12 +6,13 @@ the client in between. All other plans, and engines that lack or refuse the requ
 step.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 
 from sampan.client.errors import EngineError
 from sampan.compose.api import Json
 from sampan.compose.apply.conditions import is_waited_for
 from sampan.compose.apply.containers import ProjectContainers
+from sampan.compose.apply.injection import list_injected
 from sampan.compose.apply.progress import Progress, StepReporter, name_container
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject
@@ -57,14 +58,8 @@ def _needs_nothing(project: Project, service: ComposeService) -> bool:
         list_references(service)
         or service.post_start
         or any(is_waited_for(how) for how in service.depends_on.values())
-        or any(_is_injected(project.secrets, one.source) for one in service.secrets)
-        or any(_is_injected(project.configs, one.source) for one in service.configs)
+        or list_injected(project, service)
     )
-
-
-def _is_injected(files: Mapping[str, object], name: str) -> bool:
-    found = files[name]
-    return not (getattr(found, "file", "") or getattr(found, "external", False))
 
 
 def follow(

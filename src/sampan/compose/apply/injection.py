@@ -30,17 +30,22 @@ class ReadOnlyRoot(Unsupported):
         )
 
 
+def list_injected(
+    project: Project, service: ComposeService
+) -> list[tuple[str, FileObject, FileReference, str]]:
+    """Return kind, file, reference and path of each secret and config that must be copied."""
+    files = [("secret", project.secrets, one, get_secret_target(one)) for one in service.secrets]
+    files += [("config", project.configs, one, get_config_target(one)) for one in service.configs]
+    found = [(kind, known[one.source], one, target) for kind, known, one, target in files]
+    return [entry for entry in found if not (entry[1].file or entry[1].external)]
+
+
 def inject(api: EngineApi, project: Project, service: ComposeService, container: str) -> None:
     """Copy the secrets and configs that aren't bound files into the container.
 
     Raises VariableMissing or ReadOnlyRoot.
     """
-    files = [("secret", project.secrets, one, get_secret_target(one)) for one in service.secrets]
-    files += [("config", project.configs, one, get_config_target(one)) for one in service.configs]
-    for kind, known, reference, target in files:
-        file = known[reference.source]
-        if file.file or file.external:
-            continue
+    for kind, file, reference, target in list_injected(project, service):
         if file.environment and not file.content and file.environment not in project.environment:
             raise FileVariableMissing(kind, file)
         if service.read_only:

@@ -20,6 +20,7 @@ from sampan.compose.apply.limits import (
 from sampan.compose.apply.mounts import Mounts, translate_mounts
 from sampan.compose.model.labels import REPLACE, make_container_labels
 from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.model.updates import make_update_labels
 from sampan.errors import InvalidArgument, Unsupported
 
 Json = dict[str, Any]  # a request's body: the engine's API, not ours
@@ -80,6 +81,7 @@ def make_create_body(project: Project, service: ComposeService, around: CreateIn
         config_hash=around.config_hash,
         image=around.image,
     )
+    labels.update(make_update_labels(project, service))
     if around.replaces:
         labels[REPLACE] = around.replaces
     body: Json = {

@@ -3,6 +3,7 @@
     image      pull, build
     network    create, recreate          volume   create, recreate
     container  create, recreate, start, stop, remove, rename, keep
+               replace (a rolling update by the engine), restart (after one)
 
 `after` names actions that must have ended first. `keep` changes nothing; it is there so that a plan
 lists every container.
@@ -20,6 +21,8 @@ class ActionKind(StrEnum):
     BUILD = "build"
     CREATE = "create"
     RECREATE = "recreate"
+    REPLACE = "replace"
+    RESTART = "restart"
     START = "start"
     STOP = "stop"
     REMOVE = "remove"

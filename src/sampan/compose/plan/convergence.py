@@ -21,6 +21,7 @@ from sampan.compose.apply.parallel import gather
 from sampan.compose.apply.progress import Progress
 from sampan.compose.apply.translate import check_supported, name_image
 from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.model.updates import read_update_settings
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
 from sampan.compose.plan.images import ImageChoice, list_mounted_images, plan_images
 from sampan.compose.plan.observe import ObservedProject, observe, observe_images
@@ -76,6 +77,7 @@ class Convergence:
     def _observe(self) -> ObservedProject:
         for service in self._project.services.values():
             check_supported(service)
+            read_update_settings(self._project, service)
         services = self._project.services.values()
         references = [name_image(self._project, service) for service in services]
         references += [image for service in services for image in list_mounted_images(service)]

@@ -7,7 +7,8 @@ wanted any more, when the container whose namespace it shares is, or on demand. 
 service beyond the wanted number are removed, outdated and high-numbered ones first. Services with
 `depends_on: restart: true` are stopped before what they depend on is replaced, and started again.
 Everything is created before anything is started: a mistake in the last service is found while the
-first one still runs in its old form.
+first one still runs in its old form. A rolling update (`replace`) takes the place of a start, so it
+comes after its dependencies; replicas follow each other.
 """
 
 import re
@@ -16,6 +17,7 @@ from enum import StrEnum
 
 from sampan.compose.apply.translate import name_replica
 from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.model.updates import is_rolled
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject, collect_ids
 from sampan.compose.plan.differences import ContainerComparison
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
@@ -58,6 +60,7 @@ class PlanOptions(LightRecord, frozen=True, kw_only=True):
     remove_orphans: bool = False
     recreate_volumes: bool = False
     start: bool = True
+    rolling: bool = False
 
 
 def plan_up(project: Project, observed: ObservedProject, options: PlanOptions) -> ProjectPlan:
@@ -80,7 +83,8 @@ def plan_up(project: Project, observed: ObservedProject, options: PlanOptions) -
     if options.start:
         actions += maker.starts(collect_ids(removals))
     left = () if options.remove_orphans else orphans
-    return ProjectPlan(actions=tuple(actions), orphans=left, warnings=resources.warnings)
+    warnings = (*resources.warnings, *dict.fromkeys(maker.warnings))
+    return ProjectPlan(actions=tuple(actions), orphans=left, warnings=warnings)
 
 
 def _wait_for_names(actions: list[PlanAction]) -> list[PlanAction]:
@@ -162,7 +166,14 @@ class _Maker:
             if action.subject is Subject.NETWORK and action.kind is ActionKind.RECREATE
         }
         self._difference = ContainerComparison(project, observed, resources)
+        self._replaced_volumes = {
+            action.name
+            for action in resources
+            if action.subject is Subject.VOLUME and action.kind is ActionKind.RECREATE
+        }
+        self._rolled: dict[str, list[PlanAction]] = {}  # by service; they go among the starts
         self.actions: list[PlanAction] = []
+        self.warnings: list[str] = []
 
     def add_service(self, service: ComposeService) -> None:
         wanted = service.replicas
@@ -202,6 +213,12 @@ class _Maker:
         removals: frozenset[str],
     ) -> None:
         name = name_replica(self._project, service, container.number)
+        if reason and self._choose_rolling(service, container, name):
+            rolled = replace(
+                _make_removal(container, reason), kind=ActionKind.REPLACE, number=container.number
+            )
+            self._rolled.setdefault(service.name, []).append(rolled)
+            return
         if reason:
             self._add_creation(service, ActionKind.RECREATE, name, reason, container=container)
             return
@@ -214,6 +231,30 @@ class _Maker:
             ActionKind.KEEP, name, f"it is up to date and {container.state}", container
         )
         self._kept.setdefault(service.name, []).append(kept)
+
+    def _choose_rolling(
+        self, service: ComposeService, container: ObservedContainer, name: str
+    ) -> bool:
+        """Return whether the engine replaces the container; warn if that is asked for in vain."""
+        is_asked = is_rolled(self._project, service, by_default=self._options.rolling)
+        if not (is_asked and container.running and self._options.start):
+            return False
+        sharing = (replace(other, links=()) for other in self._project.all_services().values())
+        obstacles = {
+            "its container gets another name": name != container.name,
+            "its network is replaced": service.name in self._list_cut_off(),
+            "its volume is replaced": bool(self._replaced_volumes & container.volumes),
+            "other services share its namespaces or volumes": any(
+                service.name in list_references(other) for other in sharing
+            ),
+            "it shares with a service that is replaced": not self._difference.replaced.isdisjoint(
+                list_references(replace(service, links=()))
+            ),
+        }
+        why = next((text for text, holds in obstacles.items() if holds), "")
+        if why:
+            self.warnings.append(f"{service.name} is recreated without a rolling update: {why}")
+        return not why
 
     def _add_action(
         self, kind: ActionKind, name: str, reason: str, container: ObservedContainer
@@ -284,6 +325,7 @@ class _Maker:
             ]
             causes += ["its network"] if name in cut_off else []
             if not causes:
+                self._restart_after_rolling(service)
                 continue
             for action in kept:
                 if action.container is not None and action.container.running:
@@ -305,6 +347,17 @@ class _Maker:
             for action in self.actions
         ]
         return before
+
+    def _restart_after_rolling(self, service: ComposeService) -> None:
+        """Plan restarts of a service's running containers, if it restarts with a rolled one."""
+        needs = service.depends_on.items()
+        cause = next((other for other, how in needs if how.restart and other in self._rolled), "")
+        for action in self._kept[service.name] if cause else ():
+            if action.container is not None and action.container.running:
+                self.actions.remove(action)
+                self._rolled.setdefault(service.name, []).append(
+                    replace(action, kind=ActionKind.RESTART, reason=f"it restarts with {cause}")
+                )
 
     def starts(self, gone: frozenset[str]) -> list[PlanAction]:
         """Return the starts: after all creations and the actions `gone`, dependencies first."""
@@ -330,6 +383,8 @@ class _Maker:
                 )
                 for action in by_service.get(name, ())
             ]
+            for action in self._rolled.get(name, ()):
+                found[name].append(replace(action, after=collect_ids(found[name]) | after))
         return [action for actions in found.values() for action in actions]
 
     def _explain_start(self, action: PlanAction) -> str:

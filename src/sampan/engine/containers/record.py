@@ -35,6 +35,9 @@ HEALTH_STARTING = "starting"
 HEALTH_HEALTHY = "healthy"
 HEALTH_UNHEALTHY = "unhealthy"
 
+# A successor starts beside the old container, after its stop, or not at all; then that is retired.
+BESIDE, AFTER, UNSTARTED, RETIRED = "beside", "after", "unstarted", "retired"
+
 
 @dataclass(frozen=True, slots=True)
 class HealthResult:
@@ -150,6 +153,24 @@ class NetworkShare:
 
 
 @dataclass(frozen=True, slots=True)
+class Succession:
+    """A container's part in an unfinished replacement (engine/replacement), which hides it.
+
+    `other` is its counterpart, `name` the name that passes between them, and `until_ns` the end of
+    a retired container's time for its connections.
+    """
+
+    role: str
+    other: ContainerId
+    name: str
+    until_ns: int = 0
+
+    @property
+    def is_beside(self) -> bool:
+        return self.role == BESIDE
+
+
+@dataclass(frozen=True, slots=True)
 class Container:
     id: ContainerId
     name: str  # without the leading slash of the API
@@ -170,6 +191,7 @@ class Container:
     restart_count: int = 0
     asked_labels: tuple[str, ...] | None = None  # names; None: made when nobody kept them
     share: NetworkShare | None = None
+    succession: Succession | None = None
     version: int = VERSION
 
     @property

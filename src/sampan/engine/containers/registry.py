@@ -60,6 +60,7 @@ class Busy(Unavailable):
 
 
 Containers = list[Container]  # the registry has a method named list
+Change = tuple[ContainerId, Callable[[Container], Container]]
 VolumeUsers = dict[str, list[str]]
 
 
@@ -160,6 +161,16 @@ class ContainerRegistry:
                 put = documents.put_unsynced if identifier in self._leaving else documents.put
                 await self._workers.run(put, identifier, record.encode(changed))
                 self._replace(present, changed)
+        return changed
+
+    async def exchange(self, *changes: Change) -> Containers:
+        """Change containers that pass names among themselves, with one commit."""
+        async with AsyncExitStack() as held:
+            for identifier, _ in changes:
+                await held.enter_async_context(self._locking_record(identifier))
+            changed = [change(self._records[identifier]) for identifier, change in changes]
+            await self.add(*changed)
+            self._names.update((one.name, one.id) for one in changed)
         return changed
 
     def _replace(self, present: Container, changed: Container) -> None:

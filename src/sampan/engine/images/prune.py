@@ -3,7 +3,7 @@
 Steps of builds stay as long as the build cache has them: `builder prune` is for these.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.listing import compile_filters
@@ -29,6 +29,7 @@ class ImagePruner:
     users: ImageUsers
     events: ImageEvents
     workers: Workers
+    list_kept: Callable[[], set[str]] = set  # the images that rollbacks need
 
     async def prune(self, filters: Filters | None = None) -> ImagesPruned:
         """Remove the matching images that nothing uses; pass over those with conflicts."""
@@ -42,7 +43,7 @@ class ImagePruner:
         while before < len(total.records):  # images that others stood on come after these
             before = len(total.records)
             companions = await self.workers.run(self.images.tops.companions)  # go with another one
-            passed_over = companions | cached
+            passed_over = self.list_kept().union(companions, cached)
             images = await self.workers.run(self.images.list)
             chosen = [one for one in images if one.id not in passed_over and keep(one)]
             for first in range(0, len(chosen), AT_ONCE):

@@ -117,7 +117,8 @@ def answer(packet: bytes, question: DnsQuestion, names: NameTable, view: View) -
     else:
         endpoints = names.resolve(view, question.name)
         if endpoints:
-            texts = [text for end in endpoints for text in (end.ipv4, end.ipv6)]
+            pairs = [(end.virtual or end.ipv4, end.virtual6 or end.ipv6) for end in endpoints]
+            texts = [text for pair in pairs for text in pair]
             return reply(
                 packet, question, code=NOERROR, records=_make_records(texts, question.kind)
             )

@@ -21,13 +21,23 @@ from sampan.linux.net import nfchains, nfsets
 from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nfchains import Chain
 from sampan.linux.net.nfmessages import NftMessage
-from sampan.linux.net.rtmessages import attr
+from sampan.linux.net.rtmessages import attr, nest
 from sampan.network.overlay.model import OverlayService
 
 _SERVED, _REFUSED = "served", "refused"
 _L4PROTO = 16  # NFT_META_L4PROTO
 _NAT_PRIORITY = -100
 _RESET = nf.make_expression("reject", nf.be32(1, 1))
+_LACKS_SYN = (  # tcp flags & syn == 0
+    nf.load_payload(2, 13, 1),
+    nf.make_expression(
+        "bitwise",
+        *(nf.be32(kind, 1) for kind in (1, 2, 3)),  # from and to register 1, one byte
+        nest(4, attr(1, b"\x02")),
+        nest(5, attr(1, b"\0")),
+    ),
+    nf.compare_register(b"\0"),
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,16 +72,25 @@ _SIX = _Family("ip6", socket.AF_INET6, nfsets.IPV6, (24, 16), b"\x03", 1 << 20)
 
 
 def make_whole_table(
-    vni: int, services: Sequence[OverlayService], start: int = 0, *, six: bool = False
+    vni: int,
+    services: Sequence[OverlayService],
+    start: int = 0,
+    *,
+    six: bool = False,
+    spares_open: bool = False,
 ) -> list[NftMessage]:
-    """Return the messages that replace one network's tables. With `six`, the network has IPv6."""
+    """Return the messages that replace one network's tables. With `six`, the network has IPv6.
+
+    `spares_open` leaves alone the TCP connections that are older than the sandbox's connection
+    tracking, which would take them for new ones.
+    """
     found = make_removal(vni, six=six)
     for family in _list_families(six=six):
-        found += _make_frame(family, vni)
+        found += _make_frame(family, vni, spares_open=spares_open)
     return found + make_changes(vni, (), services, start, six=six)
 
 
-def _make_frame(family: _Family, vni: int) -> list[NftMessage]:
+def _make_frame(family: _Family, vni: int, *, spares_open: bool) -> list[NftMessage]:
     table, kind = _name_table(vni), family.kind
     services_chain, unserved, output, prerouting = (
         Chain(family.ip, table, name) for name in ("services", "unserved", "output", "prerouting")
@@ -80,6 +99,7 @@ def _make_frame(family: _Family, vni: int) -> list[NftMessage]:
     refused = destination, nfsets.look_up(_REFUSED)
     tcp = nf.load_meta(_L4PROTO), nf.compare_register(bytes([socket.IPPROTO_TCP]))
     unreachable = nf.make_expression("reject", nf.be32(1, 0), attr(2, family.unreachable))
+    spare = nfchains.add_rule(services_chain, *tcp, *_LACKS_SYN, nf.make_verdict(nfchains.ACCEPT))
     return [
         nfchains.add_table(family.ip, table),
         nfsets.add_verdicts(kind, table, _SERVED, family.numbers),
@@ -90,6 +110,7 @@ def _make_frame(family: _Family, vni: int) -> list[NftMessage]:
         nfchains.add_base_chain(
             prerouting, nfchains.PREROUTING, kind="nat", priority=_NAT_PRIORITY
         ),
+        *([spare] if spares_open else []),
         nfchains.add_rule(services_chain, destination, nfsets.look_up(_SERVED, verdict=True)),
         nfchains.jump(output, services_chain.name),
         nfchains.jump(prerouting, services_chain.name),

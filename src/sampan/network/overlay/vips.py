@@ -77,6 +77,7 @@ class Served:
     vni: int
     services: tuple[OverlayService, ...] = ()
     six: bool = False  # the network has IPv6
+    spares_open: bool = False  # the addresses were real ones, and may have connections
 
 
 class VirtualAddresses:
@@ -186,7 +187,9 @@ class VirtualAddresses:
         there = self._written.pop((container_id, network_id), None)
         start = choose_first_backend(container_id, self._round)
         if there is None or (there.vni, there.six) != (served.vni, served.six):
-            lacking = make_whole_table(served.vni, served.services, start, six=served.six)
+            lacking = make_whole_table(
+                served.vni, served.services, start, six=served.six, spares_open=served.spares_open
+            )
         else:
             lacking = make_changes(
                 served.vni, there.services, served.services, start, six=served.six

@@ -129,6 +129,39 @@ class PortPublisher:
             PublishedPort(entry.proto, port, entry.host_ip, entry.port) for entry, port in held
         )
 
+    def hand_over(
+        self,
+        source: str,
+        heir: str,
+        target: PortTarget,
+        requests: Sequence[PortRequest],
+        default_host_ip: str,
+    ) -> tuple[PublishedPort, ...]:
+        """Publish the heir's `requests`, with the ports of `source` where they fit; those change
+        their target in one transaction. Open connections stay where they are. Raises as `publish`.
+        """
+        before = self._publications.get(source, Publication())
+        left, moved, missing = list(before.ports), Publication(target=target), []
+        for request in sorted(requests, key=_count_choices):
+            addresses = choose_host_addresses(request, target, default_host_ip, six=has_host_ipv6())
+            fits = [one for one in left if one[0].host_ip in addresses and _serves(*one, request)]
+            fits = [one for one in fits if one[0].port == fits[0][0].port]
+            left = [one for one in left if one not in fits]
+            moved.ports += [(held, request.container_port) for held, _ in fits]
+            if not fits:
+                missing.append(request)
+        self.publish(heir, target, missing, default_host_ip)
+        before.ports = left
+        publication = self._publications.setdefault(heir, Publication(target=target))
+        publication.ports += moved.ports
+        self._firewall.add_ports(moved.rules())
+        self._forget_flows(moved)
+        self.withdraw_ports(source, {(held.proto, held.port) for held, _ in left})
+        return tuple(
+            PublishedPort(held.proto, port, held.host_ip, held.port)
+            for held, port in publication.ports
+        )
+
     def _select_reachable(self, proto: str, addresses: list[str]) -> list[str]:
         """Return the host addresses from which a rule or a relay can carry the protocol. Raises
         Unsupported for none.
@@ -252,6 +285,16 @@ class PortPublisher:
             for reservation, _ in publication.ports:
                 self._reservations.release(reservation)
         self._publications.clear()
+
+
+def _serves(held: Reservation, container_port: int, request: PortRequest) -> bool:
+    """Return whether a published port is the requested one, or was chosen for such a request."""
+    if held.proto != request.proto:
+        return False
+    if request.host_port and not request.host_port_end > request.host_port:
+        return held.port == request.host_port
+    in_range = not request.host_port or request.host_port <= held.port <= request.host_port_end
+    return in_range and container_port == request.container_port
 
 
 def _count_choices(request: PortRequest) -> int:

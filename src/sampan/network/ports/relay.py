@@ -57,9 +57,14 @@ class Relay:
     def start(self) -> None:
         self._loop.add_reader(self._door, self._let_in)
 
+    def close_door(self) -> None:
+        """Accept no more clients, and go on serving the present ones."""
+        if self._door.fileno() >= 0:
+            self._loop.remove_reader(self._door)
+            self._door.close()
+
     async def aclose(self) -> None:
-        self._loop.remove_reader(self._door)
-        self._door.close()
+        self.close_door()
         for task in self._clients:
             task.cancel()
         await asyncio.gather(*self._clients, return_exceptions=True)

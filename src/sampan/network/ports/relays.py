@@ -61,6 +61,16 @@ class Relays:
         for relay in known.values():
             await relay.aclose()
 
+    async def retire(self, container_id: str) -> None:
+        """Make the container's relays take no more clients; TCP connections last until `stop`."""
+        relays = self._relays.get(container_id, [])
+        for relay in list(relays):
+            if isinstance(relay, Relay):
+                relay.close_door()
+            else:
+                relays.remove(relay)
+                await relay.aclose()
+
     async def stop(self, container_id: str) -> None:
         for relay in self._relays.pop(container_id, ()):
             await relay.aclose()

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 CHANGES_STATUS = 2
 PULL_POLICIES = frozenset({"always", "missing", "never", "build", "policy", ""})
+RECORDED = {"compose up": "up", "compose scale": "scale"}  # in the project's history
 REMOVE_ORPHANS = "COMPOSE_REMOVE_ORPHANS"
 IGNORE_ORPHANS = "COMPOSE_IGNORE_ORPHANS"
 
@@ -98,12 +99,14 @@ def read_up_options(context: ComposeContext, flags: Flags, names: Sequence[str])
             remove_orphans=should_remove_orphans(context, flags),
             recreate_volumes=flags.on("yes"),
             start=not flags.on("no-start"),
+            rolling=flags.on("rolling"),
         ),
         apply=ApplyOptions(
             stop_timeout_s=flags.number("timeout") if flags.given("timeout") else None,
             wait_timeout_s=flags.number("wait-timeout"),
             renew_volumes=renewed,
             parallel=context.parallel,
+            command=RECORDED.get(context.cli.words, ""),
         ),
     )
 

@@ -98,7 +98,13 @@ class Foreground:
                 apply, plan = prepare_plan(
                     self._context, self._project, display, self._choices, self._flags
                 )
-                apply.run(_drop_actions(plan, ActionKind.START))
+                is_rolling = bool(_keep_actions(plan, ActionKind.REPLACE).actions)
+                apply.run(plan if is_rolling else _drop_actions(plan, ActionKind.START))
+            if is_rolling:  # everything was started already, since updates wait for dependencies
+                plan = ProjectPlan()
+                for one in list_containers(self._context.api, self._project.name):
+                    if not one.alive:
+                        apply.containers.drop(one.service, one.id)
             self._follow(apply, plan)
         except KeyboardInterrupt:
             self._stop_gracefully("Gracefully Stopping... press Ctrl+C again to force")

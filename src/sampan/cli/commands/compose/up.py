@@ -44,6 +44,8 @@ def _check_flags(flags: Flags) -> None:
         raise Exit(1, "cannot combine --attach and --attach-dependencies")
     if flags.on("no-start") and (detached or flags.on("watch")):
         raise Exit(1, "--no-start can't be combined with --detach, --wait or --watch")
+    if flags.on("rolling") and (flags.on("no-start") or flags.on("no-recreate")):
+        raise Exit(1, "--rolling can't be combined with --no-start or --no-recreate")
     if flags.on("detach") and flags.on("watch"):
         raise Exit(1, "--detach and --watch cannot be combined")
 
@@ -146,6 +148,7 @@ UP = Verb(
             "bool",
             "Recreate anonymous volumes instead of retrieving data from the previous containers",
         ),
+        Flag("rolling", "", "bool", "Replace running containers without downtime, or not at all"),
         Flag(
             "timeout",
             "t",

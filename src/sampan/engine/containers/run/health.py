@@ -16,6 +16,7 @@ from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.live import Background
 from sampan.engine.containers.record import (
     HEALTH_UNHEALTHY,
+    RETIRED,
     Container,
     HealthResult,
     make_event_attributes,
@@ -87,6 +88,8 @@ class HealthChecks:
                 started_ns=started_ns,
                 now_ns=gotime.now_ns(),
             )
+            if container.succession and container.succession.role != RETIRED:  # an update waits
+                pause_ns = min(pause_ns, gotime.NANOS)
             await asyncio.sleep(pause_ns / gotime.NANOS)
             container = self._registry.find(container_id)
             if container is None or container.state.started_ns != started_ns:
@@ -151,7 +154,7 @@ class HealthChecks:
 
     def _react(self, container: Container) -> None:
         reaction = container.own_labels.get(HEALTH_ON_FAILURE, "none")
-        if reaction == "none" or container.id in self._reacting:
+        if reaction == "none" or container.succession or container.id in self._reacting:
             return
         self._reacting.add(container.id)
         log.info(fields("container.unhealthy", id=container.id, reaction=reaction))

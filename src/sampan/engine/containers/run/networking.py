@@ -19,7 +19,7 @@ from sampan.engine.containers.create.network_plan import (
 )
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.engine.containers.record import Container, NetworkMembership
+from sampan.engine.containers.record import BESIDE, RETIRED, Container, NetworkMembership
 from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
@@ -129,7 +129,7 @@ class Networking:
             await self.service.create_sandbox(
                 container.id, dns=unmade.dns, sees_rules=unmade.sees_rules, make=unmade.make
             )
-        ports = await self.publish(container, networks)
+        ports = () if _is_withheld(container) else await self.publish(container, networks)
         if self.service.needs_link_rules:
             await self._allow_links(replace(container, networks=networks))
         for attachment in networks.values():
@@ -180,7 +180,12 @@ class Networking:
         unmade: NewSandbox | None,
     ) -> NetworkMembership:
         request = make_endpoint_request(network, attachment.asked, container.config, container.host)
-        endpoint = await self.service.join(container.id, container.name, request, sandbox=unmade)
+        name = container.name
+        if _is_withheld(container):
+            request = replace(request, aliases=(), hostname="")
+        elif container.succession is not None:  # with the name it gets the old one's address
+            name = container.succession.name
+        endpoint = await self.service.join(container.id, name, request, sandbox=unmade)
         return replace(attachment, network_id=endpoint.network_id, endpoint=endpoint)
 
     async def publish(
@@ -242,6 +247,11 @@ class Networking:
         attributes = {"container": container.id, "name": name, "type": kind}
         self.events.publish("network", action, attachment.network_id, attributes)
         log.debug(fields(f"network.{action}", container=container.id, network=name))
+
+
+def _is_withheld(container: Container) -> bool:
+    """Return whether another container has this one's aliases and ports, in a replacement."""
+    return container.succession is not None and container.succession.role in {BESIDE, RETIRED}
 
 
 def _can_change_rules(host: HostSettings) -> bool:

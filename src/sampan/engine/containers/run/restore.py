@@ -79,7 +79,7 @@ class Restorer(ContainerVerb):
                 if container.state.pid:  # it may live: what it uses stays
                     running.add(container.id)
                 continue
-            if decision is not None and decision.restart:
+            if decision is not None and decision.restart and container.succession is None:
                 starts.append((container, decision))
         await self.networking.finish_restore()
         await self.workers.run(self._clean_files, running)

@@ -64,6 +64,8 @@ class Lister:
         for container in reversed(self.registry.list()):
             if limit > 0 and len(found) == limit:
                 break
+            if container.succession is not None:  # proxies must not find it
+                continue
             if (stopped or container.state.running) and all(test(container) for test in tests):
                 found.append(container)
         sizes = await self.workers.run(self._measure_all, found) if size else {}

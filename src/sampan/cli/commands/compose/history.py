@@ -1,0 +1,114 @@
+"""`history` and `rollback`: the last changes of a project, and the way back."""
+
+from __future__ import annotations
+
+import re
+
+from sampan.cli.command import Exit
+from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.human import format_age, shorten_id
+from sampan.cli.output import align
+from sampan.compose.apply.rolling import plan_pauses, record_change, replace_container
+from sampan.compose.model.labels import NUMBER, SERVICE
+from sampan.compose.plan.observe import list_containers
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from sampan.cli.commands.compose.context import ComposeContext
+    from sampan.cli.flags import Flags
+    from sampan.compose.api import Json
+    from sampan.compose.plan.observe import ObservedContainer
+
+CHANGES_STATUS = 2
+
+
+def _group_by_service(change: Json) -> dict[str, Json]:
+    """Return one replaced container for each service of a change."""
+    return {one["Config"]["Labels"][SERVICE]: one for one in change["Replaced"]}
+
+
+def _describe_image(former: Json) -> str:
+    return f"{former['Config']['Image']} ({shorten_id(former['Images'][0])})"
+
+
+def run_compose_history(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
+    rows = [["CHANGE", "CREATED", "COMMAND", "SERVICES", "PREVIOUS IMAGES"]]
+    for change in reversed(context.api.list_changes(context.project_name())):
+        found = {k: v for k, v in _group_by_service(change).items() if not names or k in names}
+        if found:
+            head = [str(change["Number"]), format_age(change["Time"]), change["Command"]]
+            rows.append([*head, ", ".join(found), ", ".join(map(_describe_image, found.values()))])
+    context.cli.out(align(rows))
+    return 0
+
+
+def _choose_versions(changes: list[Json], names: list[str]) -> dict[str, Json]:
+    """Return each named service's version before its last change; by default the last change's."""
+    if not changes:
+        raise Exit(1, "nothing to roll back: the project's history is empty")
+    if not names:
+        return _group_by_service(changes[-1])
+    last = {name: one for change in changes for name, one in _group_by_service(change).items()}
+    if unknown := [name for name in names if name not in last]:
+        raise Exit(1, f"nothing to roll back: no change of service {unknown[0]} is in the history")
+    return {name: last[name] for name in names}
+
+
+def _make_request(former: Json, container: ObservedContainer, present: Json) -> Json:
+    """Fit a former container's request to the replica that it replaces, with the `present` host
+    settings: number, name, anonymous volumes and the containers that it shares with stay.
+    """
+    config = former["Config"]
+    host = dict(config["HostConfig"])
+    for key in ("NetworkMode", "IpcMode", "PidMode"):
+        if host[key].startswith("container:") and present[key].startswith("container:"):
+            host[key] = present[key]
+    if host.get("VolumesFrom") and present.get("VolumesFrom"):
+        host["VolumesFrom"] = present["VolumesFrom"]
+    host["Mounts"] = [
+        {**one, "Source": ""} if re.fullmatch("[0-9a-f]{64}", one.get("Source", "")) else one
+        for one in host.get("Mounts") or ()
+    ]
+    endpoints = {}
+    for network, endpoint in (config["NetworkingConfig"]["EndpointsConfig"] or {}).items():
+        aliases = endpoint.get("Aliases") or ()
+        aliases = [container.name if one == former["Name"] else one for one in aliases]
+        endpoints[network] = {**endpoint, "Aliases": aliases}
+    changes = {
+        "Labels": {**config["Labels"], NUMBER: str(container.number)},
+        "HostConfig": host,
+        "NetworkingConfig": {"EndpointsConfig": endpoints},
+    }
+    return {"Config": {**config, **changes}, "ImageId": former["Images"][0]}
+
+
+def run_compose_rollback(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
+    api, name, project = context.api, context.project_name(), context.project_if_any()
+    versions = _choose_versions(api.list_changes(name), names)
+    present = list_containers(api, name)
+    chosen = [one for service in versions for one in present if one.service == service]
+    if missing := sorted(versions.keys() - {one.service for one in chosen}):
+        raise Exit(1, f"nothing to roll back: service {missing[0]} has no container")
+    if context.dry_run:
+        for one in chosen:
+            context.say(f"replace {one.name}: back to {_describe_image(versions[one.service])}")
+        return CHANGES_STATUS
+    with (
+        context.display("Rolling back") as display,
+        record_change(api, name, "rollback", [one.id for one in chosen]),
+    ):
+        for one in chosen:
+            service = project and project.all_services().get(one.service)
+            pauses = plan_pauses(api, project, service) if project and service else {}
+            host = api.inspect_container(one.id)["HostConfig"]
+            request = _make_request(versions[one.service], one, host)
+            new = replace_container(api, display, one.name, request, pauses)
+            if not one.alive:  # it may be the very version that didn't stay up
+                api.start_container(new)
+                if "started" in pauses:
+                    pauses["started"](new)
+    return 0
+
+
+HISTORY = Verb(run_compose_history, "[SERVICE...]")
+ROLLBACK = Verb(run_compose_rollback, "[SERVICE...]")

@@ -1,0 +1,64 @@
+"""Read `x-sampan.update`: whether the engine replaces a service's containers, and how.
+
+    update: rolling | stop-first | recreate
+    update: {order: ..., drain: 30s, timeout: 60s, monitor: 5s, share-volumes: false}
+
+A service's settings go before those at the top of the file. The engine gets them as labels.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from sampan.compose.model.model import ComposeService, Project
+from sampan.errors import InvalidArgument
+from sampan.lib.go.goduration import parse_duration_ns
+from sampan.lib.labels import UPDATE_SETTING
+
+ORDER, ROLLING, RECREATE = "order", "rolling", "recreate"
+_SHARE = "share-volumes"
+_CHOICES = {ORDER: (ROLLING, "stop-first", RECREATE), _SHARE: ("true", "false")}
+_TIMES = ("drain", "timeout", "monitor")
+
+
+def read_update_settings(project: Project, service: ComposeService) -> dict[str, str]:
+    """Return the service's settings; none if it asks for no update. Raises InvalidArgument."""
+    found = {**_read_level(project.extensions), **_read_level(service.extensions)}
+    for key, text in found.items():
+        if complaint := _find_fault(key, text):
+            raise InvalidArgument(f'service "{service.name}": x-sampan.update: {complaint}')
+    return found
+
+
+def is_rolled(project: Project, service: ComposeService, *, by_default: bool) -> bool:
+    """Return whether the engine is to replace the service's containers, with trial and undo."""
+    settings = read_update_settings(project, service)
+    return settings.get(ORDER) != RECREATE and (by_default or bool(settings))
+
+
+def make_update_labels(project: Project, service: ComposeService) -> dict[str, str]:
+    settings = read_update_settings(project, service)
+    return {UPDATE_SETTING + key: text for key, text in settings.items() if text != RECREATE}
+
+
+def _read_level(extensions: Mapping[str, Any]) -> dict[str, str]:
+    own = extensions.get("x-sampan")
+    if not isinstance(own, Mapping):
+        return {}
+    update = own.get("update", {})
+    found = dict(update) if isinstance(update, Mapping) else {ORDER: update}
+    if _SHARE in own:
+        found[_SHARE] = own[_SHARE]
+    return {key: str(value).lower() for key, value in found.items()}
+
+
+def _find_fault(key: str, text: str) -> str:
+    if key in _CHOICES:
+        choices = ", ".join(_CHOICES[key])
+        return "" if text in _CHOICES[key] else f'{key} "{text}" is none of {choices}'
+    if key not in _TIMES:
+        return f"{key} is none of {', '.join([*_CHOICES, *_TIMES])}"
+    try:
+        is_time = parse_duration_ns(text) >= 0
+    except ValueError:
+        is_time = False
+    return "" if is_time else f'{key} "{text}" is no time such as 30s'

@@ -1,0 +1,100 @@
+"""Decide how a container is replaced: the labels that say so, and what forces a pause. Pure."""
+
+from collections.abc import Iterable, Mapping
+
+from sampan.engine.containers.create.ports import list_port_requests
+from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.record import Container
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
+from sampan.lib.go.goduration import parse_duration_ns
+from sampan.lib.go.gotime import NANOS
+from sampan.lib.labels import UPDATE_SETTING
+from sampan.network.model import BRIDGE, HOST, NULL_DRIVER
+
+
+@dataclass(frozen=True, slots=True)
+class ReplacePolicy:
+    stop_first: bool
+    share_volumes: bool
+    drain_s: float  # for the old container's connections
+    timeout_s: float  # for the new container to become ready
+    monitor_s: float  # that it must stay up, if it has no health check
+
+
+def read_policy(labels: Mapping[str, str]) -> ReplacePolicy:
+    """Read the policy from the labels that a container's maker set. Raises InvalidArgument."""
+
+    def read_switch(key: str, off: str, on: str) -> bool:
+        text = labels.get(UPDATE_SETTING + key, off)
+        if text not in {off, on}:
+            raise InvalidArgument(f'invalid update setting {key} "{text}": use {off} or {on}')
+        return text == on
+
+    def read_seconds(key: str, default: str) -> float:
+        text = labels.get(UPDATE_SETTING + key, default)
+        try:
+            seconds = parse_duration_ns(text) / NANOS
+        except ValueError:
+            seconds = -1
+        if seconds < 0:
+            raise InvalidArgument(f'invalid update setting {key} "{text}": use a time such as 30s')
+        return seconds
+
+    return ReplacePolicy(
+        stop_first=read_switch("order", "rolling", "stop-first"),
+        share_volumes=read_switch("share-volumes", "false", "true"),
+        drain_s=read_seconds("drain", "30s"),
+        timeout_s=read_seconds("timeout", "60s"),
+        monitor_s=read_seconds("monitor", "5s"),
+    )
+
+
+def explain_stop_first(
+    old: Container, new: Container, policy: ReplacePolicy, others: Iterable[Container]
+) -> str:
+    """Return why the two containers can't run side by side; "" if they can."""
+    modes = {old.host.NetworkMode, new.host.NetworkMode}
+    drivers = {one.endpoint.driver for one in old.networks.values() if one.endpoint}
+    reasons = {
+        "its settings say so": policy.stop_first,
+        f"it is {old.state.status}": old.state.status != "running",
+        "it has a writable volume": not policy.share_volumes and _has_common_volume(old, new),
+        "it uses the host's network": HOST in modes,
+        "it uses another container's network": any(map(parse_container_mode, modes)),
+        "other containers use its network": any(
+            parse_container_mode(one.host.NetworkMode) in {old.id, old.name} for one in others
+        ),
+        "it is on a network that is no bridge": bool(drivers - {BRIDGE, NULL_DRIVER}),
+        "it has a fixed address": _has_fixed_address(new),
+        "a published port moves to another address": _has_moved_port(old, new),
+    }
+    return next((reason for reason, holds in reasons.items() if holds), "")
+
+
+def _has_common_volume(old: Container, new: Container) -> bool:
+    """Return whether both mount a volume or a host path that one of them may write."""
+    return any(
+        (one.name or one.source) == (other.name or other.source) != ""
+        and (one.rw or other.rw)
+        and not one.source.endswith(".sock")
+        for one in old.mounts
+        for other in new.mounts
+    )
+
+
+def _has_fixed_address(container: Container) -> bool:
+    return any(
+        one.asked.MacAddress or (fixed and (fixed.IPv4Address or fixed.IPv6Address))
+        for one in container.networks.values()
+        for fixed in [one.asked.IPAMConfig]
+    )
+
+
+def _has_moved_port(old: Container, new: Container) -> bool:
+    before, after = (
+        {(one.proto, one.host_port, one.host_ip) for one in list_port_requests(c.config, c.host)}
+        for c in (old, new)
+    )
+    taken = {(port.proto, port.host_port) for port in old.ports}
+    return any((proto, port) in taken for proto, port, _ in after - before)

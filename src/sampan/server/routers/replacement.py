@@ -1,0 +1,110 @@
+"""This engine's own routes for rolling updates, and for the history of Compose projects.
+
+POST /sampan/containers/{id}/replace answers a stream of JSON objects, one for each stage:
+
+    {"Stage": "created", "Id": "0123...", "Detail": ""}      also started, switched, stopping
+    {"Stage": "done", "Id": "0123..."}
+    {"Stage": "done", "Error": {"Status": 409, "Message": "..."}}
+
+At the stages that the request names, the engine waits for POST /sampan/containers/{id}/proceed:
+Compose copies files and runs hooks then. If the client has left, the new container fails.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Any
+
+from aiohttp import web
+
+from sampan.engine.containers.record import Container
+from sampan.engine.replacement.history import ProjectHistories
+from sampan.engine.replacement.replacer import ReplaceOptions, Replacer
+from sampan.errors import Conflict
+from sampan.lib.dataclass import dataclass, field
+from sampan.server import streams
+from sampan.server.call import JSON, EngineCall
+from sampan.server.errors import convert_error, describe_error, find_status
+from sampan.server.old_creation import adapt_request
+from sampan.server.routes import EngineRoute
+from sampan.wire import codec
+from sampan.wire.replacement import ChangeRequest, ReplaceRequest
+
+PAUSE_S = 300.0
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class ReplacementRouter:
+    replacer: Replacer
+    histories: ProjectHistories
+    _paused: dict[str, asyncio.Future[str]] = field(default_factory=dict, init=False)
+
+    def routes(self) -> list[EngineRoute]:
+        return [
+            EngineRoute("POST", "/sampan/containers/{id}/replace", self.replace),
+            EngineRoute("POST", "/sampan/containers/{id}/proceed", self.proceed),
+            EngineRoute("GET", "/sampan/projects/{name}/history", self.list_changes),
+            EngineRoute("POST", "/sampan/projects/{name}/history", self.note_change),
+        ]
+
+    async def list_changes(self, call: EngineCall) -> web.Response:
+        return call.reply(self.histories.list_changes(call.params["name"]))
+
+    async def note_change(self, call: EngineCall) -> web.Response:
+        asked = await call.body(ChangeRequest)
+        await self.histories.note(call.params["name"], asked.Command, asked.Containers or ())
+        return call.empty()
+
+    async def replace(self, call: EngineCall) -> web.StreamResponse:
+        asked = await call.body(ReplaceRequest)
+        return await streams.send_bytes(call, self._report_stages(call, asked), JSON)
+
+    async def proceed(self, call: EngineCall) -> web.Response:
+        """End the pause of a container; with the parameter `error`, as a failure."""
+        answer = self._paused.pop(call.params["id"], None)
+        if answer is None:
+            raise Conflict(f"no replacement waits at container {call.params['id']}")
+        answer.set_result(call.text("error"))
+        return call.empty()
+
+    async def _report_stages(self, call: EngineCall, asked: ReplaceRequest) -> AsyncIterator[bytes]:
+        news: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
+        left: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+
+        async def listen(stage: str, container: Container, detail: str) -> None:
+            news.put_nowait({"Stage": stage, "Id": container.id, "Detail": detail})
+            if stage in (asked.Pauses or ()):
+                error = await self._pause(container.id, left)
+                if error and stage in {"created", "started"}:
+                    raise Conflict(error)
+
+        async def run() -> None:
+            options = ReplaceOptions(
+                asked.Platform or None, asked.ImageId, asked.RenewVolumes, asked.StopTimeout, listen
+            )
+            try:
+                request = adapt_request(asked.Config, call.answers)
+                new = await self.replacer.replace(call.params["id"], request, options)
+                news.put_nowait({"Stage": "done", "Id": new.id})
+            except Exception as error:  # noqa: BLE001 - the status is sent already
+                failure = convert_error(error, what="replace a container")
+                told = {"Status": find_status(failure), "Message": describe_error(failure)}
+                news.put_nowait({"Stage": "done", "Error": told})
+
+        self.replacer.background.spawn(run(), what="report a replacement")
+        try:
+            while (one := await news.get())["Stage"] != "done":
+                yield codec.encode(one)
+            yield codec.encode(one)
+        finally:
+            left.set_result("the client has left")
+
+    async def _pause(self, identifier: str, left: asyncio.Future[str]) -> str:
+        """Wait for the client to proceed; return the failure, or "" for none."""
+        answer = self._paused[identifier] = asyncio.get_running_loop().create_future()
+        try:
+            done, _ = await asyncio.wait(
+                [answer, left], timeout=PAUSE_S, return_when=asyncio.FIRST_COMPLETED
+            )
+        finally:
+            self._paused.pop(identifier, None)
+        return done.pop().result() if done else f"the client took longer than {PAUSE_S:g} s"

@@ -1,0 +1,104 @@
+"""`compose up --rolling`, `history` and `rollback` against a real engine."""
+
+import json
+from contextlib import closing
+
+import pytest
+
+from integration.reliability.outcome import eventually
+from integration.updates.rounds import Site, connect, fetch, kill_during_updates, update_under_load
+
+
+@pytest.fixture
+def make_site(file_engine, tmp_path):
+    yield lambda **options: Site(file_engine, tmp_path, **options)
+    file_engine.remove_containers()
+
+
+def inspect(engine, name):
+    return json.loads(engine.sampan("inspect", name).stdout)[0]
+
+
+def test_no_request_fails_during_good_and_broken_updates(make_site):
+    site = make_site(update="monitor: 200ms, drain: 3s")
+    outcome = update_under_load(site, ["2", "crash", "3"], rate=10, long_s=1)
+    assert outcome.faults == []
+    assert {"WebSockets", "downloads"} <= outcome.figures.keys()
+
+    site.engine.sampan("restart", "site-web-1")  # the proxy still has the first address
+    assert eventually(lambda: site.ask()[1] == "3", 30)
+
+
+def test_a_killed_daemon_leaves_one_of_the_versions(make_site):
+    assert kill_during_updates(make_site(), 2, seed=1).faults == []
+
+
+def test_a_successor_is_hidden_until_it_takes_over(make_site):
+    """The hook holds the update until the test has looked."""
+    hook = (
+        "post_start: [{command: [sh, -c, 'until [ $$VERSION = 1 -o -e /go ]; do sleep .1; done']}]"
+    )
+    site = make_site(more=hook)
+    engine, (port, _) = site.engine, site.begin()
+    old = inspect(engine, "site-web-1")
+    interim = f"{old['Id'][:12]}_site-web-1"
+    site.release("2")
+    with site.spawn("up", "-d") as client, closing(connect(port)) as kept:
+        assert eventually(lambda: not engine.sampan("top", interim, check=False).returncode, 60)
+        new = inspect(engine, interim)["Id"]
+        events = ("events", "--since", "1", "--until", "0s", "-f", f"container={new}")
+        assert new not in engine.docker("ps", "-aq", "--no-trunc").stdout
+        assert engine.docker(*events).stdout == ""
+        assert fetch(kept) == b"1"
+        assert "already being replaced" in site.compose("up", "-d", check=False).stderr
+
+        engine.sampan("exec", interim, "touch", "/go")
+        assert eventually(lambda: site.ask() == ["2", "2"], 60)
+        assert fetch(kept) == b"1"
+        assert old["Id"] not in engine.docker("ps", "-aq", "--no-trunc").stdout
+        kept.close()
+        assert client.wait(60) == 0
+    told = engine.docker(*events, "--format", "{{.Action}} {{.Actor.Attributes.name}}").stdout
+    assert told.splitlines()[:2] == ["create site-web-1", "start site-web-1"]
+    assert site.count_containers() == 2
+
+
+def test_a_writable_volume_means_stop_first_and_a_failure_brings_the_old_one_back(make_site):
+    site = make_site(more="healthcheck: {test: '/bin/wget -qO- 127.0.0.1'}")
+    site.file.write_text(site.file.read_text().replace("volumes: [", "volumes: [/data, ", 1))
+    site.begin()
+    old = inspect(site.engine, "site-web-1")["Id"]
+    site.engine.sampan("exec", old, "touch", "/data/kept")
+    site.release("crash")
+    failed = site.compose("up", "-d", check=False)
+    assert failed.returncode == 1
+    assert "exited with status 1; its last log lines:\n  no database" in failed.stderr
+    assert inspect(site.engine, "site-web-1")["Id"] == old
+    assert eventually(lambda: site.ask()[1] == "1", 30)
+    assert len(site.compose("history").stdout.splitlines()) == 1
+
+    site.release("2")
+    assert "Stopping first: it has a writable volume" in site.compose("up", "-d").stderr
+    assert site.ask()[1] == "2"
+    site.engine.sampan("exec", "site-web-1", "ls", "/data/kept")
+
+
+def test_rollback_restores_configuration_and_a_pruned_image(make_site):
+    site = make_site(more="scale: 2, environment: [COLOUR=red], configs: [motd]")
+    first = site.file.read_text() + "configs: {motd: {content: hello}}\n"
+    site.file.write_text(first)
+    site.begin()
+    assert "history is empty" in site.compose("rollback", check=False).stderr
+    site.file.write_text(first.replace("red", "blue").replace(":80'", ":80', '81'", 1))
+    site.release("2")
+    site.compose("up", "-d", "--rolling", "web")
+    site.engine.sampan("image", "prune", "-af")
+    assert site.compose("history").stdout.splitlines()[1].split()[-4:-1] == ["up", "web", "app"]
+
+    site.compose("rollback")
+    assert site.ask() == ["1", "1"]
+    for name in ("site-web-1", "site-web-2"):
+        said = site.engine.sampan("exec", name, "sh", "-c", "echo $COLOUR $VERSION; cat /motd")
+        assert said.stdout == "red 1\nhello"
+        assert "81/tcp" not in site.engine.sampan("port", name).stdout
+    assert "rollback" in site.compose("history").stdout.splitlines()[1]
