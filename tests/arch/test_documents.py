@@ -70,6 +70,9 @@ def test_architecture_draws_the_layers_and_names_their_packages() -> None:
     packages = [name for layer in layers for name in layer.split(" | ")]
     missing = [name for name in packages if f"**{name}**" not in text]
     assert not missing
+    inner = [path.parent for path in (ROOT / "src" / "sampan").glob("*/*/**/__init__.py")]
+    inner = [path.name for path in inner if "commands" not in path.parts[-3:-1]]
+    assert [name for name in inner if f"`{name}/`" not in text] == []
     folders = [path.name for path in (ROOT / "tests").iterdir() if [*path.glob("**/test_*.py")]]
     missing = [name for name in folders if f"| {name} |" not in text]
     assert not missing
