@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from sampan.backup.model import (
@@ -38,20 +38,23 @@ def plan_index(client: Client, containers: Sequence[Json]) -> BackupIndex:
         if (one.get("Labels") or {}).get(SAVE_LABEL) != "false"
     ]
     info = client.get("/info")
+    root = Path(info["DockerRootDir"]).resolve()
     saved = [
         one
         for one in containers
         if not explain_unmovable_container(one) and get_label(one, SAVE_LABEL) != "false"
     ]
     return BackupIndex(
-        groups=_make_groups(saved, volumes, Path(info["DockerRootDir"])),
+        groups=_make_groups(saved, volumes, lambda one: _find_project_files(client, one, root)),
         volumes=volumes,
         networks=[one for one in client.get("/networks") if not explain_unmovable_network(one)],
         default_runtime=info.get("DefaultRuntime") or "",
     )
 
 
-def _make_groups(containers: list[Json], volumes: list[Json], root: Path) -> list[SavedGroup]:
+def _make_groups(
+    containers: list[Json], volumes: list[Json], find_files: Callable[[Json], list[Path]]
+) -> list[SavedGroup]:
     """Join containers and trees that share a project, or a container and the trees that it uses."""
     groups: dict[str, SavedGroup] = {}
 
@@ -67,7 +70,7 @@ def _make_groups(containers: list[Json], volumes: list[Json], root: Path) -> lis
     for one in containers:
         group = find_group(get_label(one, PROJECT), f"container {name_container(one)}")
         group.containers.append(one)
-        files |= {path: group for path in _list_project_files(one) if not root.is_relative_to(path)}
+        files |= dict.fromkeys(find_files(one), group)
     for file, group in files.items():
         if not any(parent in files for parent in file.parents):
             group.trees.append(SavedTree(path=str(file), stored=os.path.realpath(file)))
@@ -91,23 +94,36 @@ def _share_files(one: SavedGroup, other: SavedGroup) -> bool:
     )
 
 
-def _list_project_files(container: Json) -> Iterator[Path]:
+def _find_project_files(client: Client, container: Json, data_root: Path) -> list[Path]:
+    """Return the files of the container's project; labels that come from its image name none."""
+    labels = container["Config"].get("Labels") or {}
+    if f"{PROJECT}.working_dir" not in labels:
+        return []
+    image = client.find(f"/images/{container['Image']}/json") or {}
+    inherited = (image.get("Config") or {}).get("Labels") or {}
+    own = {name: value for name, value in labels.items() if inherited.get(name) != value}
+    found = _list_project_files(own, container["Mounts"])
+    return [path for path in found if not data_root.is_relative_to(os.path.realpath(path))]
+
+
+def _list_project_files(labels: dict[str, str], mounts: list[Json]) -> Iterator[Path]:
     """Yield the container's Compose files, and from the project's folder the files that those
     name, `.env`, and the sources of bind mounts.
     """
-    folder = Path(get_label(container, f"{PROJECT}.working_dir"))
+    folder = Path(labels.get(f"{PROJECT}.working_dir", ""))
     if not folder.is_absolute():
         return
-    named = [Path(one["Source"]) for one in container["Mounts"] if one["Type"] == "bind"]
+    named = [Path(one["Source"]) for one in mounts if one["Type"] == "bind"]
     found = [path for path in named if os.path.isdir(path)]  # noqa: PTH112 - never raises
     for label in ("config_files", "environment_file"):
-        for file in map(Path, get_label(container, f"{PROJECT}.{label}").split(",")):
+        for file in map(Path, labels.get(f"{PROJECT}.{label}", "").split(",")):
             if file.is_absolute() and file.is_file():
                 yield file
                 words = {".env", *_WORD.findall(file.read_text(errors="replace"))}
                 named += [Path(os.path.normpath(folder / word)) for word in words]
     found += [path for path in named if os.path.isfile(path)]  # noqa: PTH113
-    yield from (path for path in found if path.is_relative_to(folder))
+    if folder.name:  # below / lie /proc and /sys
+        yield from (path for path in found if path.is_relative_to(folder))
 
 
 def find_tree(mount: Json, trees: Sequence[SavedTree]) -> SavedTree | None:

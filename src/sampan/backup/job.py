@@ -1,6 +1,6 @@
 """The process of one job: `python -m sampan.backup.job KIND FOLDER SOCKET`.
 
-The daemon starts it in a process group of its own and writes the request as one line. The job uses
+The daemon starts it in a session of its own and writes the request as one line. The job uses
 the Engine API at SOCKET like any client, and answers in lines of JSON: `text` for the user, `data`
 of a dump, a `listing`, and last the `outcome`. When its input ends, the daemon is gone: the job
 kills its group.

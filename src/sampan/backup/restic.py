@@ -102,7 +102,7 @@ class Restic:
         self, paths: Sequence[str], part: str, options: Sequence[str], watch: Watch | None = None
     ) -> tuple[Json, str]:
         """Make a snapshot; return restic's summary and its complaints about unreadable files."""
-        words = ["--one-file-system", "--files-from-raw", "-", *options]
+        words = ["--files-from-raw", "-", *options]
         names = [os.fsencode(path) + b"\0" for path in paths]
         return self._back_up(words, [f"sampan={part}"], names, watch)
 

@@ -7,6 +7,7 @@ the engine has already stays as it is: an interrupted restore is simply run agai
 import os
 import shutil
 import subprocess
+import time
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
@@ -14,7 +15,8 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.backup.model import BackupIndex, BackupRequest, Json, SavedTree
+from sampan.backup.groups import PROJECT
+from sampan.backup.model import BackupIndex, BackupRequest, Json, SavedTree, get_label
 from sampan.backup.session import BackupSession
 from sampan.client.api import encode_filters
 from sampan.client.errors import EngineError
@@ -66,10 +68,8 @@ def restore_all(session: BackupSession, index: BackupIndex) -> None:
     volumes = {one["Name"]: one for one in index.volumes}
     missing = []
     for tree in (tree for group in index.groups for tree in group.trees):
-        present = client.find(f"/volumes/{tree.volume}") if tree.volume else None
-        path = present["Mountpoint"] if present else "" if tree.volume else tree.path
-        if _has_content(path) or (present and _list_users(session, tree.volume)):
-            session.say(f"Kept {f'volume {tree.volume}' if tree.volume else path}: it exists")
+        if _is_present(session, tree):
+            session.say(f"Kept {f'volume {tree.volume}' if tree.volume else tree.path}: it exists")
         else:
             missing.append(tree)
     places = _fetch_durably(session, missing)
@@ -92,8 +92,16 @@ def _fetch_durably(session: BackupSession, trees: Sequence[SavedTree]) -> list[P
     return places
 
 
-def _has_content(path: str) -> bool:
-    return any(Path(path).iterdir()) if path and Path(path).is_dir() else os.path.lexists(path)
+def _is_present(session: BackupSession, tree: SavedTree) -> bool:
+    """Return whether the tree exists. An empty, idle volume doesn't count: a kill may leave one."""
+    if not tree.volume:
+        return os.path.lexists(tree.path)
+    found = session.client.find(f"/volumes/{tree.volume}")
+    return bool(found and (_has_files(found) or _list_users(session, tree.volume)))
+
+
+def _has_files(volume: Json) -> bool:
+    return not has_own_folder(volume) or any(Path(volume["Mountpoint"]).iterdir())
 
 
 def _list_users(session: BackupSession, volume: str) -> list[str]:
@@ -155,7 +163,31 @@ def _restore_containers(session: BackupSession, index: BackupIndex) -> None:
         except EngineError as error:
             session.problems.append(f"container {name}: {error.detail}")
     running = [one for one in bodies.order_to_start(made) if one["State"]["Running"]]
-    start_again(client, [{**one, "Id": ids[one["Id"]]} for one in running], session.problems.append)
+    _start_in_order(session, [{**one, "Id": ids[one["Id"]]} for one in running])
+
+
+def _start_in_order(session: BackupSession, containers: list[Json]) -> None:
+    """Start the containers, and wait for the health of those that a service depends on."""
+    awaited = {
+        (get_label(one, PROJECT), need.partition(":")[0])
+        for one in containers
+        for need in get_label(one, "com.docker.compose.depends_on").split(",")
+        if ":service_healthy" in need
+    }
+
+    def is_awaited(one: Json) -> bool:
+        return (get_label(one, PROJECT), get_label(one, "com.docker.compose.service")) in awaited
+
+    for one in containers:
+        start_again(session.client, [one], session.problems.append)
+        while is_awaited(one):
+            state = session.client.get(f"/containers/{one['Id']}/json")["State"]
+            if (
+                state["Status"] != "running"
+                or (state.get("Health") or {}).get("Status") != "starting"
+            ):
+                break
+            time.sleep(0.5)
 
 
 def _create_container(
@@ -205,7 +237,7 @@ def restore_volume(session: BackupSession, index: BackupIndex, request: BackupRe
 
 def _check_free(session: BackupSession, name: str, *, replace: bool) -> None:
     present = session.client.find(f"/volumes/{quote(name)}")
-    if present and not replace and _has_content(present["Mountpoint"]):
+    if present and not replace and _has_files(present):
         raise _refuse_overwriting(f"volume {name}")
     if present and (users := _list_users(session, name)):
         hint = "stop them first, or restore a copy with --as NAME"

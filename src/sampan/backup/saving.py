@@ -69,8 +69,11 @@ class BackupWriter:
             self._save_image(index, container)
         trees = [tree for group in index.groups for tree in group.trees]
         parts = {self._save_files(index.groups, containers)} if trees else set()
-        self._warn_of_unsaved(saved, trees)
-        parts |= {*index.images.values(), *index.dumps.values(), *(one.snapshot for one in trees)}
+        left = [tree for group in index.groups for tree in group.trees]
+        removed = {tree.volume for tree in trees} - {tree.volume for tree in left}
+        index.volumes = [one for one in index.volumes if one["Name"] not in removed]
+        self._warn_of_unsaved(saved, left)
+        parts |= {*index.images.values(), *index.dumps.values(), *(one.snapshot for one in left)}
         facts = {
             "sampan": "index",
             "parts": "+".join(sorted(parts)),
@@ -92,7 +95,9 @@ class BackupWriter:
         for container in containers:
             for mount in container["Mounts"]:
                 has_data = mount.get("RW") and mount["Type"] in {"bind", "volume"}
-                if has_data and not find_tree(mount, trees):
+                tree = find_tree(mount, trees)
+                real = Path(os.path.realpath(mount.get("Source", "")))  # a link may lead out
+                if has_data and not (tree and real.is_relative_to(os.path.realpath(tree.path))):
                     what = mount.get("Name") or mount["Source"]
                     self._session.say(f"Not saved: {what}, mounted by {name_container(container)}")
 
@@ -136,6 +141,7 @@ class BackupWriter:
         first, self._size_bytes = summary["snapshot_id"][:8], summary["total_bytes_processed"]
         for group in groups:
             unread = complaints
+            _drop_removed(group)
             if group not in cloned and self._was_written(group, before):
                 with self._pause(group) as watch:
                     summary, unread = self._read(
@@ -143,6 +149,7 @@ class BackupWriter:
                     )
                 for tree in group.trees:
                     tree.snapshot = summary["snapshot_id"][:8]
+                _drop_removed(group)
             for tree in group.trees:
                 tree.snapshot = tree.snapshot or first
                 if lines := [line for line in unread.splitlines() if tree.stored in line]:
@@ -179,7 +186,7 @@ class BackupWriter:
         if not written or not all(_can_clone(one.stored, self._session.work) for one in written):
             return False
         with self._pause(group) as watch:
-            for tree in written:
+            for tree in (one for one in written if os.path.lexists(one.stored)):
                 clone = self._session.work / hashlib.sha256(tree.path.encode()).hexdigest()[:16]
                 clone.mkdir()
                 TreeCopy(Path(tree.stored), clone, lambda _: watch()).run()
@@ -228,6 +235,11 @@ class BackupWriter:
             self._restic.run("forget", *unused)
 
 
+def _drop_removed(group: SavedGroup) -> None:
+    """Leave out the trees that were removed during the backup: restic skips them."""
+    group.trees = [tree for tree in group.trees if os.path.lexists(tree.stored)]
+
+
 def _list_parts(backups: list[Json]) -> set[str]:
     return {part for one in backups for part in one["facts"]["parts"].split("+")}
 
@@ -247,7 +259,8 @@ def _touch_mapped_files(containers: Sequence[Json], trees: Sequence[SavedTree]) 
 
     The kernel does so only for a page's first change, so restic would take them for unchanged.
     """
-    spaces, devices = set(), {Path(tree.path).stat().st_dev for tree in trees}
+    paths = filter(Path.exists, (Path(tree.path) for tree in trees))
+    spaces, devices = set(), {path.stat().st_dev for path in paths}
     for container in containers:
         with suppress(OSError):  # it has ended
             spaces.add(Path(f"/proc/{container['State']['Pid']}/ns/mnt").readlink())

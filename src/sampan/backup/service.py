@@ -126,7 +126,12 @@ class BackupService:
         command = ["-P", "-m", "sampan.backup.job", kind, str(self._folder), str(self._address)]
         pipe = asyncio.subprocess.PIPE
         process = await asyncio.create_subprocess_exec(
-            sys.executable, *command, stdin=pipe, stdout=pipe, limit=_LINE_BYTES, process_group=0
+            sys.executable,
+            *command,
+            stdin=pipe,
+            stdout=pipe,
+            limit=_LINE_BYTES,
+            start_new_session=True,
         )
         assert process.stdin is not None
         assert process.stdout is not None

@@ -38,6 +38,7 @@ _STARTS = 3
 _HARMLESS = (
     *("Memory", "MemorySwap", "NanoCpus", "PidsLimit", "ShmSize", "Tmpfs", "Ulimits", "Init"),
     *("ReadonlyRootfs", "GroupAdd", "CapAdd", "CapDrop", "SecurityOpt", "UsernsMode"),
+    *("ExtraHosts", "Sysctls", "Runtime"),
 )
 _SYSTEM_FILES = ("/etc/localtime", "/etc/timezone")
 
