@@ -210,9 +210,9 @@ class BackupWriter:
         query = [("id", one["Id"]) for one in running]
         with closing(self._client.call("POST", "/backups/pause", query=query)):
             paused = [one["Id"] for one in self._list_writers(group) if one["State"]["Paused"]]
-            _touch_mapped_files(running, group.trees)
+            touch_mapped_files(running, group.trees)
             yield watch
-            _touch_mapped_files(running, group.trees)
+            touch_mapped_files(running, group.trees)
             now = {one["Id"]: one["State"]["Status"] for one in self._list_writers(group)}
             if "running" in now.values() or any(now.get(one) != "paused" for one in paused):
                 self._session.problems.append(f"{group.name} didn't stay paused while it was saved")
@@ -254,7 +254,7 @@ def _can_clone(folder: str, work: Path) -> bool:
     return True
 
 
-def _touch_mapped_files(containers: Sequence[Json], trees: Sequence[SavedTree]) -> None:
+def touch_mapped_files(containers: Sequence[Json], trees: Sequence[SavedTree]) -> None:
     """Set the time of the files that the containers write through memory maps.
 
     The kernel does so only for a page's first change, so restic would take them for unchanged.

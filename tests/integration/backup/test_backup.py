@@ -131,7 +131,8 @@ def test_an_empty_engine_gets_the_project_back(shop):
     lost.rename(shop.project)
 
 
-def test_a_volume_a_file_and_a_dump_are_restored(shop):
+def check_parts(shop, _webhook):
+    """A volume, a file and a dump are restored."""
     sampan = shop.engine.sampan
     assert "--replace" in sampan("restore", "shop_one", check=False).stderr
     shop.run("rm -r /one/a*")
@@ -164,7 +165,8 @@ def test_a_kill_leaves_nothing_paused(shop, victim):
     assert shop.read_state()["failure"]
 
 
-def test_the_restore_test_is_apart_and_cleaned_after_a_kill(shop):
+def check_trial(shop, _webhook):
+    """The restore test stays apart from the project, and is cleaned up after a kill."""
     before, docker = shop.list_objects(), shop.engine.docker
     client = shop.start("backup", "test")
     copy = "sampan-restore-test-shop-app-1"
@@ -183,7 +185,8 @@ def test_the_restore_test_is_apart_and_cleaned_after_a_kill(shop):
     assert shop.list_objects() == before
 
 
-def test_failed_and_missed_backups_are_reported_and_the_schedule_tests(shop, webhook):
+def check_reports(shop, webhook):
+    """Failed and missed backups are reported; the schedule saves, forgets and tests."""
     address, calls = webhook
     shop.run("touch /one/broken")
     words = ("backup", "--webhook", address, "--keep", "last=1")
@@ -205,3 +208,11 @@ def test_failed_and_missed_backups_are_reported_and_the_schedule_tests(shop, web
     assert [call["event"] for call in calls] == ["save-failed", "missed"]
     events = shop.engine.docker(*tested, "--until", "0s").stdout.split()
     assert events == ["missed", "save", "test"]
+
+
+@pytest.mark.parametrize(
+    "check", choose_by_turn([check_parts, check_trial, check_reports], "backup")
+)
+def test_by_turns(shop, webhook, check):
+    """Each call of restic takes half a second of processor time, so a whole run takes one check."""
+    check(shop, webhook)

@@ -1,0 +1,30 @@
+"""A file that is written through a memory map must look changed to restic."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from sampan.backup.model import SavedTree
+from sampan.backup.saving import touch_mapped_files
+
+pytestmark = pytest.mark.integration
+
+MAP = "import mmap; f = open('mapped', 'r+b'); m = mmap.mmap(f.fileno(), 0); print(); input()"
+
+
+def test_only_mapped_files_get_a_new_time(tmp_path):
+    files = [tmp_path / "mapped", tmp_path / "other"]
+    for file in files:
+        file.write_text("text")
+    command = ["unshare", "--mount", sys.executable, "-uc", MAP]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, cwd=tmp_path, **pipes) as process:
+        process.stdout.readline()
+        for file in files:
+            os.utime(file, (1, 1))
+        tree = SavedTree(path=str(tmp_path), stored=str(tmp_path))
+        touch_mapped_files([{"State": {"Pid": process.pid}}], [tree])
+        process.communicate(b"\n")
+    assert [file.stat().st_mtime > 1 for file in files] == [True, False]
