@@ -15,6 +15,8 @@ from typing import Any
 from integration.harness import Engine
 from integration.leftovers import CGROUPS
 
+_TRASH = "documents WHERE kind = 'trash'"
+
 
 def flaws(engine: Engine, *, garbage: bool = False) -> list[str]:
     """What is wrong; with `garbage` blobs and layers that nobody uses are allowed."""
@@ -22,6 +24,8 @@ def flaws(engine: Engine, *, garbage: bool = False) -> list[str]:
     with closing(sqlite3.connect(f"file:{database}?mode=ro", uri=True)) as rows:
         images = _images(rows)
         containers = {key for (key,) in _query(rows, "documents WHERE kind = 'container'", "id")}
+        trash = [json.loads(body)["entry"] for (body,) in _query(rows, _TRASH, "body")]
+        containers |= {entry["id"] for entry in trash if entry["kind"] == "container"}
         snapshots = {
             key: (parent, committed, directory)
             for key, parent, committed, directory in _query(

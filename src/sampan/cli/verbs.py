@@ -112,6 +112,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
         "image image -",
     ),
     "top": ("containers.tree:TOP", "Display the running processes of a container", "running -"),
+    "undo": ("volumes.trash:UNDO", "Bring back what the last command removed", "-"),
     "unpause": (
         "containers.lifecycle:UNPAUSE",
         "Unpause all processes within one or more containers",
@@ -179,6 +180,9 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "network ls": ("networks.listing:LS", "List networks", "-"),
     "network prune": ("prune:NETWORKS", "Remove all unused networks", "-"),
     "network rm": ("networks.listing:RM", "Remove one or more networks", "network"),
+    "trash empty": ("volumes.trash:EMPTY", "Delete what is in the trash for good", "-"),
+    "trash ls": ("volumes.trash:LS", "List removed containers, volumes and networks", "-"),
+    "trash restore": ("volumes.trash:RESTORE", "Bring something back from the trash", "-"),
     "volume create": ("volumes.verbs:CREATE", "Create a volume", "-"),
     "volume inspect": (
         "inspect:INSPECT_VOLUME",
@@ -446,6 +450,7 @@ GROUPS = {
     "stack": "Manage Swarm stacks",
     "swarm": "Manage Swarm",
     "system": "Manage Sampan",
+    "trash": "Manage removed containers, volumes and networks",
     "volume": "Manage volumes",
 }
 

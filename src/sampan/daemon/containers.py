@@ -187,7 +187,9 @@ class ContainerWiring:
             tasks=parts.tasks,
             task_files=task_files,
         )
-        eraser = Eraser(**shared, hub=self._hub, rootfs=rootfs, volumes=parts.volumes)
+        eraser = Eraser(
+            **shared, hub=self._hub, rootfs=rootfs, volumes=parts.volumes, trash=core.trash
+        )
         exits = ExitHandler(
             **shared, resources=resources, restarts=restarts, eraser=eraser, probes=self.health
         )

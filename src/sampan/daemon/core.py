@@ -11,6 +11,8 @@ from sampan.engine.containers.verb import Shared
 from sampan.engine.events import EventLog
 from sampan.engine.images.users import ImageUser
 from sampan.engine.info import Tally
+from sampan.engine.trash.rules import parse_limits
+from sampan.engine.trash.store import Trash
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import Digest
@@ -87,6 +89,7 @@ class Core:
     paths: ContainerPaths
     image_users: ContainerImageUsers
     collector: GarbageCollector
+    trash: Trash
 
     @property
     def shared(self) -> Shared:
@@ -112,6 +115,14 @@ async def make_core(
     """Load the containers' records, and make the objects that all verbs share."""
     registry = ContainerRegistry(documents=storage.documents(KIND), workers=workers)
     await registry.load()
+    trash = Trash(
+        documents=storage.documents("trash"),
+        snapshots=storage.snapshots,
+        homes=instance.containers,
+        volumes=instance.volumes,
+        limits=parse_limits(config.trash),
+        workers=workers,
+    )
     return Core(
         config=config,
         instance=instance,
@@ -133,8 +144,10 @@ async def make_core(
             snapshotter=storage.snapshots,
             images=storage.images,
             leases=storage.leases,
-            active=registry.claimed,
+            # the trash twice: a container may move either way meanwhile
+            active=lambda: trash.claimed() | registry.claimed() | trash.claimed(),
         ),
+        trash=trash,
     )
 
 

@@ -22,6 +22,7 @@ from sampan.engine.images.remove import ImageRemover
 from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.tag import Tagger
 from sampan.engine.images.tar import Importer, Loader, Saver
+from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.lib.web.proxies import read_proxies
 from sampan.registry.client import Registries
 from sampan.registry.resolver import ManifestResolver
@@ -57,6 +58,9 @@ class ImageWiring:
         storage, workers = core.storage, core.workers
         images, content, snapshots = storage.images, storage.content, storage.snapshots
         self._events = events = ImageEvents(core.events)
+        self.sweeper = TrashSweeper(
+            trash=core.trash, images=images, garbage=core.collector, workers=workers
+        )
         self._steps = BuildSteps(storage.documents("buildcache"))
         self._platforms = PlatformViews(images=images, content=content, users=core.image_users)
         self._layers = LayerAdder(
@@ -131,13 +135,14 @@ class ImageWiring:
             snapshots=snapshots,
             users=users,
             events=events,
-            garbage=core.collector,
+            garbage=self.sweeper,
             workers=workers,
         )
         pruner = ImagePruner(
             images=images,
             remover=remover,
             steps=self._steps,
+            list_needed=self.sweeper.list_needed_images,
             users=users,
             events=events,
             workers=workers,

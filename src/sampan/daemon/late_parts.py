@@ -22,6 +22,7 @@ from sampan.engine.disk_usage import DiskUsages
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.replacement.history import KIND as HISTORY
 from sampan.engine.replacement.history import ProjectHistories
+from sampan.engine.trash.undo import TrashVerbs
 from sampan.lib.dataclass import dataclass
 from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
@@ -33,6 +34,7 @@ from sampan.server.routers.replacement import ReplacementRouter
 from sampan.server.routers.services import ServicesRouter
 from sampan.server.routers.swarm import SwarmRouter, refresh_before
 from sampan.server.routers.swarm_files import SwarmFilesRouter
+from sampan.server.routers.trash import TrashRouter
 from sampan.server.routers.unsupported import make_refusals
 from sampan.server.routers.volumes import VolumesRouter
 from sampan.server.routes import EngineRoute
@@ -75,6 +77,7 @@ async def make_late_parts(
         *DiskUsageRouter(usage=_make_disk_usage(core, parts, containers, images, builds)).routes(),
         *LoginRouter(logins=RegistryLogins(registries=registries)).routes(),
         *VolumesRouter(volumes=parts.volumes, sending=swarm).routes(),
+        *await _start_trash(core, parts, images),
         *_make_network_routes(core, parts, containers, swarm),
         *refresh_before(
             SwarmRouteBackend(swarm).refresh,
@@ -90,10 +93,27 @@ async def make_late_parts(
     return LateEngineParts(images, registries, backups, routes)
 
 
+async def _start_trash(core: Core, parts: Mechanisms, images: ImageWiring) -> list[EngineRoute]:
+    """Start sweeping the trash, and return its routes."""
+    verbs = TrashVerbs(
+        **core.shared, trash=core.trash, volumes=parts.volumes, networks=_make_networks(core, parts)
+    )
+    await verbs.settle()
+    core.background.spawn(images.sweeper.keep_limits(), what="limits of the trash")
+    core.background.spawn(images.sweeper.keep_room(), what="room on the disk")
+    return TrashRouter(trash=verbs).routes()
+
+
+def _make_networks(core: Core, parts: Mechanisms) -> LocalNetworks:
+    return LocalNetworks(
+        service=parts.network, containers=core.containers, events=core.events, trash=core.trash
+    )
+
+
 def _make_network_routes(
     core: Core, parts: Mechanisms, containers: ContainerWiring, swarm: SwarmSeat
 ) -> list[EngineRoute]:
-    networks = LocalNetworks(service=parts.network, containers=core.containers, events=core.events)
+    networks = _make_networks(core, parts)
     router = NetworksRouter(networks=swarm.networks(networks), connector=containers.connections)
     return refresh_before(swarm.refresh, router.routes())
 

@@ -78,7 +78,11 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
         network=network,
         volume_store=volume_store,
         volumes=Volumes(
-            store=volume_store, users=core.containers, events=core.events, workers=workers
+            store=volume_store,
+            users=core.containers,
+            events=core.events,
+            workers=workers,
+            trash=core.trash,
         ),
         programs=SeccompPrograms(),
         init_path=config.init_path or needs.INIT.find(),

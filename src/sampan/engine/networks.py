@@ -5,6 +5,7 @@ disconnected in `engine.containers.run.connect`.
 """
 
 from collections.abc import Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from ipaddress import ip_network
 
 import msgspec
@@ -12,8 +13,10 @@ import msgspec
 from sampan.engine.containers.create.names import check_length
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
+from sampan.engine.trash.rules import NETWORK
+from sampan.engine.trash.store import Trash, plan_entry
 from sampan.errors import Denied, InvalidArgument, NotFound
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, fields, replace
 from sampan.lib.go import gotime
 from sampan.network.model import (
     BRIDGE,
@@ -54,6 +57,7 @@ class LocalNetworks:
     service: NodeNetworking
     containers: ContainerRegistry
     events: EventLog
+    trash: Trash | None = None
 
     async def create(self, request: NetworkCreate) -> NetworkCreated:
         """Create a network. Raises Conflict for a name in use, InvalidArgument."""
@@ -94,9 +98,42 @@ class LocalNetworks:
     async def remove(self, text: str) -> None:
         """Remove a network. Raises Denied if it is predefined or has endpoints."""
         network = await self.service.get(text)
-        await self.service.remove(network.id)
+        async with self._keeping([network]):
+            await self.service.remove(network.id)
         if not network.config_only:
             self._publish("destroy", network)
+
+    def _keeping(self, networks: Sequence[LocalNetwork]) -> AbstractAsyncContextManager[set[str]]:
+        """Put the networks that the block removes into the trash: see `Trash.receiving`."""
+        records = {
+            entry: msgspec.json.encode(one)
+            for one in networks
+            if one.scope == "local" and not one.predefined
+            if (
+                entry := plan_entry(
+                    NETWORK, one.id, one.name, created_ns=one.created_ns, labels=one.labels
+                )
+            )
+        }
+        return self.trash.receiving(records) if self.trash else nullcontext(set())
+
+    async def recreate(self, was: LocalNetwork, name: str) -> Sequence[str]:
+        """Make a removed network again, with new subnets if its own are taken; return warnings."""
+        spec = NetworkSpec(**{one.name: getattr(was, one.name) for one in fields(NetworkSpec)})
+        if was.config_from:
+            spec = NetworkSpec(
+                name, was.driver, was.internal, was.attachable, config_from=was.config_from
+            )
+        warnings = []
+        try:
+            network = await self.service.create(replace(spec, name=name))
+        except Denied as refusal:
+            if was.driver != BRIDGE:
+                raise
+            network = await self.service.create(replace(spec, name=name, pools=()))
+            warnings.append(f"network {name} has a new subnet: {refusal.message}")
+        self._publish("create", network)
+        return warnings
 
     async def prune(self, filters: Filters) -> NetworksPruned:
         """Remove the user-defined networks in which no container runs."""
@@ -107,7 +144,7 @@ class LocalNetworks:
         except ValueError as error:
             raise InvalidFilter("until", until[0]) from error
         chosen = [
-            network.id
+            network
             for network in await self.service.list()
             if not network.config_only
             and network.scope == "local"
@@ -118,7 +155,10 @@ class LocalNetworks:
         removed = []
         for first in range(0, len(chosen), PRUNED_AT_ONCE):
             batch = chosen[first : first + PRUNED_AT_ONCE]
-            for network in await self.service.remove_unused(batch):
+            async with self._keeping(batch) as kept:
+                gone = await self.service.remove_unused([network.id for network in batch])
+                kept.intersection_update(network.id for network in gone)
+            for network in gone:
                 self._publish("destroy", network)
                 removed.append(network.name)
         self.events.publish("network", "prune", "", {"reclaimed": "0"})

@@ -9,14 +9,20 @@ whatever is in it.
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
+from pathlib import Path
 from typing import Protocol
 
+import msgspec
+
 from sampan.engine.events import EventLog
+from sampan.engine.trash.rules import VOLUME
+from sampan.engine.trash.store import Trash, plan_entry
 from sampan.errors import Conflict
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
+from sampan.lib.ids import random_id
 from sampan.volumes.drivers import DRIVERS
 from sampan.volumes.model import LocalVolume, NoSuchVolume
 from sampan.volumes.store import VolumeStore
@@ -47,6 +53,7 @@ class Volumes:
     users: VolumeUsers
     events: EventLog
     workers: Workers
+    trash: Trash | None = None
     _held: Counter[str] = field(default_factory=Counter, init=False)
     _locks: KeyedLocks = field(default_factory=KeyedLocks, init=False)
 
@@ -122,7 +129,7 @@ class Volumes:
         return found
 
     async def remove(self, name: str, *, force: bool = False) -> None:
-        """Delete a volume and its data. Raises NoSuchVolume (unless `force`) and VolumeInUse."""
+        """Remove a volume. Raises NoSuchVolume (unless `force`) and VolumeInUse."""
         async with self._locks.hold(name):
             volume = await self.workers.run(self.store.find, name)
             if volume is None:
@@ -132,8 +139,31 @@ class Volumes:
             containers = self.users.volumes_in_use().get(name, [])
             if containers or name in self._held:
                 raise VolumeInUse(name, containers)
-            await self.workers.run(self.store.remove, name)
+            await self._discard(volume)
         self.events.publish("volume", "destroy", name, {"driver": volume.driver})
+
+    async def _discard(self, volume: LocalVolume) -> None:
+        entry = plan_entry(
+            VOLUME,
+            random_id(),
+            volume.name,
+            created_ns=volume.created_ns,
+            labels=volume.labels,
+            anonymous=volume.anonymous,
+        )
+        if self.trash is None or entry is None:
+            await self.workers.run(self.store.remove, volume.name)
+            return
+        async with self.trash.receiving({entry: msgspec.json.encode(volume, enc_hook=str)}) as kept:
+            place = self.trash.locate(entry) if kept else None
+            if not await self.workers.run(self.store.remove, volume.name, place):
+                kept.clear()
+
+    async def adopt(self, volume: LocalVolume, folder: Path) -> None:
+        """Make a volume of a directory that has its `_data`. Raises Conflict."""
+        async with self._locks.hold(volume.name):
+            await self.workers.run(self.store.adopt, volume, folder)
+        self.events.publish("volume", "create", volume.name, {"driver": volume.driver})
 
     async def disown(self, names: Sequence[str]) -> None:
         """Let anonymous volumes outlive the container that they were made for."""

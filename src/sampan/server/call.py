@@ -7,10 +7,12 @@ a JSON body needs `Content-Type: application/json`, no type is fine without a bo
 import asyncio
 import re
 from collections.abc import AsyncIterator, Mapping
+from contextlib import AbstractContextManager
 from typing import Any, TypeVar, cast
 
 from aiohttp import web
 
+from sampan.engine.trash.rules import removing_for
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.oci.platform import Platform, parse_platform
@@ -60,6 +62,10 @@ class EngineCall:
     @property
     def gone(self) -> asyncio.Future[None]:
         return self.connection.gone
+
+    def using_trash(self) -> AbstractContextManager[None]:
+        """Send what the block removes to the trash, as removed by this call's client."""
+        return removing_for(self.connection.identify_client())
 
     # --- what was asked ---------------------------------------------------------------------
 

@@ -15,6 +15,7 @@ import asyncio
 import logging
 import select
 import socket
+import struct
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, cast
@@ -100,6 +101,17 @@ class ClientConnection(web.RequestHandler):
     def direct(self) -> bool:
         """True if the client spoke HTTP/2 from its first byte, and so expects no 101 response."""
         return self._gate.direct
+
+    def identify_client(self) -> str:
+        """Return `pid:N` for the process at the other end of a unix socket, else its address."""
+        peer = self._socket.get_extra_info("peername")
+        if isinstance(peer, tuple):
+            return str(peer[0])
+        with suppress(OSError):  # it has left
+            own = self._socket.get_extra_info("socket")
+            facts = own.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
+            return f"pid:{struct.unpack('3i', facts)[0]}"
+        return "unknown"
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._socket = cast("asyncio.Transport", transport)

@@ -4,6 +4,7 @@ On disk::
 
     <root>/<name>/_data        what containers see
     <root>/.removed/<name>     of one that is just being removed
+    <root>/.trash/             see engine/trash/store.py
     documents of kind "volume" name, driver, options, labels, time of creation, owner
 
 The directory is made before the document is committed and removed after it is gone, so a volume
@@ -152,19 +153,70 @@ class VolumeStore:
             for name, body in sorted(self._documents.all())
         ]
 
-    def remove(self, name: str) -> None:
-        """Forget the volume, then delete its data. Raises NoSuchVolume."""
+    def remove(self, name: str, keep_at: Path | None = None) -> bool:
+        """Forget the volume, and delete its data or move its directory to `keep_at`.
+
+        Returns whether the directory was kept. Raises NoSuchVolume.
+        """
         with self._get_lock(name):
             volume = self.get(name)
             self._unmount(volume)
-            aside = self._put_aside(name)
+            kept = self._move_out(name, keep_at) if keep_at else None
+            aside = kept or self._put_aside(name)
             try:
                 with self._lock:
                     self._documents.remove(name)
             except BaseException:
-                self._put_back(aside)
+                self._put_back(aside, name)
                 raise
-            _remove_folder(aside)
+            if not kept:
+                remove_folder(aside)
+            return kept is not None
+
+    def _move_out(self, name: str, target: Path) -> Path | None:
+        """Move a volume's directory to `target`; return None if it is missing or can't be moved."""
+        with suppress(OSError):
+            target.parent.mkdir(exist_ok=True, mode=0o700)
+            (self._root / name).rename(target)
+            fsync_dir(self._root)
+        return target if os.path.lexists(target) else None
+
+    def adopt(self, volume: LocalVolume, folder: Path) -> None:
+        """Commit a volume, then move its directory `folder` into place. Raises Conflict.
+
+        After a crash in between, the owner of `folder` moves it.
+        """
+        check_name(volume.name)
+        document = _Document(
+            driver=volume.driver,
+            created_ns=volume.created_ns,
+            options=dict(volume.options),
+            labels=dict(volume.labels),
+        )
+        with self._get_lock(volume.name):
+            self.check_free(volume.name)
+            self._documents.put(volume.name, msgspec.json.encode(document))
+            try:
+                folder.rename(self._root / volume.name)
+            except OSError:
+                self._documents.remove(volume.name)
+                raise
+            fsync_dir(self._root)
+
+    def check_free(self, name: str) -> None:
+        """Raise Conflict if a volume has the name, or a directory that somebody put there."""
+        if self.find(name) is not None:
+            raise Conflict(f"a volume {name} exists")
+        if os.path.lexists(self._root / name):
+            raise Conflict(f"the directory {self._root / name} exists")
+
+    def list_owners(self) -> dict[str, str]:
+        """Map the names of anonymous volumes to the containers that take them along."""
+        found = (
+            (name, msgspec.json.decode(body, type=_Document))
+            for name, body in self._documents.all()
+        )
+        return {name: document.owner for name, document in found if document.owner}
 
     def _put_aside(self, name: str) -> Path:
         """Move a volume's directory aside for deletion, if possible; return where it is."""
@@ -173,15 +225,15 @@ class VolumeStore:
             return folder
         try:
             aside.parent.mkdir(exist_ok=True, mode=0o700)
-            _remove_folder(aside)
+            remove_folder(aside)
             folder.rename(aside)
             fsync_dir(self._root)
         except OSError:
             return aside if aside.exists() else folder
         return aside
 
-    def _put_back(self, aside: Path) -> None:
-        folder = self._root / aside.name
+    def _put_back(self, aside: Path, name: str) -> None:
+        folder = self._root / name
         if aside != folder and not folder.exists():
             aside.rename(folder)
 
@@ -248,9 +300,9 @@ class VolumeStore:
         with suppress(FileNotFoundError):
             for aside in list((self._root / _REMOVED).iterdir()):
                 if aside.name in known:
-                    self._put_back(aside)
+                    self._put_back(aside, aside.name)
                 else:
-                    _remove_folder(aside)
+                    remove_folder(aside)
 
     def acquire(self, volume: LocalVolume, user: str) -> None:
         """Mount a volume with options, until its last user's `release`.
@@ -344,7 +396,7 @@ class VolumeStore:
             unmount(volume.mountpoint, lazy=True)
 
 
-def _remove_folder(path: Path) -> None:
+def remove_folder(path: Path) -> None:
     """Delete a directory if it exists; of a symlink delete only the link."""
     with suppress(FileNotFoundError):
         if path.is_symlink():

@@ -25,7 +25,7 @@ def engine(file_engine: Engine) -> Iterator[Engine]:
 
 def _volumes(engine: Engine) -> set[str]:
     folders = {path.name for path in (engine.home / "data" / "volumes").iterdir()}
-    on_disk = folders - {".removed"}  # what is being deleted
+    on_disk = folders - {".removed", ".trash"}
     listed = set(engine.docker("volume", "ls", "-q").stdout.split())
     assert on_disk == listed
     return listed

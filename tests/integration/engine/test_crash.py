@@ -182,6 +182,7 @@ def test_prune_killed_midway_leaves_each_image_and_network_whole_or_none(engine:
         for number in range(6):
             engine.docker("network", "create", f"n{number}")
 
+    engine.sampan("trash", "empty", "-f")  # prunes keep the images of its containers
     fill()
     took_s = _timed(engine, "system", "prune", "-af")
     for part in MOMENTS:

@@ -297,6 +297,8 @@ def test_a_removed_volume_never_comes_back_by_half(engine: Engine, progress: Pro
     def run(*words: str) -> str:
         return engine.docker("run", "--rm", *mount, BUSYBOX, *words).stdout
 
+    final = ("volume", "create", "--label", "org.sampan.trash=false", "data")
+    engine.docker(*final)
     run("sh", "-c", fill)
     client = engine.client("volume", "rm", "data")
     wait_until(lambda: _count_files(volumes) < 3000, "nothing is deleted")
@@ -304,6 +306,7 @@ def test_a_removed_volume_never_comes_back_by_half(engine: Engine, progress: Pro
     client.wait(60)
     engine.start()
     assert engine.docker("volume", "ls", "-q").stdout == ""
+    engine.docker(*final)
     assert run("ls", "/data") == ""
     run("sh", "-c", fill)
     with held_commits(progress.database):

@@ -57,6 +57,9 @@ class DaemonConfig:
     detach: bool = setting(
         False, "Run in the background; return when the engine answers", key="", short="d"
     )
+    trash: Mapping[str, str] = setting(
+        dict, "Limit of the trash: keep=72h (0 turns it off), max=10% (or 20g)", SettingKind.MAP
+    )
 
     # the API
     hosts: tuple[str, ...] = setting(

@@ -30,6 +30,7 @@ class ImagePruner:
     events: ImageEvents
     workers: Workers
     list_kept: Callable[[], set[str]] = set  # the images that rollbacks need
+    list_needed: Callable[[], set[str]] = set  # by containers in the trash; blocks
 
     async def prune(self, filters: Filters | None = None) -> ImagesPruned:
         """Remove the matching images that nothing uses; pass over those with conflicts."""
@@ -39,11 +40,12 @@ class ImagePruner:
         keep = compile_filters(self.images, filters)
         total = RemovalReport()
         cached = await self.workers.run(lambda: self.steps.cached(self.images.list()))
+        needed = await self._list_needed(filters)
         before = -1
         while before < len(total.records):  # images that others stood on come after these
             before = len(total.records)
             companions = await self.workers.run(self.images.tops.companions)  # go with another one
-            passed_over = self.list_kept().union(companions, cached)
+            passed_over = self.list_kept().union(companions, cached, needed)
             images = await self.workers.run(self.images.list)
             chosen = [one for one in images if one.id not in passed_over and keep(one)]
             for first in range(0, len(chosen), AT_ONCE):
@@ -51,6 +53,12 @@ class ImagePruner:
         await self.remover.collect()
         self.events.pruned(total.freed_bytes)
         return ImagesPruned(ImagesDeleted=total.records or None, SpaceReclaimed=total.freed_bytes)
+
+    async def _list_needed(self, filters: Filters) -> set[str]:
+        """Return the images that stay for the trash; none if Compose prunes its own rebuilds."""
+        if any(one.startswith("com.docker.compose.project=") for one in filters.get("label")):
+            return set()
+        return await self.workers.run(self.list_needed)
 
     async def _clear(
         self, images: Sequence[Image], total: RemovalReport, *, dangling: bool

@@ -135,16 +135,18 @@ class LifecycleRouter:
         return call.reply(ContainerUpdated(Warnings=list(warnings) or None))
 
     async def remove(self, call: EngineCall) -> web.Response:
-        await self.remover.remove(
-            call.params["id"],
-            force=call.flag("force"),
-            volumes=call.flag("v"),
-            link=call.flag("link"),
-        )
+        with call.using_trash():
+            await self.remover.remove(
+                call.params["id"],
+                force=call.flag("force"),
+                volumes=call.flag("v"),
+                link=call.flag("link"),
+            )
         return call.empty()
 
     async def prune(self, call: EngineCall) -> web.Response:
-        removed, freed = await self.remover.prune(call.filters())
+        with call.using_trash():
+            removed, freed = await self.remover.prune(call.filters())
         return call.reply(
             ContainersPruned(ContainersDeleted=list(removed) or None, SpaceReclaimed=freed)
         )

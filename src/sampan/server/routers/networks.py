@@ -64,7 +64,8 @@ class NetworksRouter:
         return call.reply(created, status=201)
 
     async def remove(self, call: EngineCall) -> web.Response:
-        await self._networks.remove(call.params["id"])
+        with call.using_trash():
+            await self._networks.remove(call.params["id"])
         return call.empty()
 
     async def connect(self, call: EngineCall) -> web.Response:
@@ -78,4 +79,5 @@ class NetworksRouter:
         return call.empty(200)
 
     async def prune(self, call: EngineCall) -> web.Response:
-        return call.reply(await self._networks.prune(call.filters()))
+        with call.using_trash():
+            return call.reply(await self._networks.prune(call.filters()))

@@ -71,11 +71,13 @@ class VolumesRouter:
         raise NoClusterVolumes
 
     async def remove(self, call: EngineCall) -> web.Response:
-        await self._volumes.remove(call.params["name"], force=call.flag("force"))
+        with call.using_trash():
+            await self._volumes.remove(call.params["name"], force=call.flag("force"))
         return call.empty()
 
     async def prune(self, call: EngineCall) -> web.Response:
         filters = call.filters()
         if call.version < ANONYMOUS_ONLY_SINCE and "all" not in filters:
             filters = Filters({**filters.values, "all": ("true",)})
-        return call.reply(await self._volumes.prune(filters))
+        with call.using_trash():
+            return call.reply(await self._volumes.prune(filters))

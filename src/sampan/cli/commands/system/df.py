@@ -206,6 +206,9 @@ def run_system_df(context: Context, flags: Flags, _arguments: list[str]) -> int:
         _make_volumes_row(usage),
         _make_cache_row(usage),
     ]
+    if not format_text and (trash := (context.client.find("/trash") or {}).get("Items")):
+        total = sum(item["Size"] for item in trash)
+        rows.append(_make_row("Trash", len(trash), 0, total, _format_reclaimable(total, total)))
     context.out(_make_summary_listing().text(rows, format_text))
     return 0
 

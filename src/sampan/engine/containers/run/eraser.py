@@ -2,7 +2,8 @@
 
 Once the record is gone the container is; a crash afterwards leaves a home, a snapshot, anonymous
 volumes and perhaps a mount that no record names, which `restore.py` cleans. Volumes that are to
-stay cease to be the container's before it goes.
+stay cease to be the container's before it goes. A container that goes to the trash leaves its home
+and its snapshot to that.
 """
 
 import logging
@@ -17,6 +18,8 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.trash.rules import CONTAINER, TrashEntry, removing_for
+from sampan.engine.trash.store import Trash, plan_entry
 from sampan.engine.volumes import VolumeInUse, Volumes
 from sampan.errors import NotFound
 from sampan.lib.dataclass import dataclass
@@ -30,12 +33,34 @@ class Eraser(ContainerVerb):
     hub: AttachHub
     rootfs: RootFilesystems
     volumes: Volumes
+    trash: Trash | None = None
 
     async def erase(self, container: Container, *, volumes: bool) -> None:
         """Remove a container that doesn't run, and its files. The caller holds its lock."""
-        await self.commit(container, volumes=volumes)
+        kept: set[str] = set()
+        entry = _plan_entry(container)
+        if self.trash is not None and entry is not None:
+            await self.registry.update_unsaved(container.id, record.mark_removing)
+            async with self.trash.receiving({entry: record.encode(container)}) as kept:
+                await self.commit(container, volumes=volumes)
+        else:
+            await self.commit(container, volumes=volumes)
         self.tell(container)
-        await self.clean(container, volumes=volumes)
+        with removing_for(entry.client if entry else ""):  # its anonymous volumes share its fate
+            await self.clean(container, volumes=volumes, is_kept=bool(kept))
+
+    async def settle_trash(self) -> set[str]:
+        """Load the trash and finish interrupted removals into it; return its ids. At start."""
+        if self.trash is None:
+            return set()
+        store = self.volumes.store
+        await self.workers.run(self.trash.settle, self.registry, store)
+        owners = await self.workers.run(store.list_owners) if self.trash.claimed() else {}
+        for name, owner in owners.items():
+            if entry := self.trash.find(owner):
+                with removing_for(entry.client), suppress(VolumeInUse):
+                    await self.volumes.remove(name)
+        return self.trash.claimed()
 
     async def commit(self, container: Container, *, volumes: bool) -> None:
         """Delete the container's record; if that fails, mark it dead and tell its waiters."""
@@ -60,11 +85,14 @@ class Eraser(ContainerVerb):
         used = self.registry.volumes_in_use() if own else {}
         return [name for name in own if not volumes or used.get(name) != [container.id]]
 
-    async def clean(self, container: Container, *, volumes: bool) -> None:
+    async def clean(self, container: Container, *, volumes: bool, is_kept: bool = False) -> None:
         """Delete a removed container's links, snapshot, home and, with `volumes`, its volumes."""
         await self._unlink(container.id)
-        await self.rootfs.remove(container.id)
-        await self.workers.run(shutil.rmtree, self.paths.home(container.id), ignore_errors=True)
+        if is_kept:
+            await self.rootfs.abandon(container.id)
+        else:
+            await self.rootfs.remove(container.id)
+            await self.workers.run(shutil.rmtree, self.paths.home(container.id), ignore_errors=True)
         if volumes:
             await self._remove_volumes(container)
 
@@ -86,3 +114,17 @@ class Eraser(ContainerVerb):
                     continue
                 except VolumeInUse:
                     await self.volumes.disown([point.name])
+
+
+def _plan_entry(container: Container) -> TrashEntry | None:
+    if container.auto_remove:
+        return None
+    images = {container.image_id, *(point.image_id for point in container.mounts)} - {""}
+    return plan_entry(
+        CONTAINER,
+        container.id,
+        container.name,
+        created_ns=container.created_ns,
+        labels=container.labels,
+        images=tuple(images),
+    )

@@ -66,6 +66,7 @@ class Restorer(ContainerVerb):
         """Reconcile all containers with the machine. Call once, before clients are served."""
         running: set[ContainerId] = set()
         starts: list[tuple[Container, RestartDecision]] = []
+        trashed = await self.eraser.settle_trash()
         await self.workers.run(self._remake_homes)
         for container in self.registry.list():
             if self._update_paths(container) is not container:
@@ -82,7 +83,7 @@ class Restorer(ContainerVerb):
             if decision is not None and decision.restart and container.succession is None:
                 starts.append((container, decision))
         await self.networking.finish_restore()
-        await self.workers.run(self._clean_files, running)
+        await self.workers.run(self._clean_files, running, trashed)
         await self._discard_tasks(running)
         for container, _ in starts:  # all, before the first begins: each knows whom to wait for
             await self.registry.update_unsaved(
@@ -217,7 +218,7 @@ class Restorer(ContainerVerb):
                 with suppress(OSError):  # a full disk: this one can't be started, all others can
                     self.paths.home(container.id).mkdir(exist_ok=True, mode=0o710)
 
-    def _clean_files(self, running: set[ContainerId]) -> None:
+    def _clean_files(self, running: set[ContainerId], trashed: set[str]) -> None:
         """Remove mounts, snapshots, homes and anonymous volumes that nothing uses. Blocks."""
         self.rootfs.clean(running)
         self.shm.clean(running)
@@ -225,10 +226,10 @@ class Restorer(ContainerVerb):
         for snapshot in list(self.rootfs.snapshots.walk()):
             if snapshot.committed or snapshot.key in self.registry:
                 continue
-            if is_container_key(snapshot.key):
+            if is_container_key(snapshot.key) and snapshot.key not in trashed:
                 self.rootfs.snapshots.remove(snapshot.key)
         for home in self.paths.homes.iterdir():
-            if home.name not in self.registry:
+            if home.name not in self.registry and home.name not in trashed:
                 shutil.rmtree(home, ignore_errors=True)
         self.volumes.sweep({one.id for one in self.registry.list()}, self.registry.volumes_in_use())
 

@@ -145,6 +145,12 @@ class RootFilesystems:
             mounted = self._users.pop(identifier, 0) > 0
             await self._workers.run(self._remove, identifier, mounted)
 
+    async def abandon(self, identifier: ContainerId) -> None:
+        """Unmount, whoever uses it, but keep what the container wrote."""
+        async with self._locks.hold(identifier):
+            if self._users.pop(identifier, 0) > 0:
+                await self._workers.run(self._unmount, identifier)
+
     def clean(self, running: set[ContainerId]) -> None:
         """Unmount the roots of containers that don't run. At start; blocks."""
         # no way in for other users of the host: images have setuid programs

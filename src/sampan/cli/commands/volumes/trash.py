@@ -1,0 +1,93 @@
+"""`undo` and `trash ls | restore | empty`."""
+
+from __future__ import annotations
+
+from sampan.cli.command import Command, Exit
+from sampan.cli.flags import Flag
+from sampan.cli.human import format_age, parse_seconds
+from sampan.cli.output import Listing
+from sampan.errors import SampanError
+from sampan.lib.units import human_size
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+    from sampan.cli.context import Context
+    from sampan.cli.flags import Flags
+
+
+def ask_engine(context: Context, path: str, query: list[tuple[str, str]] | None = None) -> Any:
+    """Get a report of the trash, or post `query` for one; print its warnings, return its items."""
+    try:
+        found = context.client.get(path) if query is None else context.client.post(path, query)
+    except SampanError as error:
+        if error.message.endswith("page not found"):
+            raise Exit(1, "this engine has no trash: it is Docker, or an older Sampan") from error
+        raise
+    for warning in found["Warnings"]:
+        context.err(f"WARNING: {warning}\n")
+    return found["Items"]
+
+
+def _print_restored(context: Context, items: list[dict[str, Any]]) -> int:
+    for item in items:
+        context.out(f"Restored {item['Type']} {item['Name']}\n")
+    if stopped := [item["Name"] for item in items if item["Type"] == "container"]:
+        context.err(f"Containers come back stopped: sampan start {' '.join(stopped)}\n")
+    return 0
+
+
+def run_undo(context: Context, _flags: Flags, _arguments: list[str]) -> int:
+    return _print_restored(context, ask_engine(context, "/trash/undo", []))
+
+
+def run_trash_restore(context: Context, flags: Flags, names: list[str]) -> int:
+    query = [*(("name", name) for name in names), ("as", flags.text("as"))]
+    return _print_restored(context, ask_engine(context, "/trash/restore", query))
+
+
+def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    columns: dict[str, Any] = {
+        "ID": ("ID", lambda item: item["Id"][:12]),
+        "Type": ("TYPE", lambda item: item["Type"]),
+        "Name": ("NAME", lambda item: item["Name"]),
+        "Removed": ("REMOVED", lambda item: format_age(parse_seconds(item["Removed"]))),
+        "Size": ("SIZE", lambda item: human_size(item["Size"], digits=3)),
+    }
+    format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
+    listing = Listing("*formatter.trashContext", columns, tuple(columns))
+    context.out(listing.text(ask_engine(context, "/trash"), format_text))
+    return 0
+
+
+def run_trash_empty(context: Context, flags: Flags, names: list[str]) -> int:
+    what = ", ".join(names) or "everything in the trash"
+    if flags.on("force") or context.confirm(f"WARNING! This will delete {what} for good."):
+        items = ask_engine(context, "/trash/empty", [("name", name) for name in names])
+        context.out(f"Total reclaimed space: {human_size(sum(one['Size'] for one in items))}\n")
+    return 0
+
+
+UNDO = Command(run_undo, "")
+LS = Command(
+    run_trash_ls,
+    "[OPTIONS]",
+    flags=(
+        Flag("format", "", "string", "Format output: table, json, or a Go template"),
+        Flag("quiet", "q", "bool", "Only display ids"),
+    ),
+)
+RESTORE = Command(
+    run_trash_restore,
+    "[OPTIONS] NAME|ID [NAME|ID...]",
+    flags=(Flag("as", "", "string", "Restore under this name"),),
+    least=1,
+    most=None,
+)
+EMPTY = Command(
+    run_trash_empty,
+    "[OPTIONS] [NAME|ID...]",
+    flags=(Flag("force", "f", "bool", "Do not prompt for confirmation"),),
+    most=None,
+)

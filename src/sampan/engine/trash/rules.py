@@ -1,0 +1,125 @@
+"""The entries of the trash, its limits, and the decisions that follow from them. No I/O."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+import msgspec
+
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
+from sampan.lib.go.goduration import parse_duration_ns
+from sampan.lib.go.gotime import NANOS
+from sampan.lib.units import parse_size_bytes
+
+CONTAINER, VOLUME, NETWORK = "container", "volume", "network"
+MOST_OF_A_KIND = 1000  # each entry costs the daemon's start a little
+
+_LOCAL_GAP_NS = 120 * NANOS  # `compose down` waits for containers between its removals
+_REMOTE_GAP_NS = 15 * NANOS
+_LEAST_RESERVE_BYTES, _MOST_RESERVE_BYTES = 256 << 20, 5 << 30
+_PASSING_LABELS = frozenset({"com.docker.swarm.task.id", "org.sampan.backup.trial"})
+
+_client: ContextVar[str] = ContextVar("client", default="")
+
+
+class TrashEntry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One removed object. `id` is that of the container or network, and random for a volume."""
+
+    id: str
+    kind: str
+    name: str
+    created_ns: int
+    removed_ns: int
+    client: str  # `pid:N` on a unix socket, else an address
+    images: tuple[str, ...] = ()
+    anonymous: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class TrashLimits:
+    keep_ns: int
+    max_share: float = 0.0  # of the disk
+    max_bytes: int = 0
+
+    def compute_max_bytes(self, disk_bytes: int) -> int:
+        return self.max_bytes or int(disk_bytes * self.max_share)
+
+
+def parse_limits(setting: Mapping[str, str]) -> TrashLimits:
+    """Parse the daemon's setting `trash`. Raises InvalidArgument."""
+    for key in setting.keys() - {"keep", "max"}:
+        raise InvalidArgument(f"trash has no setting {key}: it has keep and max")
+    keep, most = setting.get("keep", "72h"), setting.get("max", "10%")
+    try:
+        if most.endswith("%"):
+            limits = TrashLimits(parse_duration_ns(keep), max_share=float(most[:-1]) / 100)
+        else:
+            limits = TrashLimits(parse_duration_ns(keep), max_bytes=parse_size_bytes(most))
+    except ValueError:
+        limits = None
+    if limits is None or limits.keep_ns < 0 or not (0 < limits.max_share <= 1 or limits.max_bytes):
+        raise InvalidArgument(
+            f"invalid trash setting keep={keep}, max={most}",
+            hint="keep is a duration such as 72h, or 0 for no trash; max is like 10% or 20g",
+        )
+    return limits
+
+
+@contextmanager
+def removing_for(client: str) -> Iterator[None]:
+    """Send the block's removals to the trash, as that client's. All others are final."""
+    token = _client.set(client)
+    try:
+        yield
+    finally:
+        _client.reset(token)
+
+
+def find_client(labels: Mapping[str, str]) -> str:
+    """Return the client that removes an object with these labels; "" if the removal is final."""
+    is_passing = labels.get("org.sampan.trash") == "false" or not _PASSING_LABELS.isdisjoint(labels)
+    return "" if is_passing else _client.get()
+
+
+def list_last_command(entries: Sequence[TrashEntry]) -> list[TrashEntry]:
+    """Return the newest entry, and those that its client removed before without a long gap.
+
+    `entries` are sorted, oldest first; so is the result.
+    """
+    found = list(entries[-1:])
+    for entry in reversed(entries[:-1]):
+        gap_ns = _LOCAL_GAP_NS if found[0].client.startswith("pid:") else _REMOTE_GAP_NS
+        if found[-1].removed_ns - entry.removed_ns > gap_ns:
+            break
+        if entry.client == found[0].client:
+            found.append(entry)
+    return found[::-1]
+
+
+def list_surplus(
+    entries: Sequence[TrashEntry], sizes: Mapping[str, int], *, since_ns: int, max_bytes: int
+) -> list[TrashEntry]:
+    """Return the entries that were removed before `since_ns`, or that exceed the limits.
+
+    Only age counts for the last command's entries, and for one that alone exceeds `max_bytes`.
+    """
+    spared = {entry.id for entry in list_last_command(entries)}
+    counts: Counter[tuple[str, bool]] = Counter()
+    surplus, total_bytes = [], 0
+    for entry in reversed(entries):
+        size_bytes = sizes.get(entry.id, 0)
+        counts[entry.kind, entry.anonymous] += 1
+        is_over = counts[entry.kind, entry.anonymous] > MOST_OF_A_KIND
+        if not is_over and 0 < size_bytes <= max_bytes:
+            total_bytes += size_bytes
+            is_over = total_bytes > max_bytes
+        if entry.removed_ns < since_ns or (is_over and entry.id not in spared):
+            surplus.append(entry)
+    return surplus
+
+
+def compute_reserve_bytes(disk_bytes: int) -> int:
+    """Return the free space below which the trash keeps nothing."""
+    return min(max(disk_bytes // 20, _LEAST_RESERVE_BYTES), _MOST_RESERVE_BYTES)

@@ -1,0 +1,274 @@
+"""The content of the trash.
+
+    documents of kind "trash"      an entry, and the record of the removed object
+    containers/<id>, its snapshot  stay where they are
+    volumes/.trash/<entry id>      a volume's directory, with its snapshots
+
+An entry is written before its object's removal is committed, and deleted after its restoration is.
+So the object's own record decides: after a crash `settle` drops the entries of objects that exist.
+An entry is deleted before its files; files without an entry are deleted at start.
+
+Methods block unless they say otherwise, and may be called from any thread. Whoever restores or
+deletes an entry takes it first (`taking`), so that nobody else does.
+"""
+
+import asyncio
+import logging
+import os
+import threading
+from collections.abc import AsyncIterator, Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
+from operator import attrgetter
+from pathlib import Path
+
+import msgspec
+
+from sampan.engine.trash import rules
+from sampan.engine.trash.rules import CONTAINER, VOLUME, TrashEntry, TrashLimits
+from sampan.errors import SampanError
+from sampan.lib.concurrency.cleanup import attempt
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.go import gotime
+from sampan.lib.log import fields
+from sampan.store.disk import measure_allocated
+from sampan.store.metadata import Documents
+from sampan.store.snapshots import Snapshotter
+from sampan.volumes.store import VolumeStore, remove_folder
+
+log = logging.getLogger(__name__)
+
+_AT_ONCE = 16  # entries in one commit: it must fit into the log's reserve (lib/sqlitespare.py)
+_SPARE_INODES = 50  # one in so many stays free
+
+
+class _Document(msgspec.Struct, frozen=True):
+    entry: TrashEntry
+    record: msgspec.Raw
+
+
+class Trash:
+    def __init__(
+        self,
+        *,
+        documents: Documents,
+        snapshots: Snapshotter,
+        homes: Path,
+        volumes: Path,
+        limits: TrashLimits,
+        workers: Workers,
+    ) -> None:
+        self.limits = limits
+        self.grown = asyncio.Event()  # for the sweeper, who clears it
+        self._documents = documents
+        self._snapshots = snapshots
+        self._homes = homes
+        self._folder = volumes / ".trash"
+        self._workers = workers
+        self._lock = threading.Lock()  # never held over I/O
+        self._entries: dict[str, TrashEntry] = {}
+        self._sizes: dict[str, int] = {}
+        self._taken: set[str] = set()
+        self._arriving: set[str] = set()
+
+    def settle(self, containers: Container[str], volumes: VolumeStore) -> None:
+        """Load the entries, and finish or undo what a crash interrupted. At start."""
+        found = [msgspec.json.decode(one, type=_Document).entry for _, one in self._documents.all()]
+        folders = {one.created_ns: self.locate(one) for one in found if one.kind == VOLUME}
+        for volume in volumes.list() if folders else ():
+            folder, home = folders.get(volume.created_ns), volume.mountpoint.parent
+            if folder and os.path.lexists(folder) and not os.path.lexists(home):
+                folder.rename(home)
+        self._entries = {entry.id: entry for entry in found}
+        self.forget([one for one in found if one.id in containers or not self._has_files(one)])
+        for folder in list(self._folder.iterdir()) if self._folder.exists() else ():
+            if folder.name not in self._entries:
+                attempt(remove_folder, folder, what="delete a volume of the trash")
+
+    def _has_files(self, entry: TrashEntry) -> bool:
+        if entry.kind == CONTAINER:
+            return self._snapshots.exists(entry.id)
+        return entry.kind != VOLUME or os.path.lexists(self.locate(entry))
+
+    # --- looking: from memory ---------------------------------------------------------------------
+
+    def list_entries(self) -> list[TrashEntry]:
+        """Return the entries that nobody has taken, oldest first."""
+        with self._lock:
+            found = [entry for key, entry in self._entries.items() if key not in self._taken]
+        return sorted(found, key=attrgetter("removed_ns"))
+
+    def find(self, identifier: str) -> TrashEntry | None:
+        return self._entries.get(identifier)
+
+    def claimed(self) -> set[str]:
+        """Return the ids of all entries, also of arriving ones: their snapshots must stay."""
+        with self._lock:
+            return self._arriving.union(self._entries)
+
+    def locate(self, entry: TrashEntry) -> Path:
+        """Return the place of a removed volume's directory."""
+        return self._folder / entry.id
+
+    # --- putting in: on the event loop ------------------------------------------------------------
+
+    @asynccontextmanager
+    async def receiving(self, records: Mapping[TrashEntry, bytes]) -> AsyncIterator[set[str]]:
+        """Keep the objects that the block removes; yield their ids, or none if there is no room.
+
+        The block discards the ids of objects that it didn't remove after all.
+        """
+        kept: set[str] = set()
+        if not (records and self.limits.keep_ns and await self._workers.run(self._put, records)):
+            yield kept
+            return
+        kept.update(entry.id for entry in records)
+        with self._lock:
+            self._arriving |= kept
+        try:
+            yield kept
+        except Exception:  # a cancellation leaves the outcome to `settle`
+            await self._conclude(list(records), set())
+            raise
+        await self._conclude(list(records), kept)
+
+    async def _conclude(self, entries: Sequence[TrashEntry], kept: set[str]) -> None:
+        with self._lock:
+            self._entries.update((entry.id, entry) for entry in entries if entry.id in kept)
+            self._arriving.difference_update(entry.id for entry in entries)
+        self.grown.set()
+        if unused := [entry for entry in entries if entry.id not in kept]:
+            await self._workers.run(attempt, self._withdraw, unused, what="withdraw entries")
+
+    def _put(self, records: Mapping[TrashEntry, bytes]) -> bool:
+        """Write entries; return False if the disk has no room for a trash."""
+        bodies = {
+            entry.id: msgspec.json.encode(_Document(entry, msgspec.Raw(record)))
+            for entry, record in records.items()
+        }
+        first = next(iter(records))
+        with suppress(SampanError):  # a full disk mustn't keep anybody from removing things
+            if self.measure_room_bytes() > 0:
+                if first.kind == CONTAINER and len(bodies) == 1:  # synced with its removal
+                    self._documents.put_unsynced(first.id, bodies[first.id])
+                else:
+                    self._documents.put_many(bodies)
+                return True
+        log.warning(fields("trash.no_room", kind=first.kind, name=first.name))
+        return False
+
+    def _withdraw(self, entries: Sequence[TrashEntry]) -> None:
+        """Delete announced entries, but for a volume that couldn't be put back: see `settle`."""
+        unmoved = [one.id for one in entries if not os.path.lexists(self.locate(one))]
+        self._documents.remove_many(unmoved)
+
+    # --- taking out -------------------------------------------------------------------------------
+
+    @contextmanager
+    def taking(self, entries: Iterable[TrashEntry]) -> Iterator[list[TrashEntry]]:
+        """Hide entries from others for the block; yield those that were still to be had."""
+        with self._lock:
+            mine = [
+                entry
+                for entry in entries
+                if self._entries.get(entry.id) is entry and entry.id not in self._taken
+            ]
+            self._taken.update(entry.id for entry in mine)
+        try:
+            yield mine
+        finally:
+            with self._lock:
+                self._taken.difference_update(entry.id for entry in mine)
+
+    def read_record(self, entry: TrashEntry) -> bytes:
+        return bytes(msgspec.json.decode(self._documents.get(entry.id), type=_Document).record)
+
+    def forget(self, entries: Sequence[TrashEntry]) -> None:
+        """Delete entries, but not their files."""
+        with self._lock:  # first: whatever fails, nobody may delete a restored object's files
+            for entry in entries:
+                self._entries.pop(entry.id, None)
+                self._sizes.pop(entry.id, None)
+        if entries:
+            self._documents.remove_many(entry.id for entry in entries)
+
+    def delete(self, entries: Sequence[TrashEntry], why: str) -> None:
+        """Delete entries and their files for good; pass over those that somebody has taken."""
+        for first in range(0, len(entries), _AT_ONCE):
+            with self.taking(entries[first : first + _AT_ONCE]) as mine:
+                self.forget(mine)
+            for entry in mine:
+                attempt(self._delete_files, entry, what=f"delete {entry.name} from the trash")
+                log.info(fields("trash.deleted", kind=entry.kind, name=entry.name, why=why))
+
+    def _delete_files(self, entry: TrashEntry) -> None:
+        if entry.kind == CONTAINER:
+            self._snapshots.remove(entry.id)
+            remove_folder(self._homes / entry.id)
+        elif entry.kind == VOLUME:
+            remove_folder(self.locate(entry))
+
+    # --- space ------------------------------------------------------------------------------------
+
+    def measure(self, entries: Iterable[TrashEntry]) -> dict[str, int]:
+        """Return the disk space of entries by id. Each is measured once."""
+        sizes = {}
+        for entry in entries:
+            size_bytes = self._sizes.get(entry.id)
+            sizes[entry.id] = self._measure(entry) if size_bytes is None else size_bytes
+        return sizes
+
+    def _measure(self, entry: TrashEntry) -> int:
+        size_bytes = measure_allocated(self.locate(entry))
+        if entry.kind == CONTAINER:
+            with suppress(SampanError):  # deleted meanwhile
+                layer = self._snapshots.upper(entry.id)
+                size_bytes = measure_allocated(layer) + measure_allocated(self._homes / entry.id)
+        if size_bytes > self.measure_max_bytes():
+            log.warning(fields("trash.too_large", name=entry.name, kept="until space is needed"))
+        with self._lock:
+            if self._entries.get(entry.id) is entry:
+                self._sizes[entry.id] = size_bytes
+        return size_bytes
+
+    def list_measured(self) -> dict[str, int]:
+        """Return the sizes that are known already. Doesn't block."""
+        with self._lock:
+            return dict(self._sizes)
+
+    def measure_max_bytes(self) -> int:
+        disk = os.statvfs(self._folder.parent)
+        return self.limits.compute_max_bytes(disk.f_blocks * disk.f_frsize)
+
+    def measure_room_bytes(self) -> int:
+        """Return the free space beyond the reserve, on the fuller disk of layers and volumes."""
+        rooms = []
+        for disk in map(os.statvfs, (self._snapshots.root, self._folder.parent)):
+            reserve_bytes = rules.compute_reserve_bytes(disk.f_blocks * disk.f_frsize)
+            has_inodes = disk.f_favail >= disk.f_files // _SPARE_INODES
+            rooms.append(disk.f_bavail * disk.f_frsize - reserve_bytes if has_inodes else 0)
+        return min(rooms)
+
+
+def plan_entry(
+    kind: str,
+    identifier: str,
+    name: str,
+    *,
+    created_ns: int,
+    labels: Mapping[str, str],
+    images: tuple[str, ...] = (),
+    anonymous: bool = False,
+) -> TrashEntry | None:
+    """Return the entry for an object that is removed now; None if its removal is final."""
+    if not (client := rules.find_client(labels)):
+        return None
+    return TrashEntry(
+        id=identifier,
+        kind=kind,
+        name=name,
+        created_ns=created_ns,
+        removed_ns=gotime.now_ns(),
+        client=client,
+        images=images,
+        anonymous=anonymous,
+    )

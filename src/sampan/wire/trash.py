@@ -1,0 +1,20 @@
+"""The trash on the wire. Docker lacks it."""
+
+from sampan.wire.codec import Wire
+
+
+class TrashItem(Wire, frozen=True, kw_only=True):
+    """A removed container, volume or network; `Size` is in bytes."""
+
+    Id: str = ""
+    Type: str = ""
+    Name: str = ""
+    Removed: str = ""
+    Size: int = 0
+
+
+class TrashReport(Wire, frozen=True, kw_only=True):
+    """The items that are in the trash, or that a request restored or deleted."""
+
+    Items: list[TrashItem] = []
+    Warnings: list[str] = []

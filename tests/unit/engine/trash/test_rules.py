@@ -1,0 +1,54 @@
+import pytest
+
+from sampan.engine.trash import rules
+from sampan.engine.trash.rules import TrashEntry, TrashLimits
+from sampan.errors import InvalidArgument
+
+S = 10**9
+
+
+def entry(second, client, kind="volume"):
+    name = str(second)
+    return TrashEntry(
+        id=name, kind=kind, name=name, created_ns=0, removed_ns=second * S, client=client
+    )
+
+
+def names(entries):
+    return [int(one.name) for one in entries]
+
+
+def test_the_last_command_is_one_clients_removals_without_a_long_gap():
+    clients = {0: "pid:1", 200: "pid:1", 210: "pid:2", 300: "pid:1"}
+    assert names(rules.list_last_command([entry(*one) for one in clients.items()])) == [200, 300]
+    assert names(rules.list_last_command([entry(at, "::1") for at in (0, 20, 30)])) == [20, 30]
+    assert rules.list_last_command([]) == []
+
+
+def test_the_oldest_are_surplus_but_not_the_last_commands_nor_an_oversized_one():
+    entries = [entry(at, f"pid:{min(at, 4)}") for at in range(6)]
+    sizes = {"0": 99, "1": 99, "2": 1, "3": 0, "4": 6, "5": 6}
+    assert names(rules.list_surplus(entries, sizes, since_ns=S, max_bytes=10)) == [2, 0]
+
+
+def test_many_containers_push_out_no_volume():
+    many = [entry(at, f"pid:{at}", "container") for at in range(1, rules.MOST_OF_A_KIND + 2)]
+    assert names(rules.list_surplus([entry(0, "x"), *many], {}, since_ns=0, max_bytes=1)) == [1]
+
+
+def test_only_a_clients_removals_of_lasting_objects_are_kept():
+    assert rules.find_client({}) == ""
+    with rules.removing_for("pid:1"):
+        assert rules.find_client({"a": "b"}) == "pid:1"
+        assert rules.find_client({"com.docker.swarm.task.id": "t"}) == ""
+
+
+def test_limits_have_defaults_and_units():
+    assert rules.parse_limits({}) == TrashLimits(72 * 3600 * S, max_share=0.1)
+    assert rules.parse_limits({"keep": "0", "max": "1k"}) == TrashLimits(0, max_bytes=1024)
+
+
+@pytest.mark.parametrize("wrong", ["keep=3", "keep=-1h", "max=0", "max=101%", "max=nan%", "x=1"])
+def test_wrong_limits_are_refused(wrong):
+    with pytest.raises(InvalidArgument):
+        rules.parse_limits(dict([wrong.split("=")]))
