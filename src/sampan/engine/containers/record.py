@@ -26,7 +26,7 @@ from sampan.network.endpoints import rename
 from sampan.network.model import PublishedPort, SandboxEndpoint
 from sampan.oci.digest import ChainId, Digest
 from sampan.runtime.state import derive
-from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettings
+from sampan.wire.containers import ContainerConfig, CreateRequest, EndpointSettings, HostSettings
 
 VERSION = 1
 
@@ -190,6 +190,7 @@ class Container:
     driver: str = "overlay2"
     restart_count: int = 0
     asked_labels: tuple[str, ...] | None = None  # names; None: made when nobody kept them
+    request: CreateRequest | None = None  # kept only for automatic updates, which repeat it
     share: NetworkShare | None = None
     succession: Succession | None = None
     version: int = VERSION

@@ -36,6 +36,7 @@ from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, random_id, short
+from sampan.lib.labels import UPDATE
 from sampan.linux.beneath import resolve_beneath
 from sampan.logs.drivers import has_log_file
 from sampan.network.model import BRIDGE, HOST, NONE
@@ -184,6 +185,7 @@ class Creator(ContainerVerb):
             links=self._resolve_links(host),
             log_path=self._choose_log_path(identifier, host),
             asked_labels=tuple(request.Labels or ()),
+            request=request if UPDATE in (request.Labels or ()) else None,
         )
         return container, plans
 
