@@ -123,6 +123,8 @@ VERBS: dict[str, tuple[str, str, str]] = {
         "Update configuration of one or more containers",
         "container",
     ),
+    "updates": ("updates:UPDATES", "List the automatic image updates, and why they wait", "-"),
+    "updates hook": ("updates:HOOK", "Print the address and secret for a hub's webhook", "-"),
     "wait": (
         "containers.lifecycle:WAIT",
         "Block until containers stop, then print their exit codes",
@@ -451,6 +453,7 @@ GROUPS = {
     "swarm": "Manage Swarm",
     "system": "Manage Sampan",
     "trash": "Manage removed containers, volumes and networks",
+    "updates": "List automatic image updates, and manage their webhook",
     "volume": "Manage volumes",
 }
 

@@ -47,10 +47,12 @@ class LateEngineParts:
     images: ImageWiring
     registries: Registries
     backups: BackupService
+    updates: UpdateWiring
     routes: list[EngineRoute]
 
     def reconfigure(self, config: DaemonConfig) -> None:
         self.registries.reconfigure(make_registry_settings(config, dict(os.environ)))
+        self.updates.config = config
 
 
 async def make_late_parts(
@@ -61,7 +63,8 @@ async def make_late_parts(
     registries = Registries(make_registry_settings(core.config, dict(os.environ)))
     images = ImageWiring(core, registries)
     builds = await make_builds(core, parts, images, registries)
-    UpdateWiring(core, containers)
+    updates = UpdateWiring(core, containers, images, registries)
+    await updates.start()
     backups = BackupService(
         core.shared,
         folder=core.instance.data_root / "backup",
@@ -88,9 +91,10 @@ async def make_late_parts(
             ],
         ),
         *ReplacementRouter(replacer=containers.replacer, histories=histories).routes(),
+        *updates.make_routes(),
         *make_refusals(),
     ]
-    return LateEngineParts(images, registries, backups, routes)
+    return LateEngineParts(images, registries, backups, updates, routes)
 
 
 async def _start_trash(core: Core, parts: Mechanisms, images: ImageWiring) -> list[EngineRoute]:

@@ -1,28 +1,57 @@
-"""The wiring of automatic updates and reconnections: each is loaded when a container needs it."""
+"""The wiring of automatic updates and reconnections: each is loaded when it is first needed."""
 
+import logging
+from functools import cached_property
 from typing import TYPE_CHECKING
+
+from aiohttp import web
 
 from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core
+from sampan.daemon.images import ImageWiring
+from sampan.daemon.listeners import open_tcp
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.engine.events import EngineEvent
+from sampan.errors import InvalidArgument, SampanError
+from sampan.lib.log import fields
+from sampan.registry.client import Registries
+from sampan.server.call import EngineCall
+from sampan.server.routes import EngineRoute
 
 if TYPE_CHECKING:
+    from sampan.engine.updates.hook import UpdateHook
     from sampan.engine.updates.reconnect import Reconnector
+    from sampan.engine.updates.updater import ImageUpdater
+
+log = logging.getLogger(__name__)
 
 _CHANGES = frozenset({"create", "start", "rename", "unpause", "destroy"})
 
 
 class UpdateWiring:
-    """Watches the containers from its creation on."""
+    """`config` is replaced at each reload."""
 
-    def __init__(self, core: Core, containers: ContainerWiring) -> None:
+    def __init__(
+        self, core: Core, containers: ContainerWiring, images: ImageWiring, registries: Registries
+    ) -> None:
+        self.config = core.config
         self._core, self._containers = core, containers
+        self._images, self._registries = images, registries
+        self._hooks = core.storage.documents("update-hook")
         self._reconnector: Reconnector | None = None
-        for container in core.containers.list():
+        self._updater: ImageUpdater | None = None
+
+    async def start(self) -> None:
+        """Watch the containers from now on, and listen for the webhook if there is one."""
+        for container in self._core.containers.list():
             self._load_parts(container)
-        core.events.observers.append(self._observe)
+        self._core.events.observers.append(self._observe)
+        try:
+            if await self._core.workers.run(self._hooks.all):
+                await self._hook.enable()
+        except SampanError as error:
+            log.warning(fields("update.hook_not_served", why=error.message))
 
     def _observe(self, event: EngineEvent) -> None:
         if event.type != "container" or event.action not in _CHANGES:
@@ -33,8 +62,68 @@ class UpdateWiring:
             self._reconnector.wake()
 
     def _load_parts(self, container: Container) -> None:
+        if container.request is not None:
+            self._ensure_updater()
         if self._reconnector is None and parse_container_mode(container.host.NetworkMode):
             from sampan.engine.updates.reconnect import Reconnector
 
             self._reconnector = Reconnector(**self._core.shared, stopper=self._containers.stopper)
             self._reconnector.wake()
+
+    def _ensure_updater(self) -> "ImageUpdater":
+        if self._updater is None:
+            from sampan.engine.updates.releases import Releases
+            from sampan.engine.updates.rules import parse_interval_ns
+            from sampan.engine.updates.updater import ImageUpdater, UpdateSettings
+
+            core = self._core
+            self._updater = ImageUpdater(
+                **core.shared,
+                settings=lambda: UpdateSettings(
+                    interval_ns=parse_interval_ns(self.config.update_interval),
+                    window=self.config.update_window,
+                    logins=self.config.config_file.with_name("config.json"),
+                ),
+                releases=Releases(self._registries),
+                images=core.storage.images,
+                puller=self._images.puller,
+                tagger=self._images.tagger,
+                replacer=self._containers.replacer,
+                documents=core.storage.documents("update-history"),
+            )
+            core.background.spawn(self._updater.run(), what="automatic updates")
+        return self._updater
+
+    @cached_property
+    def _hook(self) -> "UpdateHook":
+        from sampan.engine.updates.hook import UpdateHook
+
+        hook = UpdateHook(
+            documents=self._hooks,
+            workers=self._core.workers,
+            open_tcp=open_tcp,
+            on_push=lambda path: self._ensure_updater().note_push(path),
+        )
+        self._core.background.spawn(hook.close_when_cancelled(), what="webhook of updates")
+        return hook
+
+    def make_routes(self) -> list[EngineRoute]:
+        return [
+            EngineRoute("GET", "/sampan/updates", self._list_updates),
+            EngineRoute("POST", "/sampan/updates/hook", self._enable_hook),
+            EngineRoute("DELETE", "/sampan/updates/hook", self._disable_hook),
+        ]
+
+    async def _list_updates(self, call: EngineCall) -> web.Response:
+        return call.reply(await self._updater.list_statuses() if self._updater else [])
+
+    async def _enable_hook(self, call: EngineCall) -> web.Response:
+        host, _, port = (address := call.text("listen")).rpartition(":")
+        if address and not (host and port.isdecimal()):
+            raise InvalidArgument(f"invalid address {address!r}: it is HOST:PORT")
+        settings = await self._hook.enable(address)
+        return call.reply({"Address": settings.url, "Secret": settings.secret})
+
+    async def _disable_hook(self, call: EngineCall) -> web.Response:
+        await self._hook.disable()
+        return call.empty()

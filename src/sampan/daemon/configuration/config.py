@@ -191,6 +191,8 @@ class DaemonConfig:
     max_concurrent_downloads: int = setting(3, "Layers downloaded at once by each pull", live=True)
     max_concurrent_uploads: int = setting(5, "Layers uploaded at once by each push", live=True)
     max_download_attempts: int = setting(5, "How often a layer's download is tried", live=True)
+    update_interval: str = setting("1h", "Time between two checks for image updates", live=True)
+    update_window: str = setting("", "Local time of automatic updates (02:00-05:00)", live=True)
     http_proxy: str = setting("", "Proxy for HTTP, in place of HTTP_PROXY")
     https_proxy: str = setting("", "Proxy for HTTPS, in place of HTTPS_PROXY")
     no_proxy: str = setting("", "Hosts and networks that need no proxy, in place of NO_PROXY")

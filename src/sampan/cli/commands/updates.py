@@ -1,0 +1,57 @@
+"""`sampan updates` and `sampan updates hook`."""
+
+from __future__ import annotations
+
+from sampan.cli.command import Command, Exit
+from sampan.cli.flags import Flag
+from sampan.cli.output import Listing, render_document
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from sampan.cli.context import Context
+    from sampan.cli.flags import Flags
+    from sampan.cli.output import Columns
+
+_COLUMNS: Columns = {
+    "Name": ("CONTAINER", lambda row: row["Name"]),
+    "Image": ("IMAGE", lambda row: row["Image"]),
+    "Rule": ("RULE", lambda row: row["Rule"]),
+    "Next": ("NEXT", lambda row: row["Next"]),
+    "Status": ("STATUS", lambda row: " ".join(row["Status"].split())),
+}
+
+
+def run_updates(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    listing = Listing("*formatter.updateContext", _COLUMNS, tuple(_COLUMNS))
+    context.out(listing.text(context.client.get("/sampan/updates"), flags.text("format")))
+    return 0
+
+
+def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    if flags.on("remove"):
+        if flags.given("listen"):
+            raise Exit(1, "conflicting options: --listen and --remove")
+        context.client.delete("/sampan/updates/hook")
+        return 0
+    hook = context.client.post("/sampan/updates/hook", [("listen", flags.text("listen"))])
+    text = flags.text("format") or "Address: {{.Address}}\nSecret:  {{.Secret}}"
+    context.out(render_document(hook, "{{json .}}" if text == "json" else text) + "\n")
+    return 0
+
+
+UPDATES = Command(
+    run_updates,
+    "[OPTIONS]",
+    flags=(Flag("format", "", "string", "Format output: table, json, or a Go template"),),
+    description="List the automatic image updates, and why they wait.\n"
+    "`updates hook` lets a hub trigger them with each push.",
+)
+HOOK = Command(
+    run_hook,
+    "[OPTIONS]",
+    flags=(
+        Flag("format", "", "string", "Format output: json, or a Go template"),
+        Flag("listen", "", "string", "Listen on HOST:PORT (at first 127.0.0.1:2378)"),
+        Flag("remove", "", "bool", "Stop listening, and forget the secret"),
+    ),
+)

@@ -1,0 +1,139 @@
+"""Containers with the label org.sampan.update follow their images in a registry."""
+
+import json
+import time
+
+import pytest
+
+from integration.engine.polling import eventually
+from integration.harness import BUSYBOX, busybox_rootfs, running_engine
+from integration.scripted_registry import Handler, ScriptedRegistry, digest_of, layer_tar
+
+QUICK = ("-l", "org.sampan.update.monitor=1s", "--stop-signal", "KILL")
+
+
+class WithTags(Handler):
+    def do_GET(self):  # noqa: N802 - the name in its base
+        if not self.path.endswith("/tags/list"):
+            super().do_GET()
+            return
+        name = self.path.split("/")[2]
+        keys = [key.split("/") for key in list(self.server.registry.manifests) if ":" not in key]
+        self.answer(json.dumps({"tags": [tag for one, tag in keys if one == name]}).encode())
+
+
+class Releasing(ScriptedRegistry):
+    def __init__(self):
+        super().__init__()
+        self._server.RequestHandlerClass = WithTags
+        self._base = busybox_rootfs()
+
+    def release(self, name, word, then="exec sleep 600"):
+        """Publish `name`, with its tag, as an image that prints `word`."""
+        self.add("staged", self._base, layer_tar({"main": f"echo {word}; {then}".encode()}))
+        manifest = self.manifests["staged/latest"]
+        repository, _, tag = name.partition(":")
+        self.manifests[f"{repository}/{digest_of(manifest)}"] = manifest
+        self.manifests[f"{repository}/{tag}"] = manifest
+        return f"{self.host}/{name}"
+
+
+@pytest.fixture(scope="module")
+def eager_engine():
+    with running_engine("--update-interval", "1s") as running:
+        yield running
+
+
+@pytest.fixture
+def engine(eager_engine):
+    yield eager_engine
+    eager_engine.remove_containers()
+
+
+@pytest.fixture
+def registry():
+    with Releasing() as running:
+        yield running
+
+
+def run(engine, name, image, **labels):
+    words = [f"--label=org.sampan.{key.replace('_', '-')}={text}" for key, text in labels.items()]
+    engine.docker("run", "-d", "--name", name, *QUICK, *words, image, "sh", "/main")
+
+
+def await_word(engine, name, word):
+    def is_there():
+        time.sleep(0.3)
+        return engine.sampan("logs", name, check=False).stdout == f"{word}\n"
+
+    eventually(is_there)
+
+
+def list_updates(engine):
+    rows = map(json.loads, engine.sampan("updates", "--format", "json").stdout.splitlines())
+    return {row["Name"]: row for row in rows}
+
+
+def inspect(engine, name, template):
+    return engine.sampan("inspect", "-f", template, name).stdout.strip()
+
+
+def test_a_broken_digest_is_undone_and_not_tried_again(engine, registry):
+    image = registry.release("app:latest", "one")
+    run(engine, "app", image, update="digest")
+    first = inspect(engine, "app", "{{.Id}} {{.Image}}").split()
+    assert list_updates(engine)["app"]["Status"] == "up to date"
+    registry.release("app:latest", "broken", "exit 3")
+    eventually(lambda: "update.not_possible" in engine.log.read_text())
+    engine.restart()
+    assert list_updates(engine)["app"]["Status"].startswith("failed, not tried again: ")
+    assert [inspect(engine, name, "{{.Id}}") for name in ("app", image)] == first
+    registry.release("app:latest", "two")
+    await_word(engine, "app", "two")
+    eventually(lambda: list_updates(engine)["app"]["Status"] == "up to date")
+    assert inspect(engine, "app", "{{.Config.Image}} {{.Image}}").split() == [
+        image,
+        inspect(engine, image, "{{.Id}}"),
+    ]
+
+
+def test_versions_are_followed_and_every_wait_has_its_reason(engine, registry):
+    image = registry.release("web:1.0.0", "old")
+    hour = time.localtime().tm_hour
+    window = f"{(hour + 2) % 24}:00-{(hour + 3) % 24}:00"
+    run(engine, "cooling", image, update="minor", cooldown="3d")
+    run(engine, "night", image, update="minor", update_window=window)
+    run(engine, "wrong", image, update="newest")
+    run(engine, "patched", image, update="patch")
+    engine.sampan("create", "--name", "idle", "-l", "org.sampan.update=minor", image)
+    engine.sampan("commit", "-c", "LABEL org.sampan.update=digest", "idle", "labelled")
+    engine.sampan("create", "--name", "by-image", "labelled")
+    engine.sampan("create", "--name", "plain", BUSYBOX)
+    for tag in ("2.0.0", "1.1.0", "1.0.1"):
+        registry.release(f"web:{tag}", tag)
+    await_word(engine, "patched", "1.0.1")
+    assert inspect(engine, "patched", "{{.Config.Image}}").endswith("/web:1.0.1")
+    rows = list_updates(engine)
+    assert set(rows) == {"cooling", "night", "wrong", "patched", "idle"}
+    assert rows["cooling"]["Next"].startswith("1.1.0@")
+    assert rows["cooling"]["Status"].startswith("waits: the cooldown ends in ")
+    assert rows["night"]["Status"] == f"waits for the window {window}"
+    assert rows["idle"]["Status"] == "waits: the container is created"
+    assert "it is digest, minor, patch or /REGEX/" in rows["wrong"]["Status"]
+
+
+def test_an_owner_and_its_sharer_are_updated_together(engine, registry):
+    image = registry.release("pair:latest", "one")
+    run(engine, "vpn", image, update="digest")
+    shared = ("--network", "container:vpn", "-l", "org.sampan.update=digest", *QUICK)
+    engine.docker("run", "-d", "--name", "app", *shared, image, "sh", "/main")
+    registry.release("pair:latest", "two")
+
+    def read(name):
+        script = "cat /main; readlink /proc/1/ns/net"
+        return engine.sampan("exec", name, "sh", "-c", script, check=False).stdout
+
+    await_word(engine, "vpn", "two")
+    wanted = read("vpn")
+    assert wanted.startswith("echo two")
+    eventually(lambda: time.sleep(0.3) or read("app") == wanted)
