@@ -108,7 +108,7 @@ def test_new_modules_aren_t_loaded_into_an_old_daemon(tmp_path, monkeypatch):
     async def work() -> None:
         made = []
         seat = _seat(tmp_path / "state.json", made)
-        monkeypatch.setattr(swarm_seat.provenance, "stamp", lambda: (1, 2))
+        monkeypatch.setattr(swarm_seat.provenance, "read_stamp", lambda: (1, 2))
         with pytest.raises(DaemonUpgraded, match="restart the daemon"):
             await seat.take()
         assert made == []
