@@ -185,7 +185,10 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "trash empty": ("volumes.trash:EMPTY", "Delete what is in the trash for good", "-"),
     "trash ls": ("volumes.trash:LS", "List removed containers, volumes and networks", "-"),
     "trash restore": ("volumes.trash:RESTORE", "Bring something back from the trash", "-"),
+    "volume clone": ("volumes.copies:CLONE", "Copy a volume to a new one", "volume -"),
     "volume create": ("volumes.verbs:CREATE", "Create a volume", "-"),
+    "volume export": ("volumes.copies:EXPORT", "Write a volume to a tar archive", "volume -"),
+    "volume import": ("volumes.copies:IMPORT", "Fill a volume from a tar archive", "volume files"),
     "volume inspect": (
         "inspect:INSPECT_VOLUME",
         "Display detailed information on one or more volumes",
@@ -193,6 +196,9 @@ VERBS: dict[str, tuple[str, str, str]] = {
     ),
     "volume ls": ("volumes.listing:LS", "List volumes", "-"),
     "volume prune": ("prune:VOLUMES", "Remove unused local volumes", "-"),
+    "volume rename": ("volumes.copies:RENAME", "Rename a volume", "volume -"),
+    "volume rollback": ("volumes.copies:ROLLBACK", "Return a volume to a snapshot", "volume -"),
+    "volume snapshot": ("volumes.copies:SNAPSHOT", "Take, list or delete snapshots", "volume -"),
     "volume rm": ("volumes.verbs:RM", "Remove one or more volumes", "volume"),
     "volume send": (
         "volumes.verbs:SEND",

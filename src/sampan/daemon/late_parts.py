@@ -18,11 +18,13 @@ from sampan.daemon.updates import UpdateWiring
 from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.changes import Changes, ImageFromContainer
 from sampan.engine.containers.io.rootview import RootViews
+from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.disk_usage import DiskUsages
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.replacement.history import KIND as HISTORY
 from sampan.engine.replacement.history import ProjectHistories
 from sampan.engine.trash.undo import TrashVerbs
+from sampan.engine.volume_copies import VolumeCopier
 from sampan.lib.dataclass import dataclass
 from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
@@ -36,7 +38,7 @@ from sampan.server.routers.swarm import SwarmRouter, refresh_before
 from sampan.server.routers.swarm_files import SwarmFilesRouter
 from sampan.server.routers.trash import TrashRouter
 from sampan.server.routers.unsupported import make_refusals
-from sampan.server.routers.volumes import VolumesRouter
+from sampan.server.routers.volumes import VolumeCopiesRouter, VolumesRouter
 from sampan.server.routes import EngineRoute
 
 
@@ -80,6 +82,7 @@ async def make_late_parts(
         *DiskUsageRouter(usage=_make_disk_usage(core, parts, containers, images, builds)).routes(),
         *LoginRouter(logins=RegistryLogins(registries=registries)).routes(),
         *VolumesRouter(volumes=parts.volumes, sending=swarm).routes(),
+        *await _start_copier(core, parts),
         *await _start_trash(core, parts, images),
         *_make_network_routes(core, parts, containers, swarm),
         *refresh_before(
@@ -95,6 +98,18 @@ async def make_late_parts(
         *make_refusals(),
     ]
     return LateEngineParts(images, registries, backups, updates, routes)
+
+
+async def _start_copier(core: Core, parts: Mechanisms) -> list[EngineRoute]:
+    """Unpause what an earlier daemon paused for a copy; return the routes that copy volumes."""
+    copier = VolumeCopier(
+        **core.shared,
+        volumes=parts.volumes,
+        pauser=Pauser(**core.shared),
+        paused=core.storage.documents("paused-for-copy"),
+    )
+    await copier.resume_paused()
+    return VolumeCopiesRouter(copier=copier).routes()
 
 
 async def _start_trash(core: Core, parts: Mechanisms, images: ImageWiring) -> list[EngineRoute]:

@@ -24,7 +24,7 @@ from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.lib.ids import random_id
 from sampan.volumes.drivers import DRIVERS
-from sampan.volumes.model import LocalVolume, NoSuchVolume
+from sampan.volumes.model import LocalVolume, NoSuchVolume, check_name
 from sampan.volumes.store import VolumeStore
 from sampan.wire.filters import Filters
 from sampan.wire.volumes import VolumeCreate, VolumeList, VolumesPruned, VolumeUsage, VolumeView
@@ -164,6 +164,23 @@ class Volumes:
         async with self._locks.hold(volume.name):
             await self.workers.run(self.store.adopt, volume, folder)
         self.events.publish("volume", "create", volume.name, {"driver": volume.driver})
+
+    async def get_settled(self, name: str) -> LocalVolume:
+        """Return a volume, after a removal or rename that is underway. Raises NoSuchVolume."""
+        async with self._locks.hold(name):
+            return await self.workers.run(self.store.get, name)
+
+    async def rename(self, name: str, new: str) -> None:
+        """Rename a volume that no container uses. Raises NoSuchVolume and Conflict."""
+        check_name(new)
+        if name == new:
+            raise Conflict(f"a volume {new} exists")
+        async with self._locks.hold(min(name, new)), self._locks.hold(max(name, new)):
+            volume = await self.workers.run(self.store.get, name)
+            if (users := self.users.volumes_in_use().get(name, [])) or name in self._held:
+                raise Conflict(f"rename {name}: volume is in use - [{', '.join(users)}]")
+            await self.workers.run(self.store.rename, name, new)
+        self.events.publish("volume", "rename", new, {"driver": volume.driver, "oldName": name})
 
     async def disown(self, names: Sequence[str]) -> None:
         """Let anonymous volumes outlive the container that they were made for."""

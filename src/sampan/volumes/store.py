@@ -3,7 +3,9 @@
 On disk::
 
     <root>/<name>/_data        what containers see
-    <root>/.removed/<name>     of one that is just being removed
+    <root>/<name>/_snapshots   see snapshots.py
+    <root>/.removed/<name>     of one that is just being removed, or made from a draft
+    <root>/.removed/.<random>  a draft
     <root>/.trash/             see engine/trash/store.py
     documents of kind "volume" name, driver, options, labels, time of creation, owner
 
@@ -184,7 +186,7 @@ class VolumeStore:
     def adopt(self, volume: LocalVolume, folder: Path) -> None:
         """Commit a volume, then move its directory `folder` into place. Raises Conflict.
 
-        After a crash in between, the owner of `folder` moves it.
+        After a crash in between, `sweep` moves a draft, and the trash its own.
         """
         check_name(volume.name)
         document = _Document(
@@ -195,6 +197,10 @@ class VolumeStore:
         )
         with self._get_lock(volume.name):
             self.check_free(volume.name)
+            if folder.parent.name == _REMOVED:  # a draft: under this name `sweep` completes it
+                remove_folder(folder.with_name(volume.name))
+                folder = folder.rename(folder.with_name(volume.name))
+                fsync_dir(folder.parent)
             self._documents.put(volume.name, msgspec.json.encode(document))
             try:
                 folder.rename(self._root / volume.name)
@@ -202,6 +208,13 @@ class VolumeStore:
                 self._documents.remove(volume.name)
                 raise
             fsync_dir(self._root)
+
+    def make_draft(self) -> Path:
+        """Make a directory with an empty `_data` beside the volumes; the next start deletes it."""
+        draft = self._root / _REMOVED / f".{random_id()}"
+        draft.parent.mkdir(exist_ok=True, mode=0o700)
+        (draft / "_data").mkdir(parents=True)
+        return draft
 
     def check_free(self, name: str) -> None:
         """Raise Conflict if a volume has the name, or a directory that somebody put there."""
@@ -262,10 +275,15 @@ class VolumeStore:
             if not (self._root / name).exists():  # a crash came in between: it has a new name
                 self._documents.remove(name)
                 return
-            if self.find(new) is not None:
-                raise Conflict(f"a volume {new} exists")
-            self._documents.put(new, msgspec.json.encode(document))
-            (self._root / name).rename(self._root / new)
+            self.check_free(new)
+            labels = {key: one for key, one in document.labels.items() if key != ANONYMOUS_LABEL}
+            named = msgspec.structs.replace(document, labels=labels, owner="")
+            self._documents.put(new, msgspec.json.encode(named))
+            try:
+                (self._root / name).rename(self._root / new)
+            except OSError:
+                self._documents.remove(new)
+                raise
             fsync_dir(self._root)
             self._documents.remove(name)
 
@@ -283,6 +301,7 @@ class VolumeStore:
     def sweep(self, owners: Collection[str], used: Collection[str]) -> None:
         """Remove volumes whose owner isn't among `owners`, unless they are `used`; and directories
         that such volumes left. At start, before anybody makes a volume."""
+        self._finish_renames()
         rows = self._documents.all()
         for name, body in rows:
             owner = msgspec.json.decode(body, type=_Document).owner
@@ -294,6 +313,16 @@ class VolumeStore:
         for path in list(self._root.iterdir()):
             if path.name not in known and _RANDOM_NAME.fullmatch(path.name):
                 remove_tree(path)
+
+    def _finish_renames(self) -> None:
+        """Of the two documents that an interrupted rename leaves, keep that with the directory."""
+        names: defaultdict[int, set[str]] = defaultdict(set)
+        for name, body in self._documents.all():
+            names[msgspec.json.decode(body, type=_Document).created_ns].add(name)
+        for twins in (one for one in names.values() if len(one) == 2):
+            lacking = [name for name in twins if not os.path.lexists(self._root / name)]
+            if len(lacking) == 1:
+                self._documents.remove(lacking[0])
 
     def _finish_removals(self, known: Collection[str]) -> None:
         """Delete the directories that were put aside; put back those whose volume still exists."""

@@ -40,6 +40,14 @@ class VolumesPruned(Wire, frozen=True, kw_only=True):
     SpaceReclaimed: int = 0
 
 
+class VolumeSnapshotView(Wire, frozen=True, kw_only=True):
+    """A snapshot of a volume; `Size` is in bytes. Docker lacks this."""
+
+    Name: str = ""
+    CreatedAt: str = ""
+    Size: int = 0
+
+
 class VolumeSent(Wire, frozen=True, kw_only=True):
     """The name of the node that a volume was copied to. Docker lacks this."""
 

@@ -15,10 +15,11 @@ from sampan.linux import libc
 
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/reliability", description=__doc__)
-    rounds = ("kills", "disk", "power", "masses", "hub", "stalls", "hub-stalls")
+    rounds = ("kills", "disk", "power", "masses", "hub", "stalls", "hub-stalls", "undo")
     rounds += ("updates", "update-kills")
     parser.add_argument("rounds", nargs="*", metavar="round", help=f"{', '.join(rounds)} (all)")
     parser.add_argument("--kills", type=int, default=200, help="of the daemon")
+    parser.add_argument("--undos", type=int, default=50, help="kills in removals and copies")
     parser.add_argument("--load", type=int, default=20, help="containers while it is killed")
     parser.add_argument("--fills", type=int, default=20, help="of the disk")
     parser.add_argument("--cuts", type=int, default=50, help="of the power")
@@ -47,10 +48,12 @@ def _works(options: argparse.Namespace) -> dict[str, Callable[[], Outcome]]:
     from integration.reliability.power_cut import cuts
     from integration.reliability.stalled_engine import stall_engine
     from integration.reliability.stalled_hub import stall_hub
+    from integration.reliability.undo import kill_undoing
     from integration.updates.rounds import soak_kills, soak_updates
 
     return {
         "kills": partial(kills, options.kills, options.load, options.seed),
+        "undo": partial(kill_undoing, options.undos, options.seed),
         "disk": partial(fills, options.fills, options.seed),
         "power": partial(cuts, options.cuts, options.seed),
         "masses": partial(masses, options.containers, options.execs),

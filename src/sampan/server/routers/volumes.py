@@ -1,11 +1,14 @@
 """/volumes: named and anonymous volumes."""
 
+from functools import partial
 from typing import Protocol
 
 from aiohttp import web
 
+from sampan.engine.volume_copies import VolumeCopier, report
 from sampan.engine.volumes import Volumes
 from sampan.errors import Unavailable, Unsupported
+from sampan.server import streams
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute
 from sampan.wire.filters import Filters
@@ -81,3 +84,58 @@ class VolumesRouter:
             filters = Filters({**filters.values, "all": ("true",)})
         with call.using_trash():
             return call.reply(await self._volumes.prune(filters))
+
+
+class VolumeCopiesRouter:
+    """Serves snapshots, clones and archives, which Docker lacks.
+
+    All routes are POST: for other methods, the rest of a path below /volumes is a volume's name.
+    """
+
+    def __init__(self, *, copier: VolumeCopier) -> None:
+        self._copier = copier
+
+    def routes(self) -> list[EngineRoute]:
+        return [
+            EngineRoute("POST", "/volumes/{name}/snapshots/list", self.list),
+            EngineRoute("POST", "/volumes/{name}/snapshots/create", self.snapshot),
+            EngineRoute("POST", "/volumes/{name}/snapshots/remove", self.remove),
+            EngineRoute("POST", "/volumes/{name}/rollback", self.rollback),
+            EngineRoute("POST", "/volumes/{name}/clone", self.clone),
+            EngineRoute("POST", "/volumes/{name}/rename", self.rename),
+            EngineRoute("POST", "/volumes/{name}/export", self.export),
+            EngineRoute("POST", "/volumes/{name}/import", self.import_archive),
+        ]
+
+    async def list(self, call: EngineCall) -> web.Response:
+        return call.reply(await self._copier.list_snapshots(call.params["name"]))
+
+    async def snapshot(self, call: EngineCall) -> web.StreamResponse:
+        names = call.params["name"], call.text("snapshot")
+        work = partial(self._copier.snapshot, *names, pause=call.flag("pause"))
+        return await streams.send_progress(call, report(work))
+
+    async def remove(self, call: EngineCall) -> web.Response:
+        await self._copier.remove_snapshot(call.params["name"], call.text("snapshot"))
+        return call.empty()
+
+    async def rollback(self, call: EngineCall) -> web.StreamResponse:
+        work = partial(self._copier.rollback, call.params["name"], call.text("snapshot"))
+        return await streams.send_progress(call, report(work))
+
+    async def clone(self, call: EngineCall) -> web.StreamResponse:
+        names, snapshot = (call.params["name"], call.text("to")), call.text("snapshot")
+        work = partial(self._copier.clone, *names, pause=call.flag("pause"), snapshot=snapshot)
+        return await streams.send_progress(call, report(work))
+
+    async def rename(self, call: EngineCall) -> web.Response:
+        await self._copier.volumes.rename(call.params["name"], call.text("to"))
+        return call.empty()
+
+    async def export(self, call: EngineCall) -> web.StreamResponse:
+        chunks = self._copier.export(call.params["name"], pause=call.flag("pause"))
+        return await streams.send_bytes(call, chunks, "application/x-tar")
+
+    async def import_archive(self, call: EngineCall) -> web.Response:
+        await self._copier.import_archive(call.params["name"], call.chunks())
+        return call.empty()

@@ -1,0 +1,127 @@
+"""`volume snapshot`, `rollback`, `clone`, `rename`, `export` and `import`."""
+
+from __future__ import annotations
+
+import sys
+
+from sampan.cli.archive import open_input, pieces, save_body
+from sampan.cli.command import Command, Exit
+from sampan.cli.flags import Flag
+from sampan.cli.human import format_age, parse_seconds
+from sampan.cli.output import align
+from sampan.cli.progress import show_progress
+from sampan.client.exchange import quote
+from sampan.lib.units import human_size
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from typing import Any
+
+    from sampan.cli.context import Context
+    from sampan.cli.flags import Flags
+
+
+def _make_query(flags: Flags, **values: str) -> list[tuple[str, str]]:
+    return [*values.items(), ("pause", "1" if flags.on("pause") else "0")]
+
+
+def _copy(context: Context, volume: str, verb: str, query: list[tuple[str, str]]) -> int:
+    """Have the engine copy, with a progress bar on a terminal; print the result's name."""
+    response = context.client.post_raw(f"/volumes/{quote(volume)}/{verb}", query)
+    result: dict[str, Any] = {}
+
+    def read() -> Iterator[dict[str, Any]]:
+        for message in context.client.objects(response):
+            result.update(message.get("aux") or {})
+            yield message
+
+    show_progress(read(), sys.stderr if sys.stderr.isatty() else None)
+    if not result:
+        raise Exit(1, "the engine stopped before the copy was finished")
+    for warning in result["Warnings"]:
+        context.err(f"WARNING: {warning}\n")
+    context.say(result["Name"])
+    return 0
+
+
+def run_snapshot(context: Context, flags: Flags, words: list[str]) -> int:
+    volume, name = (*words, "")[:2]
+    path = f"/volumes/{quote(volume)}/snapshots"
+    if flags.on("rm"):
+        if not name or flags.on("list"):
+            raise Exit(1, "--rm takes a volume and the name of a snapshot, and no --list")
+        context.client.post(f"{path}/remove", [("snapshot", name)])
+        context.say(name)
+    elif flags.on("list"):
+        rows = [
+            [one["Name"], format_age(parse_seconds(one["CreatedAt"])), human_size(one["Size"])]
+            for one in context.client.post(f"{path}/list")
+        ]
+        context.out(align([["SNAPSHOT", "CREATED", "SIZE"], *rows]))
+    else:
+        return _copy(context, volume, "snapshots/create", _make_query(flags, snapshot=name))
+    return 0
+
+
+def run_rollback(context: Context, _flags: Flags, words: list[str]) -> int:
+    return _copy(context, words[0], "rollback", [("snapshot", name) for name in words[1:]])
+
+
+def run_clone(context: Context, flags: Flags, words: list[str]) -> int:
+    query = _make_query(flags, to=words[1], snapshot=flags.text("snapshot"))
+    return _copy(context, words[0], "clone", query)
+
+
+def run_rename(context: Context, _flags: Flags, words: list[str]) -> int:
+    context.client.post(f"/volumes/{quote(words[0])}/rename", [("to", words[1])])
+    return 0
+
+
+def run_export(context: Context, flags: Flags, words: list[str]) -> int:
+    target = flags.text("output")
+    if not target and sys.stdout.isatty():
+        raise Exit(1, "cowardly refusing to save to a terminal. Use the -o flag or redirect")
+    path = f"/volumes/{quote(words[0])}/export"
+    save_body(context.client.post_raw(path, _make_query(flags)), target)
+    return 0
+
+
+def run_import(context: Context, _flags: Flags, words: list[str]) -> int:
+    path, headers = f"/volumes/{quote(words[0])}/import", {"Content-Type": "application/x-tar"}
+    with open_input(words[1]) as file:
+        context.client.call("POST", path, headers=headers, body=pieces(file)).read()
+    context.say(words[0])
+    return 0
+
+
+_PAUSE = Flag("pause", "", "bool", "Pause the containers that write to the volume meanwhile")
+
+SNAPSHOT = Command(
+    run_snapshot,
+    "[OPTIONS] VOLUME [SNAPSHOT]",
+    flags=(
+        Flag("list", "l", "bool", "List the volume's snapshots"),
+        _PAUSE,
+        Flag("rm", "", "bool", "Delete the snapshot"),
+    ),
+    least=1,
+    most=2,
+)
+ROLLBACK = Command(run_rollback, "VOLUME [SNAPSHOT]", least=1, most=2)
+CLONE = Command(
+    run_clone,
+    "[OPTIONS] VOLUME NEW_VOLUME",
+    flags=(_PAUSE, Flag("snapshot", "", "string", "Copy this snapshot of the volume")),
+    least=2,
+    most=2,
+)
+RENAME = Command(run_rename, "VOLUME NEW_NAME", least=2, most=2)
+EXPORT = Command(
+    run_export,
+    "[OPTIONS] VOLUME",
+    flags=(Flag("output", "o", "string", "Write to a file, instead of STDOUT"), _PAUSE),
+    least=1,
+    most=1,
+)
+IMPORT = Command(run_import, "VOLUME file|-", least=2, most=2)

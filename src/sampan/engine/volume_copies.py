@@ -1,0 +1,263 @@
+"""The use cases that copy volumes: snapshot, rollback, clone, export, import.
+
+A volume takes part in one of them at a time, and can't be removed or renamed meanwhile. Containers
+that are paused for a copy are noted first (documents of kind "paused-for-copy"), so that the next
+daemon lets them go on if this one is killed.
+"""
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.run.pause import Pauser
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.volumes import Volumes
+from sampan.errors import Cancelled, Conflict, NotFound, Unsupported
+from sampan.lib.concurrency.cleanup import run_shielded
+from sampan.lib.concurrency.thread_streams import stream_from_thread, stream_to_thread
+from sampan.lib.concurrency.workers import finish
+from sampan.lib.dataclass import dataclass, field
+from sampan.lib.go import gotime
+from sampan.store.disk import measure_allocated, measure_files
+from sampan.store.metadata import Documents
+from sampan.store.trees.tree_copy import TreeCopy
+from sampan.volumes.model import LocalVolume, check_name
+from sampan.volumes.snapshots import (
+    BEFORE_ROLLBACK,
+    DATA,
+    VolumeSnapshots,
+    read_archive,
+    sync_draft,
+    write_archive,
+)
+from sampan.volumes.store import remove_folder
+from sampan.wire.progress import Progress
+from sampan.wire.volumes import VolumeSnapshotView
+
+_TICK_S = 0.2
+
+
+class CopyProgress:
+    """The state of one copy, shared by its thread and by the stream that reports it."""
+
+    def __init__(self) -> None:
+        self.total_bytes = self.done_bytes = 0
+        self.warnings: list[str] = []
+        self.abandoned = threading.Event()
+
+    def count(self, size_bytes: int) -> None:
+        if self.abandoned.is_set():
+            raise Cancelled("the copy was abandoned")
+        self.done_bytes += size_bytes
+
+
+async def report(
+    work: Callable[[CopyProgress], Coroutine[Any, Any, str]],
+) -> AsyncIterator[Progress]:
+    """Run a copy and yield its progress, then its result; closing the stream abandons it."""
+    progress = CopyProgress()
+    task = asyncio.ensure_future(work(progress))
+    try:
+        while not (await asyncio.wait([task], timeout=_TICK_S))[0]:
+            if progress.total_bytes:
+                detail = {"current": progress.done_bytes, "total": progress.total_bytes}
+                yield {"id": "Copying", "status": "", "progressDetail": detail}
+        yield {"aux": {"Name": task.result(), "Warnings": progress.warnings}}
+    finally:
+        progress.abandoned.set()
+        await finish(asyncio.gather(task, return_exceptions=True))
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class VolumeCopier(ContainerVerb):
+    volumes: Volumes
+    pauser: Pauser
+    paused: Documents
+    _busy: set[str] = field(default_factory=set, init=False)
+
+    async def resume_paused(self) -> None:
+        """Unpause the containers that an earlier daemon paused for a copy. At start."""
+        for identifier, _ in await self.workers.run(self.paused.all):
+            await run_shielded(partial(self._unpause, identifier), what="unpause after a copy")
+
+    async def list_snapshots(self, name: str) -> list[VolumeSnapshotView]:
+        return await self.workers.run(self._list_snapshots, name)
+
+    def _list_snapshots(self, name: str) -> list[VolumeSnapshotView]:
+        return [
+            VolumeSnapshotView(
+                Name=one.name,
+                CreatedAt=gotime.format_ns(one.taken_ns),
+                Size=measure_allocated(one.folder / DATA, below_only=True),
+            )
+            for one in VolumeSnapshots(self.volumes.store.get(name)).list_all()
+        ]
+
+    async def snapshot(self, name: str, asked: str, progress: CopyProgress, *, pause: bool) -> str:
+        """Take a snapshot, and return its name."""
+        async with self._using(name) as volume, self._drafting() as draft:
+            snapshots = VolumeSnapshots(volume)
+            chosen = await self.workers.run(snapshots.choose_name, asked)
+            await self._copy_volume(volume, draft, progress, pause=pause)
+            await self.workers.run(snapshots.add, chosen, draft)
+        self.events.publish("volume", "snapshot", name, {"snapshot": chosen})
+        return chosen
+
+    async def remove_snapshot(self, name: str, asked: str) -> None:
+        async with self._using(name) as volume, self._drafting() as scratch:
+            snapshots = VolumeSnapshots(volume)
+            found = await self.workers.run(snapshots.get, asked)
+            await self.workers.run(snapshots.remove, found.name, scratch)
+
+    async def rollback(self, name: str, asked: str, progress: CopyProgress) -> str:
+        """Give a volume a snapshot's content, and keep its own as `before-rollback`."""
+        async with self._using(name) as volume, self._drafting() as draft, self._drafting() as old:
+            snapshots = VolumeSnapshots(volume)
+            found = await self.workers.run(snapshots.get, asked)
+            self._check_stopped(name)
+            await self.workers.run(_copy_tree, found.folder / DATA, draft, progress)
+            await self.workers.run(sync_draft, draft)
+            progress.count(0)
+            self._check_stopped(name)
+            await self.workers.run(snapshots.exchange, draft)
+            await self.workers.run(snapshots.remove, BEFORE_ROLLBACK, old)
+            await self.workers.run(snapshots.add, BEFORE_ROLLBACK, draft)
+        self.events.publish("volume", "rollback", name, {"snapshot": found.name})
+        return found.name
+
+    async def clone(
+        self, name: str, new: str, progress: CopyProgress, *, pause: bool, snapshot: str
+    ) -> str:
+        """Make a new volume with the content of a volume, or of one of its snapshots."""
+        check_name(new)
+        await self.workers.run(self.volumes.store.check_free, new)
+        async with self._using(name) as volume, self._drafting() as draft:
+            if snapshot:
+                found = await self.workers.run(VolumeSnapshots(volume).get, snapshot)
+                await self.workers.run(_copy_tree, found.folder / DATA, draft, progress)
+                await self.workers.run(sync_draft, draft)
+            else:
+                await self._copy_volume(volume, draft, progress, pause=pause)
+            await self._create(new, draft)
+        return new
+
+    async def export(self, name: str, *, pause: bool) -> AsyncIterator[bytes]:
+        """Yield a volume's content as a tar; with `pause` from a copy, as a client may be slow."""
+        async with self._using(name) as volume, AsyncExitStack() as held:
+            folder = volume.mountpoint.parent
+            if pause and self._list_writers(name):
+                folder = await held.enter_async_context(self._drafting())
+                await self._copy_volume(volume, folder, CopyProgress(), pause=True)
+            async with aclosing(stream_from_thread(partial(write_archive, folder))) as chunks:
+                async for chunk in chunks:
+                    yield chunk
+
+    async def import_archive(self, name: str, archive: AsyncIterator[bytes]) -> None:
+        """Fill a new or empty volume from a tar, wholly or not at all."""
+        check_name(name)
+        async with self._drafting() as draft, AsyncExitStack() as held:
+            volume = None
+            if await self.workers.run(self.volumes.store.find, name):
+                volume = await held.enter_async_context(self._using(name))
+                await self._check_fillable(volume)
+            await stream_to_thread(archive, partial(read_archive, draft))
+            await self.workers.run(sync_draft, draft)
+            if volume is None:
+                await self._create(name, draft)
+            else:
+                await self._check_fillable(volume)
+                await self.workers.run(VolumeSnapshots(volume).exchange, draft)
+
+    async def _check_fillable(self, volume: LocalVolume) -> None:
+        if await self.workers.run(lambda: any(volume.mountpoint.iterdir())):
+            raise Conflict(f"volume {volume.name} isn't empty", hint="remove it, or name a new one")
+        self._check_stopped(volume.name)
+
+    async def _create(self, name: str, draft: Path) -> None:
+        mountpoint = self.volumes.store.mountpoint(name)
+        await self.volumes.adopt(LocalVolume(name, "local", mountpoint, gotime.now_ns()), draft)
+
+    @asynccontextmanager
+    async def _using(self, name: str) -> AsyncIterator[LocalVolume]:
+        """Hold a volume for one copy. Raises NoSuchVolume, Conflict and Unsupported."""
+        if name in self._busy:
+            raise Conflict(f"volume {name} is being copied: try again when that has ended")
+        self._busy.add(name)
+        try:
+            with self.volumes.held(name):
+                volume = await self.volumes.get_settled(name)
+                if await self.workers.run(_is_elsewhere, volume):
+                    raise Unsupported(
+                        f"the data of volume {name} lie outside the engine's directory"
+                    )
+                yield volume
+        finally:
+            self._busy.discard(name)
+
+    @asynccontextmanager
+    async def _drafting(self) -> AsyncIterator[Path]:
+        """Yield a directory with an empty `_data`; delete it unless the block has moved it."""
+        draft = await self.workers.run(self.volumes.store.make_draft)
+        try:
+            yield draft
+        finally:
+            await self.workers.run(remove_folder, draft)
+
+    def _list_running(self, name: str) -> list[Container]:
+        users = map(self.registry.get, self.registry.volumes_in_use().get(name, ()))
+        return [one for one in users if one.state.running or one.id in self.live.starts]
+
+    def _list_writers(self, name: str) -> list[Container]:
+        return [
+            one
+            for one in self._list_running(name)
+            if any(point.name == name and point.rw for point in one.mounts)
+        ]
+
+    def _check_stopped(self, name: str) -> None:
+        if running := self._list_running(name):
+            raise Conflict(f"volume {name} is in use", hint=f"stop {_join_names(running)} first")
+
+    async def _copy_volume(
+        self, volume: LocalVolume, draft: Path, progress: CopyProgress, *, pause: bool
+    ) -> None:
+        """Copy a volume's content into a draft, and sync that."""
+        writers = [one for one in self._list_writers(volume.name) if not one.state.paused]
+        if writers and not pause:
+            progress.warnings.append(
+                f"{_join_names(writers)} could write during the copy; --pause prevents that"
+            )
+        async with AsyncExitStack() as held:
+            for writer in writers if pause else ():
+                await self.workers.run(self.paused.put, writer.id, b"")
+                undo = partial(self._unpause, writer.id)
+                held.push_async_callback(run_shielded, undo, what="unpause after a copy")
+                with suppress(Conflict, NotFound):  # it has ended meanwhile
+                    await self.pauser.pause(writer.id)
+            await self.workers.run(_copy_tree, volume.mountpoint, draft, progress)
+        await self.workers.run(sync_draft, draft)
+        progress.count(0)
+
+    async def _unpause(self, identifier: str) -> None:
+        with suppress(Conflict, NotFound):
+            await self.pauser.unpause(identifier)
+        await self.workers.run(self.paused.remove, identifier)
+
+
+def _join_names(containers: Sequence[Container]) -> str:
+    return ", ".join(one.name for one in containers)
+
+
+def _is_elsewhere(volume: LocalVolume) -> bool:
+    paths = (volume.mountpoint.parent, volume.mountpoint)
+    return bool(volume.options) or any(path.is_symlink() or path.is_mount() for path in paths)
+
+
+def _copy_tree(source: Path, draft: Path, progress: CopyProgress) -> None:
+    progress.total_bytes = measure_files(source)[0]
+    TreeCopy(source, draft / DATA, progress.count).run()

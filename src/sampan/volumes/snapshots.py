@@ -1,0 +1,126 @@
+"""Copies of a volume's content: snapshots, clones and imports.
+
+    <volumes>/<name>/_snapshots/<snapshot>/_data   the time of <snapshot> is when it was taken
+
+Every copy is made as a draft beside the volumes, synced, and then renamed into its place: that is
+the commit point. The next start deletes drafts. Snapshots lie in their volume's directory, so they
+are renamed, removed and restored with it.
+
+All methods block. Callers keep two from changing one volume at once.
+"""
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+
+from sampan.errors import Conflict, InvalidArgument, NotFound
+from sampan.lib.atomicfile import fsync_dir
+from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
+from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
+from sampan.lib.tar.reader import TarReader
+from sampan.linux import libc
+from sampan.linux.sync import syncfs
+from sampan.store.trees.decompress import open_decompressed
+from sampan.store.trees.diff import write_path
+from sampan.store.trees.extractor import Extractor, clean_parts
+from sampan.volumes.model import LocalVolume
+
+BEFORE_ROLLBACK = "before-rollback"
+DATA = "_data"
+
+_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}")
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeSnapshot:
+    name: str
+    taken_ns: int
+    folder: Path
+
+
+class VolumeSnapshots:
+    """The snapshots of one volume."""
+
+    def __init__(self, volume: LocalVolume) -> None:
+        self._volume = volume
+        self._root = volume.mountpoint.with_name("_snapshots")
+
+    def list_all(self) -> list[VolumeSnapshot]:
+        """Return the snapshots, oldest first."""
+        found = []
+        for folder in self._root.iterdir() if self._root.exists() else ():
+            with suppress(FileNotFoundError):
+                found.append(VolumeSnapshot(folder.name, folder.stat().st_mtime_ns, folder))
+        return sorted(found, key=lambda one: one.taken_ns)
+
+    def get(self, name: str) -> VolumeSnapshot:
+        """Return the named snapshot; for "" the last one that a user took. Raises NotFound."""
+        for one in reversed(self.list_all()):
+            if one.name == name or (not name and one.name != BEFORE_ROLLBACK):
+                return one
+        raise NotFound(f"volume {self._volume.name} has no snapshot {name}".rstrip())
+
+    def choose_name(self, asked: str) -> str:
+        """Return a name for a new snapshot: `asked`, or the time. Raises Conflict if it's taken."""
+        if not asked:
+            now = gotime.format_ns(gotime.now_ns())
+            asked = re.sub(r"[-:]", "", now[:19]).replace("T", "-")
+            names = (f"{asked}.{number}" if number else asked for number in range(1000))
+            return next(name for name in names if not (self._root / name).exists())
+        if not _NAME.fullmatch(asked) or asked == BEFORE_ROLLBACK:
+            hint = f"use up to 128 letters, digits, _ . and -; {BEFORE_ROLLBACK} is reserved"
+            raise InvalidArgument(f"invalid snapshot name: {asked}", hint=hint)
+        if (self._root / asked).exists():
+            raise Conflict(f"volume {self._volume.name} has a snapshot {asked} already")
+        return asked
+
+    def add(self, name: str, draft: Path) -> None:
+        """Make a synced draft the snapshot `name`."""
+        self._root.mkdir(exist_ok=True, mode=0o700)
+        os.utime(draft, ns=(gotime.now_ns(),) * 2)
+        draft.rename(self._root / name)
+        fsync_dir(self._root)
+
+    def remove(self, name: str, scratch: Path) -> None:
+        """Move a snapshot, if it exists, into a draft, with which it is deleted."""
+        with suppress(FileNotFoundError):
+            (self._root / name).rename(scratch / name)
+            fsync_dir(self._root)
+
+    def exchange(self, draft: Path) -> None:
+        """Swap the volume's content with that of a synced draft, in one step."""
+        self._volume.mountpoint.mkdir(exist_ok=True)
+        libc.exchange(libc.AT_FDCWD, str(draft / DATA), libc.AT_FDCWD, str(self._volume.mountpoint))
+        fsync_dir(self._volume.mountpoint.parent)
+
+
+def sync_draft(draft: Path) -> None:
+    held = os.open(draft, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        syncfs(held)
+    finally:
+        os.close(held)
+
+
+def write_archive(folder: Path, out: BlockingSink) -> None:
+    """Write the `_data` of a volume's directory, or of a draft, as a tar."""
+    held = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        write_path(held, DATA, out, as_name=".")
+    finally:
+        os.close(held)
+
+
+def read_archive(draft: Path, source: BlockingSource) -> None:
+    """Unpack a tar into a draft; its member `.` gives the volume its owner and mode."""
+    reader, data = TarReader(open_decompressed(source)[1]), draft / DATA
+    with Extractor(data, layer=False) as extractor:
+        for entry in reader:
+            extractor.add(entry, reader)
+            if not clean_parts(entry.name):
+                os.chown(data, entry.uid, entry.gid)
+                data.chmod(entry.mode & 0o7777)
+        reader.drain()
+        extractor.finish()
