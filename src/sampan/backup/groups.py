@@ -20,6 +20,7 @@ from sampan.takeover.inventory import (
     explain_unmovable_network,
     has_own_folder,
 )
+from sampan.volumes.model import ANONYMOUS_LABEL
 
 PROJECT = "com.docker.compose.project"
 _WORD = re.compile(r"[\w./@+-]+")
@@ -32,10 +33,16 @@ def inspect_containers(client: Client) -> list[Json]:
 
 def plan_index(client: Client, containers: Sequence[Json]) -> BackupIndex:
     """Return the index of a backup of the engine, still without snapshots."""
+    users = [
+        (mount.get("Name"), one["HostConfig"]) for one in containers for mount in one["Mounts"]
+    ]
+    lasting = {name for name, host in users if not host.get("AutoRemove")}
+    passing = {name for name, _ in users} - lasting  # anonymous ones end with their containers
     volumes = [
         one
         for one in client.get("/volumes").get("Volumes") or []
         if (one.get("Labels") or {}).get(SAVE_LABEL) != "false"
+        and not (one["Name"] in passing and ANONYMOUS_LABEL in (one.get("Labels") or {}))
     ]
     info = client.get("/info")
     root = Path(info["DockerRootDir"]).resolve()

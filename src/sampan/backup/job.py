@@ -1,9 +1,9 @@
 """The process of one job: `python -m sampan.backup.job KIND FOLDER SOCKET`.
 
 The daemon starts it in a session of its own and writes the request as one line. The job uses
-the Engine API at SOCKET like any client, and answers in lines of JSON: `text` for the user, `data`
-of a dump, a `listing`, and last the `outcome`. When its input ends, the daemon is gone: the job
-kills its group.
+the Engine API at SOCKET like any client, and answers in lines of JSON: `text` or a `warning` for
+the user, `data` of a dump, a `listing`, and last the `outcome`. When its input ends, the daemon is
+gone: the job kills its group.
 """
 
 import os
@@ -95,7 +95,13 @@ class BackupJob:
         info = self._client.get("/info")
         restic = Restic(settings, self._folder / "cache", f"sampan-{info['ID'][:8]}")
         return BackupSession(
-            self._client, restic, settings, self._work, lambda text: send(text=text), self._problems
+            self._client,
+            restic,
+            settings,
+            self._work,
+            lambda text: send(text=text),
+            lambda text: send(warning=text),
+            self._problems,
         )
 
     def _clean(self) -> None:

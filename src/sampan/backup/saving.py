@@ -99,7 +99,7 @@ class BackupWriter:
                 real = Path(os.path.realpath(mount.get("Source", "")))  # a link may lead out
                 if has_data and not (tree and real.is_relative_to(os.path.realpath(tree.path))):
                     what = mount.get("Name") or mount["Source"]
-                    self._session.say(f"Not saved: {what}, mounted by {name_container(container)}")
+                    self._session.warn(f"Not saved: {what}, mounted by {name_container(container)}")
 
     def _save_dump(self, index: BackupIndex, container: Json) -> None:
         label, name = get_label(container, DUMP_LABEL), name_container(container)

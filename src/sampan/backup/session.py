@@ -23,6 +23,7 @@ class BackupSession:
     settings: BackupSettings
     work: Path
     say: Callable[[str], None]
+    warn: Callable[[str], None]
     problems: list[str]
 
     def read_index(self, wanted: str) -> tuple[str, BackupIndex]:
@@ -37,6 +38,8 @@ class BackupSession:
                 f"no such backup: {wanted}" if wanted else "the repository has no backup"
             )
         name: str = found[-1]["short_id"]
+        if found[-1]["facts"]["problems"] != "0":
+            self.warn(f"Warning: backup {name} is incomplete; `sampan backup ls` shows the others")
         text = b"".join(self.restic.read_file(name, INDEX))
         return name, msgspec.json.decode(text, type=BackupIndex)
 

@@ -31,7 +31,7 @@ from sampan.takeover.bodies import name_container, order_to_start
 
 _NAME = "sampan-restore-test"
 _LABELS = {TRIAL_LABEL: "true"}
-_ACTIVE = ("com.docker.compose.", "org.sampan.")
+_COMPOSE = "com.docker.compose."
 _READY_S = 300.0
 _STEADY_S = 3.0  # for which a container without a health check or dump must run
 _STARTS = 3
@@ -140,7 +140,7 @@ def render_copy(old: Json, group: SavedGroup, sources: dict[str, str]) -> Json:
     }
     check = {**(old["Config"].get("Healthcheck") or {}), "Interval": 10**9, "StartInterval": 0}
     # An image's labels are inherited: with Compose's, the copy would belong to the project.
-    blank = {name: "" for name in old["Config"].get("Labels") or {} if name.startswith(_ACTIVE)}
+    blank = {name: "" for name in old["Config"].get("Labels") or {} if name.startswith(_COMPOSE)}
     return {
         **old["Config"],
         "Image": old["Image"],

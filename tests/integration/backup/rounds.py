@@ -45,7 +45,7 @@ def read_rows(engine, image):
     while (done := engine.docker(*read, check=False)).returncode:
         assert time.monotonic() < deadline, engine.docker("logs", name)
         time.sleep(2)
-    engine.docker("rm", "-f", name)
+    engine.docker("rm", "-fv", name)
     return set(done.stdout.split())
 
 

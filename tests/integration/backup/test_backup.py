@@ -157,6 +157,7 @@ def test_a_kill_leaves_nothing_paused(shop, victim):
     else:
         kill(shop.engine)
         shop.check_counting()  # without any daemon
+        os.kill(job, signal.SIGCONT)
         shop.engine.start()
     client.join()
     wait_until(lambda: shop.show_status() == "running", "it stays paused")
@@ -194,6 +195,8 @@ def check_reports(shop, webhook):
     assert (failed.returncode, "key" in failed.stdout) == (1, False)
     assert "the dump ended with status 1" in failed.stderr
     wait_until(lambda: calls, "no call")
+    refused = shop.engine.sampan("restore", "--dump", "shop-app-1", check=False).stderr
+    assert "is incomplete" in refused
     shop.run("rm /one/broken")
 
     shop.engine.stop()

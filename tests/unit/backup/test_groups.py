@@ -20,6 +20,7 @@ def make_container(name, *sources, labels=None, **host):
     kinds = {True: "volume", False: "bind"}
     mounts = [
         {"Type": kinds[str(one).startswith("/data/")], "Source": str(one), "RW": True}
+        | {"Name": str(one).removeprefix("/data/")}
         for one in sources
     ]
     config = {"Labels": labels}
@@ -58,6 +59,15 @@ def test_a_project_has_the_files_that_it_names_and_its_bind_mounts(tmp_path):
     names = sorted(tree.path.removeprefix(f"{tmp_path}/") for tree in group.trees)
     assert names == [".env", "app.env", "compose.yaml", "conf"]
     assert explain_untestable(container, group) == "mounts /etc, which isn't saved"
+
+
+def test_anonymous_volumes_that_end_with_their_containers_are_left_out():
+    engine = FakeEngine(["named", "passing", "shared"])
+    for volume in engine.get("/volumes")["Volumes"][1:]:
+        volume["Labels"] = {"com.docker.volume.anonymous": ""}
+    job = make_container("job", "/data/named", "/data/passing", "/data/shared", AutoRemove=True)
+    index = plan_index(engine, [job, make_container("db", "/data/shared")])
+    assert [volume["Name"] for volume in index.volumes] == ["named", "shared"]
 
 
 def test_labels_of_an_image_name_no_files(tmp_path):

@@ -53,6 +53,8 @@ def _run_job(context: Context, flags: Flags, kind: str, **request: object) -> An
     for message in context.client.objects(context.client.post_raw(f"/backups/{kind}", body=body)):
         if "text" in message:
             context.say(message["text"])
+        elif "warning" in message:
+            context.err(message["warning"] + "\n")
         elif "data" in message:
             sys.stdout.buffer.write(binascii.a2b_base64(message["data"]))
         elif "listing" in message:
