@@ -102,3 +102,42 @@ def test_rollback_restores_configuration_and_a_pruned_image(make_site):
         assert said.stdout == "red 1\nhello"
         assert "81/tcp" not in site.engine.sampan("port", name).stdout
     assert "rollback" in site.compose("history").stdout.splitlines()[1]
+
+
+def write_sleeper(site, service):
+    site.file.write_text(
+        "name: site\nx-sampan: {update: {monitor: 200ms, timeout: 1s}}\nservices:\n"
+        f"  web: {{image: busybox, {service}}}\n"
+    )
+
+
+def test_a_stop_that_a_kill_broke_off_ends_with_the_old_container_running(make_site):
+    site = make_site()
+    lingering = (
+        "command: [sh, -c, 'trap \"echo ending; sleep 2; exit\" TERM; echo up; sleep 999 & wait']"
+    )
+    write_sleeper(site, f"{lingering}, volumes: [/data]")
+    site.compose("up", "-d")
+    assert eventually(lambda: "up" in site.compose("logs").stdout, 30)
+    old = inspect(site.engine, "site-web-1")
+    write_sleeper(site, "command: sleep 999, volumes: [/data], healthcheck: {test: 'false'}")
+    with site.spawn("up", "-d"):
+        assert eventually(lambda: "ending" in site.engine.sampan("logs", old["Id"]).stdout, 30)
+        site.engine.restart()
+    assert eventually(lambda: site.count_containers() == 1, 30)
+    state = inspect(site.engine, old["Id"])["State"]
+    assert state["Running"]
+    assert state["StartedAt"] != old["State"]["StartedAt"]
+
+
+def test_a_failed_update_doesnt_keep_other_services_down(make_site):
+    site = make_site()
+    job = "  job: {image: busybox, init: true, command: sleep %d, depends_on: [web], "
+    job += "x-sampan: {update: recreate}}\n"
+    for seconds, test in ((998, "true"), (999, "echo no; false")):
+        write_sleeper(site, f"command: sleep 999, healthcheck: {{test: '{test}'}}")
+        site.file.write_text(site.file.read_text() + job % seconds)
+        done = site.compose("up", "-d", check=False)
+    assert "was undone: the new container isn't healthy" in done.stderr
+    assert inspect(site.engine, "site-job-1")["State"]["Running"]
+    assert site.compose("history").stdout.splitlines()[1].split()[-4:-2] == ["up", "job"]

@@ -66,6 +66,7 @@ class Apply:
         self._stopped: set[str] = set()
         self._replaced: frozenset[str] = frozenset()
         self._heard: Heard | None = None
+        self._failed_update: SampanError | None = None
         self.containers = ProjectContainers(observed)
         self.warnings: list[str] = []
 
@@ -92,6 +93,8 @@ class Apply:
         going = [one.container.id for one in actions if one.container and one.kind in kinds]
         with record_change(self._api, self._project.name, self._options.command, going):
             run_steps(self._add_waits(plan, steps), self._options.parallel)
+            if self._failed_update:
+                raise self._failed_update
 
     def _bring_up(self, plan: ProjectPlan) -> Sequence[PlanAction]:
         """Create and start containers in one request if possible; return the remaining actions."""
@@ -221,9 +224,14 @@ class Apply:
             self.containers.put(action.key, new, action.name)
 
     def replace_container(self, action: PlanAction) -> None:
-        """Have the engine put a new container in the place of a running one."""
+        """Have the engine put a new container in the place of a running one.
+
+        A failure ends further updates, but not the plan: recreated containers must still start.
+        """
         old, service = action.container, self._project.services[action.key]
         assert old is not None
+        if self._failed_update:
+            return
         request = {
             "Config": self._make_body(service, action, old),
             "Platform": service.platform,
@@ -231,13 +239,18 @@ class Apply:
             "StopTimeout": self._options.stop_timeout_s,
         }
         pauses = plan_pauses(self._api, self._project, service)
-        new = replace_container(self._api, self._progress, action.name, request, pauses)
+        try:
+            new = replace_container(self._api, self._progress, action.name, request, pauses)
+        except SampanError as error:
+            self._failed_update = error
+            return
         self.containers.drop(action.key, old.id)
         self.containers.put(action.key, new, action.name)
 
     def restart_container(self, action: PlanAction) -> None:
-        self.stop_container(action)
-        self.start_container(action)
+        if not self._failed_update:
+            self.stop_container(action)
+            self.start_container(action)
 
     def _create(
         self, action: PlanAction, name: str, replaced: ObservedContainer | None = None

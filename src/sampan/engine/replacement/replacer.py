@@ -197,9 +197,10 @@ class Replacer(ContainerVerb):
         with suppress(NotModified, NotFound):
             await self.stopper.stop(new.id, 0)
         try:
-            if new.succession.role == record.AFTER:
-                with suppress(NotModified, NotFound):
-                    await self.starter.start(new.succession.other)
+            old = self.registry.find(new.succession.other)
+            if new.succession.role == record.AFTER and old and old.state.manually_stopped:
+                with suppress(NotFound):  # a killed daemon may have left its stop unfinished
+                    await self.stopper.restart(old.id)
         finally:
             with suppress(NotFound):
                 await self.remover.remove(new.id, force=True, volumes=True)

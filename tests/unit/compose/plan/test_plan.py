@@ -21,6 +21,7 @@ from sampan.compose.plan.observe import (
 from sampan.compose.plan.ordering import DependencyCycle
 from sampan.compose.plan.plan import FixedNameScaled, PlanOptions, Recreate, plan_up
 from sampan.compose.plan.resources import ExternalMissing, WrongNetworkLabel
+from sampan.errors import InvalidArgument
 from sampan.lib.records import replace
 
 IMAGE, OTHER = "sha256:1", "sha256:2"
@@ -374,3 +375,54 @@ def test_what_a_project_has_is_made_though_no_service_uses_it():
         (Subject.NETWORK, "p_lone"),
         (Subject.VOLUME, "v"),
     ]
+
+
+ROLLING = PlanOptions(rolling=True)
+
+
+def test_replicas_roll_one_by_one_and_dependents_restart_afterwards():
+    web = service_of("web", scale=2)
+    proxy = service_of("proxy", depends_on={"web": DependsOn(restart=True)})
+    old = [container_of(web, number, image_label=OTHER) for number in (1, 2)]
+    plan = plan_up(project_of(web, proxy), observed_of(*old, container_of(proxy)), ROLLING)
+    first, second, restart = plan.actions
+    assert [one.id for one in plan.actions] == [
+        "replace container p-web-1",
+        "replace container p-web-2",
+        "restart container p-proxy-1",
+    ]
+    assert first.id in second.after
+    assert second.id in restart.after
+
+
+@pytest.mark.parametrize(
+    ("top", "own", "state", "kind"),
+    [
+        ("rolling", {}, "running", "replace"),
+        ({}, {"drain": "1m"}, "running", "replace"),
+        ({}, "stop-first", "running", "replace"),
+        ("rolling", "recreate", "running", "recreate"),
+        ("rolling", {}, "exited", "recreate"),
+        ({}, {}, "running", "recreate"),
+    ],
+)
+def test_the_files_say_which_services_roll(top, own, state, kind):
+    web = service_of("web", extensions={"x-sampan": {"update": own}})
+    project = project_of(web, extensions={"x-sampan": {"update": top}})
+    observed = observed_of(container_of(web, image_label=OTHER, state=state))
+    assert plan_up(project, observed, PlanOptions()).actions[0].kind == kind
+
+
+@pytest.mark.parametrize("update", ["roling", True, {"drian": "1s"}, {"drain": 30}])
+def test_a_wrong_update_setting_is_refused(update):
+    web = service_of("web", extensions={"x-sampan": {"update": update}})
+    with pytest.raises(InvalidArgument, match=r'service "web": x-sampan\.update'):
+        plan_up(project_of(web), observed_of(container_of(web, image_label=OTHER)), ROLLING)
+
+
+def test_a_service_whose_namespace_is_shared_is_recreated_with_a_warning():
+    vpn, app = service_of("vpn"), service_of("app", network_mode="service:vpn", networks={})
+    observed = observed_of(container_of(vpn, image_label=OTHER), container_of(app))
+    plan = plan_up(project_of(vpn, app), observed, ROLLING)
+    assert ActionKind.REPLACE not in {action.kind for action in plan.actions}
+    assert plan.warnings[0].startswith("vpn is recreated without a rolling update: other services")
