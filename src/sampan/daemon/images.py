@@ -138,7 +138,7 @@ class ImageWiring:
             garbage=self.sweeper,
             workers=workers,
         )
-        pruner = ImagePruner(
+        self.pruner = ImagePruner(
             images=images,
             remover=remover,
             steps=self._steps,
@@ -163,7 +163,7 @@ class ImageWiring:
             inspector=inspector,
             tagger=self.tagger,
             remover=remover,
-            pruner=pruner,
+            pruner=self.pruner,
             searcher=ImageSearch(registries=self._registries),
             distribution=DistributionInspector(resolver=ManifestResolver(self._registries)),
         )

@@ -21,6 +21,7 @@ from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.disk_usage import DiskUsages
 from sampan.engine.networks import LocalNetworks
+from sampan.engine.prune_preview import PrunePreview
 from sampan.engine.replacement.history import KIND as HISTORY
 from sampan.engine.replacement.history import ProjectHistories
 from sampan.engine.trash.undo import TrashVerbs
@@ -83,7 +84,7 @@ async def make_late_parts(
         *LoginRouter(logins=RegistryLogins(registries=registries)).routes(),
         *VolumesRouter(volumes=parts.volumes, sending=swarm).routes(),
         *await _start_copier(core, parts),
-        *await _start_trash(core, parts, images),
+        *await _start_trash(core, parts, images, containers),
         *_make_network_routes(core, parts, containers, swarm),
         *refresh_before(
             SwarmRouteBackend(swarm).refresh,
@@ -112,7 +113,9 @@ async def _start_copier(core: Core, parts: Mechanisms) -> list[EngineRoute]:
     return VolumeCopiesRouter(copier=copier).routes()
 
 
-async def _start_trash(core: Core, parts: Mechanisms, images: ImageWiring) -> list[EngineRoute]:
+async def _start_trash(
+    core: Core, parts: Mechanisms, images: ImageWiring, containers: ContainerWiring
+) -> list[EngineRoute]:
     """Start sweeping the trash, and return its routes."""
     verbs = TrashVerbs(
         **core.shared, trash=core.trash, volumes=parts.volumes, networks=_make_networks(core, parts)
@@ -120,7 +123,15 @@ async def _start_trash(core: Core, parts: Mechanisms, images: ImageWiring) -> li
     await verbs.settle()
     core.background.spawn(images.sweeper.keep_limits(), what="limits of the trash")
     core.background.spawn(images.sweeper.keep_room(), what="room on the disk")
-    return TrashRouter(trash=verbs).routes()
+    preview = PrunePreview(
+        containers=containers.lifecycle.remover,
+        networks=verbs.networks,
+        volumes=parts.volumes,
+        images=images.pruner,
+        trash=core.trash,
+        workers=core.workers,
+    )
+    return TrashRouter(trash=verbs, preview=preview).routes()
 
 
 def _make_networks(core: Core, parts: Mechanisms) -> LocalNetworks:

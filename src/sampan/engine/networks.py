@@ -88,10 +88,10 @@ class LocalNetworks:
         networks = await self.service.list()
         if "dangling" in filters:
             wanted = filters.boolean("dangling")
-            networks = [one for one in networks if await self._is_dangling(one) == wanted]
+            networks = [one for one in networks if await self.is_dangling(one) == wanted]
         return [view(network, {}) for network in networks if _matches(network, filters)]
 
-    async def _is_dangling(self, network: LocalNetwork) -> bool:
+    async def is_dangling(self, network: LocalNetwork) -> bool:
         """Return whether a user-defined network has no running container."""
         return not network.predefined and not await self.service.containers_on(network.id)
 
@@ -135,15 +135,15 @@ class LocalNetworks:
         self._publish("create", network)
         return warnings
 
-    async def prune(self, filters: Filters) -> NetworksPruned:
-        """Remove the user-defined networks in which no container runs."""
+    async def list_prunable(self, filters: Filters) -> Sequence[LocalNetwork]:
+        """Return the networks that a prune removes, unless they are predefined or in use."""
         filters.check_keys(PRUNE_FILTERS)
         until = filters.get("until")
         try:
             before_ns = min(map(gotime.parse_moment_ns, until)) if until else None
         except ValueError as error:
             raise InvalidFilter("until", until[0]) from error
-        chosen = [
+        return [
             network
             for network in await self.service.list()
             if not network.config_only
@@ -152,6 +152,10 @@ class LocalNetworks:
             and filters.match_labels(network.labels)
             and filters.match_no_labels(network.labels)
         ]
+
+    async def prune(self, filters: Filters) -> NetworksPruned:
+        """Remove the user-defined networks in which no container runs."""
+        chosen = await self.list_prunable(filters)
         removed = []
         for first in range(0, len(chosen), PRUNED_AT_ONCE):
             batch = chosen[first : first + PRUNED_AT_ONCE]

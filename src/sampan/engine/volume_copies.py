@@ -42,7 +42,7 @@ from sampan.wire.volumes import VolumeSnapshotView
 _TICK_S = 0.2
 
 
-class CopyProgress:
+class CopyState:
     """The state of one copy, shared by its thread and by the stream that reports it."""
 
     def __init__(self) -> None:
@@ -57,10 +57,10 @@ class CopyProgress:
 
 
 async def report(
-    work: Callable[[CopyProgress], Coroutine[Any, Any, str]],
+    work: Callable[[CopyState], Coroutine[Any, Any, str]],
 ) -> AsyncIterator[Progress]:
     """Run a copy and yield its progress, then its result; closing the stream abandons it."""
-    progress = CopyProgress()
+    progress = CopyState()
     task = asyncio.ensure_future(work(progress))
     try:
         while not (await asyncio.wait([task], timeout=_TICK_S))[0]:
@@ -98,7 +98,7 @@ class VolumeCopier(ContainerVerb):
             for one in VolumeSnapshots(self.volumes.store.get(name)).list_all()
         ]
 
-    async def snapshot(self, name: str, asked: str, progress: CopyProgress, *, pause: bool) -> str:
+    async def snapshot(self, name: str, asked: str, progress: CopyState, *, pause: bool) -> str:
         """Take a snapshot, and return its name."""
         async with self._using(name) as volume, self._drafting() as draft:
             snapshots = VolumeSnapshots(volume)
@@ -114,7 +114,7 @@ class VolumeCopier(ContainerVerb):
             found = await self.workers.run(snapshots.get, asked)
             await self.workers.run(snapshots.remove, found.name, scratch)
 
-    async def rollback(self, name: str, asked: str, progress: CopyProgress) -> str:
+    async def rollback(self, name: str, asked: str, progress: CopyState) -> str:
         """Give a volume a snapshot's content, and keep its own as `before-rollback`."""
         async with self._using(name) as volume, self._drafting() as draft, self._drafting() as old:
             snapshots = VolumeSnapshots(volume)
@@ -131,7 +131,7 @@ class VolumeCopier(ContainerVerb):
         return found.name
 
     async def clone(
-        self, name: str, new: str, progress: CopyProgress, *, pause: bool, snapshot: str
+        self, name: str, new: str, progress: CopyState, *, pause: bool, snapshot: str
     ) -> str:
         """Make a new volume with the content of a volume, or of one of its snapshots."""
         check_name(new)
@@ -152,7 +152,7 @@ class VolumeCopier(ContainerVerb):
             folder = volume.mountpoint.parent
             if pause and self._list_writers(name):
                 folder = await held.enter_async_context(self._drafting())
-                await self._copy_volume(volume, folder, CopyProgress(), pause=True)
+                await self._copy_volume(volume, folder, CopyState(), pause=True)
             async with aclosing(stream_from_thread(partial(write_archive, folder))) as chunks:
                 async for chunk in chunks:
                     yield chunk
@@ -224,7 +224,7 @@ class VolumeCopier(ContainerVerb):
             raise Conflict(f"volume {name} is in use", hint=f"stop {_join_names(running)} first")
 
     async def _copy_volume(
-        self, volume: LocalVolume, draft: Path, progress: CopyProgress, *, pause: bool
+        self, volume: LocalVolume, draft: Path, progress: CopyState, *, pause: bool
     ) -> None:
         """Copy a volume's content into a draft, and sync that."""
         writers = [one for one in self._list_writers(volume.name) if not one.state.paused]
@@ -258,6 +258,6 @@ def _is_elsewhere(volume: LocalVolume) -> bool:
     return bool(volume.options) or any(path.is_symlink() or path.is_mount() for path in paths)
 
 
-def _copy_tree(source: Path, draft: Path, progress: CopyProgress) -> None:
+def _copy_tree(source: Path, draft: Path, progress: CopyState) -> None:
     progress.total_bytes = measure_files(source)[0]
     TreeCopy(source, draft / DATA, progress.count).run()

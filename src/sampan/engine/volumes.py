@@ -8,6 +8,7 @@ whatever is in it.
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Protocol
@@ -187,8 +188,10 @@ class Volumes:
         if names:
             await self.workers.run(self.store.disown, names)
 
-    async def prune(self, filters: Filters) -> VolumesPruned:
-        """Remove unused volumes: anonymous ones, or all with the filter `all=true`.
+    async def list_prunable(
+        self, filters: Filters, leaving: AbstractSet[str] = frozenset()
+    ) -> Sequence[LocalVolume]:
+        """Return the volumes that only containers in `leaving` use: anonymous ones, or `all`.
 
         Volumes with options stay: their data lies elsewhere, and whoever names such a volume again
         would silently get an empty folder of this machine.
@@ -196,16 +199,23 @@ class Volumes:
         filters.check_keys(PRUNE_FILTERS)
         everything = filters.boolean("all")
         used = self.users.volumes_in_use()
+        return [
+            volume
+            for volume in await self.workers.run(self.store.list)
+            if set(used.get(volume.name, ())) <= leaving
+            if not volume.options and (volume.anonymous or everything)
+            if filters.match_labels(volume.labels) and filters.match_no_labels(volume.labels)
+        ]
+
+    async def prune(self, filters: Filters) -> VolumesPruned:
+        """Remove unused volumes: anonymous ones, or all with the filter `all=true`."""
         removed, reclaimed = [], 0
-        for volume in await self.workers.run(self.store.list):
-            if volume.name in used or volume.options or not (volume.anonymous or everything):
-                continue
-            if filters.match_labels(volume.labels) and filters.match_no_labels(volume.labels):
-                size_bytes = await self.workers.run(self.store.usage_bytes, volume)
-                with suppress(VolumeInUse):  # by a container that came meanwhile
-                    await self.remove(volume.name, force=True)
-                    removed.append(volume.name)
-                    reclaimed += size_bytes
+        for volume in await self.list_prunable(filters):
+            size_bytes = await self.workers.run(self.store.usage_bytes, volume)
+            with suppress(VolumeInUse):  # by a container that came meanwhile
+                await self.remove(volume.name, force=True)
+                removed.append(volume.name)
+                reclaimed += size_bytes
         self.events.publish("volume", "prune", "", {"reclaimed": str(reclaimed)})
         return VolumesPruned(VolumesDeleted=removed, SpaceReclaimed=reclaimed)
 

@@ -315,7 +315,7 @@ class VolumeStore:
                 remove_tree(path)
 
     def _finish_renames(self) -> None:
-        """Of the two documents that an interrupted rename leaves, keep that with the directory."""
+        """Drop the document without a directory, where an interrupted rename has left two."""
         names: defaultdict[int, set[str]] = defaultdict(set)
         for name, body in self._documents.all():
             names[msgspec.json.decode(body, type=_Document).created_ns].add(name)

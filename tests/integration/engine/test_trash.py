@@ -130,6 +130,24 @@ def test_prunes_keep_the_image_and_rmi_deletes_it_with_its_containers(engine: En
     engine.import_busybox()
 
 
+def test_a_dry_run_lists_what_the_prune_then_removes(engine: Engine):
+    engine.sampan("network", "create", "net")
+    engine.sampan("create", "--name", "web", "-v", "/v", BUSYBOX, "true")
+    parent = engine.sampan("commit", "web").stdout.strip()
+    engine.sampan("create", "--name", "tmp", "--label", "org.sampan.trash=false", parent)
+    engine.sampan("commit", "tmp", "spare")
+    engine.sampan("rm", "-v", "tmp")
+    volume = engine.sampan("volume", "ls", "-q").stdout.strip()
+    assert engine.sampan("volume", "prune", "--dry-run").stdout == "Would remove no volumes\n"
+    assert engine.sampan("image", "prune", "--dry-run").stdout == "Would remove no images\n"
+    listed = engine.sampan("system", "prune", "-af", "--volumes", "--dry-run").stdout.splitlines()
+    names = [line for line in listed if line and not line.startswith("Would remove")]
+    assert names == ["web", "net", volume, "spare:latest", parent[7:19]]
+    assert list_trash(engine) == []
+    assert "untagged: spare:latest" in engine.sampan("system", "prune", "-af", "--volumes").stdout
+    assert list_trash(engine) == [f"volume {volume}", "network net", "container web"]
+
+
 def test_the_trash_keeps_its_size_and_gives_way_on_a_full_disk():
     with engine_on_small_disk("--trash", "max=3m", size_mib=300) as engine:
         for name, size_mib in (("huge", 20), ("first", 2), ("second", 2)):

@@ -111,18 +111,35 @@ def _prune(context: Context, flags: Flags, warning: str, act: Callable[[], tuple
     return 0
 
 
+def _preview(context: Context, kinds: list[str], filters: Filters, *, whole: bool = False) -> int:
+    """Print what the prunes of these kinds would remove."""
+    query = [*(("type", kind) for kind in kinds), ("all-images", "1" if whole else "0")]
+    found = context.client.find("/system/prunable", [*query, *encode_filters(filters)])
+    if found is None:
+        raise Exit(1, "this engine has no --dry-run: it is Docker, or an older Sampan")
+    text = "".join(_format_section(f"Would remove {kind}", found[kind]) for kind in kinds)
+    context.out(text or f"Would remove no {', no '.join(kinds)}\n")
+    return 0
+
+
 def run_container_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
     filters = _read_filters(context, flags)
+    if flags.on("dry-run"):
+        return _preview(context, ["containers"], filters)
     return _prune(context, flags, CONTAINERS_WARNING, lambda: prune_containers(context, filters))
 
 
 def run_image_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
     filters, whole = _read_filters(context, flags), flags.on("all")
+    if flags.on("dry-run"):
+        return _preview(context, ["images"], filters, whole=whole)
     warning = IMAGES_WARNING if whole else DANGLING_WARNING
     return _prune(context, flags, warning, lambda: prune_images(context, filters, whole=whole))
 
 
 def run_network_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    if flags.on("dry-run"):
+        return _preview(context, ["networks"], _read_filters(context, flags))
     if not flags.on("force") and not context.confirm(NETWORKS_WARNING):
         return 0
     _, text = prune_networks(context, _read_filters(context, flags))
@@ -137,6 +154,8 @@ def run_volume_prune(context: Context, flags: Flags, _arguments: list[str]) -> i
         if "all" in filters:
             raise Exit(1, "conflicting options: cannot specify both --all and --filter all=1")
         filters["all"] = ["true"]
+    if flags.on("dry-run"):
+        return _preview(context, ["volumes"], filters)
     warning = VOLUMES_WARNING if whole else ANONYMOUS_WARNING
     return _prune(context, flags, warning, lambda: prune_volumes(context, filters))
 
@@ -174,6 +193,11 @@ def run_system_prune(context: Context, flags: Flags, _arguments: list[str]) -> i
     filters = _read_filters(context, flags)
     if flags.on("volumes") and "until" in filters:
         raise Exit(1, 'ERROR: The "until" filter is not supported with "--volumes"')
+    if flags.on("dry-run"):
+        kinds = ["containers", "networks", *(["volumes"] if flags.on("volumes") else []), "images"]
+        _preview(context, kinds, filters, whole=flags.on("all"))
+        context.out(f"Would remove {'all' if flags.on('all') else 'unused'} build cache\n")
+        return 0
     if not flags.on("force") and not context.confirm(_format_system_warning(flags)):
         return 0
     whole = flags.on("all")
@@ -188,16 +212,18 @@ def run_system_prune(context: Context, flags: Flags, _arguments: list[str]) -> i
     return 0
 
 
+_DRY_RUN = Flag("dry-run", "", "bool", "Only list what would be removed")
 _FILTER = Flag("filter", "", "filter", 'Provide filter values (e.g. "label=<key>=<value>")')
 _FORCE = Flag("force", "f", "bool", "Do not prompt for confirmation")
 
-CONTAINERS = Command(run_container_prune, "[OPTIONS]", flags=(_FILTER, _FORCE))
-NETWORKS = Command(run_network_prune, "[OPTIONS]", flags=(_FILTER, _FORCE))
+CONTAINERS = Command(run_container_prune, "[OPTIONS]", flags=(_DRY_RUN, _FILTER, _FORCE))
+NETWORKS = Command(run_network_prune, "[OPTIONS]", flags=(_DRY_RUN, _FILTER, _FORCE))
 IMAGES = Command(
     run_image_prune,
     "[OPTIONS]",
     flags=(
         Flag("all", "a", "bool", "Remove all unused images, not just dangling ones"),
+        _DRY_RUN,
         _FILTER,
         _FORCE,
     ),
@@ -207,6 +233,7 @@ VOLUMES = Command(
     "[OPTIONS]",
     flags=(
         Flag("all", "a", "bool", "Remove all unused volumes, not just anonymous ones"),
+        _DRY_RUN,
         _FILTER,
         _FORCE,
     ),
@@ -231,6 +258,7 @@ SYSTEM = Command(
     "[OPTIONS]",
     flags=(
         Flag("all", "a", "bool", "Remove all unused images not just dangling ones"),
+        _DRY_RUN,
         _FILTER,
         _FORCE,
         Flag("volumes", "", "bool", "Prune anonymous volumes"),

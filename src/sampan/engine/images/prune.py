@@ -13,6 +13,7 @@ from sampan.engine.images.users import ImageUsers
 from sampan.errors import Conflict, NotFound
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
+from sampan.lib.ids import short
 from sampan.store.images import Image, ImageStore
 from sampan.wire.filters import Filters
 from sampan.wire.images import ImagesPruned
@@ -53,6 +54,37 @@ class ImagePruner:
         await self.remover.collect()
         self.events.pruned(total.freed_bytes)
         return ImagesPruned(ImagesDeleted=total.records or None, SpaceReclaimed=total.freed_bytes)
+
+    async def list_prunable(self, filters: Filters, leaving: set[str]) -> list[str]:
+        """Return the tags, or else ids, that a prune removes once the containers `leaving` have."""
+        filters.check_keys(FILTERS)
+        keep = compile_filters(self.images, filters)
+        images = await self.workers.run(self.images.list)
+        passed_over = self.list_kept().union(
+            await self.workers.run(self.images.tops.companions),
+            await self.workers.run(self.steps.cached, images),
+            await self._list_needed(filters),
+        )
+        unused = [
+            one
+            for one in images
+            if one.id not in passed_over and keep(one)
+            if all(user.container_id in leaving for user in self.users.users_of(one.id))
+        ]
+        dangling = filters.boolean("dangling", default=True)
+        return await self.workers.run(self._name_prunable, unused, dangling)
+
+    def _name_prunable(self, unused: Sequence[Image], dangling: bool) -> list[str]:
+        tags = {
+            one.id: [name.familiar for name in self.images.list_names(one.id) if name.tag]
+            for one in unused
+        }
+        going = {key for key in tags if not (dangling and tags[key])}
+        names = [name for key in going for name in tags[key]]
+        children = {key: {child.id for child in self.images.children(key)} for key in going}
+        while parents := {key for key in going if not children[key] <= going}:
+            going -= parents
+        return sorted(names) + sorted(short(key) for key in going if not tags[key])
 
     async def _list_needed(self, filters: Filters) -> set[str]:
         """Return the images that stay for the trash; none if Compose prunes its own rebuilds."""

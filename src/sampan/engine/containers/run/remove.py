@@ -99,16 +99,23 @@ class Remover(ContainerVerb):
             raise NotFound(f"Cannot get parent /{parent_name} for link {text}")
         await self.registry.update(parent.id, partial(record.with_links, links=kept))
 
+    def list_prunable(self, filters: Filters) -> list[Container]:
+        """Return the matching stopped containers, but for those of an unfinished update."""
+        filters.check_keys(PRUNE_FILTERS)
+        before_ns, containers = _parse_until_ns(filters), self.registry.list()
+        others = {one.succession.other for one in containers if one.succession}
+        return [
+            one
+            for one in containers
+            if not one.succession and one.id not in others and _is_prunable(one, filters, before_ns)
+        ]
+
     async def prune(self, filters: Filters) -> tuple[Sequence[str], int]:
         """Remove the matching stopped containers; return their ids and the bytes freed."""
-        filters.check_keys(PRUNE_FILTERS)
-        before_ns = _parse_until_ns(filters)
+        chosen = [one.id for one in self.list_prunable(filters)]
         if self._pruning.locked():
             raise Conflict("a prune operation is already running")
         async with self._pruning:
-            chosen = [
-                one.id for one in self.registry.list() if _is_prunable(one, filters, before_ns)
-            ]
             room = asyncio.Semaphore(PRUNED_AT_ONCE)
             pruning = (self._prune(identifier, room) for identifier in chosen)
             found = await asyncio.gather(*pruning, return_exceptions=True)

@@ -1,0 +1,50 @@
+"""`prune --dry-run`: list what prunes would remove, and remove nothing."""
+
+from collections.abc import Collection
+
+from sampan.engine.containers.run.remove import Remover
+from sampan.engine.images.prune import ImagePruner
+from sampan.engine.networks import LocalNetworks
+from sampan.engine.trash.store import Trash
+from sampan.engine.volumes import Volumes
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
+from sampan.wire.filters import Filters
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class PrunePreview:
+    containers: Remover
+    networks: LocalNetworks
+    volumes: Volumes
+    images: ImagePruner
+    trash: Trash
+    workers: Workers
+
+    async def list_names(
+        self, kinds: Collection[str], filters: Filters, *, all_images: bool
+    ) -> dict[str, list[str]]:
+        """Return the names by kind; containers count as pruned first."""
+        found: dict[str, list[str]] = {}
+        leaving: set[str] = set()
+        if "containers" in kinds:
+            chosen = self.containers.list_prunable(filters)
+            found["containers"] = [one.name for one in chosen]
+            leaving = {one.id for one in chosen}
+        if "networks" in kinds:
+            networks = await self.networks.list_prunable(filters)
+            found["networks"] = [
+                one.name for one in networks if await self.networks.is_dangling(one)
+            ]
+        if "volumes" in kinds:
+            volumes = await self.volumes.list_prunable(filters, leaving)
+            found["volumes"] = [one.name for one in volumes]
+        if "images" in kinds:
+            if (
+                self.trash.limits.keep_ns
+                and await self.workers.run(self.trash.measure_room_bytes) > 0
+            ):
+                leaving = set()  # in the trash they still keep their images
+            asked = Filters({**filters.values, "dangling": (str(not all_images).lower(),)})
+            found["images"] = await self.images.list_prunable(asked, leaving)
+        return found
