@@ -47,6 +47,7 @@ def eager_engine():
 @pytest.fixture
 def engine(eager_engine):
     yield eager_engine
+    eventually(lambda: "updating" not in eager_engine.sampan("updates").stdout)
     eager_engine.remove_containers()
 
 

@@ -47,6 +47,7 @@ def deploy(engine, yard, logins):
     push("two")
     eventually(lambda: time.sleep(0.3) or engine.sampan("logs", "app").stdout == "two\n")
     eventually(lambda: [one["state"] for one in yard.deliveries()] == ["delivered"])
+    eventually(lambda: "up to date" in engine.sampan("updates").stdout)
 
     engine.sampan("updates", "hook", "--remove")
     with pytest.raises(ConnectionRefusedError):
