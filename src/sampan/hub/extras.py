@@ -5,6 +5,7 @@ worker thread: a client that pushes or pulls doesn't wait for them.
 """
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from aiohttp import web
 
@@ -15,8 +16,9 @@ from sampan.hub.config import HubConfig
 from sampan.hub.contents.scanner import Watch
 from sampan.hub.copying.runner import Runner
 from sampan.hub.frontends import Faces
+from sampan.hub.repositories.figures import RECOUNT_EVERY_S
 from sampan.hub.resources import Ground
-from sampan.lib.concurrency.tasks import TaskGroup
+from sampan.lib.concurrency.tasks import TaskGroup, repeat
 from sampan.lib.dataclass import dataclass
 
 
@@ -38,6 +40,13 @@ class HubExtras:
         """Start the background work that every hub does for itself."""
         tasks.create_task(self.watch.read_reports())
         self.guard.log_ins.start(tasks)
+        services = self.faces.services
+        recount = partial(services.database.read, services.census.recount)
+        tasks.create_task(
+            repeat(
+                recount, every_s=RECOUNT_EVERY_S, first_after_s=10, complaint="storage not counted"
+            )
+        )
 
     def start_jobs(self, tasks: TaskGroup) -> None:
         """Start the background work that one of several hubs does for all."""

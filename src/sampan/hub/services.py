@@ -14,6 +14,7 @@ from sampan.hub.accounts.two_factor import SecondStep
 from sampan.hub.contents.search import FaultFinder
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.mail.letters import Post
+from sampan.hub.repositories.figures import StorageCensus
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2.disk_reserve import DiskRoom
 from sampan.lib.concurrency.workers import Workers
@@ -44,6 +45,7 @@ class HubServices:
     company: str = ""  # what its account is called on buttons; "" without OIDC
     public_url: str = ""
     root_path: str = "/"
+    census: StorageCensus = field(default_factory=StorageCensus)
     plan: DefaultQuotas = field(default_factory=DefaultQuotas)
 
     def base_url(self, request: web.BaseRequest) -> str:

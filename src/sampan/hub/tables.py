@@ -9,6 +9,7 @@ from sampan.hub.copying import schema as copying
 from sampan.hub.db import schema
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import SchemaPart, migrate
+from sampan.hub.v2 import pulls
 from sampan.lib.concurrency.workers import Workers
 
 # in the order of their references; other parts of the hub add theirs at the end
@@ -19,6 +20,7 @@ PARTS: tuple[SchemaPart, ...] = (
     contents.PART,
     copying.PART,
     keys.PART,
+    pulls.PART,
 )
 
 

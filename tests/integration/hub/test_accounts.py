@@ -168,8 +168,20 @@ def test_in_a_browser_without_javascript(port):
         assert browser.evaluate(right) <= 390, "the last tab is in sight on a phone"
         browser.open(home + "/settings/tokens")
         browser.submit("form[action='/settings/tokens']", label="laptop")
-        right = "document.querySelector('.stack .button.bad').getBoundingClientRect().right"
+        right = "document.querySelector('.stack [popovertarget]').getBoundingClientRect().right"
         assert browser.evaluate(right) <= 390, "and so are a row's buttons"
+        shown = "document.querySelector('.stack .button.bad').checkVisibility()"
+        assert not browser.evaluate(shown), "red stands behind a question"
+        browser.evaluate("document.querySelector('.stack [popovertarget]').click()")
+        assert browser.evaluate(shown)
+        browser.press(".stack .button.bad")
+        assert "The token is revoked" in browser.text()
+        browser.evaluate("document.querySelector('[popovertarget=menu]').click()")
+        assert "Sign out" in browser.text()
+        browser.send(
+            "Input.dispatchKeyEvent", type="keyDown", key="Escape", windowsVirtualKeyCode=27
+        )
+        assert "Sign out" not in browser.text()
         browser.look(dark=False)
         browser.open(home + "/explore")
         browser.press("footer button[value=dark]")

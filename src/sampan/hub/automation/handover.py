@@ -86,6 +86,17 @@ def list_acting(
     holder: str = "",
 ) -> list[Automated]:
     """Return the working webhooks and sources, filtered by namespace, repository or holder."""
+    listed = list_automated(connection, namespace_id, repository_id, holder)
+    return [each for each in listed if can_act(connection, each.holder, each.repository_id)]
+
+
+def list_automated(
+    connection: Connection,
+    namespace_id: int | None = None,
+    repository_id: int | None = None,
+    holder: str = "",
+) -> list[Automated]:
+    """Return the sources and active webhooks, also those whose holder has lost the right."""
     hooks = select(
         webhooks.c.repository_id,
         webhooks.c.id,
@@ -122,8 +133,7 @@ def list_acting(
         query = query.where(repositories.c.id == repository_id)
     if holder:
         query = query.where(found.c.holder == holder)
-    listed = [Automated(*row) for row in connection.execute(query)]
-    return [each for each in listed if can_act(connection, each.holder, each.repository_id)]
+    return [Automated(*row) for row in connection.execute(query)]
 
 
 def list_tokens(connection: Connection, maker: str, namespace_id: int | None) -> list[str]:

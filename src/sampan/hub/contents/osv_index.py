@@ -11,19 +11,22 @@ import logging
 import os
 import sqlite3
 import zipfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import msgspec
+from sqlalchemy import Connection
 
 from sampan.hub.contents.search import (
+    FaultCount,
     Findings,
     InstalledPackage,
     ScanResult,
     Vulnerability,
     check_nothing,
+    find_inventory,
 )
 from sampan.hub.contents.versions import (
     Affected,
@@ -40,6 +43,7 @@ log = logging.getLogger(__name__)
 INDEX = "known-faults.db"
 _FORMAT = b"names of PyPI normalised"
 _REPORT_BYTES = 16 << 20
+_COUNTS_KEPT = 20_000  # images
 _BATCH = 1000
 _SUMMARY = 300  # characters
 _Row = tuple[str, str, str, str, str, str, bytes]
@@ -70,12 +74,16 @@ class _Report(msgspec.Struct, frozen=True):
     database_specific: dict[str, Any] = {}
 
 
+_ByPackage = dict[InstalledPackage, list[Vulnerability]]
+
+
 class KnownFaults:
     """The index. All methods block; `find` may be called while `refresh` rebuilds it."""
 
     def __init__(self, source: Path, root: Path) -> None:
         self._source = source
         self._index = root / INDEX
+        self._counts: dict[tuple[int, str], FaultCount] = {}  # by the index's time and a digest
 
     def refresh(self) -> None:
         """Rebuild the index if the reports have changed."""
@@ -97,11 +105,42 @@ class KnownFaults:
         """Return the vulnerabilities of an image's packages, and the kinds that no report
         covers.
         """
+        return self._look_up(inventory, {})
+
+    def count(self, connection: Connection, digests: Iterable[str]) -> dict[str, FaultCount]:
+        """Count the vulnerabilities of the images that were scanned, by their digests.
+
+        Counts are kept until the index changes, and packages that the images share are looked up
+        once.
+        """
+        try:
+            built_ns = self._index.stat().st_mtime_ns
+        except FileNotFoundError:
+            return {}
+        if len(self._counts) > _COUNTS_KEPT:
+            self._counts.clear()
+        answer = {}
+        known: dict[tuple[str, str], _ByPackage] = {}
+        for digest in digests:
+            if counted := self._counts.get((built_ns, digest)):
+                answer[digest] = counted
+            elif (scan := find_inventory(connection, digest)) and not scan.problem:
+                found = self._look_up(scan, known.setdefault((scan.distribution, scan.release), {}))
+                counted = FaultCount(found.count, bool(scan.packages) and not found.unchecked)
+                answer[digest] = self._counts[built_ns, digest] = counted
+        return answer
+
+    def _look_up(self, inventory: ScanResult, known: _ByPackage) -> Findings:
+        """Return the findings, adding the packages that it had to look up to `known`."""
         if not self._index.exists():
             return check_nothing(inventory)
         uri = f"{self._index.absolute().as_uri()}?mode=ro&immutable=1"
         with closing(sqlite3.connect(uri, uri=True)) as connection:
-            found = {each: _find(connection, inventory, each) for each in inventory.packages}
+            found = {
+                each: known[each] if each in known else _find(connection, inventory, each)
+                for each in inventory.packages
+            }
+            known |= found
             unchecked = [
                 kind
                 for kind in check_nothing(inventory).unchecked

@@ -111,8 +111,9 @@ def _list_waiting(connection: Connection) -> list[tuple[str, bytes]]:
 
 def _forget_removed(connection: Connection) -> None:
     """Delete the scans of images whose manifests no longer exist."""
-    used = select(manifests.c.digest).where(manifests.c.digest == scans.c.digest).exists()
-    connection.execute(delete(scans).where(~used))
+    # manifests have no index by digest alone: NOT EXISTS would read all of them for each scan
+    removed = select(scans.c.digest).except_(select(manifests.c.digest))
+    connection.execute(delete(scans).where(scans.c.digest.in_(removed)))
 
 
 def _make_rows(digest: str, found: Contents) -> list[dict[str, object]]:

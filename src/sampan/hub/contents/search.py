@@ -1,6 +1,6 @@
 """List an image's packages, and find the images that have a package and that a caller may see."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
 from sqlalchemy import ColumnElement, Connection, Subquery, and_, or_, select, union_all
@@ -64,11 +64,25 @@ class Findings:
     faults: Mapping[InstalledPackage, Sequence[Vulnerability]]
     unchecked: tuple[str, ...]
 
+    @property
+    def count(self) -> int:
+        return len({fault.id for each in self.faults.values() for fault in each})
+
+
+@dataclass(frozen=True, slots=True)
+class FaultCount:
+    """The number of an image's vulnerabilities; `is_complete` if reports cover all its packages."""
+
+    count: int
+    is_complete: bool
+
 
 class FaultFinder(Protocol):
     """Looks up vulnerabilities for pages and the API; blocks."""
 
     def find(self, inventory: ScanResult) -> Findings: ...
+
+    def count(self, connection: Connection, digests: Iterable[str]) -> dict[str, FaultCount]: ...
 
 
 def check_nothing(inventory: ScanResult) -> Findings:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from sqlalchemy import ColumnElement, Connection, func, or_, select
+from sqlalchemy import ColumnElement, Connection, case, false, func, or_, select
 
 from sampan.hub.accounts.repository_access import (
     HubRepository,
@@ -15,11 +15,13 @@ from sampan.hub.accounts.schema import stars
 from sampan.hub.accounts.users import Principal
 from sampan.hub.automation.schema import build_sources
 from sampan.hub.db.rows import list_page
-from sampan.hub.db.schema import blobs, namespaces, repositories, repository_blobs
+from sampan.hub.db.schema import blobs, namespaces, repositories, repository_blobs, tags
 from sampan.lib.dataclass import dataclass
 
 PAGE = 25
+BEST = "best"
 _NAME = repositories.c.name
+_PATH = namespaces.c.name + "/" + _NAME
 ORDERINGS: dict[str, tuple[ColumnElement[Any], ...]] = {
     "updated": (repositories.c.updated_ns.desc(),),
     "-updated": (repositories.c.updated_ns,),
@@ -38,6 +40,15 @@ class RepositoryPage:
     count: int
 
 
+@dataclass(frozen=True, slots=True)
+class LastPush:
+    """The newest tag of a repository."""
+
+    tag: str
+    pusher: str | None
+    pushed_ns: int
+
+
 def list_in_namespace(
     connection: Connection,
     caller: Principal,
@@ -51,7 +62,7 @@ def list_in_namespace(
     wanted = namespaces.c.name == namespace
     if name:
         wanted &= _NAME.contains(name, autoescape=True)
-    return _list_visible(connection, caller, wanted, ordering, (limit, offset))
+    return _list_visible(connection, caller, wanted, _make_order(ordering, name), (limit, offset))
 
 
 def search(
@@ -59,19 +70,18 @@ def search(
     caller: Principal,
     words: str,
     *,
-    ordering: str = "stars",
+    ordering: str = BEST,
     limit: int = PAGE,
     offset: int = 0,
 ) -> RepositoryPage:
     """Find the repositories that have every word in their name, namespace or short description."""
     wanted: ColumnElement[bool] = repositories.c.id.is_not(None)
     for word in words.lower().split()[:8]:
-        full = namespaces.c.name + "/" + _NAME
         wanted &= or_(
-            full.contains(word, autoescape=True),
+            _PATH.contains(word, autoescape=True),
             func.lower(repositories.c.description).contains(word, autoescape=True),
         )
-    return _list_visible(connection, caller, wanted, ordering, (limit, offset))
+    return _list_visible(connection, caller, wanted, _make_order(ordering, words), (limit, offset))
 
 
 def list_for_account(
@@ -88,29 +98,64 @@ def list_for_account(
         return RepositoryPage((), 0)
     wanted = or_(repositories.c.namespace_id == caller.id, match_involved(caller.account))
     if words:
-        full = namespaces.c.name + "/" + _NAME
-        wanted &= full.contains(words.lower(), autoescape=True)
-    return _list_visible(connection, caller, wanted, ordering, (limit, offset))
+        wanted &= _PATH.contains(words.lower(), autoescape=True)
+    return _list_visible(connection, caller, wanted, _make_order(ordering, words), (limit, offset))
 
 
 def list_starred(connection: Connection, caller: Principal, *, limit: int = PAGE) -> RepositoryPage:
     if caller.id is None:
         return RepositoryPage((), 0)
     mine = select(stars.c.repository_id).where(stars.c.account_id == caller.id)
-    return _list_visible(connection, caller, repositories.c.id.in_(mine), "updated", (limit, 0))
+    wanted = repositories.c.id.in_(mine)
+    return _list_visible(connection, caller, wanted, ORDERINGS["updated"], (limit, 0))
+
+
+def _make_order(ordering: str, words: str) -> Sequence[ColumnElement[Any]]:
+    """Return the sort keys. BEST puts the exact name first, then names and then paths that begin
+    with the words, each group by its last push; without words it is the last change.
+    """
+    term = "-".join(words.lower().split())
+    if ordering != BEST or not term:
+        return ORDERINGS.get(ordering, ORDERINGS["updated"])
+    rank = case(
+        (("/" + _PATH).endswith(f"/{term}", autoescape=True), 0),
+        (_NAME.startswith(term, autoescape=True), 1),
+        (_PATH.startswith(term, autoescape=True), 2),
+        else_=3,
+    )
+    pushed = select(func.max(tags.c.pushed_ns)).where(tags.c.repository_id == repositories.c.id)
+    return rank, func.coalesce(pushed.scalar_subquery(), 0).desc()
 
 
 def _list_visible(
     connection: Connection,
     caller: Principal,
     wanted: ColumnElement[bool],
-    ordering: str,
+    order: Sequence[ColumnElement[Any]],
     part: tuple[int, int],
 ) -> RepositoryPage:
     """Return the `part` (limit, offset) of the wanted repositories that the caller may read."""
-    order = (*ORDERINGS.get(ordering, ORDERINGS["updated"]), repositories.c.id)
-    query = select_repositories().where(wanted, match_visible(caller)).order_by(*order)
+    query = select_repositories().where(wanted, match_visible(caller))
+    query = query.order_by(*order, repositories.c.id)
     return RepositoryPage(*list_page(connection, HubRepository, query, *part))
+
+
+def find_last_pushes(connection: Connection, found: Iterable[HubRepository]) -> dict[int, LastPush]:
+    """Return each repository's newest tag but for cosign's, by the repository's id."""
+    other = tags.alias()
+    newest = (
+        select(other.c.name)
+        .where(other.c.repository_id == repositories.c.id, ~other.c.name.like("sha256-%"))
+        .order_by(other.c.pushed_ns.desc())
+        .limit(1)
+        .correlate(repositories)
+        .scalar_subquery()
+    )
+    mine = repositories.c.id.in_([each.id for each in found])
+    names = connection.execute(select(repositories.c.id, newest).where(mine))
+    keys = [(tags.c.repository_id == key) & (tags.c.name == name) for key, name in names if name]
+    rows = connection.execute(select(tags).where(or_(false(), *keys)))
+    return {row.repository_id: LastPush(row.name, row.pusher, row.pushed_ns) for row in rows}
 
 
 def filter_automated(connection: Connection, found: Iterable[HubRepository]) -> frozenset[int]:

@@ -15,17 +15,19 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import msgspec
-from sqlalchemy import Column, ColumnElement, Connection, Row, Select, func, or_, select
+from sqlalchemy import Column, ColumnElement, Connection, Row, func, or_, select
 
 from sampan.hub.db.schema import manifests, tags
 from sampan.hub.repositories import kinds
 from sampan.hub.repositories.edits import TagNotFound
 from sampan.hub.repositories.history import Layer
+from sampan.hub.repositories.tag_order import make_version_key
 from sampan.hub.tidying.retention import find_subject_digest
 from sampan.lib.dataclass import dataclass
 
 PAYLOADS_BYTES = 8 << 20  # of indexes for one page of tags
 PLATFORMS_MOST = 100  # of one tag
+ALIASES_MOST = 3  # of one tag in a list
 _IN_ONE_QUERY = 1000  # parameters
 
 INDEXES = frozenset(
@@ -39,7 +41,9 @@ ORDERINGS = {
     "oldest": tags.c.pushed_ns,
     "name": tags.c.name,
     "-name": tags.c.name.desc(),
+    "pulled": tags.c.pulled_ns.desc().nulls_last(),
 }
+_BY_VERSION = ("version", "-version")
 
 _OF_PLATFORMS: tuple[Column[Any], ...] = (
     *(manifests.c.digest, manifests.c.os, manifests.c.architecture, manifests.c.variant),
@@ -147,18 +151,42 @@ def list_tags(
     count = connection.execute(select(func.count()).select_from(tags).where(wanted)).scalar_one()
     if not limit:
         return [], count
-    order = ORDERINGS.get(ordering, ORDERINGS["newest"])
-    page = select(tags.c.name).where(wanted).order_by(order, tags.c.name)
-    return _list_by_name(connection, repository_id, page.limit(limit).offset(offset)), count
+    names = select(tags.c.name).where(wanted)
+    if ordering in _BY_VERSION:
+        every = connection.scalars(names).all()
+        ordered = sorted(every, key=make_version_key, reverse=ordering == "-version")
+        return _list_by_name(connection, repository_id, ordered[offset : offset + limit]), count
+    names = names.order_by(ORDERINGS.get(ordering, ORDERINGS["newest"]), tags.c.name)
+    chosen = connection.scalars(names.limit(limit).offset(offset)).all()
+    return _list_by_name(connection, repository_id, chosen), count
 
 
-def _list_by_name(
-    connection: Connection, repository_id: int, names: Select[tuple[str]]
-) -> list[Tag]:
-    """Return the tags that `names` selects, in that order. Sorting names alone is several times as
-    fast as sorting whole rows.
+def find_aliases(
+    connection: Connection, repository_id: int, found: Sequence[Tag]
+) -> dict[str, tuple[list[str], int]]:
+    """Return for each tag's name the newest other tags of its image, and the number of the rest."""
+    place = func.row_number().over(partition_by=tags.c.digest, order_by=tags.c.pushed_ns.desc())
+    count = func.count().over(partition_by=tags.c.digest)
+    same = (
+        select(tags.c.digest, tags.c.name, place.label("place"), count.label("total"))
+        .where(tags.c.repository_id == repository_id)
+        .where(tags.c.digest.in_({each.digest for each in found}))
+        .subquery()
+    )
+    first = select(same).where(same.c.place <= ALIASES_MOST + 1).order_by(same.c.place)
+    rows = connection.execute(first).all()
+    answer = {}
+    for tag in found:
+        others = [row for row in rows if row.digest == tag.digest and row.name != tag.name]
+        names = [row.name for row in others[:ALIASES_MOST]]
+        answer[tag.name] = names, others[0].total - 1 - len(names) if others else 0
+    return answer
+
+
+def _list_by_name(connection: Connection, repository_id: int, chosen: Sequence[str]) -> list[Tag]:
+    """Return the chosen tags in that order. Sorting names alone is several times as fast as sorting
+    whole rows.
     """
-    chosen = connection.execute(names).scalars().all()
     wanted = (tags.c.repository_id == repository_id) & tags.c.name.in_(chosen)
     rows = {row.name: row for row in connection.execute(_select_tags().where(wanted))}
     return _make_tags(connection, repository_id, [rows[name] for name in chosen if name in rows])
@@ -180,10 +208,8 @@ def find_newest(connection: Connection, repository_id: int) -> Tag | None:
     """Return the tag to pull: `latest`, or else the newest that isn't a signature or the like."""
     mine = (tags.c.repository_id == repository_id) & ~tags.c.name.like("sha256-%")
     names = select(tags.c.name).where(mine, ~_is_attached(repository_id)).limit(1)
-    found = _list_by_name(connection, repository_id, names.where(tags.c.name == "latest"))
-    found = found or _list_by_name(
-        connection, repository_id, names.order_by(tags.c.pushed_ns.desc())
-    )
+    best = names.order_by((tags.c.name == "latest").desc(), tags.c.pushed_ns.desc())
+    found = _list_by_name(connection, repository_id, connection.scalars(best).all())
     return found[0] if found else None
 
 

@@ -1,23 +1,42 @@
 """Counting pulls without writing to the database for each.
 
 A pull is one GET of a manifest. Counts gather in memory and are written together every few
-seconds; a crash loses those of the last seconds, which is all right for a statistic.
+seconds; a crash loses those of the last seconds, which is all right for a statistic. Besides the
+total, each repository has a count for each of the last `DAYS` days (UTC) with pulls.
 """
 
 import time
 from collections import Counter
 from collections.abc import Mapping
+from datetime import UTC, datetime
 
-from sqlalchemy import Connection, select, update
+from sqlalchemy import BigInteger, Column, Connection, Integer, Table, delete, select, update
 
 from sampan.hub.audit.entries import get_repository_path, note
 from sampan.hub.audit.senders import Asker, get_sender
 from sampan.hub.db.engine import HubDatabase
-from sampan.hub.db.schema import repositories, tags
+from sampan.hub.db.migrations import SchemaPart
+from sampan.hub.db.schema import make_reference, metadata, repositories, tags
 from sampan.hub.v2.manifests import match_tags_of_image
 from sampan.hub.v2.names import is_digest
+from sampan.hub.v2.repositories import get_dialect_insert
 
 FLUSH_EVERY_S = 5.0
+DAYS = 30
+
+pull_days = Table(
+    "pull_days",
+    metadata,
+    make_reference("repository_id", "repositories.id", primary_key=True),
+    Column("day", Integer, primary_key=True),  # date.toordinal
+    Column("pulls", BigInteger, nullable=False),
+)
+
+PART = SchemaPart("pulls", (pull_days,))
+
+
+def get_today() -> int:
+    return datetime.now(UTC).toordinal()
 
 
 class PullCounts:
@@ -47,11 +66,13 @@ class PullCounts:
 
         def run(connection: Connection) -> None:
             for repository_id, count in pulls.items():
-                connection.execute(
+                changed = connection.execute(
                     update(repositories)
                     .where(repositories.c.id == repository_id)
                     .values(pull_count=repositories.c.pull_count + count)
                 )
+                if changed.rowcount:  # it may have been removed since
+                    _add_to_today(connection, repository_id, count)
             for (repository_id, reference), time_ns in seen.items():
                 is_tag = not is_digest(reference)
                 meant = (
@@ -64,6 +85,20 @@ class PullCounts:
             _note_private(connection, askers)
 
         await self._database.write(run)
+
+
+def _add_to_today(connection: Connection, repository_id: int, count: int) -> None:
+    """Add pulls to the repository's count of today, and remove its days that are too old."""
+    today, columns = get_today(), pull_days.c
+    connection.execute(
+        get_dialect_insert(connection)(pull_days)
+        .values(repository_id=repository_id, day=today, pulls=count)
+        .on_conflict_do_update(
+            index_elements=["repository_id", "day"], set_={"pulls": columns.pulls + count}
+        )
+    )
+    old = (columns.repository_id == repository_id) & (columns.day <= today - DAYS)
+    connection.execute(delete(pull_days).where(old))
 
 
 def _note_private(

@@ -7,6 +7,7 @@ mustn't tell other servers who reads it.
 
 import hashlib
 import time
+import zlib
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from importlib import resources
@@ -22,7 +23,7 @@ from sampan.hub.accounts.repository_access import HubRepository
 
 NOTES = {
     "saved": "Saved.",
-    "created": "Created. Push an image with the commands below.",
+    "created": "Created. Push an image with the command below.",
     "removed": "Removed.",
     "renamed": "Renamed. The old name leads here until a new repository takes it.",
     "transferred": "Transferred. The old name leads here until a new repository takes it.",
@@ -84,6 +85,7 @@ class Pages:
             "digest": shorten_digest,
             "markdown": self.markdown,
             "page": make_repository_path,
+            "hue": choose_hue,
         }
         self._environment.globals |= {
             "style_version": _hash_style(),
@@ -115,10 +117,16 @@ class Pages:
         return Markup(clean)  # noqa: S704 - sanitised by nh3 just above
 
 
-def make_repository_path(repository: HubRepository, tail: str = "") -> str:
+def make_repository_path(repository: HubRepository | str, tail: str = "") -> str:
     """Return the path of a repository's page, followed by `tail` (like "/tags")."""
-    name = quote(repository.name.replace("/", "~"), safe="~")
-    return f"/r/{quote(repository.namespace)}/{name}{tail}"
+    path = repository if isinstance(repository, str) else repository.path
+    namespace, _, name = path.partition("/")
+    return f"/r/{quote(namespace)}/{quote(name.replace('/', '~'), safe='~')}{tail}"
+
+
+def choose_hue(name: str) -> int:
+    """Return the number of the style sheet's colour for an account or organisation."""
+    return zlib.crc32(name.encode()) % 6
 
 
 def change_query(query: Mapping[str, str], **changes: object) -> str:

@@ -85,6 +85,13 @@ def test_an_image_shows_its_packages_and_their_faults(hub):
     assert "bash" not in visitor.page
 
 
+def test_the_table_of_tags_counts_faults_and_says_what_is_not_checked(hub):
+    visitor = Visitor(hub)
+    for name, said in (("app", ">1 known<"), ("app", ">1 known<"), ("odd", ">not checked<")):
+        visitor.open(f"/r/alice/{name}/tags")
+        assert said in visitor.page
+
+
 def test_what_is_no_archive_says_so(hub):
     visitor = Visitor(hub)
     visitor.open("/r/alice/odd/tags/1/packages")

@@ -241,8 +241,8 @@ def test_tags_are_shown_and_removed_after_a_question(harbour, alice, eve):
     alice.open(base)
     assert "Remove 2 tags?" in alice.send(base + "/remove", tag=["one", "two"]).body.decode()
     alice.send(base + "/remove?filter=e&page=2", tag=["one", "two"], sure="yes")
-    assert alice.path == base + "?filter=e&note=removed"
-    assert f'action="{base}/remove?filter=e"' in alice.page
+    assert alice.path == base + "?filter=e&page=2&note=removed"
+    assert f'action="{base}/remove?filter=e&amp;page=2"' in alice.page
     assert ">one<" not in alice.page
     assert ">three<" in alice.page
 

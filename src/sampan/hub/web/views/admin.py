@@ -1,4 +1,4 @@
-"""For administrators: who is here, what the storage holds, garbage collection."""
+"""For administrators: what failed, who is here, what the storage holds, garbage collection."""
 
 import shutil
 from collections.abc import Mapping, Sequence
@@ -14,15 +14,10 @@ from sampan.hub.accounts.names import check_password
 from sampan.hub.accounts.schema import organisations
 from sampan.hub.automation.handover import WouldStop, change_rights
 from sampan.hub.company import people
-from sampan.hub.db.schema import (
-    blobs,
-    manifests,
-    namespaces,
-    repositories,
-    repository_blobs,
-    tags,
-)
+from sampan.hub.db.schema import blobs, repositories, tags
 from sampan.hub.exchange import Paging, describe_error
+from sampan.hub.repositories import figures
+from sampan.hub.web.attention import list_troubles
 from sampan.hub.web.views.organisations import ask, read_answer
 from sampan.hub.web.visit import Visit
 
@@ -37,6 +32,7 @@ async def show(visit: Visit, *, collected: str = "", wrong: str = "") -> web.Res
         "admin.html",
         tab="overview",
         usage=usage,
+        shares=await visit.read(visit.services.census.read),
         disk_is_short=visit.services.room.is_short(),
         collected=collected,
         wrong=wrong,
@@ -50,25 +46,14 @@ def _read_figures(connection: Connection) -> dict[str, Any]:
 
     _, accounts = users.list_accounts(connection, limit=1)
     used = func.coalesce(func.sum(blobs.c.size), 0)
-    largest = connection.execute(
-        select(namespaces.c.name, repositories.c.name.label("repository"), used.label("size"))
-        .join(repositories, repositories.c.namespace_id == namespaces.c.id)
-        .join(repository_blobs, repository_blobs.c.repository_id == repositories.c.id)
-        .join(blobs, blobs.c.digest == repository_blobs.c.digest)
-        .where(~repositories.c.is_pending)
-        .group_by(namespaces.c.name, repositories.c.name)
-        .order_by(used.desc())
-        .limit(10)
-    ).all()
     return {
         "accounts": accounts,
         "organisations": count(organisations),
         "repositories": count(select(repositories).where(~repositories.c.is_pending).subquery()),
         "tags": count(tags),
-        "manifests": count(manifests),
-        "blobs": count(blobs),
         "stored": int(connection.execute(select(used)).scalar_one()),
-        "largest": largest,
+        "pulls": figures.list_pulls(connection),
+        "troubles": list_troubles(connection),
     }
 
 

@@ -1,11 +1,13 @@
 """The audit log on pages: the hub's for administrators, a namespace's for its owners."""
 
+from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
 from aiohttp import web
 from sqlalchemy import Connection
 
+from sampan.errors import InvalidArgument
 from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.audit.entries import ACTIONS, AuditFilter, list_after, list_entries
@@ -14,14 +16,29 @@ from sampan.hub.tidying.rules import check_governs
 from sampan.hub.web.visit import Visit
 
 PER_PAGE = 50
+_DAY_NS = 86400 * 10**9
+
+
+def _read_day_ns(given: str) -> int:
+    """Return the beginning of a day like 2026-01-31 in UTC, or 0 for "". Raises InvalidArgument."""
+    if not given:
+        return 0
+    try:
+        day = datetime.strptime(given, "%Y-%m-%d").replace(tzinfo=UTC)
+    except ValueError as error:
+        raise InvalidArgument(f"{given!r} is no day: write it like 2026-01-31") from error
+    return min(max(int(day.timestamp()) * 10**9, 1), 1 << 62)  # within the database's numbers
 
 
 def _read_filter(visit: Visit, namespace: str | None) -> AuditFilter:
+    from_ns = _read_day_ns(visit.query("day"))
     return AuditFilter(
         namespace=namespace,
         action=visit.query("action"),
         name=visit.query("name"),
         actor=visit.query("actor"),
+        from_ns=from_ns,
+        to_ns=from_ns and from_ns + _DAY_NS,
     )
 
 

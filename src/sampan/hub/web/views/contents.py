@@ -46,7 +46,7 @@ async def show_packages(visit: Visit) -> web.StreamResponse:
         packages=shown,
         faults=faults,
         unchecked=found.unchecked,
-        fault_count=len({fault.id for each in faults.values() for fault in each}),
+        fault_count=found.count,
         knows_faults=visit.services.faults is not None,
     )
 

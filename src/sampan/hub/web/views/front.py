@@ -17,53 +17,71 @@ KEEP_S = 7 * 24 * 3600
 _PER_PAGE = 20
 
 
+def _read_sort(visit: Visit) -> str:
+    return visit.query("sort") if visit.query("sort") in catalog.ORDERINGS else catalog.BEST
+
+
+def _describe_list(
+    connection: Connection, found: catalog.RepositoryPage, asked: Paging
+) -> dict[str, Any]:
+    """Return the template values for one page of a list of repositories."""
+    return {
+        "repositories": found.repositories,
+        "pushes": catalog.find_last_pushes(connection, found.repositories),
+        "part": Paging(asked.page, asked.size, found.count),
+    }
+
+
 async def show_home(visit: Visit) -> web.StreamResponse:
-    if visit.caller.account is None:
-        found = await visit.read(
-            lambda connection: catalog.search(connection, visit.caller, "", limit=6)
-        )
-        return visit.render("landing.html", repositories=found.repositories)
-    return await _show_dashboard(visit)
+    if visit.caller.account is not None:
+        return await _show_dashboard(visit)
+    asked = Paging(1, 6)
+
+    def work(connection: Connection) -> dict[str, Any]:
+        found = catalog.search(connection, visit.caller, "", ordering="stars", limit=asked.size)
+        return _describe_list(connection, found, asked)
+
+    return visit.render("landing.html", **await visit.read(work))
 
 
 async def _show_dashboard(visit: Visit) -> web.StreamResponse:
     account, asked = visit.account(), visit.part(_PER_PAGE)
-    words = visit.query("filter")
+    words, order = visit.query("filter"), _read_sort(visit)
 
     def work(connection: Connection) -> dict[str, Any]:
         found = catalog.list_for_account(
-            connection, visit.caller, words=words, limit=asked.size, offset=asked.offset
+            connection,
+            visit.caller,
+            words=words,
+            ordering=order,
+            limit=asked.size,
+            offset=asked.offset,
         )
         return {
-            "repositories": found.repositories,
-            "part": Paging(asked.page, asked.size, found.count),
+            **_describe_list(connection, found, asked),
             "starred": catalog.list_starred(connection, visit.caller, limit=8).repositories,
             "organisations": organisations.list_for_account(connection, account.id),
         }
 
-    return visit.render("dashboard.html", words=words, **await visit.read(work))
+    return visit.render("dashboard.html", words=words, sort=order, **await visit.read(work))
 
 
 async def show_search(visit: Visit) -> web.StreamResponse:
-    asked, words = visit.part(_PER_PAGE), visit.query("q")
-    order = visit.query("sort") if visit.query("sort") in catalog.ORDERINGS else "stars"
-    found = await visit.read(
-        lambda connection: catalog.search(
+    asked, words, order = visit.part(_PER_PAGE), visit.query("q"), _read_sort(visit)
+
+    def work(connection: Connection) -> dict[str, Any]:
+        found = catalog.search(
             connection, visit.caller, words, ordering=order, limit=asked.size, offset=asked.offset
         )
-    )
-    return visit.render(
-        "explore.html",
-        words=words,
-        sort=order,
-        repositories=found.repositories,
-        part=Paging(asked.page, asked.size, found.count),
-    )
+        return _describe_list(connection, found, asked)
+
+    return visit.render("explore.html", words=words, sort=order, **await visit.read(work))
 
 
 async def show_namespace(visit: Visit) -> web.StreamResponse:
     """Show the public page of an account or organisation."""
     name, asked = visit.text("name"), visit.part(_PER_PAGE)
+    words, order = visit.query("filter").lower(), _read_sort(visit)
 
     def work(connection: Connection) -> dict[str, Any]:
         organisation = organisations.find(connection, name)
@@ -72,18 +90,24 @@ async def show_namespace(visit: Visit) -> web.StreamResponse:
         if organisation and visit.caller.id:
             role = organisations.find_role(connection, organisation.id, visit.caller.id)
         found = catalog.list_in_namespace(
-            connection, visit.caller, name, limit=asked.size, offset=asked.offset
+            connection,
+            visit.caller,
+            name,
+            name=words,
+            ordering=order,
+            limit=asked.size,
+            offset=asked.offset,
         )
         return {
+            **_describe_list(connection, found, asked),
             "owner": owner,
             "organisation": organisation,
             "role": role,
             "owns": role is OrgRole.OWNER,
-            "repositories": found.repositories,
-            "part": Paging(asked.page, asked.size, found.count),
         }
 
-    return visit.render("namespace.html", tab="repositories", **await visit.read(work))
+    values = await visit.read(work)
+    return visit.render("namespace.html", tab="repositories", words=words, sort=order, **values)
 
 
 async def switch_theme(visit: Visit) -> web.StreamResponse:

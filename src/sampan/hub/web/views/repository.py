@@ -1,5 +1,6 @@
 """A repository's page: overview, tags, one tag's layers, the star."""
 
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -8,18 +9,23 @@ from sqlalchemy import Connection
 from sampan.errors import DataLoss
 from sampan.hub.accounts.permissions import Right
 from sampan.hub.accounts.repository_access import Seen
-from sampan.hub.exchange import Paging
-from sampan.hub.repositories import attachments, catalog, edits, tags
+from sampan.hub.repositories import attachments, catalog, edits, figures, tags
 from sampan.hub.repositories.history import HistoryLine, pair_with_layers
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import releases
 from sampan.hub.web.pages import make_repository_path
 from sampan.hub.web.visit import Visit
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, replace
 
 TAGS_PER_PAGE = 25
 CONFIG_MOST_BYTES = 1 << 20
-SORTS = {"newest": "Newest", "oldest": "Oldest", "name": "A to Z", "-name": "Z to A"}
+SORTS = {
+    "newest": "Newest",
+    "oldest": "Oldest",
+    "-version": "Highest version",
+    "version": "Lowest version",
+    "pulled": "Last pulled",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +83,7 @@ async def show_overview(visit: Visit) -> web.StreamResponse:
             **make_frame(connection, visit, seen, "overview"),
             "newest": newest,
             "tag_count": count,
+            "pulls": figures.list_pulls(connection, seen.repository.id),
             "to_pull": tags.find_newest(connection, seen.repository.id),
         }
 
@@ -85,20 +92,28 @@ async def show_overview(visit: Visit) -> web.StreamResponse:
 
 async def show_tags(visit: Visit) -> web.StreamResponse:
     asked, name = visit.part(TAGS_PER_PAGE), visit.query("filter")
-    order = visit.query("sort") if visit.query("sort") in SORTS else "newest"
+    order = visit.query("sort").replace("name", "version")  # as older links call it
+    order = order if order in SORTS else "newest"
     only_attached = visit.query("attached") == "1"
 
     def work(connection: Connection) -> dict[str, Any]:
         seen = visit.see(connection)
-        found, count = tags.list_tags(
+        read = partial(
+            tags.list_tags,
             connection,
             seen.repository.id,
             name=name,
             ordering=order,
             limit=asked.size,
-            offset=asked.offset,
             attached=only_attached,
         )
+        found, count = read(offset=asked.offset)
+        part = replace(asked, count=count)
+        if part.page > part.last:  # its tags were just removed
+            part = replace(part, page=part.last)
+            found, _ = read(offset=part.offset)
+        finder = visit.services.faults
+        images = {each.platforms[0].digest for each in found if each.platforms}
         _, others = tags.list_tags(connection, seen.repository.id, limit=0, attached=True)
         return {
             **make_frame(connection, visit, seen, "tags"),
@@ -106,7 +121,9 @@ async def show_tags(visit: Visit) -> web.StreamResponse:
             "beside": attachments.list_for_tags(connection, seen.repository.id, found),
             "others": others,
             "only_attached": only_attached,
-            "part": Paging(asked.page, asked.size, count),
+            "aliases": tags.find_aliases(connection, seen.repository.id, found),
+            "faults": finder.count(connection, images) if finder else None,
+            "part": part,
             "untagged": len(releases.list_untagged(connection, seen.repository.id)),
         }
 

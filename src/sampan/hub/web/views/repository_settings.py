@@ -199,6 +199,7 @@ async def remove_tags(visit: Visit) -> web.StreamResponse:
     form = await visit.form()
     given = await visit.request.post()
     names = [name for name in given.getall("tag", []) if isinstance(name, str)]
+    names = list(dict.fromkeys(names + form.get("all", "").split()))  # "all" names a page's tags
     short = visit.services.room.is_short()
 
     def work(connection: Connection) -> dict[str, Any]:
@@ -224,7 +225,7 @@ async def remove_tags(visit: Visit) -> web.StreamResponse:
     assert isinstance(seen, Seen)
     if form.get("sure") != "yes":
         return visit.render("remove_tags.html", names=names, **values)
-    shown = change_query(visit.request.query, page="").rstrip("?")  # its page may be gone
+    shown = change_query(visit.request.query).rstrip("?")
     return visit.redirect(make_repository_path(seen.repository, f"/tags{shown}"), note="removed")
 
 

@@ -1,0 +1,19 @@
+"""Order the names of tags as people read them: 1.0.2, 1.0.10-rc1, 1.0.10. Pure."""
+
+import re
+
+_VERSION = re.compile(r"v?([0-9]+(?:\.[0-9]+)*)([-_].*)?")
+_NUMBER = re.compile(r"[0-9]+")
+
+
+def make_version_key(name: str) -> tuple[tuple[int, ...], bool, str, str]:
+    """Return a sort key: other names come before versions, and a suffix before its release."""
+    found = _VERSION.fullmatch(name)
+    if found is None:
+        return (), False, _pad_numbers(name), name
+    numbers, suffix = found.groups()
+    return tuple(map(int, numbers.split("."))), not suffix, _pad_numbers(suffix or ""), name
+
+
+def _pad_numbers(text: str) -> str:
+    return _NUMBER.sub(lambda number: number[0].zfill(20), text) if text else ""
