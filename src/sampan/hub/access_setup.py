@@ -7,10 +7,10 @@ from functools import partial
 from typing import Self
 
 from sampan.hub.accounts.logins import Authenticator
+from sampan.hub.accounts.ownership import set_default_visibility
 from sampan.hub.accounts.passwords import Passwords
 from sampan.hub.accounts.signing import KEY_FILE, Signer, load_key
 from sampan.hub.accounts.throttle import Throttle
-from sampan.hub.accounts.visibility import set_default
 from sampan.hub.auth.access import RegistryAccess
 from sampan.hub.auth.endpoint import TokenEndpoint
 from sampan.hub.auth.grants import Creation
@@ -42,7 +42,9 @@ class Guard:
     def make(cls, config: HubConfig, database: HubDatabase) -> Self:
         """Read the keys and settings. Blocks. Raises InvalidArgument for unusable settings."""
         if config.private_by_default or config.public_by_default:
-            database.write_now(partial(set_default, is_private=config.private_by_default))
+            database.write_now(
+                partial(set_default_visibility, is_private=config.private_by_default)
+            )
         log_ins = LogIns(config, database)
         signer = Signer(load_key(config.root / KEY_FILE))
         workers, passwords, throttle = Workers(DOORS), Passwords(), Throttle()

@@ -83,7 +83,7 @@ class HubConfig:
     organisation_quota: int = 0  # the same for organisations
     private_repositories_per_account: int | None = None  # also per organisation; None: unlimited
     private_by_default: bool = False  # repositories that a push creates, whatever owners chose
-    public_by_default: bool = False  # see accounts/visibility.py
+    public_by_default: bool = False  # see accounts/ownership.py
     gc_interval_s: int = HOUR_S  # 0: never by itself
     lease_s: int = DAY_S  # how long a push may rely on what nothing refers to yet
     untagged_age_s: int = 30 * DAY_S  # manifests without a tag; 0: kept for ever

@@ -18,6 +18,7 @@ from sampan.hub.accounts.ownership import (
     claim_name,
     list_sole_ownerships,
     remove_namespace,
+    select_is_private,
 )
 from sampan.hub.accounts.permissions import OrgRole, TokenScope
 from sampan.hub.accounts.schema import (
@@ -28,7 +29,6 @@ from sampan.hub.accounts.schema import (
     teams,
 )
 from sampan.hub.accounts.users import Account, Principal, list_by_ids
-from sampan.hub.accounts.visibility import select_is_private
 from sampan.hub.audit.entries import note
 from sampan.hub.db.rows import get_namespace_name, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces

@@ -4,12 +4,12 @@ transaction.
 
 import time
 
-from sqlalchemy import Connection, delete, func, insert, select, update
+from sqlalchemy import ColumnElement, Connection, delete, func, insert, select, true, update
 
 from sampan.errors import AlreadyExists, Conflict
 from sampan.hub.accounts.names import OFFICIAL, check_namespace
 from sampan.hub.accounts.permissions import OrgRole
-from sampan.hub.accounts.schema import organisation_members, organisations
+from sampan.hub.accounts.schema import hub_defaults, organisation_members, organisations
 from sampan.hub.db.schema import ORGANISATION, namespaces, repositories
 
 
@@ -85,3 +85,17 @@ def list_sole_ownerships(connection: Connection, account_id: int) -> list[str]:
         .where(mine.c.account_id == account_id, mine.c.role == OrgRole.OWNER, ~another.exists())
     )
     return [row.name for row in rows]
+
+
+def select_is_private() -> ColumnElement[bool]:
+    """Return an SQL expression for the visibility that new accounts and organisations begin with.
+
+    It is kept in the database, since commands make accounts beside the running hub. A hub without
+    the row is private; the migration gives older hubs a row that says public, as they were.
+    """
+    return func.coalesce(select(hub_defaults.c.is_private).scalar_subquery(), true())
+
+
+def set_default_visibility(connection: Connection, *, is_private: bool) -> None:
+    connection.execute(delete(hub_defaults))
+    connection.execute(insert(hub_defaults).values(is_private=is_private))

@@ -163,7 +163,7 @@ sessions = Table(
     Index("sessions_by_account", "account_id"),
 )
 
-# at most one row: see visibility.py
+# at most one row: see ownership.py
 hub_defaults = Table("hub_defaults", metadata, Column("is_private", Boolean, nullable=False))
 
 

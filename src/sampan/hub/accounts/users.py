@@ -36,10 +36,10 @@ from sampan.hub.accounts.ownership import (
     claim_name,
     list_sole_ownerships,
     remove_namespace,
+    select_is_private,
 )
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import accounts
-from sampan.hub.accounts.visibility import select_is_private
 from sampan.hub.audit.entries import note
 from sampan.hub.db.rows import get_namespace_name, list_page, make_record
 from sampan.hub.db.schema import USER, namespaces

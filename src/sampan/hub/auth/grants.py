@@ -4,13 +4,13 @@ from collections.abc import Iterable
 
 from sqlalchemy import Connection, func, select, update
 
+from sampan.hub.accounts.ownership import select_is_private
 from sampan.hub.accounts.permissions import NEEDS, Right, Standing, decide, find_level
 from sampan.hub.accounts.quota_settings import DefaultQuotas, check_private, check_storage
 from sampan.hub.accounts.repository_access import read_standing
 from sampan.hub.accounts.schema import accounts, organisations
 from sampan.hub.accounts.scopes import CATALOG, DELETE, PULL, PUSH, REGISTRY, Grant
 from sampan.hub.accounts.users import Principal
-from sampan.hub.accounts.visibility import select_is_private
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces
 from sampan.hub.db.schema import repositories as rows

@@ -49,7 +49,8 @@ def test_search_puts_the_exact_name_first_then_beginnings_then_the_last_push(har
 def test_versions_are_ordered_by_their_numbers():
     names = ["9f3a2c1", "build-9", "build-10", "latest", "1.0", "1.0.2", "v1.0.3"]
     names += ["1.0.10-rc2", "1.0.10-rc10", "1.0.10", "2"]
-    assert sorted(names[::-1], key=make_version_key) == names
+    keys = [make_version_key(name) for name in names]
+    assert sorted(set(keys)) == keys
 
 
 def test_the_table_of_tags_sorts_and_names_tags_of_the_same_image(harbour, alice):
