@@ -12,6 +12,7 @@ from unit.hub.api import test_api as api
 from unit.hub.conftest import _organise
 from unit.hub.db.test_migrations import check_that_links_are_kept
 from unit.hub.repositories import test_artifacts as artifacts
+from unit.hub.web import test_company_size as size
 from unit.hub.web import test_invitations as invitations
 from unit.hub.web import test_pages as pages
 from unit.hub.whole import Tool, Visitor, WholeHub, basic
@@ -55,6 +56,14 @@ PAGES = [
 @pytest.mark.parametrize("check", PAGES, ids=lambda check: check.__name__)
 def test_pages(harbour, check):
     check(harbour, Visitor(harbour, "alice"), Visitor(harbour, "eve"))
+
+
+def test_pages_for_many_repositories(harbour):
+    alice = Visitor(harbour, "alice")
+    size.test_search_puts_the_exact_name_first_then_beginnings_then_the_last_push(harbour, alice)
+    size.test_the_table_of_tags_sorts_and_names_tags_of_the_same_image(harbour, alice)
+    size.test_pulls_are_counted_by_day(harbour, alice)
+    size.test_the_administration_begins_with_what_fails(harbour)
 
 
 def test_an_older_hub_gets_the_tables_of_log_ins(postgresql):
