@@ -1,6 +1,7 @@
 """Snapshots, rollbacks, clones, renames and archives of volumes."""
 
 import json
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -60,7 +61,8 @@ def test_running_containers_are_paused_or_warned_of_and_prevent_a_rollback(engin
     assert "WARNING: db could write" in engine.sampan("volume", "snapshot", "data").stderr
     assert engine.sampan("volume", "clone", "--pause", "data", "twin").stderr == ""
     assert describe_tree(locate(engine, "twin")) == describe_tree(locate(engine, "data"))
-    asked = ("--since", "1", "--until", "0s", "--format", "{{.Action}} {{.Actor.Attributes.name}}")
+    until = f"{time.time():.6f}"  # a duration would be cut to whole seconds
+    asked = ("--since", "1", "--until", until, "--format", "{{.Action}} {{.Actor.Attributes.name}}")
     events = engine.sampan("events", *asked).stdout.splitlines()
     assert [one for one in events if "pause" in one] == ["pause db", "unpause db"]
     assert "stop db, reader first" in refuse(engine, "rollback", "data")
