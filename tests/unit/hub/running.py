@@ -24,6 +24,7 @@ from sampan.hub.v2.blobs import Blobs
 from sampan.hub.v2.calls import RegistryParts
 from sampan.hub.v2.disk_reserve import DiskRoom
 from sampan.hub.v2.gc import Ages, HubGarbageCollector
+from sampan.hub.v2.pulls import PART as PULLS
 from sampan.hub.v2.pulls import PullCounts
 from sampan.hub.v2.quotas import Quotas
 from sampan.hub.v2.routes import Registry
@@ -124,7 +125,7 @@ class RunningRegistry(HubThread):
         self.staging = root / "staging"
         self.workers = Workers()
         self.database = HubDatabase(url or make_default_url(root), self.workers)
-        migrate(self.database, [schema.PART])
+        migrate(self.database, [schema.PART, PULLS])
         self.storage = storage or FilesystemDriver(root)
         self.sweep = SweepLock(root / "sweep.lock")
         self._access = access or AllowAll()
