@@ -120,7 +120,7 @@ class ContainerWiring:
     @cached_property
     def replacer(self) -> "Replacer":
         """The verb of rolling updates; its modules are loaded on first use."""
-        from sampan.engine.replacement.handover import Handover
+        from sampan.engine.replacement.handover import ContainerHandover
         from sampan.engine.replacement.readiness import ReadinessWatch
         from sampan.engine.replacement.replacer import Replacer
 
@@ -133,7 +133,7 @@ class ContainerWiring:
             remover=verbs.remover,
             logs=verbs.logs,
             watch=ReadinessWatch(**shared),
-            handover=Handover(**shared, networking=self._networking),
+            handover=ContainerHandover(**shared, networking=self._networking),
         )
 
     def reconfigure(self, config: DaemonConfig) -> None:

@@ -141,3 +141,14 @@ def test_a_failed_update_doesnt_keep_other_services_down(make_site):
     assert "was undone: the new container isn't healthy" in done.stderr
     assert inspect(site.engine, "site-job-1")["State"]["Running"]
     assert site.compose("history").stdout.splitlines()[1].split()[-4:-2] == ["up", "job"]
+
+
+def test_down_takes_a_draining_container_along(make_site):
+    site = make_site()
+    with closing(connect(site.begin()[0])) as kept:
+        assert fetch(kept) == b"1"
+        site.release("2")
+        with site.spawn("up", "-d"):
+            assert eventually(lambda: site.ask() == ["2", "2"], 60)
+            site.compose("down", "-t", "0")
+            assert site.count_containers() == 0

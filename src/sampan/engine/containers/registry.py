@@ -267,6 +267,11 @@ class ContainerRegistry:
         container = self.find(container_id)
         return container.name if container else ""
 
+    def list_counterparts(self, identifier: ContainerId) -> Containers:
+        """Return the hidden containers that are to replace this one, or that it has replaced."""
+        records = self._records.values()
+        return [one for one in records if one.succession and one.succession.other == identifier]
+
     def linking(self) -> Containers:
         """Return the containers that have links to others."""
         return [one for one in self._records.values() if one.links]

@@ -24,7 +24,7 @@ Endpoints = Mapping[str, SandboxEndpoint]  # by the endpoint's id
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Handover(ContainerVerb):
+class ContainerHandover(ContainerVerb):
     networking: Networking
 
     async def commit(self, old_id: ContainerId, new_id: ContainerId, drain_s: float) -> Container:

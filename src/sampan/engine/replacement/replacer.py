@@ -21,12 +21,12 @@ from sampan.engine.containers import record
 from sampan.engine.containers.create.create import Creator, PlannedContainer
 from sampan.engine.containers.io.logs import LogReading, LogSelection
 from sampan.engine.containers.record import Container, Succession
-from sampan.engine.containers.run.remove import Remover
+from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.containers.views.listing import TASK_LABEL
-from sampan.engine.replacement.handover import Handover
+from sampan.engine.replacement.handover import ContainerHandover
 from sampan.engine.replacement.policy import ReplacePolicy, explain_stop_first, read_policy
 from sampan.engine.replacement.readiness import ReadinessWatch, count_sockets
 from sampan.errors import Conflict, NotFound, NotModified, SampanError, Unsupported
@@ -79,7 +79,7 @@ class Replacer(ContainerVerb):
     remover: Remover
     logs: LogReading
     watch: ReadinessWatch
-    handover: Handover
+    handover: ContainerHandover
     _busy: set[ContainerId] = field(default_factory=set, init=False)
 
     async def replace(
@@ -202,8 +202,9 @@ class Replacer(ContainerVerb):
                 with suppress(NotFound):  # a killed daemon may have left its stop unfinished
                     await self.stopper.restart(old.id)
         finally:
-            with suppress(NotFound):
-                await self.remover.remove(new.id, force=True, volumes=True)
+            is_used = new.succession.other in self.registry  # else inherited volumes would go too
+            with suppress(NotFound, RemovalInProgress):
+                await self.remover.remove(new.id, force=True, volumes=is_used)
             self.events.hidden.discard(new.id)
 
     async def _retire(self, old: Container, options: ReplaceOptions = _USUAL) -> None:
@@ -217,7 +218,7 @@ class Replacer(ContainerVerb):
         if old.state.pid:
             await self.watch.await_drained(old)
         await self._stop(old, options)
-        with suppress(NotFound):
+        with suppress(NotFound, RemovalInProgress):
             await self.remover.remove(old.id, force=True)
 
     def _list_linking(self, target: Container) -> list[Container]:

@@ -5,6 +5,7 @@ Removal of a running container needs force: it's killed first. `eraser.py` does 
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 
 from sampan.engine.containers import record
@@ -75,9 +76,17 @@ class Remover(ContainerVerb):
                     return
                 if not present.state.running:
                     await self.eraser.erase(present, volumes=volumes)
-                    return
+            if not present.state.running:
+                await self._remove_hidden(present.id, volumes=volumes)
+                return
             container = present  # somebody has started it again
         raise CannotRemove(container)
+
+    async def _remove_hidden(self, identifier: ContainerId, *, volumes: bool) -> None:
+        """Remove a container's counterpart in an unfinished update, which no list shows."""
+        for hidden in self.registry.list_counterparts(identifier):
+            with suppress(NotFound, RemovalInProgress):  # the update has noticed, too
+                await self.remove(hidden.id, force=True, volumes=volumes)
 
     async def _kill(self, container: Container) -> None:
         self.restarts.call_off(container.id)
