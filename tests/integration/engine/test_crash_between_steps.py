@@ -24,6 +24,7 @@ SERVICES = 8
 def engine(file_engine: Engine) -> Iterator[Engine]:
     yield file_engine
     file_engine.remove_containers()
+    file_engine.sampan("trash", "empty", "-f")  # its containers keep their homes
 
 
 @pytest.fixture
