@@ -61,7 +61,9 @@ def _run_job(context: Context, flags: Flags, kind: str, **request: object) -> An
             listing = message["listing"]
         elif error := message["outcome"]["error"]:
             raise SampanError(f"Error: {error}", hint=message["outcome"]["hint"])
-    return listing
+        else:
+            return listing
+    raise SampanError("Error: the engine ended before the job was done")
 
 
 def run_backup(context: Context, flags: Flags, _names: list[str]) -> int:

@@ -1,0 +1,15 @@
+"""The command line of backups, against an engine of canned answers."""
+
+
+def test_a_job_without_an_outcome_has_failed(sampan, engine):
+    engine.on("POST", "/backups/save", {"text": "Saving files"})
+    assert "ended before the job was done" in sampan("backup").err
+
+
+def test_a_job_with_an_outcome_has_succeeded(sampan, engine):
+    engine.on("POST", "/backups/save", {"outcome": {"error": ""}})
+    assert sampan("backup").err == ""
+
+
+def test_an_unknown_kind_of_repository_is_not_taken_for_a_folder(sampan):
+    assert "a repository is a folder, or begins with" in sampan("backup", "--to", "ftp:host").err
