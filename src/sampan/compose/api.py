@@ -171,6 +171,7 @@ class EngineApi:
         self.client.delete(f"/networks/{quote(network)}")
 
     def connect(self, network: str, container: str, endpoint: Json) -> None:
+        """Connect a container to a network with the given endpoint settings."""
         body = {"Container": container, "EndpointConfig": endpoint}
         self.client.post(f"/networks/{quote(network)}/connect", body=body)
 

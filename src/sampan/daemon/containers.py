@@ -232,6 +232,7 @@ class ContainerWiring:
         )
 
     def _make_bundles(self) -> BundleWriter:
+        """Create the writer of containers' OCI bundles."""
         core, parts = self._core, self._parts
         ulimits = core.config.default_ulimits.items()
         return BundleWriter(

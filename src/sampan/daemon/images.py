@@ -105,6 +105,7 @@ class ImageWiring:
         self.loader = Loader(loader=loader, images=images, events=events)
 
     def _make_transfers(self) -> None:
+        """Create the image puller and pusher, and store them as attributes."""
         storage, workers, events = self._core.storage, self._core.workers, self._events
         self.puller = Puller(
             images=storage.images,

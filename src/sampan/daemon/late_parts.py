@@ -54,6 +54,7 @@ class LateEngineParts:
     routes: list[EngineRoute]
 
     def reconfigure(self, config: DaemonConfig) -> None:
+        """Apply a reloaded configuration's registry settings."""
         self.registries.reconfigure(make_registry_settings(config, dict(os.environ)))
         self.updates.config = config
 

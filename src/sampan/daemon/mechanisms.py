@@ -126,6 +126,7 @@ def list_configured_runtimes(config: DaemonConfig) -> dict[str, OciRuntime]:
 
 
 def make_name_settings(config: DaemonConfig) -> NameSettings:
+    """Collect the daemon's DNS servers, search domains and options."""
     return NameSettings(config.dns, config.dns_search, config.dns_opts)
 
 

@@ -85,6 +85,7 @@ class Daemon:
         await self._stack.aclose()
 
     async def _start(self, stack: AsyncExitStack) -> None:
+        """Open the stores, restore the containers and build the API; `stack` undoes it."""
         config, workers = self._config, Workers()
         storage = await workers.run(open_storage, self._instance)
         stack.push_async_callback(workers.run, storage.database.close)
@@ -168,10 +169,12 @@ class Daemon:
         await self._swarm.settle()
 
     async def _close_rest(self) -> None:
+        """Close the registry clients of the late-loaded parts, if these were loaded."""
         if self._rest is not None:
             await self._rest.registries.close()
 
     def _make_swarming(self) -> "SwarmWiring":
+        """Import and build the parts of this node's swarm."""
         from sampan.daemon.swarm_wiring import SwarmWiring  # swarm_seat.py says when
 
         assert self._rest is not None  # what asks for a swarm is part of it

@@ -60,6 +60,7 @@ class EventLog:
 
     @property
     def listeners(self) -> int:
+        """Return the number of current subscribers."""
         return len(self._live)
 
     def history(self, since_ns: int, until_ns: int | None = None) -> list[EngineEvent]:

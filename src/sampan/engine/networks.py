@@ -64,7 +64,7 @@ class LocalNetworks:
         if not request.Name.strip():
             raise InvalidArgument("network name can not be empty")
         check_length("network name", request.Name)
-        defaults = self.service.default_options(_driver(request))
+        defaults = self.service.default_options(_choose_driver(request))
         network = await self.service.create(_make_spec(request, defaults))
         self._publish("create", network)
         warnings = await self.service.list_warnings(network)
@@ -74,7 +74,7 @@ class LocalNetworks:
         network = await self.service.get(text)
         if scope and scope != network.scope:
             raise NotFound(f"network {text} not found")
-        shown = view(network, await self._containers_on(network))
+        shown = view(network, await self._describe_containers_on(network))
         counts = await self.service.count_addresses(network.id)
         subnets = {
             subnet: SubnetStatus(IPsInUse=used, DynamicIPsAvailable=free)
@@ -168,10 +168,10 @@ class LocalNetworks:
         self.events.publish("network", "prune", "", {"reclaimed": "0"})
         return NetworksPruned(NetworksDeleted=removed or None)
 
-    async def _containers_on(self, network: LocalNetwork) -> dict[str, NetworkContainer]:
+    async def _describe_containers_on(self, network: LocalNetwork) -> dict[str, NetworkContainer]:
         endpoints = await self.service.containers_on(network.id)
         return {
-            container_id: _container_view(
+            container_id: _describe_container(
                 # networking's own sandboxes and outlets are no containers' by name
                 endpoint.container_name or self.containers.find_name(container_id),
                 endpoint,
@@ -219,7 +219,7 @@ def view(network: LocalNetwork, containers: dict[str, NetworkContainer]) -> Netw
     )
 
 
-def _container_view(name: str, endpoint: SandboxEndpoint) -> NetworkContainer:
+def _describe_container(name: str, endpoint: SandboxEndpoint) -> NetworkContainer:
     return NetworkContainer(
         Name=name,
         EndpointID=endpoint.id,
@@ -229,11 +229,12 @@ def _container_view(name: str, endpoint: SandboxEndpoint) -> NetworkContainer:
     )
 
 
-def _driver(request: NetworkCreate) -> str:
+def _choose_driver(request: NetworkCreate) -> str:
     return request.Driver or BRIDGE
 
 
 def _make_spec(request: NetworkCreate, defaults: Mapping[str, str]) -> NetworkSpec:
+    """Convert a create request to a network spec; `defaults` are driver options."""
     if request.Scope not in {"", "local"}:  # "swarm" is the swarm's, where there is one
         raise Denied(f'cannot create a network of scope "{request.Scope}" on a single node')
     ipam = request.IPAM or IPAMView()
@@ -243,7 +244,7 @@ def _make_spec(request: NetworkCreate, defaults: Mapping[str, str]) -> NetworkSp
     ipv6 = _resolve_switch(options, OPTION_ENABLE_IPV6, request.EnableIPv6)
     return NetworkSpec(
         name=request.Name.strip(),
-        driver=_driver(request),
+        driver=_choose_driver(request),
         internal=request.Internal,
         attachable=request.Attachable,
         ingress=request.Ingress,
@@ -288,6 +289,7 @@ def _matches(network: LocalNetwork, filters: Filters) -> bool:
 
 
 def _type_matches(network: LocalNetwork, wanted: Sequence[str]) -> bool:
+    """Tell whether the network's type, "builtin" or "custom", is among the wanted."""
     kind = "builtin" if network.name in PREDEFINED else "custom"
     for value in wanted:
         if value not in {"builtin", "custom"}:

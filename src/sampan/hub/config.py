@@ -106,6 +106,7 @@ class HubConfig:
 
     @property
     def address(self) -> tuple[str, int]:
+        """Return the host and port to listen on."""
         host, _, port = self.listen.rpartition(":")
         return host.strip("[]"), int(port)
 
@@ -143,6 +144,7 @@ class HubConfig:
 
     @property
     def plan(self) -> DefaultQuotas:
+        """Return the default quotas of accounts and organisations."""
         return DefaultQuotas(
             private_repositories=self.private_repositories_per_account,
             account_bytes=self.account_quota or None,
@@ -155,6 +157,7 @@ class HubConfig:
 
     @property
     def database(self) -> str:
+        """Return the database's URL, by default that of an SQLite file in the root."""
         return self.database_url or make_default_url(self.root)
 
 
@@ -175,6 +178,7 @@ def parse_size(text: str) -> int:
 
 
 def count(text: str) -> int:
+    """Parse a flag's value as a non-negative whole number."""
     if not (text.isascii() and text.isdecimal() and len(text) < 10):
         raise argparse.ArgumentTypeError(f"{text!r} is no number")
     return int(text)
@@ -329,6 +333,7 @@ def check_hub_exists(config: HubConfig) -> None:
 
 
 def load(arguments: list[str]) -> HubConfig:
+    """Parse the command line into the hub's configuration."""
     return build(make_hub_parser().parse_args(arguments))
 
 

@@ -53,6 +53,7 @@ class Need:
 
 
 def _name_everywhere(name: str) -> dict[str, str]:
+    """Map each package manager (apt, dnf, apk) to the same package name."""
     return {"apt": name, "dnf": name, "apk": name}
 
 

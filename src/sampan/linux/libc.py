@@ -89,6 +89,7 @@ StrPath = str | os.PathLike[str]
 
 
 def _raise(name: str, path: StrPath | None = None) -> None:
+    """Raise the C library's errno as an OSError of the system call `name`."""
     number = ctypes.get_errno()
     text = f"{name}: {os.strerror(number)}"
     if path is None:
@@ -97,6 +98,7 @@ def _raise(name: str, path: StrPath | None = None) -> None:
 
 
 def _syscall(name: str, path: StrPath | None, number: int, *args: int | bytes | None) -> int:
+    """Make the system call `number`; on failure raise an OSError with `name` and `path`."""
     converted = [ctypes.c_long(arg) if isinstance(arg, int) else arg for arg in args]
     result: int = _libc.syscall(ctypes.c_long(number), *converted)
     if result < 0:
@@ -190,10 +192,12 @@ def fsconfig_string(descriptor: int, key: str, value: str) -> None:
 
 
 def fsconfig_flag(descriptor: int, key: str) -> None:
+    """Set the flag `key` on a file system context from `fsopen`."""
     _syscall("fsconfig", key, _NR_FSCONFIG, descriptor, FSCONFIG_SET_FLAG, key.encode(), None, 0)
 
 
 def fsconfig_create(descriptor: int) -> None:
+    """Create the file system that a context from `fsopen` describes."""
     _syscall("fsconfig", None, _NR_FSCONFIG, descriptor, FSCONFIG_CMD_CREATE, None, None, 0)
 
 

@@ -125,6 +125,7 @@ class SandboxController:
     # --- sandboxes ---------------------------------------------------------------------------
 
     def create_sandbox(self, container_id: str, make: namespaces.MakeNetns | None = None) -> Path:
+        """Create the container's network namespace, replacing an old one; return its path."""
         path = self.sandbox_path(container_id)
         if container_id in self._sandboxes:
             self.destroy(container_id)
@@ -145,6 +146,7 @@ class SandboxController:
             steps.callback(self._publisher.withdraw, container_id)
 
     def _release(self, path: Path, endpoint: SandboxEndpoint) -> None:
+        """Remove the endpoint's DNS names and free its addresses, before its sandbox goes."""
         self._names.remove(endpoint)
         self._attachments.abandon(path, endpoint)
         self.permanent.refresh(endpoint.network_id)
@@ -152,6 +154,7 @@ class SandboxController:
     def open_name_server(
         self, container_id: str, *, visible: bool, restored: bool
     ) -> tuple[socket.socket, socket.socket]:
+        """Open the UDP and TCP sockets of the DNS server in the container's namespace."""
         path = self._sandboxes[container_id].path
         return dns_rules.open_name_server(path, visible=visible, restored=restored)
 
@@ -230,6 +233,7 @@ class SandboxController:
             self._take_out(container_id, found, outlet)
 
     def _forget(self, found: Sandbox, endpoint: SandboxEndpoint) -> None:
+        """Drop the endpoint from the sandbox's record and from the DNS names."""
         found.endpoints.pop(endpoint.network_id, None)
         self._names.remove(endpoint)
         self._refresh_view(found)
@@ -408,6 +412,7 @@ class SandboxController:
         return endpoint
 
     def _restore_outlet(self, container_id: str, found: Sandbox) -> None:
+        """Adopt the sandbox's endpoint in docker_gwbridge, or create one if it is needed."""
         outlet = self._outlets.adopt_existing(container_id, found.path)
         if outlet:
             self._enter(container_id, found, outlet)

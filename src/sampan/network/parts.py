@@ -46,11 +46,13 @@ class NetworkParts:
     overlays: Overlays
 
     def bring_up(self) -> None:
+        """Set up the firewall and the networks in the kernel, and load the stored overlays."""
         self.settings.netns_root.mkdir(parents=True, exist_ok=True)
         self.provisioner.start()
         self.overlays.load()
 
     def shut(self, *, remove: bool) -> None:
+        """Close all sockets; with `remove`, also take networks and rules out of the kernel."""
         with ExitStack() as closing:
             for one in (self.netlink, self.nft, self.watch):
                 closing.callback(one.close)

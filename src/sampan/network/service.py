@@ -79,6 +79,7 @@ class NodeNetworking:
     async def _call(
         self, function: Callable[..., Result], *args: object, **kwargs: object
     ) -> Result:
+        """Run the function on the networking thread, and return its result."""
         return await self._thread.run(function, *args, **kwargs)
 
     # --- life --------------------------------------------------------------------------------
@@ -187,6 +188,7 @@ class NodeNetworking:
         return await self._call(self._controller.create_sandbox, container_id, make)
 
     async def _expect(self, container_id: str, sandbox: NewSandbox) -> None:
+        """Stop the container's old DNS server, and note the settings for its next one."""
         await self._resolvers.stop(container_id)
         servers = tuple(sandbox.dns) or self._settings.names.servers
         self._resolvers.expect(container_id, ResolverSettings(servers, visible=sandbox.sees_rules))
@@ -393,5 +395,6 @@ class NodeNetworking:
         await self._applier.watch_nodes()
 
     async def _open_doors(self, container_id: str) -> Doors:
+        """Return the container's ports to be relayed, and a function that picks their target."""
         target = partial(self._parts.publisher.choose_relay_target, container_id)
         return await self._call(self._parts.publisher.doors, container_id), target

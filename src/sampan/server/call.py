@@ -61,6 +61,7 @@ class EngineCall:
 
     @property
     def gone(self) -> asyncio.Future[None]:
+        """Return a future that completes when the client has disconnected."""
         return self.connection.gone
 
     def using_trash(self) -> AbstractContextManager[None]:

@@ -62,6 +62,7 @@ class Hangups:
         self._epoll.close()
 
     def _fire(self) -> None:
+        """Call, once each, the callbacks of the sockets that their clients have closed."""
         for descriptor, _ in self._epoll.poll(0):
             callback = self._callbacks.get(descriptor)
             self.forget(descriptor)

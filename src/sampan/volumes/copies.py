@@ -47,9 +47,11 @@ class Copies:
         self._volumes = volumes
 
     def names(self) -> list[str]:
+        """Return the names of the volumes that this node has shared with other nodes."""
         return sorted(path.name for path in self._root.iterdir()) if self._root.is_dir() else []
 
     def knows(self, name: str) -> bool:
+        """Return whether this node has a record of sharing the volume."""
         return self._folder(name).is_dir()
 
     def note(self, name: str) -> None:
@@ -141,6 +143,7 @@ class Copies:
         return bool(self._read_signatures(self._folder(name) / f"sent-{node}", base))
 
     def _read_signatures(self, record: Path, base: str) -> Mapping[str, int]:
+        """Return the files' signatures from the last sending if its mark is `base`, else none."""
         if not base or not record.exists():
             return {}
         try:
@@ -155,6 +158,7 @@ class Copies:
         return self._root / name
 
     def _keep(self, name: str, copy: ReceivedCopy) -> None:
+        """Save the record of the volume's received copy."""
         write_atomic(self._folder(name) / "copy.json", msgspec.json.encode(copy))
 
     def _clean(self, name: str, kept: ReceivedCopy | None) -> None:

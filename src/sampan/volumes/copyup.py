@@ -64,6 +64,7 @@ def _walk(source: Path) -> Iterator[tuple[str, TarEntry]]:
 
 
 def _entry(path: str, name: str, links: dict[tuple[int, int], str]) -> TarEntry | None:
+    """Describe the file as the tar entry `name`, or None for a socket; `links` tracks inodes."""
     facts = os.lstat(path)
     kind = find_kind(facts)
     if kind is None:
@@ -73,11 +74,11 @@ def _entry(path: str, name: str, links: dict[tuple[int, int], str]) -> TarEntry 
         first = links.setdefault((facts.st_dev, facts.st_ino), name)
         if first != name:
             kind, link = TarKind.HARD_LINK, first
-    xattrs = _xattrs(path) if kind in {TarKind.REGULAR, TarKind.DIRECTORY} else {}
+    xattrs = _read_xattrs(path) if kind in {TarKind.REGULAR, TarKind.DIRECTORY} else {}
     return make_entry(name, facts, kind, link=link, xattrs=xattrs)
 
 
-def _xattrs(path: str) -> dict[str, bytes]:
+def _read_xattrs(path: str) -> dict[str, bytes]:
     names = os.listxattr(path, follow_symlinks=False)
     return {name: os.getxattr(path, name, follow_symlinks=False) for name in names}
 

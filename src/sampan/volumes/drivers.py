@@ -68,6 +68,7 @@ def _resolve_word(word: str) -> str:
 
 
 def _resolve(host: str) -> str:
+    """Resolve a network volume's host to an IP address, preferring IPv4."""
     try:
         found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
         return str(min(found)[4][0])  # IPv4 first

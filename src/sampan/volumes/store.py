@@ -246,6 +246,7 @@ class VolumeStore:
         return aside
 
     def _put_back(self, aside: Path, name: str) -> None:
+        """Move a volume's folder that was set aside back, unless its place is taken."""
         folder = self._root / name
         if aside != folder and not folder.exists():
             aside.rename(folder)

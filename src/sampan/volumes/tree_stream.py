@@ -57,7 +57,7 @@ class TreeSender:
             self._send(writer, folder, name)
         held = os.open(self._root, _DIRECTORY)
         try:
-            writer.add(_make_entry(ROOT, os.fstat(held), TarKind.DIRECTORY, _xattrs(held)))
+            writer.add(_make_entry(ROOT, os.fstat(held), TarKind.DIRECTORY, _read_xattrs(held)))
         finally:
             os.close(held)
         writer.finish()
@@ -95,7 +95,7 @@ class TreeSender:
             elif kind is TarKind.DIRECTORY:
                 held = os.open(name, _DIRECTORY | os.O_NOFOLLOW, dir_fd=folder)
                 try:
-                    writer.add(_make_entry(path, os.fstat(held), kind, _xattrs(held)))
+                    writer.add(_make_entry(path, os.fstat(held), kind, _read_xattrs(held)))
                 finally:
                     os.close(held)
             elif kind is not None and not self._send_if_link(writer, path, found):
@@ -115,7 +115,7 @@ class TreeSender:
             found = os.fstat(held)
             self._note(path, found)
             runs = _find_data_runs(held, found)
-            entry = _make_entry(path, found, TarKind.REGULAR, _xattrs(held), runs)
+            entry = _make_entry(path, found, TarKind.REGULAR, _read_xattrs(held), runs)
             writer.add(entry, _Data(held, runs or ((0, found.st_size),)))
             self.sent_bytes += sum(length for _, length in runs) if runs else found.st_size
         finally:
@@ -124,7 +124,7 @@ class TreeSender:
     def _send_if_known(self, writer: TarWriter, path: str, found: os.stat_result) -> bool:
         """Write only the name of a file that the receiver has unchanged; return whether it did."""
         signature = self._known.get(path)
-        if signature != _signature(found):
+        if signature != _compute_signature(found):
             return False
         self.signatures[path] = signature
         writer.add(TarEntry(name=path, kind=TarKind.HARD_LINK))
@@ -144,7 +144,7 @@ class TreeSender:
     def _note(self, path: str, found: os.stat_result) -> None:
         """Keep a file's signature, unless it changed so recently that it may change unseen."""
         if time.time_ns() - found.st_ctime_ns > SETTLED_NS:
-            self.signatures[path] = _signature(found)
+            self.signatures[path] = _compute_signature(found)
 
 
 class _Data:
@@ -167,7 +167,8 @@ class _Data:
         return b""
 
 
-def _signature(found: os.stat_result) -> int:
+def _compute_signature(found: os.stat_result) -> int:
+    """Return a hash of the file's inode, ctime and size, by which changes are detected."""
     return hash((found.st_ino, found.st_ctime_ns, found.st_size))
 
 
@@ -181,7 +182,7 @@ def _make_entry(
     return replace(make_entry(path, found, kind, xattrs=xattrs), sparse=runs)
 
 
-def _xattrs(descriptor: int) -> dict[str, bytes]:
+def _read_xattrs(descriptor: int) -> dict[str, bytes]:
     return {name: os.getxattr(descriptor, name) for name in os.listxattr(descriptor)}
 
 
@@ -236,6 +237,7 @@ def read_tree(source: Readable, target: Path, before: Path | None) -> None:
 
 
 def _share(extractor: Extractor, name: str, earlier: Directories | None) -> None:
+    """Take the unchanged file `name` from the earlier copy; raise BrokenOff without one."""
     if earlier is None:
         raise BrokenOff
     earlier.trim()

@@ -115,6 +115,7 @@ class Apply:
         return ()
 
     def _make_batch_entry(self, pair: Pair) -> Json:
+        """Build one container's entry in the request that creates and starts several."""
         service = self._project.services[pair.create.key]
         return {
             "Name": pair.create.name,
@@ -124,6 +125,7 @@ class Apply:
         }
 
     def _make_step(self, action: PlanAction) -> ParallelStep:
+        """Wrap a plan's action as a step that runs after the actions it depends on."""
         act = _ACTS[action.subject, action.kind]
         return ParallelStep(action.id, lambda: act(self, action), action.after)
 
@@ -255,6 +257,7 @@ class Apply:
     def _create(
         self, action: PlanAction, name: str, replaced: ObservedContainer | None = None
     ) -> str:
+        """Create the action's container under `name`, record it, and return its id."""
         service = self._project.services[action.key]
         body = self._make_body(service, action, replaced)
         answer = self._api.create_container(name, service.platform, body)
@@ -265,6 +268,7 @@ class Apply:
     def _make_body(
         self, service: ComposeService, action: PlanAction, replaced: ObservedContainer | None
     ) -> Json:
+        """Build a container's create request, inheriting volumes from `replaced`."""
         known = resolve_references(service, self.containers.ids())
         image = self._observed.images.get(name_image(self._project, service))
         image_volumes = image.volumes if image else frozenset()
@@ -317,6 +321,7 @@ class Apply:
         self._stop(action.container)
 
     def _stop(self, container: ObservedContainer) -> None:
+        """Stop a container after its `pre_stop` hooks, and report the progress."""
         service = self._project.services.get(container.service)
         hooks = service.pre_stop if service else ()
         with report_step(self._progress, name_container(container.name), "Stopping", "Stopped"):
@@ -328,6 +333,7 @@ class Apply:
         self._remove(action.container)
 
     def _remove(self, container: ObservedContainer) -> None:
+        """Stop and remove a container, and forget it."""
         self._stop(container)
         with report_step(self._progress, name_container(container.name), "Removing", "Removed"):
             self._api.remove_container(container.id, force=True)

@@ -72,6 +72,7 @@ class NotCompleted(DependencyFailed):
 
 
 def append_last_lines(text: str, lines: Sequence[str]) -> str:
+    """Append a container's last log lines, if there are any, to an error message."""
     return "\n  ".join([f"{text}{LAST_LINES}", *lines]) if lines else text
 
 
@@ -105,7 +106,7 @@ def is_condition_met(member: AwaitedContainer, inspected: Json, condition: str) 
         return True
     if status in {"exited", "dead", "removing"}:
         raise ContainerExited(member.name, int(state.get("ExitCode") or 0))
-    checked = _has_check(inspected)
+    checked = _has_health_check(inspected)
     if not checked:
         if condition == HEALTHY:
             raise NoHealthcheck(member.name)
@@ -116,7 +117,7 @@ def is_condition_met(member: AwaitedContainer, inspected: Json, condition: str) 
     return health == "healthy"
 
 
-def _has_check(inspected: Json) -> bool:
+def _has_health_check(inspected: Json) -> bool:
     test = ((inspected.get("Config") or {}).get("Healthcheck") or {}).get("Test") or []
     if test:
         return bool(test[0] != "NONE")
@@ -172,6 +173,7 @@ class RestartWatch:
             reporter.working(f"Waiting, has exited {times} times")
 
     def _read_last_lines(self, member: AwaitedContainer) -> list[str]:
+        """Return the container's last ten log lines, if its log can be read."""
         from sampan.compose.apply.logs import copy_logs, make_logs_query
 
         lines: list[str] = []
@@ -224,6 +226,7 @@ class ConditionWaiter:
         reporters: Mapping[str, StepReporter],
         exits: "RestartWatch",
     ) -> bool:
+        """Inspect a container, tell whether the condition holds, and report the outcome."""
         reporter = reporters[member.id]
         try:
             inspected = self._api.inspect_container(member.id)

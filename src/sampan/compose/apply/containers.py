@@ -20,22 +20,27 @@ class ProjectContainers:
                 self.put(container.service, container.id, container.name)
 
     def put(self, service: str, container: str, name: str) -> None:
+        """Record a service's container by its id, with its name."""
         with self._lock:
             self._known.setdefault(service, {})[container] = name
 
     def drop(self, service: str, container: str) -> None:
+        """Forget the service's container with this id."""
         with self._lock:
             self._known.get(service, {}).pop(container, None)
 
     def ids(self) -> dict[str, list[str]]:
+        """Return the container ids of each service."""
         with self._lock:
             return {service: list(found) for service, found in self._known.items()}
 
     def names(self) -> dict[str, list[str]]:
+        """Return the container names of each service."""
         with self._lock:
             return {service: list(found.values()) for service, found in self._known.items()}
 
     def members(self) -> dict[str, list[AwaitedContainer]]:
+        """Return the containers of each service, with id and name."""
         with self._lock:
             return {
                 service: [

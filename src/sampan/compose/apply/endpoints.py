@@ -53,6 +53,7 @@ def make_endpoints(project: Project, service: ComposeService, around: CreateInpu
 def _list_aliases(
     service: ComposeService, attachment: NetworkAttachment | None, around: CreateInputs
 ) -> list[str]:
+    """Return a container's DNS names on a network: its own, its service's and aliases."""
     names = [around.name] if around.name else []
     if around.aliases:
         names += [service.name, *(attachment.aliases if attachment else ())]
@@ -60,6 +61,7 @@ def _list_aliases(
 
 
 def _make_settings(attachment: NetworkAttachment) -> Json:
+    """Convert a network attachment's addresses and options to endpoint settings."""
     addresses: Json = {}
     if attachment.ipv4_address:
         addresses["IPv4Address"] = attachment.ipv4_address

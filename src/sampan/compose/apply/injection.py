@@ -76,6 +76,7 @@ def pack_file(target: str, content: bytes, reference: FileReference) -> bytes:
 
 
 def _parse_id(text: str) -> int:
+    """Parse a numeric user or group id; "" gives 0."""
     if text and not text.isdecimal():
         raise InvalidArgument(f'invalid user or group id "{text}"')
     return int(text or 0)

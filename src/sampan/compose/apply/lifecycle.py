@@ -99,6 +99,7 @@ class ProjectContainerVerbs:
         self._heard = heard
 
     def _get_hooks(self, container: ObservedContainer, kind: str) -> Sequence[LifecycleHook]:
+        """Return the "pre_stop" or "post_start" hooks of the container's service."""
         if self._project is None:
             return ()
         service = self._project.all_services().get(container.service)
@@ -108,6 +109,7 @@ class ProjectContainerVerbs:
     def _report(
         self, container: ObservedContainer, begun: str, done: str
     ) -> AbstractContextManager[None]:
+        """Return a context that reports `begun` on entry, and `done` or an error on exit."""
         subject = name_container(container.name)
         return report_step(self._progress, subject, begun, done, failed=f"Error while {begun}")
 

@@ -16,6 +16,7 @@ CDI_SEPARATOR = "="
 
 
 def translate_limits(service: ComposeService) -> Json:
+    """Convert a service's CPU, memory and process limits to host config members."""
     found: Json = {
         "NanoCpus": round(float(str(service.cpus)) * NANO),
         "CpuShares": service.cpu_shares,
@@ -76,6 +77,7 @@ def translate_blkio(service: ComposeService) -> Json:
 
 
 def _translate_rates(devices_: Sequence[BlkioRate]) -> list[Json]:
+    """Convert block I/O rate limits to the API's `Path` and `Rate` objects."""
     return [{"Path": device.path, "Rate": int(device.rate)} for device in devices_]
 
 
@@ -100,6 +102,7 @@ def translate_devices(service: ComposeService) -> list[Json]:
 
 
 def _is_cdi(source: str, target: str) -> bool:
+    """Tell whether a device mapping names a CDI device instead of a path."""
     return CDI_SEPARATOR in source and not source.startswith("/") and source == target
 
 

@@ -75,6 +75,7 @@ class LogPrinter:
 
 
 def _read_payloads(chunks: Iterable[bytes], *, framed: bool) -> Iterator[tuple[int, bytes]]:
+    """Yield (stream number, bytes) from log chunks; unframed output counts as stdout."""
     if not framed:
         for chunk in chunks:
             yield STDOUT, chunk

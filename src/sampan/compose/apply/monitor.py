@@ -65,6 +65,7 @@ class ProjectMonitor:
         Thread(target=self._read, args=(self._response,), daemon=True).start()
 
     def _read(self, response: Response) -> None:
+        """Queue the container changes in an event stream, and its failure if it fails."""
         try:
             for event in self._api.client.objects(response):
                 if (found := read_change(event)) is not None:

@@ -47,6 +47,7 @@ def get_secret_target(reference: FileReference) -> str:
 
 
 def get_config_target(reference: FileReference) -> str:
+    """Return the absolute path at which a config appears in the container."""
     target = reference.target or reference.source
     return target if target.startswith("/") else f"/{target}"
 
@@ -80,6 +81,7 @@ def translate_mounts(
 
 
 def _make_inherited_mount(volume: Inherited) -> Json:
+    """Build the API mount for a volume taken over from a replaced container."""
     mount: Json = {"Type": volume.type, "Source": volume.source, "Target": volume.target}
     if volume.read_only:
         mount["ReadOnly"] = True
@@ -87,6 +89,7 @@ def _make_inherited_mount(volume: Inherited) -> Json:
 
 
 def _add_file(mounts: dict[str, Json], kind: str, file: FileObject, target: str) -> None:
+    """Add a read-only bind for a secret or config that is a file; refuse external ones."""
     if file.external:
         raise ExternalFile(kind, file.name)
     if file.file:
@@ -117,6 +120,7 @@ def _format_bind(project: Project, volume: VolumeMount) -> str:
 
 
 def _needs_bind_options(bind: BindOptions | None) -> bool:
+    """Tell whether a bind has options that the short `Binds` form can't express."""
     if bind is None:
         return False
     return not bind.create_host_path or bool(bind.propagation or bind.recursive)
@@ -132,6 +136,7 @@ def name_images_by_id(service: ComposeService, ids: Mapping[str, str]) -> Compos
 
 
 def get_volume_name(project: Project, key: str) -> str:
+    """Return the engine's name of a project's volume, or `key` if it is undeclared."""
     known = project.volumes.get(key)
     return known.name if known is not None else key
 

@@ -79,12 +79,14 @@ def apply_choices(service: ComposeService, choices: OneOff, base: str) -> Compos
 
 
 def _merge_ports(service: ComposeService, choices: OneOff) -> tuple[ServicePort, ...]:
+    """Return the ports of `--publish`, and the service's with `--service-ports`."""
     own = service.ports if choices.service_ports else ()
     given = [entry for spec in choices.ports for entry in parse_ports(spec)]
     return (*own, *(decode(ServicePort, entry, ("ports",)) for entry in given))
 
 
 def _merge_volumes(service: ComposeService, choices: OneOff, base: str) -> tuple[VolumeMount, ...]:
+    """Add the `--volume` mounts, relative to `base`, over the service's by target."""
     given = [decode(VolumeMount, parse_volume(spec), ("volumes",)) for spec in choices.volumes]
     given = [
         replace(volume, source=normpath(Path(base, Path(volume.source).expanduser())))

@@ -66,10 +66,12 @@ def run_steps(steps: Sequence[ParallelStep], limit: int = UNLIMITED) -> None:
 def _list_ready(
     waiting: Mapping[str, ParallelStep], unmet: Mapping[str, set[str]], room: int
 ) -> list[str]:
+    """Return the names of at most `room` waiting steps without unmet dependencies."""
     return [name for name in waiting if not unmet[name]][: max(room, 0)]
 
 
 def _attempt(step: ParallelStep, ended: "SimpleQueue[tuple[str, BaseException | None]]") -> None:
+    """Run a step, and put its name and its exception, or None, on the queue."""
     error: BaseException | None = None
     try:
         step.run()

@@ -79,4 +79,5 @@ def report_step(
 
 
 def name_container(name: str) -> str:
+    """Return the subject of a container's progress events: "Container NAME"."""
     return f"Container {name}"

@@ -44,6 +44,7 @@ def resolve_references(
 def _resolve_mode(
     service: ComposeService, key: str, containers: Mapping[str, Sequence[str]]
 ) -> str:
+    """Return the service's mode `key`, with `service:NAME` turned into `container:ID`."""
     mode: str = getattr(service, key)
     if not mode.startswith(SERVICE_MODE):
         return mode
@@ -54,6 +55,7 @@ def _resolve_mode(
 
 
 def _resolve_volumes_from(entry: str, containers: Mapping[str, Sequence[str]]) -> str:
+    """Convert a `volumes_from` entry to the API's `CONTAINER[:mode]` form."""
     if entry.startswith(CONTAINER_MODE):
         return entry.removeprefix(CONTAINER_MODE)
     other, colon, mode = entry.partition(":")

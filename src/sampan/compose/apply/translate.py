@@ -97,6 +97,7 @@ def make_create_body(project: Project, service: ComposeService, around: CreateIn
 
 
 def _translate_process(project: Project, service: ComposeService) -> Json:
+    """Convert a service's command, user, environment and so on to container config."""
     body: Json = {
         "Hostname": service.hostname,
         "Domainname": service.domainname,

@@ -97,6 +97,7 @@ class ServiceWatchRule(LightRecord, frozen=True):
 
 
 def _make_relative(path: Path, root: Path) -> str | None:
+    """Return the path relative to `root`, or None if it lies outside."""
     try:
         return path.relative_to(root).as_posix()
     except ValueError:
@@ -146,6 +147,7 @@ def plan_reactions(
 
 
 def _add(reaction: WatchReaction, rule: ServiceWatchRule, path: Path) -> None:
+    """Add the rule's action for a changed path to the reaction."""
     action = rule.rule.action
     if action == REBUILD:
         reaction.rebuild = True

@@ -63,12 +63,14 @@ def convert_to_ecs(source: ConversionSource) -> tuple[Manifest, ConversionReport
 
 
 def _report_networks(project: Project, report: ConversionReport) -> None:
+    """Report as dropped each network but a plain default one, as ECS has one bridge."""
     for key, network in project.networks.items():
         if key != "default" or network.driver_opts or network.ipam.config or network.internal:
             report.dropped("", f"networks.{key}", "all containers are on the machine's one bridge")
 
 
 def _convert_platform(project: Project, report: ConversionReport) -> dict[str, str]:
+    """Return the ECS `runtimePlatform` that the services share, or an empty dict."""
     wanted = {each.platform for each in project.services.values() if each.platform}
     if len(wanted) > 1:
         report.dropped("", "platform", f"one for all, not {', '.join(sorted(wanted))}")

@@ -72,6 +72,7 @@ def convert_container(
     volumes: TaskVolumes,
     report: ConversionReport,
 ) -> dict[str, Any]:
+    """Convert a service to a container definition of an ECS task."""
     variables = {**from_env_files, **service.environment}
     return {
         "name": _convert_name(project, service, report),
@@ -107,6 +108,7 @@ def convert_container(
 
 
 def _convert_name(project: Project, service: ComposeService, report: ConversionReport) -> str:
+    """Return a service's ECS container name, and report it if it differs."""
     name = name_container(project, service.name)
     if name != service.name:
         report.changed(service.name, "name", f"the container is called {name}")
@@ -114,6 +116,7 @@ def _convert_name(project: Project, service: ComposeService, report: ConversionR
 
 
 def _convert_image(project: Project, service: ComposeService, report: ConversionReport) -> str:
+    """Return a service's image name; report a build and a cleared command."""
     image = name_image(project, service)
     if service.build is not None:
         report.changed(
@@ -128,6 +131,7 @@ def _convert_image(project: Project, service: ComposeService, report: Conversion
 def _convert_secrets(
     project: Project, service: ComposeService, report: ConversionReport
 ) -> list[dict[str, str]]:
+    """Convert a service's secrets to ECS variables; report secrets and configs as lost."""
     for one in service.configs:
         report.dropped(service.name, f"configs.{one.source}", "no files: put it into the image")
     found = {}
@@ -277,6 +281,7 @@ def _convert_volumes_from(
 
 
 def _convert_resources(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
+    """Convert a service's CPU, memory and GPU amounts to ECS container members."""
     wanted = read_limits(service, report)
     cpus = wanted.reserved_cpus or wanted.cpus
     if wanted.cpus:
@@ -311,6 +316,7 @@ def _convert_security_options(service: ComposeService, report: ConversionReport)
 
 
 def _convert_settings(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
+    """Convert a service's DNS, labels, ulimits and other plain settings for ECS."""
     stop = to_whole_seconds(service.stop_grace_period, 0) if service.stop_grace_period else None
     if stop is not None and stop > LONGEST_STOP_S:
         report.changed(service.name, "stop_grace_period", f"{LONGEST_STOP_S} s at most")

@@ -67,6 +67,7 @@ def _convert_swap(service: ComposeService, report: ConversionReport) -> dict[str
 def _convert_memory_mounts(
     service: ComposeService, report: ConversionReport
 ) -> list[dict[str, Any]]:
+    """Convert a service's tmpfs mounts to ECS `tmpfs` entries."""
     found = []
     for text in service.tmpfs:
         path, options = parse_tmpfs(text)

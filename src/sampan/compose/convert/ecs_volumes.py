@@ -70,6 +70,7 @@ class TaskVolumes:
         return found
 
     def _convert_named(self, key: str, volume: ComposeVolume) -> dict[str, Any]:
+        """Convert a named volume to an ECS Docker volume, and report the differences."""
         if volume.external:
             self._report.changed("", f"volumes.{key}.external", "must be there on every machine")
         self._report.changed("", f"volumes.{key}", "each machine has its own: for EFS, edit this")

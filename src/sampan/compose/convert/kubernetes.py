@@ -90,6 +90,7 @@ def convert_to_kubernetes(
 
 
 def _report_network(scope: KubernetesScope, service: ComposeService) -> None:
+    """Report the service's network settings that Kubernetes can't express."""
     mode = service.network_mode
     if mode not in {"", "host", "bridge", "default"}:
         scope.report.dropped(service.name, "network_mode", f"{mode}: a pod has its own network")
@@ -110,6 +111,7 @@ def _report_network(scope: KubernetesScope, service: ComposeService) -> None:
 
 
 def _report_dependencies(scope: KubernetesScope, service: ComposeService) -> None:
+    """Report each `depends_on` entry as dropped, because pods start all at once."""
     for name, how in service.depends_on.items():
         scope.report.dropped(
             service.name,

@@ -80,10 +80,12 @@ def convert_pre_start(scope: KubernetesScope, service: ComposeService, name: str
 
 
 def _escape_words(words: tuple[str, ...] | None) -> list[str]:
+    """Escape the dollar signs that Kubernetes would expand in a command's words."""
     return [escape_dollars(word) for word in words or ()]
 
 
 def _convert_image(scope: KubernetesScope, service: ComposeService) -> str:
+    """Return a service's image name, and report if the image must be built first."""
     image = name_image(scope.project, service)
     if service.build is not None:
         scope.report.changed(
@@ -174,12 +176,14 @@ def _convert_probes(report: ConversionReport, service: ComposeService) -> Manife
 
 
 def _convert_test(check: Healthcheck) -> list[str]:
+    """Convert a health check's test to the command of an exec probe."""
     if check.test[0] == "CMD-SHELL":
         return ["/bin/sh", "-c", *_escape_words(check.test[1:])]
     return _escape_words(check.test[1:])
 
 
 def _convert_lifecycle(report: ConversionReport, service: ComposeService) -> Manifest:
+    """Convert the first `post_start` and `pre_stop` hook to Kubernetes lifecycle hooks."""
     found: Manifest = {}
     for key, field in (("post_start", "postStart"), ("pre_stop", "preStop")):
         hooks = getattr(service, key)

@@ -49,6 +49,7 @@ class FileManifests:
         return name, key
 
     def _name_external(self, kind: str, source: str, part: FileObject) -> str:
+        """Return an external secret's or config's name, and report that it must exist."""
         name = self._scope.files.of(part.name or source, f"{kind} {source}")
         self._scope.report.changed(
             "",
@@ -58,6 +59,7 @@ class FileManifests:
         return name
 
     def _read_content(self, part: FileObject) -> bytes | None:
+        """Return a secret's or config's content, or None if it is unavailable."""
         if part.driver:
             return None
         if part.file:
@@ -88,6 +90,7 @@ class FileManifests:
         return [{"configMapRef": {"name": name}}]
 
     def _add(self, kind: str, name: str, values: Mapping[str, bytes]) -> None:
+        """Add a ConfigMap or Secret, as `kind` says, that holds the values."""
         text: dict[str, str] = {}
         binary: dict[str, str] = {}
         for key, content in sorted(values.items()):

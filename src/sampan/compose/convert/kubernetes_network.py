@@ -35,10 +35,12 @@ def list_container_ports(service: ComposeService) -> list[tuple[int, str]]:
 
 
 def _get_port_key(port: ServicePort) -> tuple[int, str]:
+    """Return a port's target number and its protocol in upper case."""
     return port.target, (port.protocol or "tcp").upper()
 
 
 def name_port(port: int, protocol: str) -> str:
+    """Return a port's name in Kubernetes, such as "tcp-80"."""
     return f"{protocol.lower()}-{port}"
 
 
@@ -68,6 +70,7 @@ def make_services(scope: KubernetesScope, service: ComposeService) -> list[Manif
 def _make_cluster_service(
     scope: KubernetesScope, service: ComposeService, name: str, ports: list[tuple[int, str]]
 ) -> Manifest:
+    """Build a cluster-internal Service; it is headless without ports or with dnsrr."""
     headless = not ports or bool(service.deploy and service.deploy.endpoint_mode == "dnsrr")
     entries = [
         {"name": name_port(*each), "port": each[0], "targetPort": each[0], "protocol": each[1]}
@@ -81,6 +84,7 @@ def _make_cluster_service(
 def _make_published_service(
     scope: KubernetesScope, service: ComposeService, name: str, ports: list[Manifest]
 ) -> Manifest:
+    """Build the Kubernetes Service that exposes the ports outside the cluster."""
     spec = {"type": scope.service_type, "selector": scope.selector(service), "ports": ports}
     return _make_service(scope, service, name, spec)
 
@@ -112,6 +116,7 @@ def _claim_aliases(scope: KubernetesScope, service: ComposeService) -> list[str]
 
 
 def _list_published_ports(scope: KubernetesScope, service: ComposeService) -> list[Manifest]:
+    """Convert a service's ports to Service ports, without host-mode and loopback ones."""
     found: dict[tuple[int, str], Manifest] = {}
     for port in service.ports:
         if port.mode == "host":

@@ -50,6 +50,7 @@ def convert_placement(scope: KubernetesScope, service: ComposeService) -> Manife
 
 
 def _convert_label(text: str) -> str:
+    """Translate a swarm node attribute to a Kubernetes label key; "" if there is none."""
     if text.startswith(_NODE_LABEL):
         key = text.removeprefix(_NODE_LABEL)
         return key if is_label_key(key) else ""
@@ -57,6 +58,7 @@ def _convert_label(text: str) -> str:
 
 
 def _convert_spread(scope: KubernetesScope, service: ComposeService) -> list[Manifest]:
+    """Convert placement preferences to Kubernetes topology spread constraints."""
     if service.deploy is None:
         return []
     found = []
@@ -78,6 +80,7 @@ def _convert_spread(scope: KubernetesScope, service: ComposeService) -> list[Man
 def _make_spread_constraint(
     scope: KubernetesScope, service: ComposeService, key: str, otherwise: str
 ) -> Manifest:
+    """Spread the pods over the node label `key`; `otherwise` is `whenUnsatisfiable`."""
     return {
         "maxSkew": 1,
         "topologyKey": key,

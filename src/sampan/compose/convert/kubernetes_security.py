@@ -22,6 +22,7 @@ HANDLED = frozenset(
 
 
 def make_container_context(service: ComposeService, report: ConversionReport) -> Manifest:
+    """Build the Kubernetes `securityContext` of a service's container."""
     found = _convert_options(service, report) | _convert_user(service, report)
     added = [each.removeprefix("CAP_") for each in service.cap_add]
     dropped = [each.removeprefix("CAP_") for each in service.cap_drop]
@@ -36,6 +37,7 @@ def make_container_context(service: ComposeService, report: ConversionReport) ->
 
 
 def _convert_user(service: ComposeService, report: ConversionReport) -> Manifest:
+    """Convert a numeric user and group to `runAsUser` and `runAsGroup`; report names."""
     user, _, group = service.user.partition(":")
     found: Manifest = {}
     for key, text in (("runAsUser", user), ("runAsGroup", group)):
@@ -57,6 +59,7 @@ def _choose_fs_group(service: ComposeService) -> int | None:
 
 
 def _convert_options(service: ComposeService, report: ConversionReport) -> Manifest:
+    """Convert `security_opt` to members of a Kubernetes security context."""
     found: Manifest = {}
     for text in service.security_opt:
         name, _, value = text.replace("=", ":", 1).partition(":")

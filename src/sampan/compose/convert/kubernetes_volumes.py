@@ -117,6 +117,7 @@ class PodVolumes:
         )
 
     def _add_bind(self, mount: VolumeMount) -> None:
+        """Add a bind mount: a small project file as a ConfigMap, else as a hostPath."""
         key = f"volumes.{mount.target}"
         folder = f"{self._scope.project.working_dir}/"
         content = self._scope.source.read(mount.source) if mount.source.startswith(folder) else None
@@ -155,10 +156,12 @@ class PodVolumes:
         self._add_memory(f"tmpfs-{path}", path, size)
 
     def _add_memory(self, seed: str, path: str, size_bytes: int) -> None:
+        """Mount an in-memory emptyDir at `path`, with a name derived from `seed`."""
         limit = format_memory(size_bytes) if size_bytes > 0 else ""
         self._add(seed, {"emptyDir": drop_empty({"medium": "Memory", "sizeLimit": limit})}, path)
 
     def _add_file(self, kind: str, one: FileReference) -> None:
+        """Mount one of the service's configs or secrets as a read-only file."""
         name, item = self._files.reference(kind, self._service, one)
         path = get_mount_path(kind, one)
         if one.uid or one.gid:
@@ -190,6 +193,7 @@ def has_exclusive_claim(scope: KubernetesScope, service: ComposeService) -> bool
 
 
 def make_claims(scope: KubernetesScope) -> list[Manifest]:
+    """Build a PersistentVolumeClaim for each volume that isn't external."""
     found = []
     for key, volume in scope.project.volumes.items():
         name = scope.claims.of(key)

@@ -35,6 +35,7 @@ _POLICY_REASONS = {
 def make_workload(
     scope: KubernetesScope, files: FileManifests, service: ComposeService
 ) -> Manifest:
+    """Build the Deployment, DaemonSet or Job that runs a service."""
     kind = _choose_kind(scope, service)
     name = scope.services.of(service.name)
     labels, annotations = _split_labels(
@@ -53,6 +54,7 @@ def make_workload(
 
 
 def _choose_kind(scope: KubernetesScope, service: ComposeService) -> str:
+    """Choose "Job", "DaemonSet" or "Deployment" for a service."""
     if is_job(scope.project, service):
         if service.deploy and service.deploy.mode == "global-job":
             scope.report.dropped(service.name, "deploy.mode", "a Job doesn't run on every node")
@@ -128,6 +130,7 @@ def _convert_rolling_update(update: UpdateConfig) -> Manifest:
 def _report_lost_policies(
     report: ConversionReport, service: ComposeService, update: UpdateConfig | None
 ) -> None:
+    """Report the update, rollback and restart settings that Kubernetes can't express."""
     report.fields(service.name, "deploy.update_config", update, _UPDATE_REASONS)
     if update is not None and update.failure_action not in {"", "pause"}:
         report.dropped(
@@ -150,6 +153,7 @@ def _report_lost_policies(
 def _make_template(
     scope: KubernetesScope, files: FileManifests, service: ComposeService, kind: str
 ) -> Manifest:
+    """Build the pod template, metadata and spec, of a service's workload."""
     labels, annotations = _split_labels(scope.report, service, "labels", dict(service.labels))
     for name, text in service.annotations.items():
         if is_label_key(name):
@@ -186,6 +190,7 @@ def _make_pod(
 
 
 def _convert_runtime(report: ConversionReport, service: ComposeService) -> str:
+    """Return the service's RuntimeClass name, or "", and report that it must exist."""
     if not service.runtime:
         return ""
     name = make_dns_label(service.runtime)

@@ -58,6 +58,7 @@ def is_file_key(text: str) -> bool:
 
 
 def is_variable(text: str) -> bool:
+    """Tell whether Kubernetes accepts the text as an environment variable's name."""
     return bool(_VARIABLE.match(text)) and not text.startswith("..") and text != "."
 
 

@@ -111,6 +111,7 @@ def drop_empty(tree: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def format_comments(report: ConversionReport) -> str:
+    """Format the report's lines as `#` comments."""
     return "".join(f"# {line}\n" for line in report.lines())
 
 

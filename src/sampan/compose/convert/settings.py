@@ -43,6 +43,7 @@ class Restart(LightRecord, frozen=True, kw_only=True):
 
 
 def read_limits(service: ComposeService, report: ConversionReport) -> ServiceLimits:
+    """Collect a service's CPU, memory and GPU amounts; `deploy.resources` wins."""
     given = service.deploy.resources if service.deploy else DeployResources()
     ceiling, floor = (
         given.limits or ComposeResourceAmounts(),
@@ -79,6 +80,7 @@ def _count_gpus(service: str, key: str, request: RequestedDevices, report: Conve
 
 
 def read_restart(service: ComposeService) -> Restart:
+    """Return a service's restart policy, from `deploy.restart_policy` or `restart`."""
     policy = service.deploy.restart_policy if service.deploy else None
     if policy is not None and policy.condition:
         condition = "no" if policy.condition == "none" else policy.condition

@@ -44,6 +44,7 @@ class Canonical:
 
 
 def _expand_children(value: Any, path: Path, run: Canonical) -> Any:
+    """Convert the members below a value from Compose's short syntax to the long one."""
     return run.below(value, path)
 
 
@@ -57,18 +58,22 @@ def _wrap_text(key: str) -> Step:
 
 
 def _expand_list(value: Any, path: Path, run: Canonical) -> Any:
+    """Wrap a single string in a list; return any other value unchanged."""
     return [value] if isinstance(value, str) else value
 
 
 def _expand_text(value: Any, path: Path, run: Canonical) -> Any:
+    """Convert a scalar value to a string."""
     return value if isinstance(value, str) else format_scalar(value)
 
 
 def _expand_keys(value: Any, path: Path, run: Canonical) -> Any:
+    """Convert a list of names to a mapping from each name to None."""
     return dict.fromkeys(value) if isinstance(value, list) else value
 
 
 def _expand_key_values(value: Any, path: Path, run: Canonical) -> Any:
+    """Convert a list of `key=value` strings to a mapping."""
     if not isinstance(value, list):
         return value
     found = {}
@@ -83,6 +88,7 @@ def _expand_key_values(value: Any, path: Path, run: Canonical) -> Any:
 
 
 def _expand_depends_on(value: Any, path: Path, run: Canonical) -> Any:
+    """Convert `depends_on` to its long form, with default `condition` and `required`."""
     if isinstance(value, list):
         value = {name: {} for name in value}
     for name, dependency in (value or {}).items():
@@ -94,6 +100,7 @@ def _expand_depends_on(value: Any, path: Path, run: Canonical) -> Any:
 
 
 def _expand_env_file(value: Any, path: Path, run: Canonical) -> Any:
+    """Convert `env_file` to a list of mappings with `path` and `required`."""
     found = []
     for entry in [value] if isinstance(value, str | dict) else value or ():
         long = {"path": entry} if isinstance(entry, str) else entry
@@ -103,10 +110,12 @@ def _expand_env_file(value: Any, path: Path, run: Canonical) -> Any:
 
 
 def _expand_gpus(value: Any, path: Path, run: Canonical) -> Any:
+    """Convert `gpus` to its long form; a string requests all GPUs."""
     return [{"count": "all"}] if isinstance(value, str) else run.below(value, path)
 
 
 def _expand_volume(value: Any, path: Path, run: Canonical) -> Any:
+    """Convert a volume mount's short syntax to the long one."""
     if not isinstance(value, str):
         return value
     try:
@@ -120,6 +129,7 @@ def _expand_volume(value: Any, path: Path, run: Canonical) -> Any:
 
 
 def _expand_device(value: Any, path: Path, run: Canonical) -> Any:
+    """Convert a device's `source[:target[:permissions]]` to a mapping."""
     if not isinstance(value, str):
         return value
     parts = value.split(":")
@@ -133,6 +143,7 @@ def _expand_device(value: Any, path: Path, run: Canonical) -> Any:
 
 
 def _expand_ports(value: Any, path: Path, run: Canonical) -> Any:
+    """Convert ports to the long syntax, with one entry for each port of a range."""
     found: list[Any] = []
     for index, entry in enumerate(value or ()):
         if isinstance(entry, dict):
@@ -153,6 +164,7 @@ def _expand_ports(value: Any, path: Path, run: Canonical) -> Any:
 
 
 def _expand_ssh(value: Any, path: Path, run: Canonical) -> Any:
+    """Convert a list of `id=path` ssh entries to a mapping; only "default" may be bare."""
     if not isinstance(value, list):
         return value
     found: dict[str, Any] = {}
@@ -237,19 +249,23 @@ def set_defaults(value: Any, path: Path = ()) -> None:
 
 
 def _set_default_build(value: dict[str, Any]) -> None:
+    """Set a build section's `context` to "." if it is missing."""
     value.setdefault("context", ".")
 
 
 def _set_default_secret(value: dict[str, Any]) -> None:
+    """Set a secret's `target` to `/run/secrets/SOURCE` if it is missing."""
     value.setdefault("target", f"/run/secrets/{value.get('source')}")
 
 
 def _set_default_port(value: dict[str, Any]) -> None:
+    """Give a port the protocol tcp and the mode ingress where they are missing."""
     value.setdefault("protocol", "tcp")
     value.setdefault("mode", "ingress")
 
 
 def _set_default_device(value: dict[str, Any]) -> None:
+    """Set a device request's `count` to "all" unless it has a count or device ids."""
     if "count" not in value and "device_ids" not in value:
         value["count"] = "all"
 

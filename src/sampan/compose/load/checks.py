@@ -18,6 +18,7 @@ def check_tree(value: Any, path: Path = ()) -> None:
 
 
 def _check_volume(value: Any, path: Path) -> None:
+    """Raise BadKey if an external volume has settings besides its name."""
     if not isinstance(value, dict) or value.get("external") is not True:
         return
     for key in value:
@@ -26,6 +27,8 @@ def _check_volume(value: Any, path: Path) -> None:
 
 
 def _make_one_of_check(*keys: str) -> Callable[[Any, Path], None]:
+    """Return a check that exactly one key is set (or none, if external or by driver)."""
+
     def check(value: Any, path: Path) -> None:
         given = [key for key in keys if key in (value or {})]
         if len(given) > 1:
@@ -37,6 +40,7 @@ def _make_one_of_check(*keys: str) -> Callable[[Any, Path], None]:
 
 
 def _check_port(value: Any, path: Path) -> None:
+    """Raise BadKey if a port's `host_ip` isn't an IP address."""
     address = value.get("host_ip") if isinstance(value, dict) else None
     if address is None:
         return
@@ -49,11 +53,13 @@ def _check_port(value: Any, path: Path) -> None:
 
 
 def _check_watch_path(value: Any, path: Path) -> None:
+    """Raise BadKey if a watch rule's path is empty."""
     if value == "":
         raise BadKey(path, "value can't be blank")
 
 
 def _check_device(value: Any, path: Path) -> None:
+    """Raise BadKey if a device request has both `count` and `device_ids`."""
     if isinstance(value, dict) and "count" in value and "device_ids" in value:
         raise BadKey(path, '"count" and "device_ids" attributes are exclusive')
 

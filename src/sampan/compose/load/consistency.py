@@ -14,6 +14,7 @@ _INVALID = "invalid compose project"
 
 
 def check_project(project: Project) -> None:
+    """Raise BadKey at the first undefined reference, contradiction or dependency cycle."""
     for name in sorted(project.services):
         service = project.services[name]
         for key, problem in _list_faults(project, service):
@@ -124,6 +125,7 @@ def _list_limit_faults(service: ComposeService) -> Iterator[tuple[str, str]]:
 
 
 def _list_count_faults(service: ComposeService) -> Iterator[tuple[str, str]]:
+    """Yield (key, message) for each fault in a service's `scale` and replica count."""
     name = service.name
     replicas = service.deploy.replicas if service.deploy else None
     if service.scale is not None and replicas is not None and service.scale != replicas:
@@ -139,6 +141,7 @@ def _list_count_faults(service: ComposeService) -> Iterator[tuple[str, str]]:
 
 
 def _list_mount_faults(service: ComposeService) -> Iterator[tuple[str, str]]:
+    """Yield (key, message) for each mount whose target is already mounted."""
     seen: dict[str, str] = {}
     places = [("tmpfs", i, entry.partition(":")[0]) for i, entry in enumerate(service.tmpfs)]
     places += [("volumes", i, mount.target) for i, mount in enumerate(service.volumes)]
@@ -158,6 +161,7 @@ def check_cycles(project: Project) -> None:
 
 
 def _walk(project: Project, name: str, trail: list[str], done: set[str]) -> None:
+    """Follow a service's dependencies depth first; raise BadKey on a cycle."""
     if name in trail:
         circle = " -> ".join([*trail[trail.index(name) :], name])
         path = ("services", trail[-1], "depends_on")

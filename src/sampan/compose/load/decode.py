@@ -95,6 +95,7 @@ def _read(kind: Any, value: Any, path: Path) -> Any:
 
 
 def _read_item(kind: Any, value: Any, path: Path) -> Any:
+    """Decode one item of a collection as `kind`; null becomes ""."""
     if kind is str and isinstance(value, int | float):
         return format_scalar(value)
     read = _read(kind, value, path)
@@ -121,6 +122,7 @@ def _read_mapping(kind: Any, value: Any, path: Path) -> dict[str, Any]:
 
 
 def _read_pair(entry: Any, path: Path, *, optional: bool) -> tuple[str, str | None]:
+    """Split `NAME=value`; a bare name gets None if `optional`, else ""."""
     name, sign, value = format_scalar(entry).partition("=")
     if optional and name[-1:].isspace():
         raise BadKey(
@@ -148,6 +150,7 @@ def _read_scalar(kind: Any, value: Any) -> Any:
 
 
 def _read_number(value: Any) -> int:
+    """Convert a value to an int; refuse booleans and fractions."""
     if isinstance(value, bool) or (isinstance(value, float) and not value.is_integer()):
         raise TypeError(f"expected a whole number, got {format_scalar(value)}")
     return int(value)
@@ -164,6 +167,7 @@ def _read_health_test(value: Any, path: Path) -> tuple[str, ...]:
 
 
 def _read_hosts(value: Any, path: Path) -> dict[str, tuple[str, ...]]:
+    """Decode `extra_hosts`, a list or a mapping, to addresses by host name."""
     found: dict[str, tuple[str, ...]] = {}
     if isinstance(value, dict):
         for name, item in value.items():
@@ -188,6 +192,7 @@ def _strip_brackets(address: str) -> str:
 
 
 def _read_ssh(value: Any, path: Path) -> tuple[SshKey, ...]:
+    """Decode a build's `ssh` mapping to keys with id and path."""
     return tuple(
         SshKey(id=name, path="" if place is None else format_scalar(place))
         for name, place in value.items()
@@ -195,6 +200,7 @@ def _read_ssh(value: Any, path: Path) -> tuple[SshKey, ...]:
 
 
 def _read_device_count(value: Any, path: Path) -> int:
+    """Decode a device count; "all" gives -1."""
     if isinstance(value, str):
         if value.lower() == "all":
             return -1
@@ -205,6 +211,7 @@ def _read_device_count(value: Any, path: Path) -> int:
 
 
 def _read_repeatable(value: Any, path: Path) -> dict[str, tuple[str, ...]]:
+    """Decode a mapping whose values are scalars or lists to tuples of strings."""
     return {
         name: tuple(map(format_scalar, item)) if isinstance(item, list) else (format_scalar(item),)
         for name, item in value.items()

@@ -50,6 +50,7 @@ class BadLine(InvalidArgument):
 
 
 def find_nothing(name: str) -> str | None:
+    """Return None for every name, as the variable lookup of an empty environment."""
     return None
 
 
@@ -80,6 +81,7 @@ def read(
 
 
 def _parse_raw(text: str, values: dict[str, str], lookup: Lookup) -> None:
+    """Add an env file's literal `NAME=value` lines to `values`; look bare names up."""
     for number, line in enumerate(text.splitlines(), 1):
         stripped = line.lstrip()
         if not stripped or stripped.startswith("#"):
@@ -109,13 +111,16 @@ class _Parser:
 
     @property
     def _line(self) -> int:
+        """Return the number of the line at the current position."""
         return self._text.count("\n", 0, self._at) + 1
 
     def _look_up(self, name: str) -> str | None:
+        """Return a variable's value from the outer lookup, or else from earlier lines."""
         value = self._lookup(name)
         return self._values.get(name) if value is None else value
 
     def parse(self) -> None:
+        """Parse all assignments of the `.env` text into the parser's values."""
         while self._skip_to_statement():
             export = _EXPORT.match(self._text, self._at)
             if export:
@@ -160,10 +165,12 @@ class _Parser:
         return name, True
 
     def _check_name(self, name: str) -> None:
+        """Raise BadLine if a variable's name contains a space."""
         if " " in name:
             raise BadLine(self._line, "key cannot contain a space")
 
     def _read_value(self) -> str:
+        """Consume a `.env` value, quoted or not, and return it with variables expanded."""
         text = self._text
         while self._at < len(text) and text[self._at] in _SPACES:
             self._at += 1

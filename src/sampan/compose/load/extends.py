@@ -85,6 +85,7 @@ def _extend_service(name: str, here: Base, load: LoadBase, trail: Trail) -> Any:
 
 
 def _parse_reference(value: Any, name: str) -> tuple[str, str | None]:
+    """Return the service and the file, if any, that service `name`'s `extends` names."""
     if isinstance(value, str):
         return value, None
     if not isinstance(value, dict) or not isinstance(value.get("service"), str):

@@ -12,6 +12,7 @@ Path = tuple[str, ...]
 
 
 def join_path(path: Sequence[str]) -> str:
+    """Join the keys of a path in a Compose file with dots."""
     return ".".join(path)
 
 

@@ -106,11 +106,13 @@ def find_variables(
 
 
 def _list_env_files(given: Sequence[str], environment: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the given env files, or else those that COMPOSE_ENV_FILES names."""
     named = environment.get("COMPOSE_ENV_FILES", "").split(",")
     return tuple(given) or tuple(filter(None, named))
 
 
 def _choose_directory(files: Sequence[str], wanted: str | None, working_directory: Path) -> Path:
+    """Return the project directory: `wanted`, the first file's, or the working one."""
     first = next((file for file in files if file != "-"), None)
     return Path(wanted or (str(Path(first).parent) if first else working_directory))
 
@@ -155,10 +157,12 @@ def _list_existing(folder: Path, names: Sequence[str]) -> list[str]:
 
 
 def normalise_name(text: str) -> str:
+    """Reduce a text to a valid project name: lower-case letters, digits, `_` and `-`."""
     return re.sub(r"[^a-z0-9_-]", "", text.lower()).lstrip("_-")
 
 
 def check_name(name: str) -> str:
+    """Return a project name unchanged; raise BadProjectName if it isn't valid."""
     if normalise_name(name) != name:
         raise BadProjectName(name)
     return name

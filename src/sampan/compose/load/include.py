@@ -47,6 +47,7 @@ def apply_include(
 
 
 def _list_texts(value: Any) -> list[str]:
+    """Convert a string, a list or None to a list of strings."""
     return [value] if isinstance(value, str) else [str(each) for each in value or ()]
 
 
@@ -57,6 +58,7 @@ def _read_entry(
     trail: tuple[str, ...],
     place: tuple[str, ...],
 ) -> Included:
+    """Resolve an `include` entry to files, directory and environment; refuse cycles."""
     long = {"path": entry} if isinstance(entry, str) else entry
     if not isinstance(long, dict) or not long.get("path"):
         raise BadKey(place, "missing property 'path'", joint=" ")

@@ -150,6 +150,7 @@ def load_tree(options: LoadOptions) -> LoadedTree:
 
 
 def _choose_name(options: LoadOptions, places: ProjectFiles, loader: TreeLoader) -> str:
+    """Choose the project's name: from the option, environment, files or directory."""
     given = options.project_name or places.environment.get("COMPOSE_PROJECT_NAME", "")
     if given:
         return check_name(given)
@@ -206,6 +207,7 @@ def _decode_project(loaded: LoadedTree) -> Project:
 
 
 def _fill_content(part: FileObject, loaded: LoadedTree, kind: str, key: str) -> FileObject:
+    """Fill a secret's or config's content from the environment variable it names."""
     if not part.environment:
         return part
     found = loaded.notes.contents.get((kind, key), loaded.environment.get(part.environment))
@@ -226,6 +228,7 @@ def _unify_replicas(project: Project) -> Project:
 def _resolve_service_files(
     project: Project, options: LoadOptions, notes: Notes
 ) -> dict[str, ComposeService]:
+    """Return the services with their label files and, if asked, env files read in."""
     found = {}
     for name, service in project.services.items():
         service = resolve_labels(service, discard=options.discard_label_files)

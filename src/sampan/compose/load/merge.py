@@ -47,10 +47,12 @@ def _merge_value(base: Any, over: Any, path: Path) -> Any:
 
 
 def _replace(base: Any, over: Any, path: Path) -> Any:
+    """Return the overriding value, as the merge rule that discards the base."""
     return over
 
 
 def _to_sequence(value: Any) -> list[Any]:
+    """Convert a value to a list; a mapping becomes sorted `key=value` strings."""
     if isinstance(value, dict):
         found = []
         for key, item in value.items():
@@ -70,11 +72,13 @@ def _merge_sequences(base: Any, over: Any, path: Path) -> Any:
 
 
 def _merge_hosts(base: Any, over: Any, path: Path) -> Any:
+    """Concatenate two sets of extra hosts, skipping those that the base already has."""
     first = _to_sequence(base)
     return first + [host for host in _to_sequence(over) if host not in first]
 
 
 def _to_mapping(value: Any, default: Any = None) -> dict[str, Any]:
+    """Convert a list of names to a mapping with a copy of `default` for each."""
     if isinstance(value, dict):
         return value
     if isinstance(value, list):
@@ -186,12 +190,14 @@ def drop_redefined(tree: Any, path: Path = ()) -> Any:
 
 
 def _identify_by_name(entry: Any, path: Path) -> Hashable:
+    """Return the name in a `name=value` entry, as its key for finding duplicates."""
     if not isinstance(entry, str):
         raise BadKey(path, f"unexpected type {type(entry).__name__}")
     return entry.partition("=")[0]
 
 
 def _identify_by_target(entry: Any, path: Path) -> Hashable:
+    """Return a volume mount's target, as its key for finding duplicates."""
     if isinstance(entry, dict):
         return _get_target(entry, path, "volume")
     try:
@@ -201,6 +207,7 @@ def _identify_by_target(entry: Any, path: Path) -> Hashable:
 
 
 def _identify_by_device(entry: Any, path: Path) -> Hashable:
+    """Return a device's path in the container, as its key for finding duplicates."""
     if isinstance(entry, dict):
         return _get_target(entry, path, "device")
     parts = entry.split(":") if isinstance(entry, str) else [""]
@@ -214,12 +221,14 @@ def _get_target(entry: dict[str, Any], path: Path, kind: str) -> str:
 
 
 def _identify_by_text(entry: Any, path: Path) -> Hashable:
+    """Return an `expose` entry as text, as its key for finding duplicates."""
     if not isinstance(entry, str | int):
         raise BadKey(path, f"unsupported expose value {format_scalar(entry)}")
     return str(entry)
 
 
 def _identify_by_port(entry: Any, path: Path) -> Hashable:
+    """Return a port's address, numbers and protocol, as its key for finding duplicates."""
     if not isinstance(entry, dict):
         return format_scalar(entry)
     if "target" not in entry:
@@ -233,6 +242,8 @@ def _identify_by_port(entry: Any, path: Path) -> Hashable:
 
 
 def _make_mount_identifier(folder: str) -> Callable[[Any, Path], Hashable]:
+    """Return a function that gives a secret's or config's target, by default in `folder`."""
+
     def index(entry: Any, path: Path) -> Hashable:
         if isinstance(entry, str):
             return f"{folder}/{entry}"
@@ -244,6 +255,7 @@ def _make_mount_identifier(folder: str) -> Callable[[Any, Path], Hashable]:
 
 
 def _identify_by_path(entry: Any, path: Path) -> Hashable:
+    """Return an `env_file` entry's path, as its key for finding duplicates."""
     if isinstance(entry, dict):
         if "path" not in entry:
             raise BadKey(

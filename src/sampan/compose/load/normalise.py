@@ -12,6 +12,7 @@ _NAMED = ("networks", "volumes", "configs", "secrets")
 
 
 def normalise(tree: dict[str, Any], name: str, environment: Mapping[str, str]) -> None:
+    """Add a Compose tree's implied names, defaults and default network, in place."""
     tree["name"] = name
     services = tree.get("services")
     if isinstance(services, dict):
@@ -39,6 +40,7 @@ def _add_default_network(tree: dict[str, Any], services: dict[str, Any]) -> None
 
 
 def _normalise_service(service: dict[str, Any], environment: Mapping[str, str]) -> None:
+    """Fill in a service's build defaults, variables and implied dependencies in place."""
     if service.get("pull_policy") == "if_not_present":
         service["pull_policy"] = "missing"
     build = service.get("build")
@@ -104,6 +106,7 @@ def fill_from_environment(value: Any, environment: Mapping[str, str], *, keep: b
 
 
 def _name_resources(tree: dict[str, Any], project: str) -> None:
+    """Name each unnamed resource `PROJECT_KEY`, or `KEY` if it is external."""
     for kind in _NAMED:
         resources = tree.get(kind)
         for key, resource in resources.items() if isinstance(resources, dict) else ():

@@ -20,9 +20,11 @@ class Notes:
         return tuple(self._warnings)
 
     def add(self, document: YamlDocument) -> None:
+        """Remember a loaded document, so that errors can be traced to its lines."""
         self._documents.append(document)
 
     def warn(self, text: str) -> None:
+        """Record a warning, unless the same text is recorded already."""
         self._warnings.setdefault(text)
 
     def located(self, error: BadKey, prefix: str = "", file: str = "") -> ComposeError:
@@ -38,6 +40,7 @@ class Notes:
         return found
 
     def _locate(self, error: BadKey, prefix: str, file: str) -> ComposeError:
+        """Attach the file and line of the bad key, or of its nearest parent, to the error."""
         for length in range(len(error.path), 0, -1):
             start = error.path[:length]
             for document in reversed(self._documents):

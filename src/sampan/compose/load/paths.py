@@ -20,6 +20,7 @@ class PathResolver:
         self._home = home
 
     def resolve(self, value: Any, path: Path = ()) -> Any:
+        """Resolve the file paths in `value`, which lies at the keys `path`, in place."""
         step, deeper = _PLACES.look(path)
         if step is not None:
             return step(self, value, path)

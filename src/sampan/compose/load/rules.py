@@ -32,6 +32,7 @@ class PathRules(Generic[T]):
             node.rule = rule
 
     def find(self, path: Path) -> T | None:
+        """Return the rule whose pattern matches this path of keys, or None."""
         return self.look(path)[0]
 
     def look(self, path: Path) -> tuple[T | None, bool]:

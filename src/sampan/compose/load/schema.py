@@ -69,6 +69,7 @@ class _Walk:
         self.forgiven = False
 
     def _resolve(self, schema: dict[str, Any]) -> dict[str, Any]:
+        """Follow a JSON schema's `$ref` chain to the schema that it names."""
         while "$ref" in schema:
             target: Any = self._root
             for part in schema["$ref"].removeprefix("#/").split("/"):
@@ -95,6 +96,7 @@ class _Walk:
     def _check_mapping(
         self, schema: dict[str, Any], value: dict[str, Any], path: Path
     ) -> Iterator[Fault]:
+        """Yield the schema faults of a mapping: missing, invalid and unknown properties."""
         missing = [f"'{key}'" for key in schema.get("required", ()) if key not in value]
         if missing:
             noun = "property" if len(missing) == 1 else "properties"
@@ -123,6 +125,7 @@ class _Walk:
             yield path, f"additional properties {names} not allowed", len(path) + 1
 
     def _check_list(self, schema: dict[str, Any], value: list[Any], path: Path) -> Iterator[Fault]:
+        """Yield the schema faults of a list: invalid items and forbidden duplicates."""
         items = schema.get("items")
         if items:
             for index, item in enumerate(value):
@@ -136,6 +139,7 @@ class _Walk:
     def _check_alternatives(
         self, schema: dict[str, Any], value: Any, path: Path
     ) -> Iterator[Fault]:
+        """Yield the faults of a value against the schema's `oneOf` and `anyOf`."""
         for keyword in ("oneOf", "anyOf"):
             branches = schema.get(keyword)
             if not branches:
@@ -164,6 +168,7 @@ def _find_equal_items(items: list[Any]) -> tuple[int, int] | None:
 
 
 def _check_scalar(schema: dict[str, Any], value: Any, path: Path) -> Iterator[Fault]:
+    """Yield a value's faults against the schema's enum, pattern, format and bounds."""
     depth = len(path)
     if "enum" in schema and value not in schema["enum"]:
         allowed = ", ".join(f"'{item}'" for item in schema["enum"])
@@ -184,6 +189,7 @@ def _check_scalar(schema: dict[str, Any], value: Any, path: Path) -> Iterator[Fa
 
 
 def _check_format(kind: str, value: str) -> str:
+    """Return why a string isn't of the schema format `kind`, or "" if it is."""
     if kind == "duration":
         try:
             Duration.read(value)
@@ -195,5 +201,6 @@ def _check_format(kind: str, value: str) -> str:
 
 
 def _format_types(kinds: list[str]) -> str:
+    """Join JSON schema type names for a message, as in "array, mapping or string"."""
     names = sorted("mapping" if kind == "object" else kind for kind in kinds)
     return names[0] if len(names) == 1 else f"{', '.join(names[:-1])} or {names[-1]}"

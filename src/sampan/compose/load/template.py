@@ -87,6 +87,7 @@ def _find_closing_brace(text: str, brace: int) -> int:
 
 
 def _parse_braced(inner: str, whole: str) -> VariableReference:
+    """Parse the inside of `${...}` to name, operator and argument; errors show `whole`."""
     name = _NAME.match(inner)
     if name is None:
         raise BadInterpolation(whole)
@@ -116,6 +117,7 @@ def substitute(text: str, lookup: Lookup, unset: Report | None = None, depth: in
 def _evaluate(
     reference: VariableReference, lookup: Lookup, unset: Report | None, depth: int
 ) -> str:
+    """Return a variable reference's value, applying its `-`, `+` or `?` operator."""
     value = lookup(reference.name)
     operator = reference.operator
     if not operator:

@@ -81,6 +81,7 @@ class TreeLoader:
         return os.path.relpath(directory, self._root)
 
     def _note_documents(self, file: str) -> list[YamlDocument]:
+        """Return a file's YAML documents, and register them for locating errors."""
         documents = self.documents(file)
         for document in documents:
             self._notes.add(document)
@@ -93,6 +94,7 @@ class TreeLoader:
         return self._read[file]
 
     def text(self, file: str) -> str:
+        """Read a Compose file's text, or stdin's for "-"; refuse an oversized file."""
         if file == "-":
             return self._options.stdin
         try:
@@ -123,6 +125,7 @@ class TreeLoader:
         return tree, equal
 
     def _check(self, tree: Any, document: YamlDocument, *, duplicates: bool = False) -> bool:
+        """Validate a tree against the schema; tell whether duplicates were tolerated."""
         try:
             return schema.check(tree, duplicates=duplicates)
         except BadKey as error:
@@ -158,6 +161,7 @@ class TreeLoader:
         return self._make_canonical(merged)
 
     def _make_canonical(self, tree: dict[str, Any]) -> dict[str, Any]:
+        """Expand a tree's short syntax, and drop empty and redefined entries."""
         run = Canonical(lenient=not self._options.interpolate)
         tree = run.tree(tree)
         for warning in run.warnings:
@@ -183,6 +187,7 @@ class TreeLoader:
         directory: FilePath,
         environment: Mapping[str, str],
     ) -> None:
+        """Resolve the `extends` of the tree's services, in place."""
         services = tree.get("services")
         if services is None:
             return

@@ -58,11 +58,14 @@ class _Nodes(_find_libyaml() or _Pure):  # type: ignore[misc]  # PyYAML has no t
     """A composer of nodes whose tag is empty unless the document gives one."""
 
     def resolve(self, kind: object, value: object, implicit: object) -> str:
+        """Return "" as the tag of every untagged YAML node, instead of guessing its type."""
         return ""
 
-    def descend_resolver(self, node: object, index: object) -> None: ...
+    def descend_resolver(self, node: object, index: object) -> None:
+        """Do nothing: PyYAML calls this hook for path resolvers, which aren't used."""
 
-    def ascend_resolver(self) -> None: ...
+    def ascend_resolver(self) -> None:
+        """Do nothing: PyYAML calls this hook for path resolvers, which aren't used."""
 
 
 class _Redefining(yaml.composer.Composer):  # type: ignore[misc]  # PyYAML has no types
@@ -83,6 +86,7 @@ class _Redefining(yaml.composer.Composer):  # type: ignore[misc]  # PyYAML has n
         self.ascend_resolver = events.ascend_resolver
 
     def compose_node(self, parent: object, index: object) -> Any:
+        """Compose the next YAML node, letting its anchor replace an earlier definition."""
         event = self.peek_event()
         if not isinstance(event, yaml.AliasEvent):
             self.anchors.pop(event.anchor, None)
@@ -133,6 +137,7 @@ def read_documents(text: str, file: str) -> Iterator[YamlDocument]:
 
 
 def _read_nodes(parser: Any) -> Iterator[Any]:
+    """Yield the root node of each YAML document, then dispose of the parser."""
     try:
         while parser.check_node():
             yield parser.get_node()
@@ -165,9 +170,11 @@ class _Builder:
         self._above: set[int] = set()
 
     def _fail(self, node: Any, problem: str) -> BadSyntax:
+        """Build, but don't raise, a syntax error at the YAML node's line."""
         return BadSyntax(self._document.file, node.start_mark.line + 1, problem)
 
     def build(self, node: Any, path: Path) -> Any:
+        """Convert a YAML node to plain values, noting `!reset` and `!override` paths."""
         if node.tag == "!reset":
             self._document.resets.append(path)
             return _REMOVED
@@ -188,6 +195,7 @@ class _Builder:
             self._above.discard(id(node))
 
     def _build_sequence(self, node: Any, path: Path) -> list[Any]:
+        """Convert a YAML sequence to a list, noting each item's line."""
         found = []
         for index, item in enumerate(node.value):
             here = (*path, str(index))
@@ -198,6 +206,7 @@ class _Builder:
         return found
 
     def _build_mapping(self, node: Any, path: Path) -> dict[str, Any]:
+        """Convert a YAML mapping to a dict, applying `<<` merges and refusing double keys."""
         found: dict[str, Any] = {}
         lines: dict[str, int] = {}
         merges = []
@@ -231,6 +240,7 @@ class _Builder:
                     into.setdefault(key, value)
 
     def _build_key(self, node: Any, path: Path) -> str:
+        """Convert a YAML mapping's key; raise BadSyntax unless it is a string."""
         if not isinstance(node, yaml.ScalarNode):
             raise self._fail(node, f"invalid map key in {join_path(path) or 'the top level'}")
         value = self._build_scalar(node)
@@ -240,6 +250,7 @@ class _Builder:
         return value
 
     def _build_scalar(self, node: Any) -> Any:
+        """Convert a YAML scalar to a Python value, according to its tag and quoting."""
         text: str = node.value
         if node.tag in {"", "!override"}:
             return parse_plain_scalar(text) if node.style in {None, ""} else text
@@ -285,6 +296,7 @@ def parse_plain_scalar(text: str) -> str | int | float | bool | None:
 
 
 def _parse_integer(text: str) -> int | str:
+    """Parse a YAML integer, a leading 0 meaning octal; return the text if invalid."""
     digits = text.replace("_", "")
     sign = -1 if digits.startswith("-") else 1
     digits = digits.lstrip("+-")

@@ -76,6 +76,7 @@ class _Emitter(yaml.emitter.Emitter):  # type: ignore[misc]  # PyYAML has no typ
     """Lists are indented below their key; only keys from 129 bytes are written as `? KEY`."""
 
     def increase_indent(self, flow: bool = False, indentless: bool = False) -> None:
+        """Indent one level, also for the lists that PyYAML would leave unindented."""
         super().increase_indent(flow, False)
 
     def analyze_scalar(self, scalar: str) -> Any:
@@ -86,9 +87,11 @@ class _Emitter(yaml.emitter.Emitter):  # type: ignore[misc]  # PyYAML has no typ
         return found
 
     def choose_scalar_style(self) -> Any:
+        """Choose the plain style for `!!binary` scalars, and PyYAML's for all others."""
         return "" if self.event.tag == _BINARY else super().choose_scalar_style()
 
     def check_simple_key(self) -> bool:
+        """Tell whether a YAML key is a single line, short enough to need no `? ` marker."""
         key: str = self.event.value
         return "\n" not in key and len(key.encode()) <= _LONGEST_SIMPLE_KEY
 
@@ -106,6 +109,7 @@ def to_yaml(value: Any, *, sort: bool = False, step: int = 2) -> str:
 
 
 def _emit(emitter: Any, value: Any, sort: bool) -> None:
+    """Emit a value as YAML events, with mapping keys sorted if `sort` is set."""
     if isinstance(value, dict):
         emitter.emit(yaml.MappingStartEvent(None, None, True, flow_style=not value))
         keys = sorted(value, key=cmp_to_key(compare_keys)) if sort else value
@@ -127,6 +131,7 @@ def _emit(emitter: Any, value: Any, sort: bool) -> None:
 
 
 def _format_scalar(value: Any) -> tuple[str, str | None]:
+    """Return a scalar's YAML text and its quoting style."""
     if isinstance(value, str):
         return value, _choose_style(value)
     if value is None:
@@ -137,6 +142,7 @@ def _format_scalar(value: Any) -> tuple[str, str | None]:
 
 
 def _choose_style(text: str) -> str | None:
+    """Choose a string's YAML style: quoted if ambiguous, a block if it has newlines."""
     ambiguous = (
         not isinstance(parse_plain_scalar(text), str)
         or text in _OLD_BOOLS
@@ -166,6 +172,8 @@ def compare_keys(left: str, right: str) -> int:
 
 
 def _compare_numbers(left: str, right: str, index: int) -> int:
+    """Order two keys by the numbers at `index`, where they differ; return -1 or 1."""
+
     def number(text: str) -> tuple[int, int]:
         end = index
         while end < len(text) and text[end].isdigit():

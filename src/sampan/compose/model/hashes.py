@@ -48,4 +48,5 @@ def hash_volume(volume: ComposeVolume) -> str:
 
 
 def _hash(record: ModelRecord) -> str:
+    """Return the SHA-256 of the record's compact JSON form, in hex."""
     return sha256(to_json(render_record(record), compact=True).encode()).hexdigest()

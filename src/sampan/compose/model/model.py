@@ -233,4 +233,5 @@ class Project(BaseRecord, frozen=True, kw_only=True):
     separator: str = "-"  # within names of containers and images; Compose 1 had "_"
 
     def all_services(self) -> dict[str, ComposeService]:
+        """Return the services by name, including the disabled ones."""
         return {**self.disabled_services, **self.services}

@@ -82,6 +82,7 @@ def render_record(record: ModelRecord) -> dict[str, Any]:
 
 
 def _render_value(value: Any, json: bool) -> Any:
+    """Convert a model value to plain data, shaped for JSON if `json`, else for YAML."""
     if value is None or isinstance(value, str | bool):
         return value
     if isinstance(value, Bytes):
@@ -115,6 +116,7 @@ def _list_defaults(kind: type[ModelRecord]) -> tuple[tuple[str, Any], ...]:
 
 
 def _render_fields(record: ModelRecord, json: bool) -> dict[str, Any]:
+    """Convert a record's shown fields to a dict, shaped for JSON or else for YAML."""
     kind = type(record)
     found: dict[str, Any] = {}
     for name, default in _list_defaults(kind):  # type: ignore[arg-type]  # mypy: the instances' __hash__
@@ -131,6 +133,7 @@ def _render_fields(record: ModelRecord, json: bool) -> dict[str, Any]:
 
 
 def _is_shown(kind: type[ModelRecord], name: str, value: Any, default: Any, json: bool) -> bool:
+    """Tell whether a record's field belongs in the rendered JSON or YAML."""
     if (kind, name) in _ALWAYS or (json and (kind, name) in _ALWAYS_JSON):
         return True
     if default is None:
@@ -141,22 +144,26 @@ def _is_shown(kind: type[ModelRecord], name: str, value: Any, default: Any, json
 
 
 def _render_hosts(value: Mapping[str, tuple[str, ...]]) -> list[str]:
+    """Flatten extra hosts to sorted `name=address` strings."""
     return sorted(f"{name}={address}" for name, each in value.items() for address in each)
 
 
 def _render_env_file(record: Any, json: bool) -> Any:
+    """Render an env file as its path, or as a mapping if it is optional."""
     if record.required:
         return record.path
     return _render_fields(record, json) if json else {"path": record.path, "required": False}
 
 
 def _render_ssh(record: Any, json: bool) -> Any:
+    """Render a build's ssh key as its id, followed by its path if it has one."""
     if not record.path:
         return record.id
     return f"{record.id}={record.path}" if json else f"{record.id}: {record.path}"
 
 
 def _render_ulimit(record: Any, json: bool) -> Any:
+    """Render a ulimit as its single number, or else as its soft and hard limits."""
     if record.single:
         return record.single
     return _render_fields(record, json) if json else {"soft": record.soft, "hard": record.hard}

@@ -75,6 +75,7 @@ def _split_sections(spec: str) -> list[str]:
 
 
 def _is_path(source: str) -> bool:
+    """Tell whether a mount's source is a host path rather than a volume's name."""
     if source[0] in "./~" or source.startswith("\\\\"):
         return True
     return len(source) > 1 and source[0].isalpha() and source[1] == ":"

@@ -75,6 +75,7 @@ class Convergence:
         self._wanted = wanted
 
     def _observe(self) -> ObservedProject:
+        """Refuse unsupported services, then fetch the project's state from the engine."""
         for service in self._project.services.values():
             check_supported(service)
             read_update_settings(self._project, service)
@@ -84,6 +85,7 @@ class Convergence:
         return observe(self._api, self._project, references)
 
     def _get_image_choice(self) -> ImageChoice:
+        """Return the options for pulling and building, stamped with the current time."""
         return replace(self._wanted.images, now_s=time.time())
 
     def foresee(self) -> DryRun:
@@ -145,6 +147,7 @@ def wait_running(
 
 
 def choose_final_condition(project: Project, name: str) -> str:
+    """Choose what to await of a service: completion if depended on so, else running."""
     for service in project.services.values():
         how = service.depends_on.get(name)
         if how is not None and how.condition == COMPLETED:

@@ -42,6 +42,7 @@ class ContainerComparison:
         )
 
     def _compare_shared(self, service: ComposeService) -> str:
+        """Return a reason to recreate if the service shares with a replaced one, else ""."""
         linked = {link.partition(":")[0] for link in service.links}
         for other in list_references(service):
             if other in self.replaced and other not in linked:
@@ -49,6 +50,7 @@ class ContainerComparison:
         return ""
 
     def _compare_configuration(self, service: ComposeService, container: ObservedContainer) -> str:
+        """Return a reason to recreate if the configuration's hash differs, else ""."""
         uses = (service.network_mode, service.ipc, service.pid)
         if service.volumes_from or any(mode.startswith(SERVICE_MODE) for mode in uses):
             known = {
@@ -63,12 +65,14 @@ class ContainerComparison:
         return "its configuration changed"
 
     def _compare_image(self, service: ComposeService, container: ObservedContainer) -> str:
+        """Return a reason to recreate if the service's image has changed, else ""."""
         wanted = self._observed.images.get(name_image(self._project, service))
         if wanted is None or wanted.id == container.image_label:
             return ""
         return "its image changed"
 
     def _compare_mounted_images(self, service: ComposeService, container: ObservedContainer) -> str:
+        """Return a reason to recreate if a mounted image has changed, else ""."""
         present = {name for name in container.volumes if name.startswith("sha256:")}
         for name in list_mounted_images(service):
             wanted = self._observed.images.get(name)
@@ -77,6 +81,7 @@ class ContainerComparison:
         return ""
 
     def _compare_networks(self, service: ComposeService, container: ObservedContainer) -> str:
+        """Return a reason to recreate if a network is new or isn't joined, else ""."""
         if service.network_mode:
             return ""
         for key in service.networks:
@@ -90,6 +95,7 @@ class ContainerComparison:
         return ""
 
     def _compare_volumes(self, service: ComposeService, container: ObservedContainer) -> str:
+        """Return a reason to recreate if a volume is new or isn't mounted, else ""."""
         for volume in service.volumes:
             if volume.type != VOLUME or not volume.source:
                 continue

@@ -127,6 +127,7 @@ def plan_down(project: Project | None, present: Present, options: DownOptions) -
 
 
 def _is_selected(project: Project | None, service: str, options: DownOptions) -> bool:
+    """Tell whether `down` covers a service: named, or not disabled if none is named."""
     if options.services:
         return service in options.services
     return project is None or service not in project.disabled_services

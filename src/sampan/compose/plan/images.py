@@ -73,6 +73,7 @@ def _plan_service_image(
     images: Mapping[str, ObservedImage],
     choice: ImageChoice,
 ) -> list[PlanAction]:
+    """Plan the pull, the build, both or neither that a service's image needs."""
     reference = name_image(project, service)
     known = images.get(reference)
     buildable = service.build is not None and not choice.no_build
@@ -97,6 +98,7 @@ def _make_action(
     *,
     optional: bool = False,
 ) -> PlanAction:
+    """Build the plan's action that pulls or builds a service's image."""
     return PlanAction(
         kind=kind,
         subject=Subject.IMAGE,
@@ -124,6 +126,7 @@ def _explain_pull(
 
 
 def _get_refresh_period_s(service: ComposeService, policy: str) -> float:
+    """Return the age in seconds at which a pull policy pulls again; 0 means never."""
     if policy in {MISSING, "if_not_present"}:
         return 0
     if policy in _PERIODS_S:
@@ -136,6 +139,7 @@ def _get_refresh_period_s(service: ComposeService, policy: str) -> float:
 
 
 def _get_pull_time_s(image: ObservedImage) -> float:
+    """Return when the image was pulled, or else created, in Unix seconds; 0 if unknown."""
     try:
         return parse_ns(image.pulled or image.created) / NANOS
     except ValueError:

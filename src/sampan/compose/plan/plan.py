@@ -114,6 +114,7 @@ def _wait_for_names(actions: list[PlanAction]) -> list[PlanAction]:
 
 
 def _is_waiting_for(waits: Mapping[str, str], start: str, end: str) -> bool:
+    """Tell whether following the `waits` links from `start` reaches `end`."""
     while start in waits and start != end:
         start = waits[start]
     return start == end
@@ -176,6 +177,7 @@ class _Maker:
         self.warnings: list[str] = []
 
     def add_service(self, service: ComposeService) -> None:
+        """Plan to keep, recreate, remove and create containers for a service's replicas."""
         wanted = service.replicas
         if wanted > 1 and service.container_name:
             raise FixedNameScaled(service)
@@ -195,6 +197,7 @@ class _Maker:
             self._add_creation(service, ActionKind.CREATE, name, "it doesn't exist", number=number)
 
     def _explain_recreation(self, service: ComposeService, container: ObservedContainer) -> str:
+        """Return why the container must be recreated, or "" if it can stay."""
         selected = self._options.selected
         policy = self._options.recreate
         if selected and service.name not in selected:
@@ -212,6 +215,7 @@ class _Maker:
         reason: str,
         removals: frozenset[str],
     ) -> None:
+        """Plan to recreate a container if there is a `reason`, or else to keep it."""
         name = name_replica(self._project, service, container.number)
         if reason and self._choose_rolling(service, container, name):
             rolled = replace(
@@ -259,6 +263,7 @@ class _Maker:
     def _add_action(
         self, kind: ActionKind, name: str, reason: str, container: ObservedContainer
     ) -> PlanAction:
+        """Append an action on an existing container to the plan, and return it."""
         action = replace(
             _make_removal(container, reason), kind=kind, name=name, number=container.number
         )
@@ -275,6 +280,7 @@ class _Maker:
         number: int = 0,
         container: ObservedContainer | None = None,
     ) -> None:
+        """Plan a container's creation or recreation, after everything that it refers to."""
         after = set(self._resources)
         for other in list_references(service):
             after |= collect_ids(self._made.get(other, ()))
@@ -388,6 +394,7 @@ class _Maker:
         return [action for actions in found.values() for action in actions]
 
     def _explain_start(self, action: PlanAction) -> str:
+        """Return the reason why the action's container must be started."""
         if action.kind in {ActionKind.CREATE, ActionKind.RECREATE}:
             return "it is new"
         if action.kind is ActionKind.STOP:

@@ -63,6 +63,7 @@ def _plan_network(
     found: ObservedNetwork | None,
     warnings: list[str],
 ) -> PlanAction | None:
+    """Plan to create or recreate a network, if needed; warn of a foreign one."""
     if found is None:
         if network.external:
             if network.name in BUILT_IN:
@@ -98,6 +99,7 @@ def _plan_volume(
     found: ObservedVolume | None,
     warnings: list[str],
 ) -> PlanAction | None:
+    """Plan to create or recreate a volume, if needed; warn of a foreign one."""
     if found is None:
         if volume.external:
             raise ExternalMissing("volume", volume.name)

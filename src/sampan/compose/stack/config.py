@@ -28,6 +28,7 @@ def render_stack(project: Project, version: str) -> Tree:
 
 
 def _reshape_service(service: Tree) -> None:
+    """Rewrite a rendered service in place to the forms that `stack config` prints."""
     if hosts := service.get("extra_hosts"):
         service["extra_hosts"] = [host.replace("=", ":", 1) for host in hosts]
     for port in service.get("ports", ()):
@@ -45,6 +46,7 @@ def _reshape_service(service: Tree) -> None:
 
 
 def _reshape_mount(volume: Tree) -> None:
+    """Rewrite a rendered mount in place to the form that `stack config` prints."""
     volume.get("bind", {}).pop("create_host_path", None)
     tmpfs = volume.get("tmpfs", {})
     if "size" in tmpfs:

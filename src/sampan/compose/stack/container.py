@@ -35,6 +35,7 @@ def drop_unset(value: Json) -> Json:
 def make_container_spec(
     project: Project, service: ComposeService, files: Callable[[str, str], str]
 ) -> Json:
+    """Build a swarm ContainerSpec; `files(kind, name)` gives a secret's or config's id."""
     found: Json = {
         "Image": service.image,
         "Command": list(service.entrypoint) if service.entrypoint is not None else None,
@@ -107,6 +108,7 @@ def _translate_health(check: Healthcheck | None) -> Json | None:
 
 
 def _translate_privileges(service: ComposeService) -> Json | None:
+    """Convert `security_opt` to a swarm's Privileges; refuse unsupported options."""
     found: Json = {}
     for option in service.security_opt:
         key, _, value = option.replace("=", ":", 1).partition(":")
@@ -152,6 +154,7 @@ def _translate_tmpfs(entry: str) -> Json:
 
 
 def _add_volume(project: Project, volume: VolumeMount, found: Json) -> None:
+    """Set a named volume's real name and its options in the swarm mount `found`."""
     known = project.volumes.get(volume.source)
     if known is None:
         return
@@ -172,6 +175,7 @@ def _add_volume(project: Project, volume: VolumeMount, found: Json) -> None:
 def _translate_files(
     project: Project, service: ComposeService, kind: str, files: Callable[[str, str], str]
 ) -> list[Json]:
+    """Convert a service's secrets or configs to swarm references; `files` gives ids."""
     references = service.secrets if kind == "secret" else service.configs
     known = project.secrets if kind == "secret" else project.configs
     found = []

@@ -60,6 +60,7 @@ def must_replace_tasks(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> bo
 
 
 def _normalise_spec(spec: Mapping[str, Any]) -> Json:
+    """Strip a service spec of defaults and other members that a comparison ignores."""
     policies = {key: _normalise_policy(spec.get(key) or {}) for key in _POLICIES}
     labels = {key: text for key, text in (spec.get("Labels") or {}).items() if key != STACK_IMAGE}
     found: Json = _drop_defaults("", {**spec, **policies, "Labels": labels})
@@ -98,6 +99,7 @@ def _drop_defaults(inside: str, value: Any) -> Any:
 
 
 def _compare(path: tuple[str, ...], before: Any, after: Any) -> Iterator[str]:
+    """Yield a short description of each difference between two parts of service specs."""
     if before == after:
         return
     name = path[-1] if path else ""

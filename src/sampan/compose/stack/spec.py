@@ -130,6 +130,7 @@ def _translate_resources(service: ComposeService) -> Json:
 
 
 def _translate_amounts(amounts: ComposeResourceAmounts | None) -> Json:
+    """Convert CPU, memory, process and generic resource amounts to a swarm's form."""
     if amounts is None:
         return {}
     found: Json = {
@@ -226,6 +227,7 @@ def _translate_mode(service: ComposeService) -> Json:
 
 
 def _translate_policy(config: UpdateConfig | None) -> Json | None:
+    """Convert an update or rollback config to a swarm's form."""
     if config is None:
         return None
     return {
@@ -239,6 +241,7 @@ def _translate_policy(config: UpdateConfig | None) -> Json | None:
 
 
 def _translate_endpoint(service: ComposeService) -> Json:
+    """Convert a service's ports and endpoint mode to a swarm's EndpointSpec."""
     ports = []
     for port in service.ports:
         first, _, last = port.published.partition("-")

@@ -63,6 +63,7 @@ def check(config: DaemonConfig) -> None:
 
 
 def _check_values(config: DaemonConfig) -> None:
+    """Refuse out-of-range numbers, unknown choices and features, a bad metrics address."""
     for name in _LEAST_ONE:
         if (number := getattr(config, name)) < 1:
             raise InvalidArgument(f"invalid {name.replace('_', ' ')}: {number}")
@@ -84,6 +85,7 @@ def _check_values(config: DaemonConfig) -> None:
 
 
 def check_host(host: str) -> None:
+    """Raise InvalidArgument unless a `-H` value is a unix://, tcp:// or fd:// address."""
     scheme, separator, rest = host.partition("://")
     if not separator or scheme not in {"unix", "tcp", "fd"} or (scheme == "unix" and not rest):
         raise InvalidArgument(
@@ -145,6 +147,7 @@ def _check_bip(text: str) -> None:
 
 
 def _check_address(text: str, message: str) -> None:
+    """Raise InvalidArgument with `message` unless the text is an IP address."""
     try:
         ipaddress.ip_address(text)
     except ValueError:

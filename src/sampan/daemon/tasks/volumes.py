@@ -129,6 +129,7 @@ class MovingVolumes:
                 await self._claim(member, name, task, place, mark)
 
     async def _locate(self, member: ManagerCaller, name: str, task: Task) -> VolumePlace:
+        """Ask the managers where a task's volume is; raise NotYet if it must wait."""
         place = await member.ask(volume_places.PLACE, VolumeQuestion(volume=name, task=task.id))
         if place.why:
             raise NotYet(place.why)
@@ -137,6 +138,7 @@ class MovingVolumes:
     async def _claim(
         self, member: ManagerCaller, name: str, task: Task, place: VolumePlace, mark: str
     ) -> None:
+        """Claim a volume for this node, and put the received copy `mark` in its place."""
         found = await self.workers.run(self.copies.find, name)
         is_it = found is not None and found.mark == mark
         if mark and place.mark and not is_it and await self.workers.run(self.copies.is_empty, name):
@@ -187,6 +189,7 @@ class MovingVolumes:
         ]
 
     async def _serve_content(self, call: PeerCall) -> web.StreamResponse:
+        """Stream a volume to another node: whole, or the changes since an earlier pass."""
         asked, member = await call.body(ContentAsked), self._get_member()
         name = asked.volume
         if (name, call.node_id) not in self._offers:
@@ -255,6 +258,7 @@ class MovingVolumes:
         return target.name
 
     async def _take_offer(self, call: PeerCall) -> web.StreamResponse:
+        """Fetch a volume that another node offers, install it, and tell the managers."""
         name = (await call.body(Offered)).volume
         with self._lock(name) as member:
             source = await member.ask(
@@ -302,6 +306,7 @@ class MovingVolumes:
                 log.info(fields("volume.stays", volume=name, why=error))
 
     def _discard(self, name: str, what: str) -> None:
+        """Remove a volume that has left this node, or rename it aside, as `what` says."""
         if self.volumes.find(name) is not None:
             if what == REMOVE:
                 self.volumes.remove(name)
@@ -321,6 +326,7 @@ class MovingVolumes:
     # --- inside -----------------------------------------------------------------------------------
 
     def _get_member(self) -> ManagerCaller:
+        """Return the client for calling the managers; raise Conflict outside a swarm."""
         if self.member is None:
             raise Conflict("This node is not part of a swarm: volumes are sent among its nodes")
         return self.member
@@ -339,6 +345,7 @@ class MovingVolumes:
 
 
 def _can_write(container: Container, name: str) -> bool:
+    """Tell whether the container mounts the named volume read-write."""
     return any(one.type == "volume" and one.name == name and one.rw for one in container.mounts)
 
 

@@ -242,14 +242,17 @@ def _share(paths: list[str] | None) -> list[str] | None:
 
 @lru_cache(64)
 def _keep(paths: tuple[str, ...]) -> list[str]:
+    """Return the paths as a cached list that all containers with these paths share."""
     return list(paths)
 
 
 def _to_text(value: Any) -> str:
+    """Encode a path or an IP address as a string, as the JSON encoder's hook."""
     return str(value)
 
 
 def _from_text(kind: type, value: Any) -> Any:
+    """Decode a string to a path or an IP address, as the JSON decoder's hook."""
     if issubclass(kind, Path | ipaddress.IPv4Address | ipaddress.IPv6Address):
         return kind(value)
     raise NotImplementedError(f"{kind} in a container document")
@@ -341,6 +344,7 @@ def mark_restarting(container: Container, *, at_boot: bool = False, attempts: in
 
 
 def cancel_restart(container: Container) -> Container:
+    """Return a copy of the record that is no longer marked as restarting."""
     return replace(container, state=replace(container.state, restarting=False))
 
 
@@ -398,6 +402,7 @@ def with_health(container: Container, health: Health | None) -> Container:
 
 
 def _clear_endpoints(container: Container) -> Container:
+    """Return a copy of the record without endpoints, published ports and sandbox."""
     networks = {
         name: replace(attachment, endpoint=None) for name, attachment in container.networks.items()
     }

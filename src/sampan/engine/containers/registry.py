@@ -114,6 +114,7 @@ class ContainerRegistry:
         return matches[0] if matches else None
 
     def _find_linked(self, parent: str, alias: str) -> Container | None:
+        """Return the container that the container `parent` links to as `alias`, or None."""
         links = self._records[self._names[parent]].links if parent in self._names else ()
         found = next((link.container_id for link in links if link.alias == alias), None)
         return self._records.get(found) if found else None
@@ -174,6 +175,7 @@ class ContainerRegistry:
         return changed
 
     def _replace(self, present: Container, changed: Container) -> None:
+        """Swap a record in memory; drop the cache of image users if its mounts changed."""
         self._records[present.id] = changed
         if changed.mounts is not present.mounts:
             self._image_users = None
@@ -211,6 +213,7 @@ class ContainerRegistry:
 
     @asynccontextmanager
     async def _locking_record(self, identifier: ContainerId) -> AsyncIterator[Container]:
+        """Hold the container's write lock and yield its record; raise if it is gone."""
         async with self._writes.hold(identifier):
             if identifier not in self._records:
                 raise NoSuchContainer(identifier)

@@ -95,12 +95,14 @@ class ImagePruner:
     async def _clear(
         self, images: Sequence[Image], total: RemovalReport, *, dangling: bool
     ) -> None:
+        """Remove the images in bulk where possible, else name by name, adding to `total`."""
         while images := await self.remover.clear(images, total, untagged=dangling):
-            for name in await self.workers.run(self._names_to_remove, images[0], dangling):
+            for name in await self.workers.run(self._list_names_to_remove, images[0], dangling):
                 await self._remove(name, total)
             images = images[1:]
 
-    def _names_to_remove(self, image: Image, dangling: bool) -> list[str]:
+    def _list_names_to_remove(self, image: Image, dangling: bool) -> list[str]:
+        """List the names, or the id, whose removal prunes the image; none if it must stay."""
         references = self.images.list_names(image.id)
         if dangling and any(reference.tag is not None for reference in references):
             return []
@@ -109,6 +111,7 @@ class ImagePruner:
         return [str(reference) for reference in references]
 
     async def _remove(self, name: str, total: RemovalReport) -> None:
+        """Remove an image name and add the outcome to `total`; skip it if in use or gone."""
         try:
             removal = await self.remover.remove_quietly(name, force=False, no_prune=True)
         except (Conflict, NotFound):  # used meanwhile, or gone with an earlier one

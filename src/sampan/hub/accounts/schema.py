@@ -168,6 +168,7 @@ hub_defaults = Table("hub_defaults", metadata, Column("is_private", Boolean, nul
 
 
 def _add_maker(connection: Connection) -> None:
+    """Migrate the schema: add the column for the token that created an access token."""
     connection.exec_driver_sql(
         "ALTER TABLE access_tokens ADD COLUMN maker_id VARCHAR(36) "
         "REFERENCES access_tokens (id) ON DELETE CASCADE"
@@ -176,6 +177,7 @@ def _add_maker(connection: Connection) -> None:
 
 
 def _add_limits(connection: Connection) -> None:
+    """Migrate the schema: add tokens' repository limits and organisation tokens."""
     connection.exec_driver_sql("ALTER TABLE access_tokens ADD COLUMN limits TEXT")
     connection.exec_driver_sql(
         "CREATE TABLE organisation_tokens (id VARCHAR(36) NOT NULL PRIMARY KEY, "

@@ -100,6 +100,7 @@ class Principal:
 
     @property
     def stamp(self) -> str:
+        """Return the account's stamp and token id, by which signed tokens are revoked."""
         return f"{self.account.stamp if self.account else ''}:{self.token_id}"
 
     @property
@@ -150,6 +151,7 @@ def get_now_ns() -> int:
 
 
 def make_stamp() -> str:
+    """Generate an account's random stamp; changing it revokes its signed tokens."""
     return secrets.token_hex(8)
 
 
@@ -196,6 +198,7 @@ def _select_accounts() -> Select[Any]:
 
 
 def _is_linked(provider: str) -> ColumnElement[bool]:
+    """Build the SQL condition that an account has a login at this outside provider."""
     link = outside_logins.c
     mine = (link.account_id == accounts.c.id) & (link.provider == provider)
     return select(link.account_id).where(mine).exists()
@@ -229,6 +232,7 @@ def list_by_email(connection: Connection, email: str) -> list[Account]:
 
 
 def _list_confirmers(connection: Connection, email: str) -> set[int]:
+    """Return the ids of the accounts that have confirmed this email address."""
     columns = confirmed_addresses.c
     query = select(columns.account_id).where(func.lower(columns.email) == email.lower())
     return set(connection.execute(query).scalars())

@@ -42,6 +42,7 @@ def _get_webhook(connection: Connection, call: ApiCall) -> Webhook:
 
 
 def describe_pipeline(found: Webhook, *, secret: str = "") -> dict[str, Any]:
+    """Return a webhook as a "pipeline" of Docker Hub's API, with `secret` if it is given."""
     shape = {
         "name": found.name,
         "slug": found.name,
@@ -58,6 +59,7 @@ def describe_pipeline(found: Webhook, *, secret: str = "") -> dict[str, Any]:
 def describe_delivery(
     found: Delivery, attempts: list[DeliveryAttempt] | None = None
 ) -> dict[str, Any]:
+    """Return the API's object for a webhook delivery; `attempts` adds payload and history."""
     shape: dict[str, Any] = {
         "id": found.id,
         "event": found.event,
@@ -139,6 +141,7 @@ class WebhookEndpoints:
         return answer_empty()
 
     async def test(self, call: ApiCall) -> web.Response:
+        """Queue a test delivery to the webhook, and answer with the delivery's id."""
         base = self._automation.settings.base_url
 
         def work(connection: Connection) -> str:
@@ -171,6 +174,8 @@ class WebhookEndpoints:
         return answer(await call.read(work))
 
     async def replay(self, call: ApiCall) -> web.Response:
+        """Queue a delivery's payload again, and answer with the new delivery's id."""
+
         def work(connection: Connection) -> str:
             hook = _get_webhook(connection, call)
             found = deliveries.get(connection, hook.id, call.text("delivery"))

@@ -72,6 +72,7 @@ async def ensure_repository(database: HubDatabase, repository: str, creation: Cr
 
 
 def _make(connection: Connection, repository: str, creation: Creation) -> None:
+    """Create the repository unless it exists, within its namespace's quotas."""
     namespace = split(repository)[0]
     owners = (
         select(table.c.private_by_default)

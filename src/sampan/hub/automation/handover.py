@@ -55,14 +55,17 @@ class Automated:
 
     @property
     def path(self) -> str:
+        """Return the repository's path, `namespace/repository`."""
         return f"{self.namespace}/{self.repository}"
 
     @property
     def title(self) -> str:
+        """Return "webhook NAME" or "automated builds", for messages."""
         return f"webhook {self.name}" if self.webhook_id else "automated builds"
 
     @property
     def can_be_taken(self) -> bool:
+        """Return whether the repository belongs to an organisation, which can take this over."""
         return self.kind == ORGANISATION
 
 

@@ -153,6 +153,7 @@ class KnownFaults:
         return Findings(faults, tuple(unchecked))
 
     def _read_stamp(self) -> str:
+        """Return the fingerprint of the reports that the index was built from, or ""."""
         try:
             uri = f"{self._index.absolute().as_uri()}?mode=ro"
             with closing(sqlite3.connect(uri, uri=True)) as connection:
@@ -171,6 +172,7 @@ def _hash_files(source: Path) -> str:
 
 
 def _list_files(source: Path) -> Iterator[Path]:
+    """Yield the JSON and ZIP files below the folder, or `source` itself if it is a file."""
     if not source.is_dir():
         yield source
         return
@@ -217,6 +219,7 @@ def _read(source: Path) -> Iterator[tuple[str, bytes]]:
 
 
 def _make_rows(report: _Report) -> Iterator[_Row]:
+    """Yield an index row for each package that a vulnerability report names, unless withdrawn."""
     if report.withdrawn:
         return
     summary = (report.summary or report.details).strip().partition("\n")[0][:_SUMMARY]
@@ -270,6 +273,7 @@ def _normalise(ecosystem: str, name: str) -> str:
 
 
 def _find_fix(rest: bytes, ecosystem: str, version: str) -> str:
+    """Return the version that fixes `version`, or ""; `rest` is an `Affected` as JSON."""
     return find_fix(_decode(rest), ecosystem, version)
 
 

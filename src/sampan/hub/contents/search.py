@@ -105,6 +105,7 @@ class Hit:
 
     @property
     def path(self) -> str:
+        """Return the repository's path, `namespace/repository`."""
         return f"{self.namespace}/{self.repository}"
 
 

@@ -64,6 +64,7 @@ class TagPlatform:
 
     @property
     def name(self) -> str:
+        """Return the platform as `os/architecture[/variant]`."""
         parts = [self.os or "linux", self.architecture or "unknown", self.variant]
         return "/".join(part for part in parts if part)
 
@@ -224,6 +225,7 @@ def get_tag(connection: Connection, repository_id: int, path: str, tag: str) -> 
 
 
 def _select_tags() -> Any:
+    """Build the SQL query for tags joined with their manifests."""
     return select(
         tags.c.repository_id,
         tags.c.name,
@@ -288,12 +290,14 @@ def _read(connection: Connection, repository_id: int, rows: Sequence[Row[Any]]) 
 
 
 def _must_read(row: Row[Any]) -> bool:
+    """Return whether describing the row's manifest needs its payload, as for an index."""
     return row.media_type in INDEXES or (
         not row.architecture and kinds.is_told_by_layers(row.artifact_type)
     )
 
 
 def _read_payload(payload: bytes) -> _Read:
+    """Extract artifact type, images, attestations and layer types from a manifest's JSON."""
     document = _decode(payload)
     held = document.manifests or ()
     return _Read(
@@ -307,6 +311,7 @@ def _read_payload(payload: bytes) -> _Read:
 def _read_children(
     connection: Connection, repository_id: int, listed: Iterable[Sequence[_Descriptor]]
 ) -> dict[str, Row[Any]]:
+    """Return the rows of the manifests that the indexes list, by digest."""
     digests = list(dict.fromkeys(each.digest for index in listed for each in index))
     found: dict[str, Row[Any]] = {}
     for start in range(0, len(digests), _IN_ONE_QUERY):
@@ -336,6 +341,7 @@ def _make_platforms(
 
 
 def _make_platform(row: Row[Any], said: Mapping[str, Any] | None) -> TagPlatform:
+    """Build a tag's platform from a manifest's row; the index's values in `said` win."""
     said = said or {}
     return TagPlatform(
         os=str(said.get("os") or row.os),
@@ -348,6 +354,7 @@ def _make_platform(row: Row[Any], said: Mapping[str, Any] | None) -> TagPlatform
 
 
 def _is_image(entry: _Descriptor) -> bool:
+    """Return whether the index's entry is an image rather than an attestation."""
     return (entry.platform or {}).get("os") != "unknown"
 
 

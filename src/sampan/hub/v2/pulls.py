@@ -104,6 +104,7 @@ def _add_to_today(connection: Connection, repository_id: int, count: int) -> Non
 def _note_private(
     connection: Connection, askers: Mapping[tuple[int, str, str, str, str], int]
 ) -> None:
+    """Write the counted pulls of private repositories to the audit log."""
     ids = {key[0] for key in askers}
     private = select(repositories.c.id).where(repositories.c.id.in_(ids), repositories.c.is_private)
     found = set(connection.execute(private).scalars())

@@ -158,6 +158,7 @@ def shorten_digest(digest: str) -> str:
 
 
 def format_age(time_ns: int | None) -> str:
+    """Format a Unix time like "3 days ago", or None as "never"."""
     if time_ns is None:
         return "never"
     passed = max(0, int(time.time() - time_ns / 10**9))

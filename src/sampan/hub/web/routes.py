@@ -93,6 +93,7 @@ class Once:
     async def send(
         self, who: str, request: web.Request, view: Callable[[], Awaitable[web.StreamResponse]]
     ) -> web.StreamResponse:
+        """Run `view`, or repeat its answer if the browser `who` has just sent the same form."""
         mine = _Sent(request.path, await request.read())
         last = self._last.get(who)
         if last is not None and (last.path, last.body) == (mine.path, mine.body):
@@ -111,6 +112,7 @@ class Once:
             asyncio.get_running_loop().call_later(KEEP_S, self._forget, who, mine)
 
     def _forget(self, who: str, sent: _Sent) -> None:
+        """Drop the remembered form of the browser `who`, unless a newer one replaced it."""
         if self._last.get(who) is sent:
             del self._last[who]
 
@@ -141,6 +143,7 @@ class Site:
         return await self._run(_refuse_unknown, request)
 
     async def _run(self, view: View, request: web.Request) -> web.StreamResponse:
+        """Run the view for the request; turn errors into error pages or a way to sign in."""
         visit = await open_visit(request, self._services, self._pages)
         try:
             if request.method == "POST":
@@ -164,6 +167,7 @@ class Site:
 
 
 async def _refuse_unknown(_visit: Visit) -> web.StreamResponse:
+    """Raise NotFound for a path that has no page."""
     raise NotFound("there is no such page")
 
 

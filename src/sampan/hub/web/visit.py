@@ -85,9 +85,11 @@ class Visit(HubRequest):
 
     @property
     def form_token(self) -> str:
+        """Return the token that this browser's forms must carry against request forgery."""
         return derive_form_token(self._session_id or self._visit_id)
 
     def query(self, name: str, default: str = "") -> str:
+        """Return the URL's query parameter `name`, or `default`, without surrounding blanks."""
         return self.request.query.get(name, default).strip()
 
     def part(self, size: int) -> Paging:
@@ -213,6 +215,7 @@ class Visit(HubRequest):
 
 
 async def open_visit(request: web.Request, services: HubServices, pages: Pages) -> Visit:
+    """Wrap a browser's request, with the account that its session cookie stands for."""
     session_id = request.cookies.get(SESSION, "")
     account = None
     if session_id:

@@ -80,6 +80,7 @@ def reply(
 
 
 def _pack_edns(question: DnsQuestion) -> bytes:
+    """Return the answer's EDNS record if the question had one, else b""."""
     return _OPT.pack(0, OPT, _EDNS_LIMIT_BYTES, 0, 0) if question.edns_bytes else b""
 
 
@@ -113,7 +114,7 @@ def answer(packet: bytes, question: DnsQuestion, names: NameTable, view: View) -
     if question.kind == PTR:
         found = names.reverse(view, _parse_reverse_name(question.name))
         if found:
-            return reply(packet, question, code=NOERROR, records=[(PTR, _encode_name(found))])
+            return reply(packet, question, code=NOERROR, records=[(PTR, _encode_dns_name(found))])
     else:
         endpoints = names.resolve(view, question.name)
         if endpoints:
@@ -136,6 +137,7 @@ def is_failure(answer: bytes) -> bool:
 
 
 def _make_records(texts: Iterable[str], kind: int) -> list[tuple[int, bytes]]:
+    """Return (type, packed address) for the addresses that fit the query type, shuffled."""
     found = []
     for text in filter(None, texts):
         record = AAAA if ":" in text else A
@@ -160,6 +162,6 @@ def _parse_reverse_name(name: str) -> str:
     return ""
 
 
-def _encode_name(name: str) -> bytes:
+def _encode_dns_name(name: str) -> bytes:
     labels = [label.encode("latin-1", "replace")[:63] for label in name.split(".")]
     return b"".join(bytes([len(label)]) + label for label in labels) + b"\0"

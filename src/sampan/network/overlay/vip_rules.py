@@ -64,6 +64,7 @@ class _Family:
 
     @property
     def translate(self) -> bytes:
+        """Return the nftables expression for destination NAT to the address in register 1."""
         return nf.make_expression("nat", nf.be32(1, 1), nf.be32(2, self.family), nf.be32(3, 1))
 
 
@@ -91,6 +92,7 @@ def make_whole_table(
 
 
 def _make_frame(family: _Family, vni: int, *, spares_open: bool) -> list[NftMessage]:
+    """Build the messages that create a network's table for virtual addresses, still empty."""
     table, kind = _name_table(vni), family.kind
     services_chain, unserved, output, prerouting = (
         Chain(family.ip, table, name) for name in ("services", "unserved", "output", "prerouting")
@@ -143,6 +145,7 @@ def _list_family_changes(
     after: dict[str, tuple[str, ...]],
     start: int,
 ) -> list[NftMessage]:
+    """Build the messages that change the virtual addresses' backends from `before` to `after`."""
     table, kind, pack = _name_table(vni), family.kind, family.pack
     found = []
     for vip, backends in before.items():
@@ -179,10 +182,12 @@ def make_removal(vni: int, *, six: bool = False) -> list[NftMessage]:
 
 
 def _list_families(*, six: bool) -> tuple[_Family, ...]:
+    """Return the IPv4 family, and with `six` the IPv6 one too."""
     return (_FOUR, _SIX) if six else (_FOUR,)
 
 
 def _name_table(vni: int) -> str:
+    """Return the name of the nftables table for the overlay network's virtual addresses."""
     return f"sampan_vip_{vni:x}"
 
 

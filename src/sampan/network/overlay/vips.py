@@ -153,6 +153,7 @@ class VirtualAddresses:
             self._try_write(container_id, path, network_id)
 
     def leave(self, container_id: str, path: Path, network_id: str) -> None:
+        """Remove the network's rules for virtual addresses from the sandbox at `path`."""
         self._written.pop((container_id, network_id), None)
         served = self._networks.get(network_id)
         if served:
@@ -218,6 +219,7 @@ def _find_shrunk(old: Served, new: Served) -> tuple[str, ...]:
 
 
 def _list_backends(served: Served) -> dict[str, set[str]]:
+    """Return the backends' addresses by each service's virtual address."""
     found = {service.vip: set(service.backends) for service in served.services if service.vip}
     found |= {service.vip6: set(service.backends6) for service in served.services if service.vip6}
     return found

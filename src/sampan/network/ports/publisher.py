@@ -182,6 +182,7 @@ class PortPublisher:
         held: list[tuple[Reservation, int]],
         undo: ExitStack,
     ) -> None:
+        """Write the rules for the `held` (host reservation, container port) pairs; record them."""
         if not held:
             return
         fresh = Publication(held, target)
@@ -220,6 +221,7 @@ class PortPublisher:
             undo.pop_all()
 
     def _lead(self, publication: Publication, target: PortTarget) -> None:
+        """Redirect the published ports to a new target, and forget their old flows."""
         old = publication.rules()
         publication.target = target
         fresh = publication.rules()
@@ -244,6 +246,7 @@ class PortPublisher:
                 self._reservations.release(reservation)
 
     def withdraw(self, container_id: str) -> None:
+        """Remove the rules of all the container's published ports, and free the host ports."""
         publication = self._publications.pop(container_id, None)
         if publication is None:
             return
@@ -277,6 +280,7 @@ class PortPublisher:
         return opened
 
     def _is_relayed(self, host_ip: str) -> bool:
+        """Return whether ports at this host address need a proxy rather than firewall rules."""
         return ":" in host_ip if self._firewall.has_rules_for(IPV4.any) else self._relay
 
     def close(self) -> None:

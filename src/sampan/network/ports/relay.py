@@ -70,6 +70,7 @@ class Relay:
         await asyncio.gather(*self._clients, return_exceptions=True)
 
     def _let_in(self) -> None:
+        """Accept and serve one client, or pause accepting while no descriptor is free."""
         if not self._slots.take(len(self._clients)):
             self._loop.remove_reader(self._door)  # clients wait in the kernel's queue
             self._slots.call_when_free(self._reopen)
@@ -88,10 +89,12 @@ class Relay:
         task.add_done_callback(self._release)
 
     def _release(self, task: "asyncio.Task[None]") -> None:
+        """Forget a finished client's task, and give its slot back."""
         self._clients.discard(task)
         self._slots.give()
 
     def _reopen(self) -> None:
+        """Resume accepting clients, unless the listening socket is closed."""
         if self._door.fileno() >= 0:
             self.start()
 

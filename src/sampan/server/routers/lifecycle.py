@@ -157,6 +157,7 @@ def _read_stop_signal(call: EngineCall) -> str | None:
 
 
 async def _encode_outcome(ticket: Ticket) -> AsyncIterator[bytes]:
+    """Wait for the container's exit, and yield its exit code and any error as JSON."""
     try:
         outcome = await ticket.result()
         answer: dict[str, Any] = {"StatusCode": outcome.exit_code}

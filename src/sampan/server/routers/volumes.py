@@ -71,6 +71,7 @@ class VolumesRouter:
         return call.reply(VolumeSent(Node=node))
 
     async def update(self, call: EngineCall) -> web.Response:
+        """Refuse the request: only cluster volumes can be updated, and there are none."""
         raise NoClusterVolumes
 
     async def remove(self, call: EngineCall) -> web.Response:

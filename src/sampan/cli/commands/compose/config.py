@@ -79,6 +79,7 @@ def _make_load_options(context: ComposeContext, flags: Flags, names: list[str]) 
 def _load(
     context: ComposeContext, flags: Flags, names: list[str], *, environment: bool = True
 ) -> Project:
+    """Load the Compose project for the named services, and print its warnings."""
     options = _make_load_options(context, flags, names)
     if not environment:
         options = replace(options, resolve_environment=False)
@@ -89,6 +90,7 @@ def _load(
 
 
 def _load_checked(context: ComposeContext, flags: Flags, names: list[str]) -> Project:
+    """Load the Compose project and, unless `--no-consistency`, check its names."""
     project = _load(context, flags, names)
     if not flags.on("no-consistency"):
         check_names(project)
@@ -96,6 +98,7 @@ def _load_checked(context: ComposeContext, flags: Flags, names: list[str]) -> Pr
 
 
 def _format_project(context: ComposeContext, flags: Flags, names: list[str], kind: str) -> str:
+    """Load the project and render it in canonical form; `kind` is "json" or "yaml"."""
     project = _load_checked(context, flags, names)
     only = flags.on("lock-image-digests")
     if only or flags.on("resolve-image-digests"):
@@ -110,11 +113,13 @@ def _format_project(context: ComposeContext, flags: Flags, names: list[str], kin
 
 
 def _keep_image_only(service: dict[str, Any]) -> dict[str, Any]:
+    """Reduce a service to its image, with any command and entrypoint set to null."""
     nothing = {key: None for key in ("command", "entrypoint") if key in service}
     return nothing | {key: service[key] for key in ("image",) if key in service}
 
 
 def _format_tree(context: ComposeContext, flags: Flags, names: list[str], kind: str) -> str:
+    """Render the merged Compose files as JSON or YAML, without building a project."""
     loaded = load_tree(_make_load_options(context, flags, names))
     for warning in loaded.notes.warnings:
         context.warn(warning)
@@ -159,6 +164,7 @@ def _print_models(context: ComposeContext, flags: Flags, _names: list[str]) -> N
 
 
 def _print_hashes(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
+    """Print the configuration hash of each service that `--hash` names."""
     project = _load(context, flags, [])  # with env files, as the containers' labels have it
     chosen = flags.text("hash").split(",") if flags.text("hash") != "*" else project.services
     for name in sorted(chosen):
@@ -181,6 +187,7 @@ def _print_images(context: ComposeContext, flags: Flags, names: list[str]) -> No
 
 
 def _print_variables(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    """Print the variables that the Compose files interpolate, with their defaults."""
     options = replace(_make_load_options(context, flags, names), interpolate=False)
     found: dict[str, dict[str, object]] = {}
     for each in list_variables(load_tree(options).tree):

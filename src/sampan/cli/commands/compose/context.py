@@ -69,9 +69,11 @@ class ComposeContext:
         return self.variables.get(name, "").lower() in TRUE
 
     def _get_directory(self) -> str:
+        """Return the project directory that the flags give, or ""."""
         return self.flags.text("project-directory") or self.flags.text("workdir")
 
     def load_options(self, names: Sequence[str] = (), *, needed: bool = True) -> LoadOptions:
+        """Build the options to load the named services, with dependencies if `needed`."""
         from sampan.compose.load.load import LoadOptions
 
         files = self.flags.items("file")
@@ -90,6 +92,7 @@ class ComposeContext:
 
     @cached_property
     def _stdin(self) -> str:
+        """Return the Compose file's text from stdin, read only once."""
         from sampan.compose.load.text import read_yaml_text
 
         return read_yaml_text(sys.stdin.buffer.read(), "-")
@@ -131,6 +134,7 @@ class ComposeContext:
             raise
 
     def _get_given_name(self) -> str:
+        """Return the project name from the flag or COMPOSE_PROJECT_NAME, or ""."""
         named = self.flags.text("project-name")
         return (named or self.variables.get("COMPOSE_PROJECT_NAME", "")).lower()
 
@@ -197,6 +201,7 @@ class ComposeContext:
         self.cli.err(f'time="{moment}" level={level} msg="{quoted}"\n')
 
     def say(self, text: str) -> None:
+        """Print a line to stdout."""
         self.cli.say(text)
 
     def err(self, text: str) -> None:

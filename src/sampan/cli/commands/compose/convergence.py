@@ -114,12 +114,14 @@ def read_up_options(context: ComposeContext, flags: Flags, names: Sequence[str])
 def load_scaled_project(
     context: ComposeContext, flags: Flags, names: Sequence[str], *, needed: bool = True
 ) -> Project:
+    """Load the project with the replica counts of `--scale` applied."""
     return scale_services(context.project(names, needed=needed), parse_counts(flags.items("scale")))
 
 
 def _make_convergence(
     context: ComposeContext, project: Project, display: Display, choices: UpOptions, flags: Flags
 ) -> Convergence:
+    """Create the object that brings a project's containers to their desired state."""
     from sampan.cli.commands.compose.image_provider import CliImages
 
     check_names(project)

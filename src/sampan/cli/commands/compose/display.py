@@ -100,6 +100,7 @@ class Json(PlainProgress):
     """One JSON object for each event."""
 
     def report(self, event: StepEvent) -> None:
+        """Print a progress event as one line of JSON."""
         found: dict[str, object] = {"id": event.subject, "status": event.text}
         if event.detail:
             found["text"] = event.detail
@@ -147,6 +148,7 @@ class TerminalProgress(_Scoped):
         return self
 
     def report(self, event: StepEvent) -> None:
+        """Update the row of the event's subject, for the next redraw."""
         now_s = time.monotonic()
         with self._lock:
             row = self._rows.setdefault(event.subject, _Row(event, now_s))

@@ -26,6 +26,7 @@ NANOS = 10**9
 
 
 def _list_public_attributes(event: Event) -> dict[str, str]:
+    """Return the event's attributes, sorted, without Compose's own labels."""
     found = (event.get("Actor") or {}).get("Attributes") or {}
     return {key: value for key, value in sorted(found.items()) if not key.startswith(HIDDEN)}
 
@@ -58,6 +59,7 @@ def _format_line(event: Event) -> str:
 
 
 def _is_wanted(event: Event, names: list[str]) -> bool:
+    """Tell whether the event is of a named service (any if none) and not of a one-off."""
     attributes = (event.get("Actor") or {}).get("Attributes") or {}
     if attributes.get(ONEOFF) == "True":
         return False

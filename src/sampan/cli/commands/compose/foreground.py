@@ -134,6 +134,7 @@ class Foreground:
         self._join()
 
     def _attach(self, members: Iterable[AwaitedContainer]) -> None:
+        """Start printing the output of those containers whose services are shown."""
         shown = [member for member in members if member.service in self._shown]
         names = self._short_names
         self._printer.register(names[member.id] for member in shown)
@@ -153,9 +154,12 @@ class Foreground:
         self._printer.line(f"{self._short_names.get(container, container[:12])} ->", line)
 
     def _shorten_name(self, name: str) -> str:
+        """Strip the project's prefix from a container's name."""
         return strip_project(name, self._project.name)
 
     def _read(self, container: str, name: str, lines: Iterable[tuple[int, str]]) -> None:
+        """Start a thread that prints a container's output lines, prefixed with `name`."""
+
         def copy() -> None:
             for stream, line in lines:
                 self._printer.line(name, line, error=stream == STDERR)
@@ -194,6 +198,7 @@ class Foreground:
                 return
 
     def _handle_start(self, happening: ContainerChange) -> None:
+        """Track a container that has started, and follow its log if no thread does yet."""
         if happening.service not in self._project.services:
             return
         if happening.container in self._awaited:
@@ -260,10 +265,12 @@ class Foreground:
     # Stopping
 
     def _join(self) -> None:
+        """Wait a short while for each thread that prints a container's output."""
         for reader in list(self._readers.values()):
             reader.join(JOIN_S)
 
     def _stop_gracefully(self, text: str) -> None:
+        """Print `text` and stop the project's containers; kill them on Ctrl-C."""
         self._context.err(f"{text}\n")
         try:
             self._stop_all()
@@ -350,6 +357,7 @@ def _receive_chunks(hijacked: Hijacked) -> Iterator[bytes]:
 
 
 def _interrupt(_number: int, _frame: FrameType | None) -> None:
+    """Raise KeyboardInterrupt, as a signal handler."""
     raise KeyboardInterrupt
 
 

@@ -36,6 +36,7 @@ def _read_timeout_s(flags: Flags) -> int | None:
 def _make_lifecycle(
     context: ComposeContext, progress: Progress, timeout_s: int | None = None
 ) -> ProjectContainerVerbs:
+    """Create the object that stops, kills, pauses and removes a project's containers."""
     return ProjectContainerVerbs(
         context.api, progress, context.project_if_any(), timeout_s=timeout_s
     )
@@ -44,6 +45,7 @@ def _make_lifecycle(
 def _print_dry_run(
     context: ComposeContext, verb: str, containers: Sequence[ObservedContainer]
 ) -> int:
+    """Print the containers that `verb` would affect, and return the exit status."""
     for container in containers:
         context.say(f"{verb:<8} container {container.name}: it is {container.state}")
     return PLAN_STATUS if containers else 0
@@ -56,6 +58,7 @@ def _act_in_order(
     *,
     reverse: bool = False,
 ) -> None:
+    """Apply `act` to the containers in the order of their services' dependencies."""
     needs = map_dependencies(context.project_if_any(), containers)
     act_in_order(containers, needs, act, reverse=reverse, limit=context.parallel)
 

@@ -32,6 +32,7 @@ NONE = "<none>"
 
 
 def _make_image_row(context: ComposeContext, container: ObservedContainer) -> dict[str, Any]:
+    """Describe a container's image as a row of `compose images`."""
     found = context.api.find_image(container.image) or {}
     tags = found.get("RepoTags") or []
     asked = context.api.inspect_container(container.id)["Config"]["Image"]
@@ -85,6 +86,7 @@ def run_compose_images(context: ComposeContext, flags: Flags, names: list[str]) 
 
 
 def _list_projects(containers: Iterable[ObservedContainer]) -> list[dict[str, str]]:
+    """Group containers by Compose project into rows of name, status and files."""
     by_project: dict[str, list[ObservedContainer]] = {}
     for container in containers:
         by_project.setdefault(container.labels.get(PROJECT, ""), []).append(container)

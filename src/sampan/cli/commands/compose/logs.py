@@ -36,6 +36,7 @@ class Follower:
         self._ends: dict[str, str] = {}  # the next run's log begins there
 
     def run(self, containers: list[ObservedContainer], services: set[str]) -> None:
+        """Print the containers' logs, across restarts, until no container runs any more."""
         self._monitor.listen()
         for container in containers:
             self._read(container.id, container.short_name, self._query)
@@ -46,11 +47,13 @@ class Follower:
             reader.join(GRACE_S)
 
     def _read(self, container: str, name: str, query: Query) -> None:
+        """Start a thread that prints a container's log, prefixed with `name`."""
         self._readers[container] = start_reader(
             self._context, self._printer, container, name, query
         )
 
     def _watch(self, services: set[str]) -> None:
+        """Handle the starts and exits of the services' containers until none runs."""
         while True:
             happening = self._monitor.take_next(None if self._live else GRACE_S)
             if happening is None:
@@ -65,6 +68,7 @@ class Follower:
                 self._live.discard(happening.container)
 
     def _handle_start(self, happening: ContainerChange) -> None:
+        """Follow a started container's log from its last exit, unless already following."""
         container = happening.container
         self._live.add(container)
         reader = self._readers.get(container)

@@ -160,6 +160,7 @@ def run_compose(context: Context, _flags: Flags, words: list[str]) -> int:
 
 
 def _dispatch(context: Context, given: Flags, rest: list[str]) -> int:
+    """Run the `compose` verb that `rest` names, or print help; return the exit status."""
     if given.on("version"):
         rest = ["version"]
     if rest[:1] == ["help"]:

@@ -35,12 +35,13 @@ def _get_label(item: Item, name: str) -> str:
     return str((item.get("Labels") or {}).get(name, ""))
 
 
-def _get_name(item: Item) -> str:
+def _get_container_name(item: Item) -> str:
     names = [str(name).removeprefix("/") for name in item.get("Names") or ()]
     return next((name for name in names if "/" not in name), "")
 
 
 def list_publishers(item: Item) -> list[dict[str, object]]:
+    """Return a container's ports in Compose's JSON form, sorted by target port."""
     return [
         {
             "URL": port.get("IP", ""),
@@ -65,6 +66,7 @@ def parse_exit_code(item: Item) -> int:
 
 
 def parse_health(item: Item) -> str:
+    """Extract "healthy", "unhealthy", "starting" or "" from a container's status text."""
     text = str(item.get("Status", ""))
     for word, name in (
         ("(healthy)", "healthy"),
@@ -88,8 +90,8 @@ def make_listing(*, full: bool) -> Listing:
         "Labels": ("LABELS", lambda item: format_labels(item.get("Labels"))),
         "LocalVolumes": ("LOCAL VOLUMES", count_local_volumes),
         "Mounts": ("MOUNTS", lambda item: format_mounts(item, full=full)),
-        "Name": ("NAME", _get_name),
-        "Names": ("NAMES", _get_name),
+        "Name": ("NAME", _get_container_name),
+        "Names": ("NAMES", _get_container_name),
         "Networks": ("NETWORKS", format_networks),
         "Ports": ("PORTS", lambda item: format_ports(item.get("Ports") or [])),
         "Project": ("PROJECT", lambda item: _get_label(item, PROJECT)),
@@ -104,6 +106,7 @@ def make_listing(*, full: bool) -> Listing:
 
 
 def _read_statuses(flags: Flags) -> list[str]:
+    """Return the container states that `--status` and `--filter` select."""
     wanted = flags.items("status")
     if text := flags.text("filter"):
         key, equals, value = text.partition("=")
@@ -119,6 +122,7 @@ def _read_statuses(flags: Flags) -> list[str]:
 
 
 def _list_items(context: ComposeContext, flags: Flags, names: list[str]) -> list[Item]:
+    """Fetch the containers that `compose ps` shows, sorted by name."""
     wanted = _read_statuses(flags)
     check_services(context, names)
     project = context.project_if_any()
@@ -133,7 +137,7 @@ def _list_items(context: ComposeContext, flags: Flags, names: list[str]) -> list
         items = [item for item in items if _get_label(item, SERVICE) in project.services]
     if wanted:
         items = [item for item in items if item.get("State") in wanted]
-    return sorted(items, key=_get_name)
+    return sorted(items, key=_get_container_name)
 
 
 def run_compose_ps(context: ComposeContext, flags: Flags, names: list[str]) -> int:

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
 
 def _read_environment(context: ComposeContext, flags: Flags) -> dict[str, str | None]:
+    """Collect the variables of `--env-from-file` and `--env`."""
     found: dict[str, str | None] = {}
     files = flags.items("env-from-file")
     if files:
@@ -64,6 +65,7 @@ def _wants_terminal(flags: Flags) -> bool:
 
 
 def _read_choices(context: ComposeContext, flags: Flags, words: list[str]) -> OneOff:
+    """Convert the flags and command of `compose run` to a one-off container's settings."""
     detached = flags.on("detach")
     return OneOff(
         command=words,

@@ -100,12 +100,14 @@ def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) ->
             if service.build is None or not service.image:
                 StepReporter(display, service.name, near=True).done("Skipped")
             elif not context.dry_run:
-                calls.append(partial(_push, context, display, service, flags))
+                calls.append(partial(_push_service_image, context, display, service, flags))
         gather(calls, context.parallel)
     return 0
 
 
-def _push(context: ComposeContext, display: Display, service: ComposeService, flags: Flags) -> None:
+def _push_service_image(
+    context: ComposeContext, display: Display, service: ComposeService, flags: Flags
+) -> None:
     reporter = StepReporter(display, service.name, near=True)
     reporter.working("Pushing")
     try:

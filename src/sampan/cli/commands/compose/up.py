@@ -29,6 +29,7 @@ ABORTS = ("abort-on-container-exit", "abort-on-container-failure", "exit-code-fr
 
 
 def _check_flags(flags: Flags) -> None:
+    """Refuse unsupported or conflicting flags of `compose up`."""
     if flags.on("menu"):
         raise Unsupported("up --menu is not supported: --watch watches, Ctrl-C stops")
     detached = flags.on("detach") or flags.on("wait")
@@ -76,6 +77,7 @@ def run_compose_up(context: ComposeContext, flags: Flags, names: list[str]) -> i
 def _converge_detached(
     context: ComposeContext, flags: Flags, project: Project, choices: UpOptions
 ) -> int:
+    """Bring the project to its desired state without attaching, honouring `--wait`."""
     with context.display() as display:
         apply = converge(context, project, display, choices, flags)
         if flags.on("wait"):

@@ -104,10 +104,12 @@ class Watcher:
         return all(rule.ignored(path) for rule in self._rules)
 
     def _say(self, text: str) -> None:
+        """Print a line, unless the watcher is quiet."""
         if not self._quiet:
             self._context.say(text)
 
     def _sync_at_first(self) -> None:
+        """Copy the files of the rules with `initial_sync` into the running containers."""
         for rule in self._rules:
             older = bool(rule.rule.extensions.get(OLDER_SYNC))
             if older:
@@ -131,6 +133,7 @@ class Watcher:
                 self._context.err(f"{error.message}\n")
 
     def _react_for(self, service: str, reaction: WatchReaction) -> None:
+        """Rebuild a service, or sync files, run hooks and restart, as the reaction says."""
         if reaction.rebuild:
             self._say(f'Rebuilding service(s) ["{service}"] after changes were detected...')
             self._rebuild(service)
@@ -190,6 +193,7 @@ class Watcher:
 
 
 def _list_files(rule: ServiceWatchRule) -> list[Path]:
+    """List the existing files that a watch rule covers."""
     root = rule.root
     if not root.is_dir():
         return [root] if root.exists() else []
@@ -197,6 +201,7 @@ def _list_files(rule: ServiceWatchRule) -> list[Path]:
 
 
 def _pack_files(files: Mapping[Path, str]) -> Iterator[bytes]:
+    """Yield a tar archive with each local file under its mapped container path."""
     from sampan.cli.tarwriter import END, Packer
 
     packer = Packer(owner=(0, 0))

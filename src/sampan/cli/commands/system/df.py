@@ -55,6 +55,7 @@ def _format_reclaimable(size_bytes: int, total_bytes: int) -> str:
 def _make_row(
     kind: str, count: int, active: int, size_bytes: int, reclaimable: str
 ) -> dict[str, str]:
+    """Build one row of the `system df` summary."""
     return {
         "Type": kind,
         "TotalCount": str(count),
@@ -105,6 +106,7 @@ def _make_cache_row(usage: Usage) -> dict[str, str]:
 
 
 def _make_summary_listing() -> Listing:
+    """Define the table of `system df`, with one row for each kind of object."""
     headings = ("TYPE", "TOTAL", "ACTIVE", "SIZE", "RECLAIMABLE")
     columns: dict[str, Any] = {
         name: (heading, lambda item, name=name: item[name])
@@ -114,6 +116,7 @@ def _make_summary_listing() -> Listing:
 
 
 def _make_cache_listing() -> Listing:
+    """Define the build cache's table in `system df --verbose`."""
     columns: dict[str, Any] = {
         "ID": ("CACHE ID", lambda item: item["ID"][:12]),
         "Parent": ("PARENT", lambda item: ", ".join(item.get("Parents") or ())),
@@ -137,6 +140,7 @@ def _make_cache_listing() -> Listing:
 
 
 def _make_verbose_listings(*, full_ids: bool) -> dict[str, Listing]:
+    """Define the four tables of `system df --verbose`, by section name."""
     image = images.make_listing(full=full_ids)
     container = containers.make_listing(full=full_ids)
     return {
@@ -148,6 +152,7 @@ def _make_verbose_listings(*, full_ids: bool) -> dict[str, Listing]:
 
 
 def _list_verbose_items(usage: Usage) -> dict[str, list[Any]]:
+    """Return the rows of the four tables of `system df --verbose`, by section name."""
     return {
         "Images": images.list_rows(usage.get("Images") or []),
         # Only what the container itself takes: the image's size has its own table.
@@ -170,6 +175,7 @@ def _format_verbose_text(usage: Usage) -> str:
 
 
 def _render_verbose(usage: Usage, text: str) -> str:
+    """Render the detailed disk usage in the `--format` given as `text`."""
     from sampan.lib.gotemplate.values import TemplateRow
 
     listings, items = _make_verbose_listings(full_ids=True), _list_verbose_items(usage)

@@ -19,6 +19,7 @@ TYPE_NAME = "*formatter.volumeContext"
 
 
 def _format_links(item: dict[str, Any]) -> str:
+    """Return the number of containers that use the volume, or "N/A"."""
     usage = item.get("UsageData")
     return str(usage["RefCount"]) if usage else "N/A"
 
@@ -31,6 +32,7 @@ def _format_size(item: dict[str, Any]) -> str:
 
 
 def make_listing(fields: tuple[str, ...] = ("Driver", "Name")) -> Listing:
+    """Define the table of volumes; `fields` are the columns shown by default."""
     columns: dict[str, Any] = {
         "Name": ("VOLUME NAME", lambda item: item["Name"]),
         "Driver": ("DRIVER", lambda item: item["Driver"]),

@@ -153,6 +153,7 @@ class Creator(ContainerVerb):
         return await self.workers.run(self._find_image, name, wanted)
 
     def _find_image(self, name: str, platform: Platform | None) -> tuple[Image, list[str]]:
+        """Resolve an image, and return it with any warnings about its platform."""
         image = self.images.resolve(name, platform)
         return image, _warn_of_platform(image, is_asked=platform is not None)
 
@@ -228,6 +229,7 @@ class Creator(ContainerVerb):
         return replace(host, **changes)
 
     def _get_mounts(self, name: str) -> Sequence[MountPoint]:
+        """Return the mounts of the named container, for `--volumes-from`."""
         try:
             return self.registry.get(name).mounts
         except NoSuchContainer as error:
@@ -298,6 +300,7 @@ class Creator(ContainerVerb):
     async def _ensure_volumes(
         self, owner: ContainerId, plans: Sequence[MountPlan], undo: AsyncExitStack
     ) -> list[MountPoint]:
+        """Create missing volumes and return all mount points; `undo` drops anonymous ones."""
         points = []
         for plan in plans:
             point = plan.point
@@ -329,6 +332,7 @@ class Creator(ContainerVerb):
         return [container for container in containers if self._lacks_files(container)]
 
     def _lacks_files(self, container: Container) -> bool:
+        """Tell whether a volume must be filled from the image, or the workdir created."""
         if any(point.type == "volume" and point.copy_up for point in container.mounts):
             return True
         place = container.config.WorkingDir
@@ -336,6 +340,7 @@ class Creator(ContainerVerb):
         return bool(place) and not workdir.is_in_layers(layers, place)
 
     async def _discard(self, containers: Sequence[Container]) -> None:
+        """Remove the root file systems and folders of containers whose creation failed."""
         for container in containers:
             await self.rootfs.remove(container.id)
             home = self.paths.home(container.id)
@@ -378,6 +383,7 @@ def _warn_of_platform(image: Image, *, is_asked: bool) -> list[str]:
 
 
 def _warn_of_ports(container: Container) -> list[str]:
+    """Return a warning if ports are published in host network mode."""
     if container.host.NetworkMode == "host" and container.host.PortBindings:
         return ["Published ports are discarded when using host network mode"]
     return []

@@ -87,6 +87,7 @@ class BatchStarter:
             await asyncio.gather(work, return_exceptions=True)
 
     async def _plan(self, wanted: RequestedContainer, images: FoundImages) -> PlannedContainer:
+        """Plan the creation of one requested container; raise if its name is taken."""
         holder = self.registry.find(wanted.name)
         if holder is not None and holder.name == wanted.name:
             raise ContainerNameTaken(wanted.name, holder.id)
@@ -114,6 +115,7 @@ class _Run:
         self._makes = self._starts = True  # until something has failed
 
     async def bring_up(self, planned: Sequence[PlannedContainer]) -> None:
+        """Create the containers in growing batches, and start each as soon as it may."""
         made = 0
         async with TaskGroup() as starts:
             while made < len(planned) and self._makes:
@@ -127,6 +129,7 @@ class _Run:
         planned: Sequence[PlannedContainer],
         starts: TaskGroup,
     ) -> None:
+        """Create a batch of containers, singly after a failure, and schedule their starts."""
         try:
             created = await self._creator.make_all(planned)
         except Exception as error:  # noqa: BLE001 - told to the client
@@ -151,6 +154,7 @@ class _Run:
             started.set()
 
     async def _follow(self, wanted: RequestedContainer, identifier: ContainerId) -> None:
+        """Start a container after those it must wait for, and report the outcome."""
         for name in wanted.after:
             await self._started[name].wait()
         async with self._starting:

@@ -205,6 +205,7 @@ def _check_modes(container: Container, network: LocalNetwork) -> None:
 
 
 def _asks_nothing(asked: EndpointSettings) -> bool:
+    """Tell whether the endpoint settings name no alias, link, option or address."""
     addressing = asked.IPAMConfig
     given = (asked.Aliases, asked.Links, asked.DriverOpts, asked.MacAddress, asked.GwPriority)
     return not any(given) and not (

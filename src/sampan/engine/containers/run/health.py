@@ -99,6 +99,7 @@ class HealthChecks:
                 await self._record(container_id, result, probe, started_ns)
 
     async def _probe(self, container: Container, probe: rules.Probe) -> HealthResult:
+        """Run the health check once in the container; a timeout or error gives code -1."""
         begun = gotime.now_ns()
         limit_s = probe.timeout_ns / gotime.NANOS
         try:
@@ -122,6 +123,7 @@ class HealthChecks:
         probe: rules.Probe,
         started_ns: int,
     ) -> None:
+        """Store a probe's result, publish a changed status, and react if unhealthy."""
         container = self._registry.find(container_id)
         if container is None or container.state.health is None:
             return
@@ -153,6 +155,7 @@ class HealthChecks:
     # --- what is done about it ------------------------------------------------------------------
 
     def _react(self, container: Container) -> None:
+        """Begin the kill, restart or stop that an unhealthy container's label asks for."""
         reaction = container.own_labels.get(HEALTH_ON_FAILURE, "none")
         if reaction == "none" or container.succession or container.id in self._reacting:
             return
@@ -163,6 +166,7 @@ class HealthChecks:
         self._background.spawn(work, what=f"{reaction} unhealthy {container.id}")
 
     async def _carry_out(self, identifier: ContainerId, reaction: str) -> None:
+        """Kill, restart or stop an unhealthy container, as `reaction` says."""
         assert self.reactions is not None
         try:
             match reaction:

@@ -82,6 +82,7 @@ def describe_timeout(limit_ns: int, output: str) -> str:
 
 
 def _choose_duration(asked_ns: int, default_ns: int) -> int:
+    """Return the requested duration, or the default if it is below the minimum."""
     return asked_ns if asked_ns >= MINIMUM_NS else default_ns
 
 

@@ -108,6 +108,7 @@ class Networking:
             raise
 
     async def _connect(self, container: Container) -> Connected:
+        """Create the container's sandbox, join its networks and publish its ports."""
         sandbox, unmade = "", None
         if container.host.NetworkMode != HOST:
             userns = self.remapping.of(container.host)
@@ -179,6 +180,7 @@ class Networking:
         attachment: NetworkMembership,
         unmade: NewSandbox | None,
     ) -> NetworkMembership:
+        """Join a container to a network, first creating the sandbox `unmade` if given."""
         request = make_endpoint_request(network, attachment.asked, container.config, container.host)
         name = container.name
         if _is_withheld(container):

@@ -61,7 +61,9 @@ class Restarts:
         self._held.add(identifier)
 
     def is_held(self, identifier: ContainerId) -> bool:
+        """Tell whether the container's restart policy and AutoRemove are suspended."""
         return identifier in self._held
 
     def let_go(self, identifier: ContainerId) -> None:
+        """Let the restart policy and AutoRemove act on the container again."""
         self._held.discard(identifier)

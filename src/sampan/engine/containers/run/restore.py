@@ -248,6 +248,7 @@ def is_container_key(key: str) -> bool:
 
 
 def _decide_at_boot(container: Container, *, was_running: bool) -> RestartDecision:
+    """Decide by its restart policy whether a container starts with the daemon."""
     return restart.decide_at_daemon_start(
         container.host.RestartPolicy,
         was_running=was_running,

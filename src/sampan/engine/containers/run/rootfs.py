@@ -85,6 +85,7 @@ class RootFilesystems:
     async def _acquire(
         self, identifier: ContainerId, volatile: bool, *, writing: bool = True
     ) -> Path:
+        """Count a user of the container's root, mounting it for the first; return its path."""
         if not self._users.get(identifier):
             await self._workers.run(self._mount, identifier, volatile, writing)
         elif writing and identifier in self._read_only:
@@ -98,6 +99,7 @@ class RootFilesystems:
             await self._release(identifier)
 
     async def _release(self, identifier: ContainerId) -> None:
+        """Count one user fewer, and unmount the container's root after the last."""
         left = self._users.get(identifier, 0) - 1
         if left > 0:
             self._users[identifier] = left
@@ -170,6 +172,7 @@ class RootFilesystems:
         return self._snapshots.usage(identifier).size_bytes
 
     def _view(self, identifier: ContainerId, view: Callable[[Path], Path], root: Path) -> Path:
+        """Call `view` on the root; if it is read-only, make it writable and try again."""
         try:
             return view(root)
         except OSError as error:

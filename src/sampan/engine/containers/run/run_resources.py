@@ -94,12 +94,14 @@ class RunResources:
         give_back: Callable[[Container], Awaitable[object]],
         container: Container,
     ) -> Any:  # of several kinds: `acquire` knows which
+        """Await `work`, which acquires a resource, and register `give_back` on `undo`."""
         with span(f"start.{what}"):
             got = await work
         undo.push_async_callback(run_shielded, partial(give_back, container), what="undo a start")
         return got
 
     async def _get_task(self, undo: AsyncExitStack, container: Container) -> ContainerTask:
+        """Start the container's monitor, and register its end on `undo`."""
         with span("start.monitor"):
             task = await self.tasks.begin(self.task_files.spec(container))
         undo.push_async_callback(run_shielded, task.end, what="undo a start")

@@ -18,6 +18,7 @@ SHAREABLE = "shareable"
 
 
 def is_shareable(container: Container) -> bool:
+    """Tell whether the container's IPC mode is "shareable"."""
     return container.host.IpcMode == SHAREABLE
 
 
@@ -28,6 +29,7 @@ class SharedMemory:
     remapping: Remapping = NO_REMAPPING
 
     async def acquire(self, container: Container) -> None:
+        """Mount the container's /dev/shm on the host, if its IPC mode is "shareable"."""
         if is_shareable(container):
             await self.workers.run(self._mount, container)
 
@@ -54,6 +56,7 @@ class SharedMemory:
 
 
 def _unmount(target: Path) -> None:
+    """Unmount the directory lazily, and remove it."""
     unmount(target, lazy=True)
     if target.exists():
         target.rmdir()

@@ -90,10 +90,12 @@ class ContainerStarter(ContainerVerb):
                 await starts.settle(owner.id)
 
     def _is_coming_up(self, identifier: ContainerId) -> bool:
+        """Tell whether the container is being started or has a process already."""
         container = self.registry.find(identifier)
         return identifier in self.live.starts or bool(container and container.state.pid)
 
     def _list_missing_owners(self, container: Container) -> Collection[Container]:
+        """List the stopped containers that this container must wait for before it starts."""
         try:
             return dependencies.list_missing_owners(container, self.registry.find)
         except InvalidArgument:  # a name for several: the start will say so
@@ -145,6 +147,7 @@ class ContainerStarter(ContainerVerb):
         return decision
 
     async def _launch(self, container: Container, *, by_user: bool) -> None:
+        """Acquire a run's resources, start the container and follow it; undo on failure."""
         try:
             async with AsyncExitStack() as undo:
                 acquired = await self.resources.acquire(container, undo)
@@ -158,6 +161,7 @@ class ContainerStarter(ContainerVerb):
         await self.bundles.refresh_parents(started)
 
     async def _run(self, container: Container, acquired: Acquired, *, by_user: bool) -> Container:
+        """Write the bundle, attach waiting clients, launch the process and record it."""
         with span("start.bundle"):
             run = await self.bundles.write(container, acquired)
         with run.held:
@@ -205,6 +209,7 @@ class ContainerStarter(ContainerVerb):
         self.background.spawn(self._follow(container.id, task), what=f"run {container.id}")
 
     async def _follow(self, identifier: ContainerId, task: ContainerTask) -> None:
+        """Wait for the task's exit, handle it, and restart the container if its policy says."""
         status = await task.wait()
         handling = self.exits.handle(identifier, task, status)
         decision = await self.background.finish(handling, what=f"end of {identifier}")

@@ -69,6 +69,7 @@ class Updater(ContainerVerb):
         return warnings
 
     async def _update_running(self, container: Container, host: HostSettings) -> Container:
+        """Apply new limits to a running container and save them; roll back on failure."""
         note = self._locate_note(container)
         note.write_bytes(msgspec.json.encode(host))
         try:
@@ -92,11 +93,13 @@ class Updater(ContainerVerb):
         note.unlink(missing_ok=True)
 
     def _locate_note(self, container: Container) -> Path:
+        """Return the path of the file that holds the settings of an unfinished update."""
         return self.paths.task_dir(container.id) / "updating.json"
 
     def _change(
         self, container: Container, request: UpdateRequest
     ) -> tuple[HostSettings, Sequence[str]]:
+        """Validate an update; return the merged host settings and the warnings."""
         if container.state.removing or container.state.dead:
             raise CannotUpdate(container, 'container is marked for removal and cannot be "update"')
         warnings = limits.check_resources(_drop_lone_swap(request), self.facts)
@@ -108,6 +111,7 @@ class Updater(ContainerVerb):
         return host, warnings
 
     async def _apply(self, container: Container, before: HostSettings, after: HostSettings) -> None:
+        """Write the limits that differ between the settings to the container's cgroup."""
         wanted = diff_limits(before, after)
         if wanted == CgroupLimits():
             return
@@ -138,6 +142,7 @@ _ABSENT: tuple[object, ...] = (None, 0, "", [])
 
 
 def _list_unchangeable(request: UpdateRequest) -> Iterator[str]:
+    """Yield the names of the request's set fields that can't be updated."""
     for name in Resources.__struct_fields__:
         if name not in _FIELDS and getattr(request, name) not in _ABSENT:
             yield name

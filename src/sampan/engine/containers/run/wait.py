@@ -30,6 +30,7 @@ class Ticket:
     _future: asyncio.Future[WaitOutcome]
 
     async def result(self) -> WaitOutcome:
+        """Wait until the container has ended as awaited, and return the outcome."""
         return await asyncio.shield(self._future)
 
     def cancel(self) -> None:

@@ -113,6 +113,7 @@ class Inspector(ContainerVerb):
         }
 
     def _describe_layers(self, container: Container) -> GraphDriverView:
+        """Return the container's overlay directories, as `inspect`'s GraphDriver."""
         snapshots = self.rootfs.snapshots
         try:
             upper = snapshots.upper(container.id)

@@ -102,9 +102,11 @@ class Lister:
         ]
 
     def _measure_all(self, containers: Iterable[Container]) -> dict[str, tuple[int, int]]:
+        """Return the writable and the total size of each container in bytes, by id."""
         return {one.id: self.sizes(one) for one in containers}
 
     def _collect_links(self) -> LinkNames:
+        """Collect the `/PARENT/ALIAS` names that links give to containers."""
         names: dict[str, list[str]] = {}
         for parent in self.registry.linking():
             for link in parent.links:
@@ -133,6 +135,7 @@ class Lister:
         return made
 
     async def _match_ancestor(self, values: Iterable[str]) -> Test:
+        """Build the filter for containers of these images or of their descendants."""
         wanted = await self.workers.run(self._find_descendants, values)
         return lambda one: one.image_id in wanted
 
@@ -153,6 +156,7 @@ class Lister:
         return found
 
     def _match_age(self, key: str, values: Iterable[str]) -> Test:
+        """Build the filter for containers created before, or since, the named ones."""
         moments = []
         for text in values:
             other = self.registry.find(text)
@@ -164,6 +168,7 @@ class Lister:
         return lambda one: all(one.created_ns > moment for moment in moments)
 
     def _match_name(self, values: Iterable[str]) -> Test:
+        """Build the filter for containers with a name or link alias that matches a value."""
         links = self._collect_links()
         return lambda one: any(
             _matches(values, name) or _matches(values, name[1:]) for name in links.of(one)
@@ -171,25 +176,30 @@ class Lister:
 
 
 def _match_status(key: str, values: tuple[str, ...]) -> Test:
+    """Build the filter for containers in any of these states."""
     _check_values(key, values, STATES)
     return lambda one: one.state.status in values
 
 
 def _match_health(key: str, values: tuple[str, ...]) -> Test:
+    """Build the filter for containers with any of these health statuses."""
     _check_values(key, values, HEALTHS)
-    return lambda one: _health_word(one) in values
+    return lambda one: _get_health_status(one) in values
 
 
 def _match_exit_code(key: str, values: tuple[str, ...]) -> Test:
+    """Build the filter for containers that exited with any of these codes."""
     codes = {_parse_number(key, value) for value in values}
     return lambda one: one.state.status == "exited" and one.state.exit_code in codes
 
 
 def _match_id(key: str, values: tuple[str, ...]) -> Test:
+    """Build the filter for containers whose id matches any of these patterns."""
     return lambda one: _matches(values, one.id)
 
 
 def _match_network(key: str, values: tuple[str, ...]) -> Test:
+    """Build the filter for containers on any of these networks, by name or id prefix."""
     return lambda one: any(
         value == name or (value and attachment.network_id.startswith(value))
         for value in values
@@ -198,6 +208,7 @@ def _match_network(key: str, values: tuple[str, ...]) -> Test:
 
 
 def _match_volume(key: str, values: tuple[str, ...]) -> Test:
+    """Build the filter for containers with a mount of this name, source or destination."""
     wanted = {value for value in values if value}
     return lambda one: any(
         wanted & {point.name, point.destination, point.source, point.asked_source}
@@ -212,6 +223,7 @@ def _match_published(key: str, values: tuple[str, ...]) -> Test:
 
 
 def _match_exposed(key: str, values: tuple[str, ...]) -> Test:
+    """Build the filter for containers that expose any of these ports."""
     wanted = _parse_ports(key, values)
     return lambda one: any(port in wanted for port in ports.list_exposed(one.config, one.host))
 
@@ -243,12 +255,13 @@ _TESTS: dict[str, Callable[[str, tuple[str, ...]], Test]] = {
 
 
 def _check_values(key: str, values: tuple[str, ...], allowed: tuple[str, ...]) -> None:
+    """Raise InvalidFilter if a value of the filter `key` isn't allowed."""
     for value in values:
         if value not in allowed:
             raise InvalidFilter(key, value, choices=allowed)
 
 
-def _health_word(container: Container) -> str:
+def _get_health_status(container: Container) -> str:
     return container.state.health.status if container.state.health else HEALTH_NONE
 
 
@@ -260,6 +273,7 @@ def _parse_number(key: str, text: str) -> int:
 
 
 def _parse_ports(key: str, values: tuple[str, ...]) -> set[tuple[int, str]]:
+    """Expand a filter's ports and ranges to a set of (number, protocol)."""
     found: set[tuple[int, str]] = set()
     for value in values:
         try:

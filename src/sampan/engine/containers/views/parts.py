@@ -32,7 +32,9 @@ def format_status(state: RunState, now_ns: int) -> str:
                 f"Restarting ({state.exit_code}) {_format_age(state.finished_ns, now_ns)} ago{why}"
             )
         case "running":
-            return f"Up {_format_age(state.started_ns, now_ns)}{_health_text(state.health)}"
+            return (
+                f"Up {_format_age(state.started_ns, now_ns)}{_format_health_suffix(state.health)}"
+            )
         case "removing":
             return "Removal In Progress"
         case "dead":
@@ -46,7 +48,7 @@ def _format_age(moment_ns: int, now_ns: int) -> str:
     return human_duration((now_ns - moment_ns) / gotime.NANOS)
 
 
-def _health_text(health: Health | None) -> str:
+def _format_health_suffix(health: Health | None) -> str:
     if health is None:
         return ""
     word = "health: starting" if health.status == HEALTH_STARTING else health.status

@@ -54,27 +54,29 @@ class Stats(ContainerVerb):
         Raises NoSuchContainer at once.
         """
         container = self.registry.get(text)
-        return self._samples(container, follow=follow, one_shot=one_shot)
+        return self._stream_samples(container, follow=follow, one_shot=one_shot)
 
-    async def _samples(
+    async def _stream_samples(
         self, container: Container, *, follow: bool, one_shot: bool
     ) -> AsyncIterator[ContainerStats]:
+        """Yield the container's stats once, or every second if `follow` is set."""
         before: _Sample | None = None
         if not one_shot and not follow and container.state.running:
-            before = await self.workers.run(self._sample, container)
+            before = await self.workers.run(self._take_sample, container)
             await asyncio.sleep(PERIOD_S)
         while True:
             found = self.registry.find(container.id)
             if found is None:
                 return
-            sample = await self.workers.run(self._sample, found)
+            sample = await self.workers.run(self._take_sample, found)
             yield _join(found, before, sample)
             if not follow:
                 return
             before = sample
             await asyncio.sleep(PERIOD_S)
 
-    def _sample(self, container: Container) -> _Sample:
+    def _take_sample(self, container: Container) -> _Sample:
+        """Read the container's cgroup and network counters; empty if it isn't running."""
         now = gotime.now_ns()
         task = self.live.find_task(container.id)
         if task is None or not container.state.pid:
@@ -105,6 +107,7 @@ class Stats(ContainerVerb):
 
 
 def _join(container: Container, before: _Sample | None, sample: _Sample) -> ContainerStats:
+    """Build the API's stats from a sample and the one before it."""
     return replace(
         sample.rest,
         read=gotime.format_ns(sample.read_ns),

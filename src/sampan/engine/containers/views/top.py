@@ -32,9 +32,9 @@ def list_processes(arguments: str, pids: Collection[int]) -> ProcessTable:
     if "\0" in arguments:
         raise InvalidArgument("ps: arguments can't contain null characters")
     try:
-        done = _ps("-q" + ",".join(map(str, pids)), *words)
+        done = _run_ps("-q" + ",".join(map(str, pids)), *words)
         if done.returncode:
-            done = _ps(*words)
+            done = _run_ps(*words)
     except FileNotFoundError as error:
         raise Internal("top needs the program ps on the host", hint=PS.hint()) from error
     except subprocess.TimeoutExpired as error:
@@ -45,7 +45,7 @@ def list_processes(arguments: str, pids: Collection[int]) -> ProcessTable:
     return select_rows(done.stdout, pids)
 
 
-def _ps(*words: str) -> subprocess.CompletedProcess[str]:
+def _run_ps(*words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         ["ps", *words], capture_output=True, text=True, timeout=LIMIT_S, check=False
     )

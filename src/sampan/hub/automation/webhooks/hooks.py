@@ -85,6 +85,7 @@ def create(
 
 
 def _note(connection: Connection, repository_id: int, name: str, change: str) -> None:
+    """Write a change of the webhook `name` to the audit log."""
     note_repository(connection, repository_id, "repo.webhook", webhook=name, change=change)
 
 
@@ -93,6 +94,7 @@ def make_secret() -> str:
 
 
 def check_name(text: str) -> str:
+    """Return a webhook's name with its blanks normalised, or raise InvalidArgument."""
     name = " ".join(text.split())
     if not 1 <= len(name) <= NAME_MOST or not name.isprintable() or "/" in name:
         raise InvalidArgument(f"a name of 1 to {NAME_MOST} characters is needed, without slashes")
@@ -142,6 +144,7 @@ def list_active(connection: Connection, repository_id: int) -> list[Webhook]:
 
 
 def count(connection: Connection, repository_id: int) -> int:
+    """Count the repository's webhooks."""
     query = select(func.count()).where(webhooks.c.repository_id == repository_id)
     return connection.execute(query).scalar_one()
 

@@ -17,6 +17,7 @@ from sampan.hub.web.visit import Visit
 async def show(
     visit: Visit, *, status: int = 200, field: str = "", wrong: str = ""
 ) -> web.Response:
+    """Render the user's profile settings, with the error message `wrong` at `field`."""
     account, plan = visit.account(), visit.services.plan
     held, confirmed = await visit.read(
         lambda connection: (
@@ -36,6 +37,7 @@ async def show(
 
 
 async def save(visit: Visit) -> web.StreamResponse:
+    """Save the user's profile form, and ask them to confirm a changed e-mail address."""
     form, account = await visit.form(), visit.account()
 
     def work(connection: Connection) -> Account:

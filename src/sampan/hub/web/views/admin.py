@@ -25,6 +25,7 @@ PER_PAGE = 50
 
 
 async def show(visit: Visit, *, collected: str = "", wrong: str = "") -> web.Response:
+    """Render the administrators' overview, with a garbage collection's result or error."""
     visit.administrator()
     values = await visit.read(_read_figures)
     usage = await visit.services.workers.run(shutil.disk_usage, visit.services.root_path)
@@ -41,6 +42,8 @@ async def show(visit: Visit, *, collected: str = "", wrong: str = "") -> web.Res
 
 
 def _read_figures(connection: Connection) -> dict[str, Any]:
+    """Return the hub's totals and its ten largest repositories, for the overview page."""
+
     def count(table: FromClause) -> int:
         return connection.execute(select(func.count()).select_from(table)).scalar_one()
 
@@ -58,6 +61,7 @@ def _read_figures(connection: Connection) -> dict[str, Any]:
 
 
 async def collect(visit: Visit) -> web.StreamResponse:
+    """Run a garbage collection, and show its result on the administrators' overview."""
     await visit.form()
     visit.administrator()
     try:
@@ -157,6 +161,7 @@ async def change_user(visit: Visit) -> web.StreamResponse:
 async def show_user(
     visit: Visit, *, status: int = 200, wrong: str = "", wrong_password: str = ""
 ) -> web.Response:
+    """Render the administrators' page of one account, with its forms' error messages."""
     visit.administrator()
     name = visit.text("name")
 
@@ -177,6 +182,7 @@ async def show_user(
 
 
 async def set_password(visit: Visit) -> web.StreamResponse:
+    """Set another account's password, as an administrator."""
     form = await visit.form()
     visit.administrator()
     name, wanted, services = visit.text("name"), form.get("new_password", ""), visit.services
@@ -190,6 +196,7 @@ async def set_password(visit: Visit) -> web.StreamResponse:
 
 
 async def turn_codes_off(visit: Visit) -> web.StreamResponse:
+    """Turn off an account's two-factor codes, as an administrator."""
     await visit.form()
     visit.administrator()
     name = visit.text("name")
@@ -200,6 +207,7 @@ async def turn_codes_off(visit: Visit) -> web.StreamResponse:
 
 
 async def unlink(visit: Visit) -> web.StreamResponse:
+    """Detach an account from single sign-on, as an administrator."""
     await visit.form()
     visit.administrator()
     name = visit.text("name")

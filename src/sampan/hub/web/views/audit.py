@@ -60,6 +60,7 @@ async def _render_entries(
 
 
 async def show_all(visit: Visit) -> web.StreamResponse:
+    """Render the whole hub's audit log, for administrators."""
     visit.administrator()
     return await _render_entries(
         visit, "admin_audit.html", _read_filter(visit, None), {"tab": "audit log"}
@@ -67,6 +68,7 @@ async def show_all(visit: Visit) -> web.StreamResponse:
 
 
 async def show_namespace(visit: Visit) -> web.StreamResponse:
+    """Render the audit log of an account or organisation, for its owners."""
     name = visit.text("name")
     visit.account()
 

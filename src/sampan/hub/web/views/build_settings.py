@@ -71,6 +71,7 @@ class BuildSettingsPages:
         rules: list[BuildRule] | None = None,
         arguments: str | None = None,
     ) -> web.Response:
+        """Render the build settings; `rules` and `arguments` refill a form refused as `wrong`."""
         automation = self._automation
 
         def work(connection: Connection) -> dict[str, Any]:
@@ -137,6 +138,7 @@ class BuildSettingsPages:
         return visit.redirect(path, note="saved")
 
     async def set_poll(self, visit: Visit) -> web.StreamResponse:
+        """Save how often the repository's git source is polled for changes."""
         given = (await visit.form()).get("poll", "")
 
         def work(connection: Connection) -> str:
@@ -150,6 +152,7 @@ class BuildSettingsPages:
         return visit.redirect(await visit.write(work), note="saved")
 
     async def renew_trigger(self, visit: Visit) -> web.StreamResponse:
+        """Replace the secret with which git servers trigger the repository's builds."""
         await visit.form()
 
         def work(connection: Connection) -> str:
@@ -160,6 +163,7 @@ class BuildSettingsPages:
         return visit.redirect(await visit.write(work), note="saved")
 
     async def unlink(self, visit: Visit) -> web.StreamResponse:
+        """Disconnect the repository from its git source."""
         await visit.form()
 
         def work(connection: Connection) -> str:

@@ -39,6 +39,7 @@ def format_duration(build: AutomatedBuild) -> str:
 
 
 def _make_path(repository: HubRepository, tail: str = "") -> str:
+    """Return the URL path of the repository's builds page, followed by `tail`."""
     return make_repository_path(repository, f"/builds{tail}")
 
 
@@ -67,6 +68,7 @@ class BuildPages:
     async def show_all(
         self, visit: Visit, *, status: int = 200, wrong: str = "", url: str = "", ref: str = ""
     ) -> web.Response:
+        """Render the repository's builds; `url` and `ref` refill a form refused as `wrong`."""
         asked = visit.part(BUILDS_PER_PAGE)
 
         def work(connection: Connection) -> dict[str, Any]:
@@ -98,6 +100,7 @@ class BuildPages:
         )
 
     async def link(self, visit: Visit) -> web.StreamResponse:
+        """Connect the repository to the form's git URL as the source of its builds."""
         url = (await visit.form()).get("url", "")
 
         def work(connection: Connection) -> str:
@@ -119,6 +122,7 @@ class BuildPages:
         return visit.redirect(path, note="linked")
 
     async def start(self, visit: Visit) -> web.StreamResponse:
+        """Queue builds for the form's branch or tag."""
         form, who = await visit.form(), visit.account().name
         kind, ref = form.get("kind", ""), form.get("ref", "")
 
@@ -135,6 +139,8 @@ class BuildPages:
         return visit.redirect(path, note="queued")
 
     async def show(self, visit: Visit) -> web.StreamResponse:
+        """Render one build's page, and stream its log until the build ends."""
+
         def work(connection: Connection) -> dict[str, Any]:
             seen = visit.demand(connection)
             build = _get_build(connection, visit, seen.repository.id)
@@ -155,6 +161,7 @@ class BuildPages:
         )
 
     async def _read(self, build_id: int, offset: int = 0, size: int = 8 << 20) -> bytes:
+        """Read up to `size` bytes of the build's log from `offset`."""
         automation = self._automation
         return await automation.workers.run(automation.logs.read, build_id, offset, size)
 
@@ -206,6 +213,7 @@ class BuildPages:
         return visit.redirect(path)
 
     async def again(self, visit: Visit) -> web.StreamResponse:
+        """Queue a repetition of the build, and redirect to the new build."""
         await visit.form()
         who = visit.account().name
 

@@ -15,6 +15,7 @@ from sampan.hub.web.visit import Visit
 async def show(
     visit: Visit, *, status: int = 200, wrong: str = "", made: tuple[str, ...] = ()
 ) -> web.Response:
+    """Render the user's two-factor settings, with the new recovery codes in `made`."""
     account = visit.account()
     left = await visit.read(lambda c: two_factor.count_recovery_codes(c, account.id))
     return visit.render(
@@ -23,11 +24,13 @@ async def show(
 
 
 async def begin(visit: Visit) -> web.StreamResponse:
+    """Start setting up two-factor codes, and show the secret with its QR code."""
     await visit.form()
     return await _show_setup(visit)
 
 
 async def _show_setup(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
+    """Begin the two-factor setup, and render its secret, QR code and the error `wrong`."""
     account, known = visit.account(), visit.services.second_step.codes
     secret = await visit.write(lambda connection: known.begin(connection, account))
     host = visit.services.registry_host(visit.request)
@@ -54,6 +57,7 @@ def draw_code(secret: str, *, name: str, host: str) -> str:
 
 
 async def turn_on(visit: Visit) -> web.StreamResponse:
+    """Turn on two-factor codes if the form's code is right, and show the recovery codes."""
     form, account = await visit.form(), visit.account()
     services, known = visit.services, visit.services.second_step.codes
 

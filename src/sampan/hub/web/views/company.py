@@ -45,6 +45,7 @@ class CompanyPages:
         )
 
     async def begin(self, visit: Visit) -> web.StreamResponse:
+        """Send the browser to the company's OpenID Connect sign-in page."""
         return await self._send_there(visit, after=keep_local_path(visit.query("next", "/")))
 
     async def begin_named(self, visit: Visit) -> web.StreamResponse:
@@ -56,6 +57,7 @@ class CompanyPages:
     async def _send_there(
         self, visit: Visit, *, after: str, account_id: int = 0, name: str = ""
     ) -> web.StreamResponse:
+        """Send the browser to the OIDC provider, keeping the sign-in's state in a cookie."""
         back = visit.services.base_url(visit.request) + BACK
         try:
             url, journey = await self._provider.begin(
@@ -81,6 +83,7 @@ class CompanyPages:
         return journey
 
     async def finish(self, visit: Visit) -> web.StreamResponse:
+        """Handle the return from the OIDC provider: sign the person in, or link the account."""
         back = visit.services.base_url(visit.request) + BACK
         after = "/"
         visit.keep(COOKIE, "", 0)
@@ -104,16 +107,19 @@ class CompanyPages:
         return visit.redirect(after)
 
     def _admit(self, connection: Connection, arrival: Arrival, name: str) -> Account:
+        """Find or create the signed-in person's account, and store their refresh token."""
         account = people.admit(connection, self._rules, arrival.person, chosen_name=name)
         self._keep(connection, account, arrival)
         return account
 
     def _keep(self, connection: Connection, account: Account, arrival: Arrival) -> None:
+        """Store the sign-in's refresh token, if any, encrypted for the account."""
         if arrival.refresh_token:
             sealed = self._sealer.seal(arrival.refresh_token)
             keep_refresh_token(connection, self._rules, account, sealed)
 
     async def _link(self, visit: Visit, journey: Journey, arrival: Arrival) -> web.StreamResponse:
+        """Link the signed-in account to the company's identity, and update its teams."""
         account = visit.account()
         if account.id != journey.account_id:
             raise NotSignedIn("somebody else is signed in here by now")

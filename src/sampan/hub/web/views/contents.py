@@ -52,6 +52,7 @@ async def show_packages(visit: Visit) -> web.StreamResponse:
 
 
 async def find_faults(visit: Visit, inventory: ScanResult | None) -> Findings:
+    """Look up the known vulnerabilities of the scanned packages; none without an index."""
     finder = visit.services.faults
     if finder is None or inventory is None:
         return Findings({}, ())
@@ -59,6 +60,7 @@ async def find_faults(visit: Visit, inventory: ScanResult | None) -> Findings:
 
 
 async def search(visit: Visit) -> web.StreamResponse:
+    """Render a page of the images that contain the package named in the query."""
     asked, words = visit.part(PER_PAGE), visit.query("q")
     found, count = await visit.read(
         lambda connection: find_images(

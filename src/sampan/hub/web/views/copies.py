@@ -16,6 +16,7 @@ _HOURS = {"0": "Once", "1": "Every hour", "6": "Every 6 hours", "24": "Every day
 async def show(
     visit: Visit, *, wrong: str = "", given: dict[str, str] | None = None
 ) -> web.Response:
+    """Render the administrators' page of copy rules; `given` refills a form refused as `wrong`."""
     visit.administrator()
     found = await visit.read(rules.list_rules)
     return visit.render(
@@ -30,6 +31,7 @@ async def show(
 
 
 async def add(visit: Visit) -> web.StreamResponse:
+    """Add a rule that copies images to or from another registry, from an administrator's form."""
     form = await visit.form()
     creator = visit.administrator().name
     services, secret = visit.services, ""

@@ -40,6 +40,7 @@ async def invite_to_hub(visit: Visit) -> web.StreamResponse:
 
 
 def _note(form: dict[str, str]) -> str:
+    """Return the key of the notice to show after the invitation form: removed or invited."""
     return "removed" if form.get("withdraw") else "invited"
 
 
@@ -74,12 +75,14 @@ async def _change(
 
 
 async def show(visit: Visit) -> web.StreamResponse:
+    """Render the page of the invitation whose secret is in the URL."""
     secret = visit.text("secret")
     found = await visit.read(lambda connection: invitations.find(connection, secret))
     return visit.render("invitation.html", secret=secret, invited=found)
 
 
 async def accept(visit: Visit) -> web.StreamResponse:
+    """Accept the invitation whose secret is in the URL, for the signed-in account."""
     await visit.form()
     account, secret = visit.account(), visit.text("secret")
     name = await visit.write(lambda c: invitations.accept(c, secret, account))

@@ -17,6 +17,7 @@ MOST_AT_ONCE = 5  # accounts of one address
 
 
 async def show_forgot(visit: Visit) -> web.StreamResponse:
+    """Render the form that asks for a link to reset a forgotten password."""
     return visit.render("forgot.html", sent=False, name=visit.query("name"))
 
 
@@ -34,6 +35,7 @@ async def send_reset_link(visit: Visit) -> web.StreamResponse:
 
 
 def _write_letters(connection: Connection, writer: LetterWriter, given: str) -> list[Letter]:
+    """Write password-reset e-mails for the accounts with the name or address `given`."""
     if "@" in given:
         found = users.list_by_email(connection, given)
     else:
@@ -49,6 +51,7 @@ def _write_letters(connection: Connection, writer: LetterWriter, given: str) -> 
 
 
 def _write_letter(connection: Connection, writer: LetterWriter, account: Account) -> Letter:
+    """Write the account's password-reset e-mail, or one that points to the company's sign-in."""
     if account.password_hash is None and (account.by_ldap or account.by_oidc):
         return writer.company_password(account)
     secret = links.create_for(connection, links.PASSWORD, account)
@@ -56,6 +59,7 @@ def _write_letter(connection: Connection, writer: LetterWriter, account: Account
 
 
 async def show_password(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
+    """Render the form for a new password that a reset link leads to."""
     secret = visit.text("secret")
     account = await visit.read(lambda c: links.find_account(c, links.PASSWORD, secret))
     return visit.render(
@@ -64,6 +68,7 @@ async def show_password(visit: Visit, *, status: int = 200, wrong: str = "") -> 
 
 
 async def set_password(visit: Visit) -> web.StreamResponse:
+    """Set a new password for the account that the reset link's secret belongs to."""
     form, services, secret = await visit.form(), visit.services, visit.text("secret")
     wanted = form.get("new_password", "")
     account = await visit.read(lambda c: links.find_account(c, links.PASSWORD, secret))
@@ -77,12 +82,14 @@ async def set_password(visit: Visit) -> web.StreamResponse:
 
 
 async def show_confirm(visit: Visit) -> web.StreamResponse:
+    """Render the page that asks to confirm an e-mail address."""
     secret = visit.text("secret")
     account = await visit.read(lambda c: links.find_account(c, links.CONFIRM, secret))
     return visit.render("confirm.html", secret=secret, account=account)
 
 
 async def confirm(visit: Visit) -> web.StreamResponse:
+    """Confirm the e-mail address that the link's secret belongs to."""
     await visit.form()
     secret = visit.text("secret")
     await visit.write(lambda connection: links.confirm_address(connection, secret))

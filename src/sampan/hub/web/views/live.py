@@ -60,6 +60,7 @@ async def stream_log(
 async def _read_pieces(
     read: Read, ended: Callable[[], Awaitable[str]]
 ) -> AsyncIterator[tuple[str, str]]:
+    """Yield pieces of a growing log, each with the text of its end ("" while it goes on)."""
     decoder = codecs.getincrementaldecoder("utf-8")("replace")
     offset, until = 0, asyncio.get_running_loop().time() + LONGEST_S
     end = ""

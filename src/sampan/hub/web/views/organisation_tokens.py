@@ -19,6 +19,8 @@ OFFERED = (TokenScope.READ, TokenScope.WRITE)
 
 
 async def show(visit: Visit, *, status: int = 200, wrong: str = "", made: str = "") -> web.Response:
+    """Render the organisation's access tokens; `made` is a new token's value, shown once."""
+
     def work(connection: Connection) -> dict[str, Any]:
         found, _ = enter(connection, visit, as_owner=True)
         listed, _ = tokens.list_tokens(connection, found)
@@ -78,12 +80,14 @@ async def _change(visit: Visit, token_id: str, **changes: Any) -> Organisation:
 
 
 async def switch(visit: Visit) -> web.StreamResponse:
+    """Activate or deactivate an access token of the organisation."""
     form = await visit.form()
     found = await _change(visit, visit.text("id"), is_active=form.get("on") == "yes")
     return visit.redirect(f"/u/{found.name}/tokens", note="saved")
 
 
 async def remove(visit: Visit) -> web.StreamResponse:
+    """Revoke an access token of the organisation."""
     await visit.form()
     found = await _change(visit, visit.text("id"))
     return visit.redirect(f"/u/{found.name}/tokens", note="token-removed")

@@ -24,6 +24,7 @@ ROLES = {
 
 
 def read_answer(form: dict[str, str]) -> Answer:
+    """Return the form's choice for webhooks and builds that a change would stop, or ASK."""
     given = form.get("automation", "")
     return Answer(given) if given in set(Answer) else Answer.ASK
 
@@ -54,11 +55,13 @@ def enter(
 
 
 async def show_new(visit: Visit) -> web.StreamResponse:
+    """Render the form for a new organisation."""
     visit.account()
     return visit.render("new_organisation.html", name="", full_name="", wrong="")
 
 
 async def create(visit: Visit) -> web.StreamResponse:
+    """Create an organisation from the form, owned by the signed-in account."""
     form, account = await visit.form(), visit.account()
     name, full_name = form.get("name", "").lower(), form.get("full_name", "")
 
@@ -118,6 +121,7 @@ async def show_members_page(
 
 
 async def set_member(visit: Visit) -> web.StreamResponse:
+    """Add an account to the organisation, change its role, or remove it."""
     form = await visit.form()
     name = form.get("member", "").lower()
 
@@ -138,6 +142,7 @@ async def set_member(visit: Visit) -> web.StreamResponse:
 
 
 async def show_settings(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
+    """Render the organisation's settings for an owner, with the error message `wrong`."""
     plan = visit.services.plan
 
     def work(connection: Connection) -> tuple[Organisation, Holdings]:
@@ -159,6 +164,7 @@ async def show_settings(visit: Visit, *, status: int = 200, wrong: str = "") -> 
 
 
 async def save(visit: Visit) -> web.StreamResponse:
+    """Save the organisation's full name and its repositories' default visibility."""
     form = await visit.form()
 
     def work(connection: Connection) -> str:
@@ -194,6 +200,7 @@ async def set_codes(visit: Visit) -> web.StreamResponse:
 
 
 async def remove(visit: Visit) -> web.StreamResponse:
+    """Remove the organisation if the form confirms its name."""
     form = await visit.form()
 
     def work(connection: Connection) -> None:

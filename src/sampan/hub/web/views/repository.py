@@ -76,6 +76,8 @@ def format_pull_name(seen: Seen) -> str:
 
 
 async def show_overview(visit: Visit) -> web.StreamResponse:
+    """Render a repository's overview page with its newest tags."""
+
     def work(connection: Connection) -> dict[str, Any]:
         seen = visit.see(connection)
         newest, count = tags.list_tags(connection, seen.repository.id, limit=6, attached=False)
@@ -171,6 +173,7 @@ def _read_config(storage: StorageDriver, digest: str) -> bytes:
 
 
 async def set_star(visit: Visit) -> web.StreamResponse:
+    """Star the repository for the signed-in account, or remove the star."""
     form = await visit.form()
     visit.account()
 

@@ -18,6 +18,7 @@ from sampan.hub.web.visit import Visit
 
 
 async def show_new(visit: Visit) -> web.StreamResponse:
+    """Render the form for a new repository."""
     private = visit.account().private_by_default
     values = {"namespace": visit.query("namespace"), "private": private}
     return await _render_new(visit, values)
@@ -26,6 +27,7 @@ async def show_new(visit: Visit) -> web.StreamResponse:
 async def _render_new(
     visit: Visit, values: dict[str, Any], *, status: int = 200, wrong: str = "", field: str = ""
 ) -> web.Response:
+    """Render the form for a new repository with `values`, and the error `wrong` at `field`."""
     account = visit.account()
     mine = await visit.read(
         lambda connection: organisations.list_for_account(connection, account.id)
@@ -40,6 +42,7 @@ async def _render_new(
 
 
 async def create(visit: Visit) -> web.StreamResponse:
+    """Create a repository from the form, and redirect to its page."""
     form, account = await visit.form(), visit.account()
     values = {
         "namespace": form.get("namespace") or account.name,
@@ -65,12 +68,15 @@ async def create(visit: Visit) -> web.StreamResponse:
 
 
 async def show_settings(visit: Visit) -> web.StreamResponse:
+    """Render the repository's settings page."""
     return await _render_settings(visit, {})
 
 
 async def _render_settings(
     visit: Visit, given: dict[str, str], *, status: int = 200, field: str = "", wrong: str = ""
 ) -> web.Response:
+    """Render the repository's settings with the `given` input, and `wrong` at `field`."""
+
     def work(connection: Connection) -> dict[str, Any]:
         seen = visit.demand(connection)
         found = seen.repository
@@ -87,6 +93,7 @@ async def _render_settings(
 
 
 async def save(visit: Visit) -> web.StreamResponse:
+    """Save the repository's short and full descriptions from the form."""
     form = await visit.form()
 
     def work(connection: Connection) -> Seen:
@@ -139,6 +146,7 @@ async def set_visibility(visit: Visit) -> web.StreamResponse:
 
 
 async def rename(visit: Visit) -> web.StreamResponse:
+    """Rename the repository to the form's name."""
     form = await visit.form()
 
     def work(connection: Connection) -> HubRepository:

@@ -52,6 +52,8 @@ def write_seen(rule: Retention) -> str:
 
 
 async def show(visit: Visit, *, status: int = 200, **more: Any) -> web.Response:
+    """Render the repository's retention rule and immutable tags; `more` overrides values."""
+
     def work(connection: Connection) -> dict[str, Any]:
         seen = visit.demand(connection)
         found = seen.repository
@@ -74,6 +76,7 @@ async def show(visit: Visit, *, status: int = 200, **more: Any) -> web.Response:
 
 
 async def save_immutable(visit: Visit) -> web.StreamResponse:
+    """Save the patterns of immutable tags, after showing once which tags they match."""
     form = await visit.form()
     patterns = form.get("immutable", "").split()
 
@@ -125,6 +128,7 @@ async def save_retention(visit: Visit) -> web.StreamResponse:
 
 
 async def show_namespace(visit: Visit, *, status: int = 200, **more: Any) -> web.Response:
+    """Render the retention rule of an account or organisation; `more` overrides values."""
     name = visit.text("name")
     visit.account()
 
@@ -149,6 +153,7 @@ async def show_namespace(visit: Visit, *, status: int = 200, **more: Any) -> web
 
 
 async def save_namespace(visit: Visit) -> web.StreamResponse:
+    """Remove the namespace's retention rule, or save it after showing a preview once."""
     form, name = await visit.form(), visit.text("name")
     action = form.get("action", "")
     try:

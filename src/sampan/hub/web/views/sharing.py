@@ -21,6 +21,8 @@ ROLES = {
 
 
 async def show(visit: Visit, *, status: int = 200, wrong: str = "", name: str = "") -> web.Response:
+    """Render the repository's collaborators and teams; `name` refills a refused form."""
+
     def work(connection: Connection) -> dict[str, Any]:
         seen = visit.demand(connection)
         found = seen.repository
@@ -40,6 +42,7 @@ async def show(visit: Visit, *, status: int = 200, wrong: str = "", name: str = 
 
 
 async def set_person(visit: Visit) -> web.StreamResponse:
+    """Set or remove an account's role as a collaborator of the repository."""
     form = await visit.form()
     name = form.get("name", "").lower()
 
@@ -58,6 +61,7 @@ async def set_person(visit: Visit) -> web.StreamResponse:
 
 
 async def set_team(visit: Visit) -> web.StreamResponse:
+    """Set or remove a team's role in the repository."""
     form = await visit.form()
 
     def work(connection: Connection) -> str:

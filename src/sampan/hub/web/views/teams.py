@@ -15,6 +15,8 @@ from sampan.hub.web.visit import Visit
 async def show_all(
     visit: Visit, *, status: int = 200, wrong: str = "", given: str = ""
 ) -> web.Response:
+    """Render the organisation's teams; `given` is a new team's name, refused as `wrong`."""
+
     def work(connection: Connection) -> dict[str, Any]:
         found, owns = enter(connection, visit)
         listed = teams.list_teams(connection, found.id)
@@ -27,6 +29,7 @@ async def show_all(
 
 
 async def create(visit: Visit) -> web.StreamResponse:
+    """Create a team in the organisation from the form."""
     form = await visit.form()
     name = form.get("team", "")
 
@@ -43,6 +46,8 @@ async def create(visit: Visit) -> web.StreamResponse:
 
 
 async def show(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
+    """Render a team's members and repositories, with the error message `wrong`."""
+
     def work(connection: Connection) -> dict[str, Any]:
         found, owns = enter(connection, visit)
         team = teams.get(connection, found, visit.text("team"))
@@ -60,6 +65,7 @@ async def show(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Respo
 
 
 async def set_member(visit: Visit) -> web.StreamResponse:
+    """Add the form's account to the team, or remove it."""
     form = await visit.form()
     wanted = form.get("member", "").lower()
 
@@ -81,6 +87,7 @@ async def set_member(visit: Visit) -> web.StreamResponse:
 
 
 async def remove(visit: Visit) -> web.StreamResponse:
+    """Remove a team from the organisation."""
     await visit.form()
 
     def work(connection: Connection) -> str:

@@ -19,6 +19,7 @@ SCOPES = {
 
 
 async def show(visit: Visit, *, status: int = 200, wrong: str = "", made: str = "") -> web.Response:
+    """Render the user's access tokens; `made` is a new token's value, shown once."""
     account = visit.account()
     found, _, _ = await visit.read(
         lambda connection: access_tokens.list_tokens(connection, account.id, limit=500)
@@ -57,6 +58,7 @@ async def create(visit: Visit) -> web.StreamResponse:
 
 
 def end_ns(days: str) -> int | None:
+    """Return when a token that lasts `days` from now expires, or None for "" (never)."""
     if days not in LIVES:
         raise InvalidArgument("choose when the token ends")
     return get_now_ns() + int(days) * DAY_NS if days else None
@@ -70,6 +72,7 @@ def _parse_scope(text: str) -> TokenScope:
 
 
 async def switch(visit: Visit) -> web.StreamResponse:
+    """Activate or deactivate one of the user's access tokens."""
     form, account, token_id = await visit.form(), visit.account(), visit.text("id")
     on = form.get("on") == "yes"
     await visit.write(
@@ -79,6 +82,7 @@ async def switch(visit: Visit) -> web.StreamResponse:
 
 
 async def remove(visit: Visit) -> web.StreamResponse:
+    """Revoke one of the user's access tokens."""
     await visit.form()
     account, token_id = visit.account(), visit.text("id")
     await visit.write(lambda connection: access_tokens.remove(connection, account.id, token_id))

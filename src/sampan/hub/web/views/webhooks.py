@@ -27,10 +27,12 @@ _BASE = "/r/{namespace}/{repository}/webhooks"
 
 
 def _make_path(repository: HubRepository, found: Webhook | None = None, tail: str = "") -> str:
+    """Return the URL path of the repository's webhooks, or of the webhook `found` plus `tail`."""
     return make_repository_path(repository, f"/webhooks/{found.id}{tail}" if found else "/webhooks")
 
 
 def _read_number(visit: Visit, name: str) -> int:
+    """Return the URL's part `name` as a number, or raise WebhookNotFound."""
     text = visit.text(name)
     if not (text.isascii() and text.isdecimal() and len(text) < 18):
         raise WebhookNotFound
@@ -72,6 +74,8 @@ class WebhookPages:
         secret: str = "",
         given: dict[str, str] | None = None,
     ) -> web.Response:
+        """Render the repository's webhooks, with the `secret` of one that was just `made`."""
+
         def work(connection: Connection) -> dict[str, Any]:
             seen = visit.demand(connection)
             listed = hooks.list_webhooks(connection, seen.repository.id)
@@ -122,6 +126,7 @@ class WebhookPages:
         return await self.show_all(visit, made=made, secret=secret)
 
     async def show(self, visit: Visit, *, secret: str = "") -> web.Response:
+        """Render one webhook with a page of its deliveries, and its new `secret`, if any."""
         asked = visit.part(DELIVERIES_PER_PAGE)
 
         def work(connection: Connection) -> dict[str, Any]:
@@ -145,6 +150,7 @@ class WebhookPages:
         return visit.render("webhook.html", secret=secret, **await visit.read(work))
 
     async def switch(self, visit: Visit) -> web.StreamResponse:
+        """Activate or deactivate the webhook."""
         form = await visit.form()
 
         def work(connection: Connection) -> str:
@@ -176,6 +182,7 @@ class WebhookPages:
         return visit.redirect(await visit.write(work), note="removed")
 
     async def test(self, visit: Visit) -> web.StreamResponse:
+        """Queue a test delivery to the webhook, and redirect to the delivery."""
         await visit.form()
         base, who = self._automation.settings.base_url, visit.account().name
 
@@ -205,6 +212,7 @@ class WebhookPages:
         return visit.render("delivery.html", **await visit.read(work))
 
     async def replay(self, visit: Visit) -> web.StreamResponse:
+        """Queue a delivery's payload again, and redirect to the new delivery."""
         await visit.form()
 
         def work(connection: Connection) -> str:

@@ -70,6 +70,7 @@ def _make_target(project: Project, service: ComposeService, build: BuildSection)
 
 
 def _list_attestations(build: BuildSection) -> list[str]:
+    """Return the build's provenance and SBOM settings as `type=...` strings."""
     wanted = {"provenance": build.provenance, "sbom": build.sbom}
     return [
         f"type={kind}" if text == "true" else f"type={kind},{text}"
@@ -87,6 +88,7 @@ def _place_dockerfile(build: BuildSection) -> str:
 
 
 def _list_contexts(project: Project, build: BuildSection) -> dict[str, str]:
+    """Return the build's additional contexts, with services named as bake targets."""
     found = {}
     for name, source in sorted(build.additional_contexts.items()):
         other = source.removeprefix(SERVICE_CONTEXT)
@@ -96,6 +98,7 @@ def _list_contexts(project: Project, build: BuildSection) -> dict[str, str]:
 
 
 def _list_secrets(project: Project, build: BuildSection) -> list[str]:
+    """Return the build's secrets as bake's `id=...,type=...` strings."""
     words = []
     for reference in build.secrets:
         secret = project.secrets[reference.source]

@@ -82,7 +82,7 @@ def build_services(
             words = list_build_flags(project, service, inline)
             if platform := choose_platform(project, service, _get_build(service), to_run=to_run):
                 words += ["--platform", platform]
-            flags, rest = parse(BUILD.flags, [*words, *more, _get_context(service)])
+            flags, rest = parse(BUILD.flags, [*words, *more, _get_build_context(service)])
             cli = copy(context.cli)
             cli.environment = build_environment(context.environment, project, _get_build(service))
             if kind := LOGS.get(context.progress):
@@ -122,7 +122,7 @@ def _get_build(service: ComposeService) -> BuildSection:
     return service.build
 
 
-def _get_context(service: ComposeService) -> str:
+def _get_build_context(service: ComposeService) -> str:
     return _get_build(service).context
 
 
@@ -204,6 +204,7 @@ def make_image_labels(
 
 
 def _list_name_flags(project: Project, service: ComposeService, build: BuildSection) -> list[str]:
+    """Return the `--tag`, `--label` and `--build-context` flags of a service's build."""
     words = []
     for tag in (name_image(project, service), *build.tags):
         words += ["--tag", tag]
@@ -218,6 +219,7 @@ def _list_name_flags(project: Project, service: ComposeService, build: BuildSect
 
 
 def _list_file_flags(build: BuildSection, inline: str) -> list[str]:
+    """Return the build's `--file` flag, if needed; `inline` is a path that overrides."""
     if inline:
         return ["--file", inline]
     if build.dockerfile in {"", USUAL}:  # `build` itself knows `dockerfile`, too
@@ -228,6 +230,7 @@ def _list_file_flags(build: BuildSection, inline: str) -> list[str]:
 
 
 def _list_repeated_flags(build: BuildSection) -> list[str]:
+    """Return the build's repeatable flags: cache, `--add-host`, `--ulimit` and `--ssh`."""
     words = []
     for key, values in (
         ("cache-from", build.cache_from),
@@ -258,6 +261,7 @@ def _list_secret_flags(project: Project, build: BuildSection) -> list[str]:
 
 
 def _list_argument_flags(project: Project, build: BuildSection) -> list[str]:
+    """Return the `--build-arg` flags, taking missing values from the environment."""
     words = []
     for name, value in build.args.items():
         given = project.environment.get(name) if value is None else value
