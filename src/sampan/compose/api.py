@@ -12,7 +12,7 @@ from typing import Any
 from sampan.client.api import Client, Hijacked, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import Response, quote
-from sampan.errors import Unsupported
+from sampan.errors import Unavailable, Unsupported
 
 Json = dict[str, Any]
 Query = list[tuple[str, str]]
@@ -192,6 +192,18 @@ class EngineApi:
 
     def remove_volume(self, name: str) -> None:
         self.client.delete(f"/volumes/{quote(name)}", [("force", "1")])
+
+    def list_snapshots(self, volume: str) -> list[Json]:
+        """Return a volume's snapshots, oldest first."""
+        return list(self.client.post(f"/volumes/{quote(volume)}/snapshots/list"))
+
+    def roll_volume_back(self, volume: str, snapshot: str) -> None:
+        """Give a volume a snapshot's content, and wait until that is done."""
+        path = f"/volumes/{quote(volume)}/rollback"
+        messages = [*self.client.objects(self.client.post_raw(path, [("snapshot", snapshot)]))]
+        if not messages or "aux" not in messages[-1]:
+            reason = messages[-1].get("error") if messages else None
+            raise Unavailable(f"volume {volume}: {reason or 'the engine stopped'}")
 
     def find_image(self, image: str) -> Json | None:
         found: Json | None = self.client.find(f"/images/{quote(image, '/:@')}/json")

@@ -111,6 +111,34 @@ def write_sleeper(site, service):
     )
 
 
+def test_rollback_with_data_restores_the_snapshot_from_before_the_change(make_site):
+    site = make_site()
+
+    def deploy(word):
+        command = f"command: [sh, -c, 'echo {word} >> /data/runs; exec sleep 999']"
+        write_sleeper(site, f"{command}, stop_signal: KILL, volumes: ['data:/data']")
+        site.file.write_text(site.file.read_text() + "volumes: {data: {}}\n")
+        site.compose("up", "-d")
+        assert eventually(lambda: read_runs()[-1:] == [word], 30)
+
+    def read_runs():
+        return site.compose("exec", "web", "cat", "/data/runs", check=False).stdout.split()
+
+    deploy("one")
+    deploy("two")
+    refused = site.compose("rollback", "--with-data", check=False)
+    assert "site_data has no snapshot from before the change" in refused.stderr
+    site.engine.sampan("volume", "snapshot", "site_data")
+    deploy("three")
+    site.engine.sampan("run", "-d", "--name", "xy", "-v", "site_data:/d", "busybox", "sleep", "99")
+    assert "also used by xy" in site.compose("rollback", "--with-data", check=False).stderr
+    site.engine.sampan("rm", "-f", "xy")
+    assert read_runs() == ["one", "two", "three"]
+
+    site.compose("rollback", "--with-data")
+    assert eventually(lambda: read_runs() == ["one", "two", "two"], 30)
+
+
 def test_a_stop_that_a_kill_broke_off_ends_with_the_old_container_running(make_site):
     site = make_site()
     lingering = (

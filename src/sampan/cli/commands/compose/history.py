@@ -6,9 +6,11 @@ import re
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.flags import Flag
 from sampan.cli.human import format_age, shorten_id
 from sampan.cli.output import align
 from sampan.compose.apply.rolling import plan_pauses, record_change, replace_container
+from sampan.compose.apply.volume_rollback import choose_snapshots, roll_volumes_back
 from sampan.compose.model.labels import NUMBER, SERVICE
 from sampan.compose.plan.observe import list_containers
 
@@ -23,8 +25,9 @@ CHANGES_STATUS = 2
 
 
 def _group_by_service(change: Json) -> dict[str, Json]:
-    """Return one replaced container for each service of a change."""
-    return {one["Config"]["Labels"][SERVICE]: one for one in change["Replaced"]}
+    """Return one replaced container for each service of a change, with the change's `Time`."""
+    replaced = [{**one, "Time": change["Time"]} for one in change["Replaced"]]
+    return {one["Config"]["Labels"][SERVICE]: one for one in replaced}
 
 
 def _describe_image(former: Json) -> str:
@@ -82,17 +85,24 @@ def _make_request(former: Json, container: ObservedContainer, present: Json) -> 
     return {"Config": {**config, **changes}, "ImageId": former["Images"][0]}
 
 
-def run_compose_rollback(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
+def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     api, name, project = context.api, context.project_name(), context.project_if_any()
     versions = _choose_versions(api.list_changes(name), names)
     present = list_containers(api, name)
     chosen = [one for service in versions for one in present if one.service == service]
     if missing := sorted(versions.keys() - {one.service for one in chosen}):
         raise Exit(1, f"nothing to roll back: service {missing[0]} has no container")
+    snapshots = {}
+    if flags.on("with-data"):
+        snapshots = choose_snapshots(api, {one.id: versions[one.service]["Time"] for one in chosen})
     if context.dry_run:
+        for volume, snapshot in snapshots.items():
+            context.say(f"restore {volume}: back to the snapshot {snapshot}")
         for one in chosen:
             context.say(f"replace {one.name}: back to {_describe_image(versions[one.service])}")
         return CHANGES_STATUS
+    if snapshots:
+        roll_volumes_back(api, snapshots, [one.id for one in chosen if one.alive])
     with (
         context.display("Rolling back") as display,
         record_change(api, name, "rollback", [one.id for one in chosen]),
@@ -103,7 +113,7 @@ def run_compose_rollback(context: ComposeContext, _flags: Flags, names: list[str
             host = api.inspect_container(one.id)["HostConfig"]
             request = _make_request(versions[one.service], one, host)
             new = replace_container(api, display, one.name, request, pauses)
-            if not one.alive:  # it may be the very version that didn't stay up
+            if snapshots or not one.alive:  # it may be the very version that didn't stay up
                 api.start_container(new)
                 if "started" in pauses:
                     pauses["started"](new)
@@ -111,4 +121,5 @@ def run_compose_rollback(context: ComposeContext, _flags: Flags, names: list[str
 
 
 HISTORY = Verb(run_compose_history, "[SERVICE...]")
-ROLLBACK = Verb(run_compose_rollback, "[SERVICE...]")
+_WITH_DATA = Flag("with-data", "", "bool", "Also return volumes to their snapshots")
+ROLLBACK = Verb(run_compose_rollback, "[OPTIONS] [SERVICE...]", flags=(_WITH_DATA,))
