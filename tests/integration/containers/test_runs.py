@@ -165,6 +165,7 @@ async def test_stop_uses_the_signal_then_force(world):
 
 async def test_restart_keeps_auto_removed_containers(world):
     identifier = await world.run("sh", "-c", "echo up; sleep 60", AutoRemove=True)
+    await eventually(lambda: world.log(identifier) == "up\n")
     before = world.registry.get(identifier).state.pid
     await world.stopper.restart(identifier, 0)
     after = world.registry.get(identifier).state

@@ -107,7 +107,7 @@ def test_links_with_the_company_are_kept(postgresql):
 def test_administration(harbour):
     admin = Visitor(harbour, "root-admin")
     assert admin.open("/admin").status == 200
-    assert "Largest repositories" in admin.page
+    assert "Storage by repository" in admin.page
     assert admin.open("/admin/users?filter=ali").status == 200
     assert "edith" not in admin.page
 

@@ -176,7 +176,7 @@ def test_a_start_that_hangs_keeps_no_other_daemon_from_starting(bench, run, hang
 
     async def second(service):
         assert await asyncio.wait_for(service.adopt(spec.id, spec), 60) is None
-        assert not _sleepers()
+        await until(lambda: not _sleepers())
         await service.discard(spec)
 
     run(first)

@@ -1,6 +1,7 @@
 """`compose up --rolling`, `history` and `rollback` against a real engine."""
 
 import json
+import time
 from contextlib import closing
 
 import pytest
@@ -46,9 +47,9 @@ def test_a_successor_is_hidden_until_it_takes_over(make_site):
     with site.spawn("up", "-d") as client, closing(connect(port)) as kept:
         assert eventually(lambda: not engine.sampan("top", interim, check=False).returncode, 60)
         new = inspect(engine, interim)["Id"]
-        events = ("events", "--since", "1", "--until", "0s", "-f", f"container={new}")
+        events = ("events", "--since", "1", "-f", f"container={new}", "--until")
         assert new not in engine.docker("ps", "-aq", "--no-trunc").stdout
-        assert engine.docker(*events).stdout == ""
+        assert engine.docker(*events, str(time.time())).stdout == ""
         assert fetch(kept) == b"1"
         assert "already being replaced" in site.compose("up", "-d", check=False).stderr
 
@@ -58,7 +59,8 @@ def test_a_successor_is_hidden_until_it_takes_over(make_site):
         assert old["Id"] not in engine.docker("ps", "-aq", "--no-trunc").stdout
         kept.close()
         assert client.wait(60) == 0
-    told = engine.docker(*events, "--format", "{{.Action}} {{.Actor.Attributes.name}}").stdout
+    form = "{{.Action}} {{.Actor.Attributes.name}}"
+    told = engine.docker(*events, str(time.time()), "--format", form).stdout
     assert told.splitlines()[:2] == ["create site-web-1", "start site-web-1"]
     assert site.count_containers() == 2
 

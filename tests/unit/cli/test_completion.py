@@ -41,7 +41,7 @@ def words(engine, sampan):
     [
         (("vol",), ["volume"], ":none"),
         (("__c",), [], ":none"),
-        (("volume", "r"), ["rm"], ":none"),
+        (("volume", "r"), ["rename", "rm", "rollback"], ":none"),
         (("volume", "nosuch", ""), [], ":none"),
         (("nosuch", ""), [], ":none"),
         (("--tlsc",), ["--tlscacert", "--tlscert"], ":none"),

@@ -17,7 +17,7 @@ class _Response:
         self.headers = CIMultiDict({"WWW-Authenticate": challenge} if challenge else {})
         self.content = self
 
-    async def read(self, _limit: int) -> bytes:
+    async def readexactly(self, _limit: int) -> bytes:
         return BODY
 
 
