@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from typing import Protocol, TypeVar
 
 from sampan.errors import Cancelled
-from sampan.lib.concurrency.workers import Workers
+from sampan.lib.concurrency.workers import run_in_own_thread
 
 Result = TypeVar("Result")
 
@@ -112,8 +112,13 @@ async def stream_from_thread(
         write(out)
         out.flush()
 
-    thread = asyncio.ensure_future(Workers(1, "stream").run(work))
-    thread.add_done_callback(lambda _: out.chunks.put_nowait(None))
+    def finish(_: object) -> None:  # not in the `finally`, which a second cancellation cuts short
+        out.chunks.put_nowait(None)
+        if out.outlet is not None:
+            out.outlet.close()
+
+    thread = asyncio.ensure_future(run_in_own_thread(work))
+    thread.add_done_callback(finish)
     try:
         while (chunk := await out.chunks.get()) is not None:
             out.room.release()
@@ -127,8 +132,6 @@ async def stream_from_thread(
         if not thread.done():
             out.abandon()
         await asyncio.gather(thread, return_exceptions=True)
-        if out.outlet is not None:
-            out.outlet.close()
 
 
 class _Incoming:
@@ -219,7 +222,7 @@ async def stream_to_thread(
                 await source.aclose()
 
     pumping = asyncio.create_task(pump())
-    reading = asyncio.ensure_future(Workers(1, "stream").run(read, incoming))
+    reading = asyncio.ensure_future(run_in_own_thread(read, incoming))
     try:
         return await asyncio.shield(reading)
     except asyncio.CancelledError:

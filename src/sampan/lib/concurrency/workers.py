@@ -57,12 +57,12 @@ class _Inbox:
         self.loop = loop
         self.underway = 0
         self.relief: asyncio.TimerHandle | None = None  # when calls wait
-        self._ended: deque[tuple[_Promise, object, BaseException | None]] = deque()
+        self.ended: deque[tuple[_Promise, object, BaseException | None]] = deque()
         self._is_woken = False
 
     def put(self, promise: _Promise, result: object, error: BaseException | None) -> None:
         """Hand a call's result or error to the event loop. Any thread may call this."""
-        self._ended.append((promise, result, error))
+        self.ended.append((promise, result, error))
         if not self._is_woken:
             self._is_woken = True
             with suppress(RuntimeError):  # the loop is closed: nobody waits any more
@@ -72,15 +72,15 @@ class _Inbox:
         """Set the results or errors of all finished calls on their futures."""
         self._is_woken = False  # first: calls that end from now on wake the loop again
         try:
-            while self._ended:
-                promise, result, error = self._ended.popleft()
+            while self.ended:
+                promise, result, error = self.ended.popleft()
                 self.underway -= 1
                 if error is None:
                     promise.set_result(result)
                 else:
                     promise.set_exception(error)
         finally:
-            if self._ended:  # a failure that a future doesn't take (StopIteration): others go on
+            if self.ended:  # a failure that a future doesn't take (StopIteration): others go on
                 self.loop.call_soon(self._settle)
 
 
@@ -108,7 +108,7 @@ class Workers:
         self._calls: SimpleQueue[_Call | None] = SimpleQueue()
         self._threads: dict[Thread, float] = {}  # since when each is at its call; else `inf`
         self._inbox: _Inbox | None = None
-        self._end = weakref.finalize(self, self._calls.put, None)
+        self.end = weakref.finalize(self, self._calls.put, None)
 
     async def run(self, function: Callable[..., Result], *args: object, **kwargs: object) -> Result:
         """Call `function` in a thread and return its result. Cancelling waits for the call's
@@ -146,9 +146,18 @@ class Workers:
 
     def close(self) -> None:
         """End the threads, after they have finished all queued calls."""
-        self._end()
+        self.end()
         for thread in list(self._threads):
             thread.join()
+
+
+async def run_in_own_thread(function: Callable[..., Result], *args: object) -> Result:
+    """Call `function` in a new thread, which ends with the call, not with the next collection."""
+    workers = Workers(1, "stream")
+    try:
+        return await workers.run(function, *args)
+    finally:
+        workers.end()
 
 
 def _count_allowed(threads: Mapping[Thread, float], limit: int) -> int:

@@ -178,3 +178,31 @@ async def test_no_stream_waits_for_the_end_of_others() -> None:
     writers = [anext(stream_from_thread(write), b"") for _ in range(count // 2)]
     readers = [stream_to_thread(_pieces(), read) for _ in range(count // 2)]
     assert await asyncio.gather(*writers, *readers) == [b""] * 20 + [None] * 20
+
+
+async def test_a_stream_that_is_cancelled_twice_closes_its_outlet_and_ends_its_thread():
+    writers, may_end, closed = [], threading.Event(), asyncio.Event()
+
+    class Outlet:
+        close, interrupt = closed.set, int
+
+        async def open(self):
+            return True
+
+        def write(self, pieces):
+            writers.append(threading.current_thread())
+            may_end.wait()
+            raise BrokenPipeError
+
+    chunks = stream_from_thread(lambda out: out.write(bytes(CHUNK_BYTES)), Outlet())
+    reading = asyncio.ensure_future(anext(chunks))
+    while not writers:  # noqa: ASYNC110 - set by the thread
+        await asyncio.sleep(0.01)
+    for _ in range(2):
+        reading.cancel()
+        await asyncio.sleep(0.01)
+    may_end.set()
+    await asyncio.wait([reading])
+    await asyncio.to_thread(writers[0].join, 5)
+    assert closed.is_set()
+    assert not writers[0].is_alive()
