@@ -11,7 +11,8 @@ from pathlib import Path
 
 from sampan.logs.jsonfile import PIECE_BYTES, JsonLogParser, find_highest_number
 
-BLOCK_BYTES = 1 << 16  # of text at a time; a stalled client keeps about four times as much alive
+BLOCK_BYTES = 1 << 16  # read at a time while seeking
+BATCH_BYTES = 1 << 15  # of text at a time; a stalled client keeps about ten times as much alive
 _HEAD_BYTES = 512
 _GZIP_WINDOW = 31  # zlib: a gzip header is wanted
 
@@ -88,7 +89,7 @@ class Segment:
             yield from self._decompress()
             return
         position = self.offset
-        while block := os.pread(self._fd, BLOCK_BYTES, position):
+        while block := os.pread(self._fd, BATCH_BYTES, position):
             position += len(block)
             yield block
 
@@ -97,10 +98,10 @@ class Segment:
         unpacker = zlib.decompressobj(_GZIP_WINDOW)
         position = 0
         try:
-            while block := os.pread(self._fd, BLOCK_BYTES, position):
+            while block := os.pread(self._fd, BATCH_BYTES, position):
                 position += len(block)
                 while block:
-                    yield unpacker.decompress(block, BLOCK_BYTES)
+                    yield unpacker.decompress(block, BATCH_BYTES)
                     block = unpacker.unconsumed_tail
             yield unpacker.flush()
         except zlib.error:
