@@ -2,7 +2,7 @@
 
 import json
 import os
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
@@ -92,6 +92,18 @@ def test_a_running_container_gets_other_limits(engine: Engine):
     shown = "{{.HostConfig.PidsLimit}} {{.HostConfig.CpuQuota}} {{.HostConfig.Memory}}"
     found = engine.docker("inspect", "-f", shown, "cc").stdout
     assert found == f"0 50000 {32 << 20}\n"
+
+
+def test_followers_of_stats_share_samples_and_each_gets_new_ones(engine: Engine):
+    engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "60")
+    with ExitStack() as stack:
+        followers = [stack.enter_context(closing(engine.http())) for _ in range(20)]
+        for one in followers:
+            one.request("GET", "/containers/cc/stats")
+        answers = [stack.enter_context(one.getresponse()) for one in followers]
+        times = [[json.loads(one.readline())["read"] for _ in range(2)] for one in answers]
+    assert all(first != second for first, second in times)
+    assert len({first for first, _ in times}) < len(times)
 
 
 def test_stats_leave_out_what_is_not_the_containers(engine: Engine):

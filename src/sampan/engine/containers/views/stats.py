@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.lib.dataclass import dataclass
+from sampan.lib.concurrency.locks import KeyedLocks
+from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.linux.cgroup_stats import GroupStats, IoEntry, read_stats
 from sampan.linux.cgroups import CgroupLayout
@@ -30,6 +31,7 @@ from sampan.wire.stats import (
 )
 
 PERIOD_S = 1.0
+SHARED_S = 0.5  # the age up to which all followers of a container get the same sample
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +47,8 @@ _NOTHING = _Sample(0, CpuStats(), ContainerStats(read="", preread=""))
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Stats(ContainerVerb):
     layout: CgroupLayout
+    _recent: dict[str, _Sample] = field(default_factory=dict, init=False)
+    _sampling: KeyedLocks = field(default_factory=KeyedLocks, init=False)
 
     def stream(
         self, text: str, *, follow: bool, one_shot: bool = False
@@ -68,12 +72,24 @@ class Stats(ContainerVerb):
             found = self.registry.find(container.id)
             if found is None:
                 return
-            sample = await self.workers.run(self._take_sample, found)
+            if follow:
+                sample = await self._share_sample(found)
+            else:
+                sample = await self.workers.run(self._take_sample, found)
             yield _join(found, before, sample)
             if not follow:
                 return
             before = sample
             await asyncio.sleep(PERIOD_S)
+
+    async def _share_sample(self, container: Container) -> _Sample:
+        """Return a recent sample of this run, so that many followers don't fill the threads."""
+        key = f"{container.id} {container.state.pid}"
+        async with self._sampling.hold(key):
+            if key not in self._recent:
+                self._recent[key] = await self.workers.run(self._take_sample, container)
+                asyncio.get_running_loop().call_later(SHARED_S, self._recent.pop, key)
+            return self._recent[key]
 
     def _take_sample(self, container: Container) -> _Sample:
         """Read the container's cgroup and network counters; empty if it isn't running."""
