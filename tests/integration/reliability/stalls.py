@@ -17,7 +17,7 @@ from pathlib import Path
 
 from integration.harness import PATIENCE, Engine
 from integration.hub.hubs import Hub
-from integration.reliability.outcome import Outcome, descriptors, eventually, memory_kib
+from integration.reliability.outcome import Outcome, eventually, memory_kib
 
 Stall = Callable[[], Iterator[int]]
 Probe = tuple[Callable[[], object], Callable[[], object]]  # at the stalled daemon, at the idle one
@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 
 MOST_RATIO = 2.0
 MOST_KIB = 500_000 // 1024  # for each stalled client
-SPARE_DESCRIPTORS = 16  # pooled connections, the journals of databases
+SPARE_DESCRIPTORS = 16  # pooled connections
 PATIENCE_S = 120 * PATIENCE
 
 
@@ -54,7 +54,7 @@ class Bench:
             for stalled, idle in self.probes.values():
                 stalled(), idle()  # the first calls load modules
         pid = self.daemon.process.pid
-        files, kib = descriptors(pid) + SPARE_DESCRIPTORS, memory_kib(pid)
+        files, kib = _count_descriptors(pid) + SPARE_DESCRIPTORS, memory_kib(pid)
         with contextmanager(stall)() as count:
             if self.judges:
                 eventually(lambda: _is_quiet(pid), PATIENCE_S)  # until all buffers are full
@@ -64,8 +64,8 @@ class Bench:
         self.outcome.figures[f"{count} {name}"] = f"{shown}; {each_kib} KiB each"
         log.info("%s %s: %s; %s KiB each", count, name, shown, each_kib)
         check = self.outcome.check
-        let_go = eventually(lambda: descriptors(pid) <= files, PATIENCE_S)
-        check(let_go, f"{name}: {descriptors(pid) - files} descriptors stay")
+        let_go = eventually(lambda: _count_descriptors(pid) <= files, PATIENCE_S)
+        check(let_go, f"{name}: {_count_descriptors(pid) - files} descriptors stay")
         if self.judges:
             check(max(ratios.values()) <= MOST_RATIO, f"{name}: others are slowed: {shown}")
             check(each_kib <= MOST_KIB, f"{name}: {each_kib} KiB each")
@@ -85,6 +85,15 @@ class Bench:
             return float("inf")
         first, second, third, fourth = zip(*turns, strict=True)
         return statistics.median(first + fourth) / statistics.median(second + third)
+
+
+def _count_descriptors(pid: int) -> int:
+    """Count the open files, without those of the hub's bounded pool of database connections."""
+    count = 0
+    for link in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            count += not link.readlink().name.startswith("hub.db")
+    return count
 
 
 def _is_quiet(pid: int) -> bool:
