@@ -18,8 +18,9 @@ import errno
 import os
 import stat
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
-from typing import Self
+from typing import Self, TypeVar
 
 from sampan.lib.tar.reader import TarEntry, TarKind, TarReader
 from sampan.store.trees.directories import Directories
@@ -46,6 +47,8 @@ __all__ = [
 ]
 
 _OVERLAY_XATTRS = ("trusted.overlay.", "user.overlay.")
+Made = TypeVar("Made")
+_ATTEMPTS = 100  # against other copies of the same name; a container could go on for ever
 _NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
@@ -147,11 +150,7 @@ class Extractor:
     def _add_file(self, parent: int, name: str, entry: TarEntry, reader: TarReader) -> None:
         # a file that is root's in the end may have its permissions from the start
         mode = 0o600 if any(self._choose_owner(entry)) else entry.mode & 0o777
-        try:
-            descriptor = os.open(name, _NEW_FILE, mode, dir_fd=parent)
-        except FileExistsError:
-            self._directories.clear(parent, name)
-            descriptor = os.open(name, _NEW_FILE, mode, dir_fd=parent)
+        descriptor = self._make(parent, name, lambda: os.open(name, _NEW_FILE, mode, dir_fd=parent))
         try:
             reader.copy_to(descriptor)
             self._set_attributes(descriptor, entry, os.fstat(descriptor))
@@ -229,13 +228,15 @@ class Extractor:
         strict = self._refuse_climbing and not name.startswith("/")
         return self._into + (strict_parts(name) if strict else clean_parts(name))
 
-    def _make(self, parent: int, name: str, create: Callable[[], None]) -> None:
-        """Call `create`, and once more after removing a file that is in its way."""
-        try:
-            create()
-        except FileExistsError:
-            self._directories.clear(parent, name)
-            create()
+    def _make(self, parent: int, name: str, create: Callable[[], Made]) -> Made:
+        """Call `create`, removing any file that is in its way, also one that has just appeared."""
+        for _ in range(_ATTEMPTS):
+            try:
+                return create()
+            except FileExistsError:
+                with suppress(FileNotFoundError):  # another copy has removed it
+                    self._directories.clear(parent, name)
+        return create()
 
     # --- attributes -------------------------------------------------------------------------
 

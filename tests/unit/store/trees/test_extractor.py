@@ -9,6 +9,7 @@ import io
 import os
 import stat
 import tarfile
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -392,3 +393,13 @@ def test_a_directory_that_a_link_loop_replaced_has_no_times(world, make_tar):
     members = [make_tar.member("d/e", DIR), make_tar.member("d", SYMLINK, linkname="d")]
     plain_extract(io.BytesIO(make_tar(members=members)), world)
     assert os.readlink(world / "d") == "d"
+
+
+def test_copies_of_one_name_at_the_same_time_all_succeed(world):
+    data = io.BytesIO()
+    with tarfile.open(fileobj=data, mode="w") as archive:
+        for _ in range(200):
+            archive.addfile(tarfile.TarInfo("same"))
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda _: plain_extract(io.BytesIO(data.getvalue()), world), range(4)))
+    assert os.listdir(world) == ["same"]
