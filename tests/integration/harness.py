@@ -83,6 +83,8 @@ class Engine:
     `folder` is where its directory is made, in place of the system's for temporary files.
     """
 
+    program = SAMPAN  # of the daemon
+
     def __init__(self, *options: str, folder: Path | None = None) -> None:
         self.home = Path(tempfile.mkdtemp(prefix="sampan-test-", dir=folder))
         self.tag = tag_of(self.home / "data")
@@ -100,7 +102,7 @@ class Engine:
         with self.log.open("ab") as out:
             self.process = subprocess.Popen(
                 [
-                    *(SAMPAN, "daemon", "--data-root", self.home / "data"),
+                    *(self.program, "daemon", "--data-root", self.home / "data"),
                     *("--exec-root", self.home / "exec", "--pidfile", self.home / "pid"),
                     *("-H", self.host, "--log-level", "debug", *self.options),
                 ],

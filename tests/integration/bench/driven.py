@@ -1,18 +1,30 @@
-"""An engine as the benchmark sees it: a docker CLI, an address, and the memory of its processes."""
+"""An engine as the benchmark sees it: a client, an address, its time and its memory."""
 
 import os
 import re
+import resource
 import socket
 import struct
 import subprocess
-from collections.abc import Iterator, Mapping, Sequence
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
+from integration.bench import accounts
 from integration.harness import BUSYBOX, docker_cli
 
 _CREDENTIALS = struct.Struct("3i")  # pid, uid, gid of a socket's other end
+
+
+class Figure(NamedTuple):
+    """Seconds of one piece of work; for memory, MiB as `cost` alone."""
+
+    cost: float  # processor time of client, daemon, runtime and containers
+    wall: float = 0
+    client: float = 0  # its part of `cost`
+    daemon: float = 0
 
 
 class Driven:
@@ -29,8 +41,9 @@ class Driven:
     ) -> None:
         self.label = label
         self.socket = Path(host.removeprefix("unix://"))
+        self._daemon = self._find_daemon() if host else 0
+        self.plain_http = () if host else ("--tls-verify=false",)  # podman must be told
         self._program = program or docker_cli()
-        # the classic protocol: CLIs without buildx have no other
         self._environment = {**environment, "DOCKER_HOST": host, "DOCKER_BUILDKIT": "0"}
         self._environment.pop("PYTHONDONTWRITEBYTECODE", None)  # users' interpreters keep bytecode
 
@@ -46,6 +59,31 @@ class Driven:
         said = done.stderr.decode(errors="replace")[-300:]
         assert not check or done.returncode == 0, f"{self.label}: {words[0]}: {said}"
         return done.stdout.decode(errors="replace").strip()
+
+    @contextmanager
+    def buildx(self) -> Iterator[None]:
+        """Build with BuildKit's protocol instead of the classic one."""
+        self._environment["DOCKER_BUILDKIT"] = "1"
+        yield
+        self._environment["DOCKER_BUILDKIT"] = "0"
+
+    def time(self, work: Callable[[], object], *, without: int = 0) -> Figure:
+        """Measure `work` and what the engine does after it, `without` the process of that id."""
+
+        def read() -> tuple[float, float, float]:
+            cost = accounts.read_when_quiet() - (without and accounts.read_process(without))
+            client = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+            return cost, client, self._daemon and accounts.read_process(self._daemon)
+
+        os.sync()  # what another engine has left to write doesn't count against this one
+        before, begun_s = read(), time.perf_counter()
+        work()
+        wall = time.perf_counter() - begun_s
+        cost, client, daemon = (now - then for now, then in zip(read(), before, strict=True))
+        return Figure(cost, wall, client, daemon)
+
+    def timed(self, *words: str | Path, without: int = 0) -> Figure:
+        return self.time(lambda: self.docker(*words), without=without)
 
     def pass_on(self, *words: str, source: Path = Path(os.devnull), to: Sequence[str] = ()) -> None:
         """`source` goes in, and what comes out to the command `to` of the same program, or nowhere:
@@ -66,19 +104,25 @@ class Driven:
         try:
             yield names
         finally:
-            self.docker("rm", "-f", *names, check=False)
+            self.remove(*names)
+
+    def remove(self, *names: str) -> None:
+        self.docker("rm", "-f", *(() if self._daemon else ("-t", "0")), *names)  # podman would wait
 
     def memory_mib(self) -> float:
         """PSS of daemon and helpers, whatever runs in containers left out."""
         return sum(map(_pss_kib, self._processes())) / 1024
 
-    def _processes(self) -> Iterator[int]:
-        """What the daemon has started, and what names its home (shims, which are nobody's)."""
+    def _find_daemon(self) -> int:
         with socket.socket(socket.AF_UNIX) as peer:
             peer.connect(str(self.socket))
-            size = _CREDENTIALS.size
-            told = peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, size)
-        daemon, own = _CREDENTIALS.unpack(told)[0], Path("/proc/self/ns/pid").readlink()
+            told = peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        return _CREDENTIALS.unpack(told)[0]
+
+    def _processes(self) -> Iterator[int]:
+        """List what the daemon has started, and what names its home (shims and conmon)."""
+        daemon, own = self._daemon or -1, Path("/proc/self/ns/pid").readlink()
+        home = self.socket.parent if self._daemon else Path(self._environment["HOME"])
         parents = {}
         for folder in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
@@ -86,7 +130,7 @@ class Driven:
                     continue
                 found = re.search(r"^PPid:\s+(\d+)", (folder / "status").read_text(), re.MULTILINE)
                 assert found
-                names_home = bytes(self.socket.parent) in (folder / "cmdline").read_bytes()
+                names_home = bytes(home) in (folder / "cmdline").read_bytes()
                 parents[int(folder.name)] = daemon if names_home else int(found[1])
         for pid in parents:
             above = pid

@@ -1,10 +1,4 @@
-"""The two engines of a comparison, and the place that they are compared in.
-
-own_place()   the calling process gets network and mount namespaces of its own, so that what
-              dockerd leaves behind ends with the process, and both engines have the same
-dockerd()     Debian's daemon (`scripts/setup --benches` unpacks it, or $DOCKERD_ROOT)
-sampan()      ours, as users run it
-"""
+"""The engines of a comparison, each started for it and taken away afterwards."""
 
 import os
 import shutil
@@ -16,15 +10,43 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from integration.harness import ROOT, Engine, docker_cli
+from integration.harness import SAMPAN, Engine, docker_cli
+from programs import TOOLS
 from sampan.linux import libc
 
-DOCKERD = Path(os.environ.get("DOCKERD_ROOT", ROOT / ".cache/tools/dockerd"))
+PEERS = TOOLS / "peers"  # of `scripts/setup --benches`
+DOCKERD = Path(os.environ.get("DOCKERD_ROOT", PEERS / "dockerd"))
+PATH = f"{DOCKERD}/usr/sbin:{DOCKERD}/usr/bin:{PEERS}/conda/bin:{os.environ['PATH']}"
 WAIT_S = 30
+_PODMAN = {
+    "containers.conf": """
+        [engine]
+        runtime = "crun"
+        runtimes = {{crun = ["{crun}"]}}
+        conmon_path = ["{conda}/bin/conmon", "/usr/bin/conmon"]
+        helper_binaries_dir = ["{conda}/lib/podman", "{conda}/bin", "/usr/lib/podman"]
+        cgroup_manager = "cgroupfs"
+        events_logger = "file"
+        tmp_dir = "{home}/tmp"
+        [containers]
+        default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
+        [network]
+        network_backend = "netavark"
+        network_config_dir = "{home}/networks"
+    """,
+    "storage.conf": """
+        [storage]
+        driver = "overlay"
+        graphroot = "{home}/root"
+        runroot = "{home}/run"
+    """,
+    "policy.json": '{{"default": [{{"type": "insecureAcceptAnything"}}]}}',
+}
 
 
 def own_place() -> None:
-    """To be called once, before there is another thread."""
+    """Give this process network and mount namespaces of its own, so that what an engine leaves
+    behind ends with it. Call it once, before there is another thread."""
     libc.unshare(libc.CLONE_NEWNET | libc.CLONE_NEWNS)
     libc.mount("none", "/", "", libc.MS_REC | libc.MS_PRIVATE)
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
@@ -32,17 +54,19 @@ def own_place() -> None:
 
 @contextmanager
 def dockerd(*options: str) -> Iterator[str]:
-    """The address of a real daemon, which ends with the context."""
+    """Start Docker's daemon, set to its fastest, and yield its address."""
     home = Path(tempfile.mkdtemp(prefix="sampan-bench-dockerd-"))
     host = f"unix://{home}/docker.sock"
-    places = f"{DOCKERD}/usr/sbin:{DOCKERD}/usr/bin"
+    if (crun := PEERS / "conda/bin/crun").exists():  # Debian 12's is too old for this dockerd
+        options = ("--add-runtime", f"crun={crun}", "--default-runtime", "crun", *options)
     with (home / "log").open("wb") as out:
         process = subprocess.Popen(
             [
                 *("dockerd", "--data-root", home / "data", "--exec-root", home / "exec"),
-                *("-p", home / "pid", "-H", host, *options),
+                *("-p", home / "pid", "-H", host, "--exec-opt", "native.cgroupdriver=cgroupfs"),
+                *("--userland-proxy=false", *options),
             ],
-            env={**os.environ, "PATH": f"{places}:{os.environ['PATH']}"},
+            env={**os.environ, "PATH": PATH},
             stdout=out,
             stderr=out,
         )
@@ -63,7 +87,7 @@ def dockerd(*options: str) -> Iterator[str]:
 
 
 def _unmount_below(folder: Path) -> None:
-    """What dockerd leaves mounted (its network namespaces), innermost first."""
+    """Unmount what an engine has left mounted, innermost first."""
     rows = Path("/proc/self/mounts").read_text().splitlines()
     for target in reversed([row.split()[1] for row in rows]):
         if target.startswith(f"{folder}/"):
@@ -71,10 +95,38 @@ def _unmount_below(folder: Path) -> None:
 
 
 @contextmanager
-def sampan(*options: str) -> Iterator[Engine]:
+def sampan(*options: str, program: Path = SAMPAN) -> Iterator[Engine]:
     engine = Engine("--log-level", "info", *options)
+    engine.program = program
     try:
         engine.start()
         yield engine
     finally:
         engine.destroy()
+
+
+@contextmanager
+def podman() -> Iterator[tuple[Path, dict[str, str]]]:
+    """Give podman a home of its own, and yield the program and its environment."""
+    home = Path(tempfile.mkdtemp(prefix="sampan-bench-podman-"))
+    folder = home / ".config/containers"
+    folder.mkdir(parents=True)
+    for name, text in _PODMAN.items():
+        crun = shutil.which("crun", path=PATH)
+        (folder / name).write_text(text.format(home=home, conda=PEERS / "conda", crun=crun))
+    environment = {
+        **os.environ,
+        "HOME": str(home),
+        "CONTAINERS_CONF": str(folder / "containers.conf"),
+        "CONTAINERS_STORAGE_CONF": str(folder / "storage.conf"),
+    }
+    program = shutil.which("podman", path=PATH)
+    assert program, "no podman: run scripts/setup --benches"
+    try:
+        yield Path(program), environment
+    finally:
+        words = [program, "rm", "-fa", "-t", "0"]
+        subprocess.run(words, env=environment, check=False, capture_output=True)
+        time.sleep(3)  # each container's end starts one more podman
+        _unmount_below(home)
+        shutil.rmtree(home)

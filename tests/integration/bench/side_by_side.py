@@ -1,12 +1,8 @@
-"""The same docker CLI drives Debian's dockerd and our engine with the same workloads, in turn.
+"""Sampan and its peers do the same work in turn, each in namespaces and a control group of its own.
 
-A slow spell of the machine hits both, so the figure to quote is the median of the ratios
-Sampan/dockerd over the rounds: below 1 Sampan is faster or smaller. Status 1 if one is above its
-bound, or if a workload failed. Both engines are started for this, in a network namespace of their
-own.
-
-Two more columns are for comparison: `sampan` in the docker CLI's place on the same engine, and
-podman with crun. Each has its time and how many times that of the first column it is.
+A slow spell of the machine hits all, so the figure to quote is the median of the rounds' ratios of
+Sampan to the fastest peer: below 1 Sampan is faster or smaller. Status 1 if one is above its goal,
+or if a workload failed. `sampan` is our own client on a second Sampan, as a ratio to the first.
 """
 
 import argparse
@@ -14,96 +10,146 @@ import os
 import statistics
 import sys
 import tempfile
-import time
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack
+from multiprocessing import get_context
 from pathlib import Path
 
-from integration.bench.driven import Driven
-from integration.bench.engines import dockerd, own_place, sampan
-from integration.bench.podman import podman
+from integration.bench import accounts, engines
+from integration.bench.driven import Driven, Figure
 from integration.bench.turns import order
-from integration.bench.workloads import WORKLOADS, Timed
+from integration.bench.workloads import WORKLOADS, Workload
 from integration.harness import BUSYBOX, SAMPAN, busybox_rootfs
+from programs import TOOLS
 
-FEW = ("idle_memory", "memory_per_container", "run_among_100")  # they hardly vary, or take long
-# of the others, too: what ends where it began, on an engine that two clients share
-SHARED = ("run", "run_nonet", "run_published", "run_parallel", "exec_true", "cp_100mb")
-
-
-def measure(timed: Timed) -> float:
-    """What the other engine has left to write doesn't count against this one."""
-    os.sync()
-    begun_s = time.perf_counter()
-    own = timed()
-    return own if isinstance(own, float) else time.perf_counter() - begun_s
+PEERS = ("dockerd", "containerd store", "podman")
+SLOWER = 1.03  # the goal beside another version of Sampan
 
 
-def compare(name: str, engines: list[Driven], others: list[Driven], rounds: int) -> bool:
-    """Prints a row of a table; whether the bound holds."""
-    function, bound = WORKLOADS[name]
-    everybody = [*engines, *(others if name in SHARED else [])]
-    figures: dict[str, list[float]] = {engine.label: [] for engine in everybody}
+class Contestant:
+    """Lives in the process of one engine, and does what the first process asks for."""
+
+    def __init__(self) -> None:
+        self._started, self._prepared = ExitStack(), ExitStack()
+
+    def start(self, label: str, group: str, against: Path) -> None:
+        engines.own_place()
+        accounts.enter(group)
+        keep = self._started.enter_context
+        os.environ["DOCKER_CONFIG"] = settings = keep(tempfile.TemporaryDirectory())
+        Path(settings, "cli-plugins").symlink_to(TOOLS / "cli-plugins")
+        if label == "podman":
+            program, environment = keep(engines.podman())
+            self._engine = Driven(label, program=program, environment=environment)
+        elif label in PEERS:  # Docker 29 keeps images in containerd
+            feature = f"containerd-snapshotter={str(label != 'dockerd').lower()}"
+            self._engine = Driven(label, keep(engines.dockerd("--feature", feature)))
+        else:
+            daemon = against / ".venv/bin/sampan" if label == "other" else SAMPAN
+            options = ("--exec-opt", "native.cgroupdriver=cgroupfs")
+            host = keep(engines.sampan(*options, program=daemon)).host
+            self._engine = Driven(label, host, program=SAMPAN if label == "`sampan`" else None)
+        self._engine.docker("import", "-", BUSYBOX, stdin=busybox_rootfs())
+
+    def prepare(self, name: str) -> None:
+        keep = self._prepared.enter_context
+        scratch = Path(keep(tempfile.TemporaryDirectory(prefix="sampan-bench-")))
+        self._once = keep(WORKLOADS[name].prepare(self._engine, scratch))
+
+    def measure(self) -> Figure:
+        return self._once()
+
+    def clean_up(self) -> None:
+        self._prepared.close()
+
+    def stop(self) -> None:
+        self._started.close()
+
+
+_CONTESTANT = Contestant()
+
+
+def _call(method: str, *arguments: object) -> Figure:
+    return getattr(_CONTESTANT, method)(*arguments)
+
+
+def ask(process: ProcessPoolExecutor, method: str, *arguments: object) -> Figure:
+    return process.submit(_call, method, *arguments).result()
+
+
+def measure(name: str, processes: dict, rounds: int) -> dict[str, list[Figure]]:
+    figures: dict[str, list[Figure]] = {label: [] for label in processes}
     with ExitStack() as stack:
-        timed = {}
-        for engine in everybody:
-            scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sampan-bench-")))
-            timed[engine.label] = stack.enter_context(function(engine, scratch))
-        for each in timed.values():
-            measure(each)
+        for process in processes.values():
+            stack.callback(ask, process, "clean_up")
+            ask(process, "prepare", name)
+            ask(process, "measure")  # warms the caches
         for number in range(rounds):
-            for label in order(list(timed), number):
-                figures[label].append(measure(timed[label]))
-    ours, theirs = (figures[engine.label] for engine in engines)
-    ratios = [one / other for one, other in zip(ours, theirs, strict=True)]
-    ratio = statistics.median(ratios)
+            for label in order(list(processes), number):
+                figures[label].append(ask(processes[label], "measure"))
+    return figures
+
+
+def divide(ones: list[Figure], others: list[Figure], part: str) -> float:
+    pairs = zip(ones, others, strict=True)
+    return statistics.median(getattr(one, part) / getattr(other, part) for one, other in pairs)
+
+
+def describe(name: str, work: Workload, figures: dict[str, list[Figure]]) -> tuple[str, bool]:
+    """Return a row of the table, and whether the goal is reached."""
+    ours, own = figures.pop("Sampan"), figures.pop("`sampan`", None)
+    middle = Figure(*map(statistics.median, zip(*ours, strict=True)))
+    ratios = {
+        part: max((divide(ours, theirs, part), label) for label, theirs in figures.items())
+        for part in (("cost", "wall") if middle.wall else ("cost",))
+    }
+    goal = SLOWER if "other" in figures else work.goal
+    reached = round(ratios[work.judged_by][0], 2) <= goal
+    cost, wall, client, daemon = (f"{1000 * part:.0f}" for part in middle)
     cells = (
-        f"`{name}`: {function.__doc__}",
-        *(f"{statistics.median(each):.3g}" for each in (ours, theirs)),
-        f"{ratio:.2f}",
-        f"{min(ratios):.2f}-{max(ratios):.2f}",
-        f"{bound}{'' if ratio <= bound else ' **missed**'}",
-        *(_beside(figures.get(other.label, []), ours) for other in others),
+        f"`{name}`: {work.prepare.__doc__}",
+        f"{cost} ms ({client}, {daemon})" if middle.wall else f"{middle.cost:.3g} MiB",
+        "{:.2f} {}".format(*ratios["cost"]),
+        f"{wall} ms, {ratios['wall'][0]:.2f}" if middle.wall else "",
+        f"{goal}{'' if reached else ' **missed**'}",
+        f"{divide(own, ours, 'cost'):.2f}, {divide(own, ours, 'wall'):.2f}" if own else "",
     )
-    print(f"| {' | '.join(cells)} |", flush=True)  # noqa: T201 - what it is for
-    return ratio <= bound
-
-
-def _beside(figures: list[float], ours: list[float]) -> str:
-    if not figures:
-        return ""
-    ratios = [one / other for one, other in zip(figures, ours, strict=True)]
-    return f"{statistics.median(figures):.3g} ({statistics.median(ratios):.2f})"
+    return f"| {' | '.join(cells)} |", reached
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/bench", description=__doc__)
     parser.add_argument("workloads", nargs="*", metavar="workload", help=", ".join(WORKLOADS))
-    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--against", type=Path, metavar="CLONE", help="one with a .venv")
     options = parser.parse_args()
     if unknown := set(options.workloads) - set(WORKLOADS):
         parser.error(f"no such workload: {', '.join(unknown)}")
-    own_place()
+    chosen = {name: WORKLOADS[name] for name in options.workloads or WORKLOADS}
+    wanted = {"other"} if options.against else {o for work in chosen.values() for o in work.beside}
     hold = True
     with ExitStack() as stack:
-        addresses = {
-            "Sampan": stack.enter_context(sampan()).host,
-            "dockerd": stack.enter_context(dockerd()),
-        }
-        engines = [Driven(label, host) for label, host in addresses.items()]
-        others = [Driven("`sampan`", addresses["Sampan"], program=SAMPAN)]
-        others.append(stack.enter_context(podman()))
-        for engine in (*engines, others[-1]):
-            engine.docker("import", "-", BUSYBOX, stdin=busybox_rootfs())
-        labels = [*addresses, "ratio", "spread", "bound", *(other.label for other in others)]
-        print(f"| workload | {' | '.join(labels)} |")  # noqa: T201
-        print(f"|{'---|' * (len(labels) + 1)}", flush=True)  # noqa: T201
-        for name in options.workloads or WORKLOADS:
-            rounds = min(options.rounds, 3) if name in FEW else options.rounds
+        processes = {}
+        for number, label in enumerate(["Sampan", *sorted(wanted)]):
+            group = f"sampan-bench-{os.getpid()}-{number}"
+            stack.callback(accounts.remove, group)
+            process = stack.enter_context(ProcessPoolExecutor(1, get_context("spawn")))
+            stack.callback(ask, process, "stop")
+            ask(process, "start", label, group, options.against and options.against.resolve())
+            processes[label] = process
+        head = "workload | processor (client, daemon) | to the fastest | clock | goal | `sampan`"
+        print(f"| {head} |\n|{'---|' * 6}", flush=True)  # noqa: T201 - what it is for
+        for name, work in chosen.items():
+            taking_part = {
+                k: p for k, p in processes.items() if k in {"Sampan", "other", *work.beside}
+            }
             try:
-                hold &= compare(name, engines, others, rounds)
+                figures = measure(name, taking_part, work.rounds or options.rounds)
+                row, reached = describe(name, work, figures)
             except (AssertionError, OSError) as error:
-                print(f"| `{name}` | failed: {error} |", flush=True)  # noqa: T201
-                hold = False
+                row, reached = f"| `{name}` | failed: {error} |", False
+            print(row, flush=True)  # noqa: T201
+            hold &= reached
     return 0 if hold else 1
 
 

@@ -1,12 +1,12 @@
-"""What the benchmark has both engines do, each with the largest ratio to dockerd that is allowed.
+"""The benchmark's workloads, each with its goal: the largest ratio to the fastest peer.
 
-A workload prepares, yields what is timed, and cleans up. What is timed may return its own figure.
+A workload prepares, yields a function that measures once, and cleans up.
 """
 
 import io
 import os
+import re
 import shutil
-import socket
 import subprocess
 import sys
 import tarfile
@@ -16,184 +16,238 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
+from typing import NamedTuple
 
-from integration.bench.driven import Driven
+from integration.bench.driven import Driven, Figure
+from integration.bench.engines import PEERS
 from integration.harness import BUSYBOX
+from programs import program
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "registry"))
 from registry_parts import Server
 
-Timed = Callable[[], object]  # a figure of its own is a float
-Workload = Callable[[Driven, Path], AbstractContextManager[Timed]]
-WORKLOADS: dict[str, tuple[Workload, float]] = {}
-BIG = "bench/big:latest"
+BOTH = ("dockerd", "podman")
+CLIENTS = (*BOTH, "`sampan`")
+STORES = (*BOTH, "containerd store")
+BIG = "localhost/big:latest"
+RUN = ("run", "--rm", BUSYBOX, "true")
 
 
-def workload(bound: float) -> Callable[[Callable[[Driven, Path], Iterator[Timed]]], Workload]:
-    def keep(function: Callable[[Driven, Path], Iterator[Timed]]) -> Workload:
-        made = contextmanager(function)
-        WORKLOADS[function.__name__] = made, bound
-        return made
+class Workload(NamedTuple):
+    prepare: Callable[[Driven, Path], AbstractContextManager[Callable[[], Figure]]]
+    goal: float = 1.0
+    beside: tuple[str, ...] = BOTH
+    judged_by: str = "cost"
+    rounds: int = 0  # for those that hardly vary
+
+
+WORKLOADS: dict[str, Workload] = {}
+
+
+def workload(*facts, **more):
+    def keep(function):
+        WORKLOADS[function.__name__] = Workload(contextmanager(function), *facts, **more)
 
     return keep
 
 
-def _run(engine: Driven, *options: str) -> None:
-    engine.docker("run", "--rm", *options, BUSYBOX, "true")
-
-
-@workload(0.15)
+@workload(0.32, CLIENTS)
 def run(engine, scratch):
-    """docker run --rm busybox true"""
-    yield lambda: _run(engine)
+    """run --rm busybox true"""
+    yield lambda: engine.timed(*RUN)
 
 
-@workload(0.15)
+@workload(beside=CLIENTS)
 def run_nonet(engine, scratch):
     """the same with --network none"""
-    yield lambda: _run(engine, "--network", "none")
+    yield lambda: engine.timed("run", "--network", "none", *RUN[1:])
 
 
-@workload(0.18)
+@workload(0.33, CLIENTS)
 def run_published(engine, scratch):
-    """docker run -d with a published port, and rm -f"""
+    """run -d -p 80"""
 
-    def once() -> None:
-        name = engine.docker("run", "-d", "-p", "80", BUSYBOX, "sleep", "60")
-        engine.docker("rm", "-f", name)
+    def once() -> Figure:
+        figure = engine.timed("run", "-d", "-p", "80", "--name", "web", BUSYBOX, "sleep", "60")
+        engine.remove("web")
+        return figure
 
     yield once
 
 
-@workload(0.17)
+@workload()
 def run_parallel(engine, scratch):
     """16 runs, 8 at a time"""
-
-    def once() -> None:
-        with ThreadPoolExecutor(8) as pool:
-            list(pool.map(lambda _: _run(engine), range(16)))
-
-    yield once
+    with ThreadPoolExecutor(8) as pool:
+        yield lambda: engine.time(lambda: list(pool.map(lambda _: engine.docker(*RUN), range(16))))
 
 
-@workload(0.15)
+@workload()
 def run_among_100(engine, scratch):
     """a run beside 100 running containers"""
     with engine.sleeping(100):
-        yield lambda: _run(engine)
+        yield lambda: engine.timed(*RUN)
 
 
-@workload(0.42)
+@workload(beside=CLIENTS)
 def exec_true(engine, scratch):
-    """docker exec true"""
+    """exec true"""
     with engine.sleeping() as names:
-        yield lambda: engine.docker("exec", *names, "true")
+        yield lambda: engine.timed("exec", *names, "true")
 
 
-@workload(0.85)
+@workload()
+def rm(engine, scratch):
+    """rm of a stopped container"""
+
+    def once() -> Figure:
+        engine.docker("run", "--name", "ended", BUSYBOX, "true")
+        return engine.timed("rm", "ended")
+
+    yield once
+
+
+@workload()
 def ps_50(engine, scratch):
-    """docker ps -a with 50 containers"""
+    """ps -a with 50 containers"""
     names = [engine.docker("create", BUSYBOX, "true") for _ in range(50)]
-    yield lambda: engine.docker("ps", "-a")
+    yield lambda: engine.timed("ps", "-a")
     engine.docker("rm", *names)
 
 
-@workload(0.25)
-def logs_100mb(engine, scratch):
-    """a container writes 100 MB of lines"""
-    script = f"yes {'0123456789' * 8} | head -c 100000000"
+@workload(beside=("dockerd", "`sampan`"))
+def compose_10(engine, scratch):
+    """compose up -d of 10 services"""
+    services = (f"  s{n}: {{image: '{BUSYBOX}', command: sleep 1000}}\n" for n in range(10))
+    (scratch / "compose.yaml").write_text(f"name: bench\nservices:\n{''.join(services)}")
 
-    def once() -> None:
-        name = engine.docker("run", "-d", BUSYBOX, "sh", "-c", script)
-        engine.docker("wait", name)
-        engine.docker("rm", name)
+    def once() -> Figure:
+        figure = engine.timed("compose", "-f", scratch / "compose.yaml", "up", "-d")
+        engine.docker("compose", "-f", scratch / "compose.yaml", "down", "-t", "0")
+        return figure
 
     yield once
 
 
-@workload(1.0)
+def _write_lines(engine: Driven, count: int) -> None:
+    script = f"yes {'0123456789' * 8} | head -n {count}"
+    engine.docker("run", "-d", "--name", "lines", BUSYBOX, "sh", "-c", script)
+    engine.docker("wait", "lines")
+
+
+@workload()
+def logs_write(engine, scratch):
+    """a container writes 250,000 lines"""
+
+    def once() -> Figure:
+        figure = engine.time(lambda: _write_lines(engine, 250_000))
+        engine.remove("lines")
+        return figure
+
+    yield once
+
+
+@workload()
 def logs_read(engine, scratch):
-    """docker logs of 1.5 million lines"""
-    script = f"yes {'0123456789' * 6} | head -n 1500000"
-    name = engine.docker("run", "-d", BUSYBOX, "sh", "-c", script)
-    engine.docker("wait", name)
-    yield lambda: engine.pass_on("logs", name)
-    engine.docker("rm", name)
+    """logs of 250,000 lines"""
+    _write_lines(engine, 250_000)
+    yield lambda: engine.time(lambda: engine.pass_on("logs", "lines"))
+    engine.remove("lines")
 
 
-@workload(1.0)
+@contextmanager
+def _holding_blob(engine: Driven, scratch: Path) -> Iterator[Path]:
+    """Make a file of 100 MB, and the stopped container `holder` with a copy of it."""
+    blob = scratch / "blob"
+    blob.write_bytes(os.urandom(1 << 20) * 100)
+    engine.docker("create", "--name", "holder", BUSYBOX, "true")
+    engine.docker("cp", blob, "holder:/blob")
+    yield blob
+    engine.remove("holder")
+
+
+@workload()
 def exec_pipe(engine, scratch):
-    """100 MB through docker exec -i cat"""
-    blob = scratch / "blob"
-    blob.write_bytes(os.urandom(1 << 20) * 100)
-    with engine.sleeping() as names:
-        yield lambda: engine.pass_on("exec", "-i", *names, "cat", source=blob)
+    """100 MB through exec -i cat"""
+    with _holding_blob(engine, scratch) as blob, engine.sleeping() as names:
+        yield lambda: engine.time(lambda: engine.pass_on("exec", "-i", *names, "cat", source=blob))
 
 
-@workload(1.0)
-def export_import(engine, scratch):
-    """docker export | docker import of 100 MB"""
-    blob = scratch / "blob"
-    blob.write_bytes(os.urandom(1 << 20) * 100)
-    name = engine.docker("create", BUSYBOX, "true")
-    engine.docker("cp", blob, f"{name}:/blob")
-    yield lambda: engine.pass_on("export", name, to=("import", "-", "bench/imported"))
-    engine.docker("rm", name)
-    engine.docker("rmi", "bench/imported")
+@workload()
+def export(engine, scratch):
+    """export of 100 MB"""
+    with _holding_blob(engine, scratch):
+        yield lambda: engine.time(lambda: engine.pass_on("export", "holder"))
 
 
-@workload(0.4)
-def cp_100mb(engine, scratch):
-    """docker cp of 100 MB, in and out"""
-    blob = scratch / "blob"
-    blob.write_bytes(os.urandom(1 << 20) * 100)
-    name = engine.docker("create", BUSYBOX, "true")
-
-    def once() -> None:
-        engine.docker("cp", blob, f"{name}:/blob")
-        engine.docker("cp", f"{name}:/blob", scratch / "back")
-
-    yield once
-    engine.docker("rm", name)
+@workload(0.75)
+def cp_in(engine, scratch):
+    """cp of 100 MB into a container"""
+    with _holding_blob(engine, scratch) as blob:
+        yield lambda: engine.timed("cp", blob, "holder:/blob")
 
 
-def _build(engine: Driven, context: Path, *options: str) -> None:
-    engine.docker("build", "-q", *options, "-t", "bench/built", context)
+@workload()
+def cp_out(engine, scratch):
+    """the same out of it"""
+    with _holding_blob(engine, scratch) as blob:
+        yield lambda: engine.timed("cp", "holder:/blob", blob)
 
 
-@workload(0.08)
-def build_cold(engine, scratch):
-    """8 RUN steps, --no-cache"""
-    steps = [f"RUN echo {number} > /file{number}" for number in range(8)]
-    (scratch / "Dockerfile").write_text("\n".join([f"FROM {BUSYBOX}", *steps]))
-    yield lambda: _build(engine, scratch, "--no-cache")
+def _building(engine: Driven, context: Path, steps: list[str], *options: str):
+    (context / "Dockerfile").write_text("\n".join([f"FROM {BUSYBOX}", *steps]))
+    return lambda: engine.timed("build", "-q", *options, "-t", "bench/built", context)
 
 
-@workload(0.4)
-def build_cached(engine, scratch):
-    """20 steps, all cached"""
-    steps = [f"ENV V{number}={number}" for number in range(10)]
-    steps += [f"RUN echo {number} > /file{number}" for number in range(10)]
-    (scratch / "Dockerfile").write_text("\n".join([f"FROM {BUSYBOX}", *steps]))
-    yield lambda: _build(engine, scratch)
-
-
-@workload(0.2)
-def build_copy(engine, scratch):
-    """COPY of 5,000 small files, --no-cache"""
-    (scratch / "Dockerfile").write_text(f"FROM {BUSYBOX}\nCOPY . /src/\n")
-    for number in range(5000):
-        folder = scratch / f"d{number % 50}"
+def _copying(engine: Driven, context: Path):
+    for number in range(2000):
+        folder = context / f"d{number % 50}"
         folder.mkdir(exist_ok=True)
         (folder / f"f{number}").write_text(f"{number}\n" * 50)
-    yield lambda: _build(engine, scratch, "--no-cache")
+    return _building(engine, context, ["COPY . /src/"], "--no-cache")
+
+
+def _list_steps(count: int) -> list[str]:
+    return [f"RUN echo {number} > /file{number}" for number in range(count)]
+
+
+@workload()
+def build_cold(engine, scratch):
+    """4 RUN steps, classic protocol"""
+    yield _building(engine, scratch, _list_steps(4), "--no-cache")
+
+
+@workload(0.5)
+def build_cached(engine, scratch):
+    """10 cached steps, classic protocol"""
+    yield _building(engine, scratch, _list_steps(10))
+
+
+@workload()
+def build_copy(engine, scratch):
+    """COPY of 2,000 files, classic protocol"""
+    yield _copying(engine, scratch)
+
+
+@workload(0.30, ("dockerd",))
+def buildx_cold(engine, scratch):
+    """4 RUN steps, buildx"""
+    with engine.buildx():
+        yield _building(engine, scratch, _list_steps(4), "--no-cache")
+
+
+@workload(0.42, ("dockerd",))
+def buildx_copy(engine, scratch):
+    """COPY of 2,000 files, buildx"""
+    with engine.buildx():
+        yield _copying(engine, scratch)
 
 
 def _import_big(engine: Driven) -> None:
-    """An image of 2,000 files and 200 MB, half of which can be compressed."""
+    """Make a new image of 1,000 files and 100 MB, half of which can be compressed."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as out:
-        for number in range(2000):
+        for number in range(1000):
             body = os.urandom(50_000) + b"sampan bench " * 3_900
             info = tarfile.TarInfo(f"data/{number % 40}/{number}")
             info.size = len(body)
@@ -201,126 +255,122 @@ def _import_big(engine: Driven) -> None:
     engine.docker("import", "-", BIG, stdin=buffer.getvalue())
 
 
-def _timed_alone(engine: Driven, *words: str | Path) -> float:
-    os.sync()
-    begun_s = time.perf_counter()
-    engine.docker(*words)
-    return time.perf_counter() - begun_s
-
-
-@workload(0.45)
-def load_200mb(engine, scratch):
-    """docker load of 200 MB"""
+@workload(0.36, STORES)
+def load(engine, scratch):
+    """load of 100 MB"""
     _import_big(engine)
     engine.docker("save", "-o", scratch / "saved.tar", BIG)
 
-    def once() -> float:
-        engine.docker("rmi", "-f", BIG)
-        return _timed_alone(engine, "load", "-i", scratch / "saved.tar")
+    def once() -> Figure:
+        engine.docker("rmi", BIG)
+        return engine.timed("load", "-i", scratch / "saved.tar")
 
     yield once
-    engine.docker("rmi", "-f", BIG)
+    engine.docker("rmi", BIG)
 
 
-@workload(0.18)
-def push_200mb(engine, scratch):
-    """docker push of 200 MB to docker-registry"""
-    _import_big(engine)
+@workload(1.0, STORES, "wall")
+def push_first(engine, scratch):
+    """first push of a new image of 100 MB (goal: by the clock)"""
 
-    def once() -> float:
+    def once() -> Figure:
+        _import_big(engine)
         with (
             tempfile.TemporaryDirectory(dir=scratch) as root,
             closing(Server(Path(root))) as server,
         ):
-            name = f"{server.host}/{BIG}"
+            name = f"{server.host}/big"
             engine.docker("tag", BIG, name)
-            took_s = _timed_alone(engine, "push", "-q", name)
-            engine.docker("rmi", name)
-            return took_s
+            figure = engine.timed("push", "-q", *engine.plain_http, name, without=server.pid)
+            engine.docker("rmi", name, BIG)
+            return figure
 
     yield once
-    engine.docker("rmi", "-f", BIG)
 
 
-@workload(0.55)
-def pull_200mb(engine, scratch):
-    """docker pull of 200 MB from docker-registry"""
+@workload(0.32, STORES)
+def pull(engine, scratch):
+    """pull of 100 MB"""
     _import_big(engine)
     with closing(Server(scratch)) as server:
-        name = f"{server.host}/{BIG}"
+        name = f"{server.host}/big"
         engine.docker("tag", BIG, name)
-        engine.docker("push", "-q", name)
+        engine.docker("push", "-q", *engine.plain_http, name)
         engine.docker("rmi", BIG)
 
-        def once() -> float:
+        def once() -> Figure:
             engine.docker("rmi", name)  # with its layers: nobody else has them
-            return _timed_alone(engine, "pull", "-q", name)
+            return engine.timed("pull", "-q", *engine.plain_http, name, without=server.pid)
 
         yield once
         engine.docker("rmi", name)
 
 
 @contextmanager
-def _serving(engine: Driven, page: str) -> Iterator[tuple[str, int]]:
-    """The host's address of a container that serves what the shell text `page` makes."""
-    script = f"{page}; exec httpd -f -p 80 -h /"
-    name = engine.docker("run", "-d", "-p", "127.0.0.1:0:80", BUSYBOX, "sh", "-c", script)
-    host, _, port = engine.docker("port", name, "80").splitlines()[0].rpartition(":")
-    for _ in range(100):
-        with socket.socket() as probe:
-            if probe.connect_ex((host, int(port))) == 0:
-                break
-        time.sleep(0.05)
-    yield host, int(port)
-    engine.docker("rm", "-f", name)
+def _serving(engine: Driven, scratch: Path) -> Iterator[tuple[str, int]]:
+    """Run nginx with this machine's libraries and a file of 1 GB; yield its published address."""
+    server = "listen 80; root /site; location = / { return 200 hello; }"
+    folders = "".join(
+        f"{kind}_temp_path /tmp; " for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    )
+    (scratch / "nginx.conf").write_text(
+        "daemon off; user root; pid /tmp/pid; events {} "
+        f"http {{ access_log off; sendfile on; {folders} server {{ {server} }} }}"
+    )
+    with (scratch / "big").open("wb") as big:
+        big.truncate(10**9)
+    nginx = shutil.copy(PEERS / "nginx/usr/sbin/nginx", scratch)
+    for library in re.findall(r"/\S+", subprocess.check_output(["ldd", nginx], text=True)):
+        shutil.copy(library, scratch)
+    loader = next(scratch.glob("ld-*")).name
+    name = engine.docker(
+        *("run", "-d", "-p", "127.0.0.1:8080:80", "-v", f"{scratch}:/site", BUSYBOX),
+        *(f"/site/{loader}", "--library-path", "/site"),
+        *("/site/nginx", "-e", "stderr", "-c", "/site/nginx.conf"),
+    )
+    time.sleep(1)
+    yield "127.0.0.1", 8080
+    engine.remove(name)
 
 
-@workload(0.55)
+@workload(0.75)
 def http(engine, scratch):
-    """10,000 requests through a published port (wrk, 16 connections)"""
-    wrk = shutil.which("wrk")
-    assert wrk, "wrk isn't installed"
-    with _serving(engine, "echo hello > /index.html") as (host, port):
+    """10,000 requests through a published port (wrk, nginx, 16 connections)"""
+    with _serving(engine, scratch) as (host, port):
+        words = [program("wrk"), "-t1", "-c16", "-d1s", f"http://{host}:{port}/"]
 
-        def once() -> float:
-            words = [wrk, "-t1", "-c16", "-d2s", f"http://{host}:{port}/"]
-            said = subprocess.run(words, capture_output=True, text=True, check=True).stdout
-            rate = next(row.split()[1] for row in said.splitlines() if "Requests/sec" in row)
-            return 10_000 / float(rate)
+        def once() -> Figure:
+            said = []
+            figure = engine.time(lambda: said.append(subprocess.check_output(words, text=True)))
+            count = next(row.split()[0] for row in said[0].splitlines() if "requests in" in row)
+            return Figure(*(part * 10_000 / int(count) for part in figure))
 
         yield once
 
 
-@workload(0.5)
+@workload()
 def tcp_1gb(engine, scratch):
     """1 GB through a published port"""
-    with _serving(engine, "truncate -s 1000000000 /big") as address:
-
-        def once() -> None:
-            received = 0
-            with socket.create_connection(address, 20) as peer:
-                peer.sendall(b"GET /big HTTP/1.0\r\n\r\n")
-                while block := peer.recv(1 << 20):
-                    received += len(block)
-            assert received > 1_000_000_000, f"the stream broke off after {received} bytes"
-
-        yield once
+    with _serving(engine, scratch) as (host, port):
+        words = [program("curl"), "-fso", os.devnull, "--noproxy", "*", f"http://{host}:{port}/big"]
+        yield lambda: engine.time(lambda: subprocess.run(words, check=True))
 
 
-@workload(0.5)
+@workload(0.55, ("dockerd",), rounds=1)
 def idle_memory(engine, scratch):
-    """MiB of the engine with nothing running"""
-    yield engine.memory_mib
+    """the engine with nothing running, after all of these"""
+    time.sleep(5)
+    yield lambda: Figure(engine.memory_mib())
 
 
-@workload(0.45)
+@workload(3.1, rounds=1)  # 0.8 MiB, beside a program in C
 def memory_per_container(engine, scratch):
-    """MiB for each of 20 containers"""
+    """each of 20 running containers"""
 
-    def once() -> float:
+    def once() -> Figure:
         before = engine.memory_mib()
         with engine.sleeping(20):
             time.sleep(1)  # start-up's own memory is given back
-            return max(engine.memory_mib() - before, 0.001) / 20
+            return Figure(max(engine.memory_mib() - before, 0.001) / 20)
 
     yield once

@@ -68,6 +68,7 @@ class Server:
             stdout=self._log,
             stderr=self._log,
         )
+        self.pid = self._process.pid
         for _ in range(100):
             with socket.socket() as probe:
                 if probe.connect_ex(("127.0.0.1", self.port)) == 0:
