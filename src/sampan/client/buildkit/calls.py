@@ -35,10 +35,10 @@ def ask_for_each(
     """Call a method, and pass each answer to `take` as it comes. Raises as `ask`."""
     hijacked = open_upgraded(client, "/grpc", {})
     with closing(hijacked.stream):
-        asyncio.run(_converse(hijacked, method, request, kind, take))
+        asyncio.run(converse(hijacked, method, request, kind, take))
 
 
-async def _converse(
+async def converse(
     hijacked: Hijacked,
     method: str,
     request: Message,

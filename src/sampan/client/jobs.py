@@ -1,0 +1,30 @@
+"""The client of an engine's jobs. `rpc/jobs.py` lists the methods and their messages."""
+
+import asyncio
+from contextlib import closing
+
+from sampan.client.api import Client, Hijacked
+from sampan.client.buildkit.calls import Answer, converse
+from sampan.client.transport import dial
+from sampan.errors import Unsupported
+from sampan.rpc.calls import CallFailed
+from sampan.rpc.jobs import SERVICE
+from sampan.wire.buildkit.common import Code
+from sampan.wire.buildkit.protobuf import Message
+
+
+def call_jobs(client: Client, method: str, request: Message, kind: type[Answer]) -> Answer:
+    """Call a method, on a connection that speaks HTTP/2 from its first byte.
+
+    Raises Unsupported if the engine has no jobs, CallFailed, and SessionLost if it ends meanwhile.
+    """
+    found: list[Answer] = []
+    try:
+        with closing(dial(client.endpoint)) as stream:
+            hijacked = Hijacked(stream, b"", "")
+            asyncio.run(converse(hijacked, SERVICE + method, request, kind, found.append))
+    except CallFailed as error:
+        if error.status.code == Code.UNIMPLEMENTED:
+            raise Unsupported("this engine has no jobs: it is too old, or they are off") from error
+        raise
+    return found[0]
