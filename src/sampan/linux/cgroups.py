@@ -89,6 +89,7 @@ class CgroupLayout:
     version: CgroupVersion
     controllers: dict[str, Path]
     unified: Path | None
+    top: str = "/"  # the group that is mounted at `unified`: a delegated one for a rootless engine
 
     @classmethod
     def detect(cls, mountinfo: str | None = None) -> Self:
@@ -96,18 +97,21 @@ class CgroupLayout:
         text = Path("/proc/self/mountinfo").read_text() if mountinfo is None else mountinfo
         controllers: dict[str, Path] = {}
         unified: Path | None = None
+        top = "/"
         for row in text.splitlines():
             left, _, right = row.partition(" - ")
             kind, _, options = right.split(" ", 2)
             target = Path(left.split(" ")[4])
-            if kind == "cgroup2":
-                unified = unified or target
+            if target == ROOT:  # it covers what was mounted there before
+                controllers, unified = {}, None
+            if kind == "cgroup2" and unified is None:
+                unified, top = target, left.split(" ")[3]
             elif kind == "cgroup" and ROOT in target.parents:
                 for option in options.split(","):
                     if option not in {"rw", "ro", "xattr", "noprefix", "clone_children"}:
                         controllers.setdefault(option.removeprefix("name="), target)
         if not controllers:
-            return cls(CgroupVersion.V2, {}, unified or ROOT)
+            return cls(CgroupVersion.V2, {}, unified or ROOT, top)
         return cls(
             CgroupVersion.V1 if unified is None else CgroupVersion.HYBRID, controllers, unified
         )
@@ -290,12 +294,15 @@ def convert_blkio_weight(weight: int) -> int:
     return 1 + (weight - 10) * 9999 // 990
 
 
+NO_CGROUPS = CgroupLayout(CgroupVersion.V1, {}, None)  # for an engine that may write to none
+
+
 def find_own_procs_file(layout: CgroupLayout) -> Path | None:
     """Return `cgroup.procs` of a group that this process is in; None if none is visible."""
     for row in Path("/proc/self/cgroup").read_text().splitlines():
         _, names, group = row.split(":", 2)
         for controller in names.split(","):
-            folder = layout.folder(group, controller.removeprefix("name="))
+            folder = layout.folder(group.removeprefix(layout.top), controller.removeprefix("name="))
             if folder is not None and (folder / "cgroup.procs").exists():
                 return folder / "cgroup.procs"
     return None

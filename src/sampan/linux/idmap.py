@@ -50,7 +50,7 @@ class IdMap:
 
 def read(pid: int, proc: Path = Path("/proc")) -> IdMap | None:
     """Read the mapping of a process's user namespace; None if it changes no id. Raises OSError."""
-    uids, gids = (_parse((proc / str(pid) / f"{kind}_map").read_text()) for kind in ("uid", "gid"))
+    uids, gids = (parse_ranges((proc / f"{pid}/{k}_map").read_text()) for k in ("uid", "gid"))
     if all(one.inside == one.outside for one in (*uids, *gids)):
         return None
     return IdMap(uids, gids)
@@ -61,7 +61,8 @@ def format_ranges(ranges: Iterable[IdRange]) -> str:
     return "".join(f"{one.inside} {one.outside} {one.count}\n" for one in ranges)
 
 
-def _parse(text: str) -> tuple[IdRange, ...]:
+def parse_ranges(text: str) -> tuple[IdRange, ...]:
+    """Parse the lines of /proc/<pid>/uid_map."""
     return tuple(IdRange(*map(int, line.split())) for line in text.splitlines())
 
 

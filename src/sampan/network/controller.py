@@ -130,7 +130,7 @@ class SandboxController:
         if container_id in self._sandboxes:
             self.destroy(container_id)
         namespaces.remove_netns(path)
-        sandbox.create_sandbox(path, make)
+        sandbox.create_sandbox(path, make, self._settings.sysctls.items())
         self._sandboxes[container_id] = Sandbox(path)
         return path
 

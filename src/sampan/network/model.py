@@ -103,6 +103,9 @@ class NetworkSettings:
     rules6: bool = True  # write those for IPv6
     relay: bool = True  # carry published ports where no rules are written
     names: NameSettings = NameSettings()
+    # Written into each new sandbox, where that's allowed. In LXC, AppArmor keeps OCI runtimes from
+    # it: they open /proc in a way that it takes for /sys (runc#4968).
+    sysctls: Mapping[str, str] = field(default_factory=dict)
     # by driver: what new networks have unless the request says otherwise
     default_options: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
 

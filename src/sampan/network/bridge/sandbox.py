@@ -78,16 +78,21 @@ class SandboxInterface:
     far_index: int
 
 
-def create_sandbox(path: Path, make: namespaces.MakeNetns | None = None) -> None:
+def create_sandbox(
+    path: Path, make: namespaces.MakeNetns | None = None, sysctls: Iterable[tuple[str, str]] = ()
+) -> None:
     """Create a network namespace with loopback at `path`, with IPv6 off by default."""
-    namespaces.create_netns(path, _prepare, make)
+    namespaces.create_netns(path, lambda: _prepare(sysctls), make)
 
 
-def _prepare() -> None:
+def _prepare(sysctls: Iterable[tuple[str, str]]) -> None:
     """Bring up the loopback in this network namespace, and turn IPv6 off for new interfaces."""
     with Netlink() as netlink:
         netlink.execute(rtmessages.set_up(LOOPBACK_INDEX))
     ensure_sysctl("net/ipv6/conf/default/disable_ipv6", "1")
+    for name, value in sysctls:
+        with suppress(OSError):  # defaults, which containers can do without
+            ensure_sysctl(name.replace(".", "/"), value)
 
 
 def attach(netlink: Netlink, path: Path, attachment: InterfacePlan) -> None:

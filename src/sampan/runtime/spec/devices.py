@@ -25,7 +25,9 @@ _NOT_DEVICES = {"pts", "shm", "fd", "mqueue", ".lxc", ".lxd-mounts", ".udev", "c
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Device:
-    """A node as the container sees it. `access` is what its cgroup allows."""
+    """A node as the container sees it. `access` is what its cgroup allows; `source` is its path on
+    the host, "" for the same.
+    """
 
     path: str
     kind: str  # c or b
@@ -35,6 +37,7 @@ class Device:
     uid: int
     gid: int
     access: str = "rwm"
+    source: str = ""
 
 
 class NoSuchDevice(InvalidArgument):
@@ -60,7 +63,7 @@ def list_mapped_devices(mappings: Iterable[DeviceMapping]) -> tuple[Device, ...]
             if not below:
                 raise NoSuchDevice(str(source), "not a device node")
             found += below
-        elif device := _make_device(target, facts, access):
+        elif device := _make_device(str(source), target, facts, access):
             found.append(device)
         else:
             raise NoSuchDevice(str(source), "not a device node")
@@ -74,6 +77,8 @@ def list_host_devices(root: Path = Path("/dev")) -> tuple[Device, ...]:
 
 def _list_below(folder: Path, target: str, access: str) -> Iterator[Device]:
     """Yield the device nodes below the host's folder, as they appear under `target`."""
+    if not os.access(folder, os.R_OK | os.X_OK):  # closed to a user namespace
+        return
     with os.scandir(folder) as listed:
         entries = sorted(listed, key=lambda entry: entry.name)
     for entry in entries:
@@ -82,11 +87,11 @@ def _list_below(folder: Path, target: str, access: str) -> Iterator[Device]:
         path = f"{target}/{entry.name}"
         if entry.is_dir(follow_symlinks=False):
             yield from _list_below(Path(entry.path), path, access)
-        elif device := _make_device(path, entry.stat(follow_symlinks=False), access):
+        elif device := _make_device(entry.path, path, entry.stat(follow_symlinks=False), access):
             yield device
 
 
-def _make_device(path: str, facts: os.stat_result, access: str) -> Device | None:
+def _make_device(source: str, path: str, facts: os.stat_result, access: str) -> Device | None:
     kinds = ((stat.S_ISCHR, "c"), (stat.S_ISBLK, "b"))
     kind = next((letter for test, letter in kinds if test(facts.st_mode)), None)
     if kind is None:
@@ -100,6 +105,7 @@ def _make_device(path: str, facts: os.stat_result, access: str) -> Device | None
         uid=facts.st_uid,
         gid=facts.st_gid,
         access=access,
+        source="" if source == path else source,
     )
 
 

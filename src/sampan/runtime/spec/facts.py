@@ -13,6 +13,7 @@ from pathlib import Path
 
 from sampan.lib.dataclass import dataclass, field
 from sampan.linux.cgroups import CgroupLayout
+from sampan.linux.privileges import FULL, Privileges, read_privileges
 from sampan.runtime.spec import apparmor
 from sampan.runtime.spec.supported_limits import find_unsupported
 
@@ -94,16 +95,19 @@ class HostLimits:
     most_open_files: int = 1 << 20  # fs.nr_open: nobody's limit may be higher
     apparmor: bool = False  # the kernel has it
     thermal_paths: tuple[str, ...] = ()  # masked like Docker's list, where they exist
+    privileges: Privileges = FULL
 
     @property
     def can_raise_limits(self) -> bool:
-        return "CAP_SYS_RESOURCE" in self.capabilities
+        return "CAP_SYS_RESOURCE" in self.capabilities and self.privileges.ids is None
 
     @classmethod
     def detect(cls, layout: CgroupLayout) -> "HostLimits":
         """Read the facts of the calling process and its machine."""
         major, minor = re.findall(r"\d+", platform.release())[:2]
+        privileges = read_privileges()
         return cls(
+            privileges=privileges,
             capabilities=parse_capabilities(Path("/proc/self/status").read_text()),
             unsupported=find_unsupported(layout),
             cpu_count=len(os.sched_getaffinity(0)),
@@ -115,7 +119,7 @@ class HostLimits:
             oom_score_adj=int(Path("/proc/self/oom_score_adj").read_text()),
             hard_limits=_read_hard_limits(),
             most_open_files=int(Path("/proc/sys/fs/nr_open").read_text()),
-            apparmor=apparmor.is_enabled(),
+            apparmor=apparmor.is_enabled() and not privileges.is_rootless,
             thermal_paths=tuple(
                 sorted(map(str, Path("/sys/devices/system/cpu").glob("cpu*/thermal_throttle")))
             ),

@@ -18,6 +18,7 @@ from sampan.lib.dataclass import dataclass, field, replace
 from sampan.linux import scopes
 from sampan.linux.idmap import IdMap, IdRange
 from sampan.runtime.spec import limits, security_options
+from sampan.runtime.spec.confinement import confine
 from sampan.runtime.spec.devices import BLOCK_IO_FIELDS, Device
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.scope_properties import annotate
@@ -111,6 +112,8 @@ def build_spec(wanted: SpecInput) -> dict[str, Any]:
         annotations |= {**_SCOPE_ANNOTATIONS, **annotate(spec["linux"]["resources"])}
     if annotations:
         spec["annotations"] = annotations
+    if wanted.facts.privileges.ids:
+        confine(spec, wanted.facts.privileges, wanted.devices)
     return spec
 
 
@@ -329,10 +332,18 @@ def _choose_readonly(host: HostSettings) -> list[str]:
     )
 
 
+def build_default_sysctls(ids: IdMap | None) -> dict[str, str]:
+    """Return the settings of a new network namespace, whose groups are those of `ids`."""
+    found = dict(load_defaults()["sysctls"])
+    if ids:
+        found[_PING_GROUPS] = f"0 {ids.last_gid}"  # others don't exist there
+    return found
+
+
 def _build_sysctls(wanted: SpecInput) -> dict[str, str]:
-    found = dict(load_defaults()["sysctls"]) if wanted.namespaces.network != HOST else {}
-    if wanted.ids and _PING_GROUPS in found:
-        found[_PING_GROUPS] = f"0 {wanted.ids.last_gid}"  # others don't exist there
+    # in a user namespace the engine writes the defaults itself: see NetworkSettings.sysctls
+    has_defaults = wanted.namespaces.network != HOST and not wanted.facts.privileges.ids
+    found = build_default_sysctls(wanted.ids) if has_defaults else {}
     if wanted.domainname and wanted.namespaces.uts == PRIVATE:
         found["kernel.domainname"] = wanted.domainname
     found.update(wanted.host.Sysctls or {})

@@ -181,7 +181,7 @@ class BundleWriter:
             mounts = spec_mounts.with_modes(mounts, rootfs)
         if namespaces.ids and container.host.Runtime in self.remapping.flat_binds:
             mounts = with_mounts_below(mounts, self.paths.exec_root, namespaces.ids.root)
-        if namespaces.ids:
+        if namespaces.ids or self.facts.privileges.ids:
             mounts = spec_mounts.with_locked_options(mounts)
         spec = self._build_spec(container, acquired.rootfs, link_facts, namespaces, mounts)
         bundle = self.paths.bundle(container.id)

@@ -1,0 +1,111 @@
+"""The one table of what the kernel lets this engine do.
+
+    the engine is                     ids      foreign namespaces   control groups
+    the machine's root                all      none                 all
+    root of an unprivileged LXC       mapped   none                 the container's
+    rootless                          mapped   net, pid, ipc        a delegated tree, or none
+
+With mapped ids there is no mknod, no `trusted.*` attribute and no raising of limits, and the flags
+of inherited mounts are locked. A foreign namespace belongs to the machine's root: its sysfs, proc
+or mqueue can't be mounted anew. A rootless daemon enters its namespaces before it reads the table.
+"""
+
+import fcntl
+import os
+from enum import Enum
+from functools import cache
+from pathlib import Path
+
+from sampan.errors import Unsupported
+from sampan.lib.dataclass import dataclass
+from sampan.linux.idmap import IdMap, IdRange, parse_ranges
+
+_ALL_IDS = (IdRange(0, 0, 2**32 - 1),)
+_NS_GET_USERNS = 0xB701  # <linux/nsfs.h>
+_OWN_GROUPS = ("/sys/fs/cgroup/cgroup.procs", "/sys/fs/cgroup/freezer/cgroup.procs")  # 2, 1
+
+NESTING = "in an LXC container, turn nesting on (Proxmox: features: nesting=1)"
+DELEGATION = (
+    "a rootless engine gets them from systemd, with cgroup version 2, when it runs as the service"
+    " that `sampan setup --rootless` installs"
+)
+
+
+class Privileged(Enum):
+    """A feature that some engines lack, with the message of its refusal."""
+
+    PAUSE = "containers can't be paused: this engine has no control groups"
+    REMAPPING = "userns-remap can't be used: this engine runs in a user namespace already"
+    SWARM = "a rootless engine can't be a node of a swarm: other nodes couldn't reach its networks"
+    HOST_LINKS = "a rootless engine can't put containers on the host's interfaces"
+
+
+@dataclass(frozen=True, slots=True)
+class Privileges:
+    """The engine's standing; `ids` is the mapping of its user namespace, None for the machine's."""
+
+    ids: IdMap | None = None
+    foreign: frozenset[str] = frozenset()
+    has_cgroups: bool = True
+
+    @property
+    def is_rootless(self) -> bool:
+        return "net" in self.foreign
+
+    @property
+    def overlay_xattrs(self) -> str:
+        """The prefix of the extended attributes in which overlayfs keeps its marks."""
+        return "user.overlay." if self.ids else "trusted.overlay."
+
+    @property
+    def overlay_options(self) -> tuple[str, ...]:
+        """The options that keep layers independent of each other; userxattr implies two of them."""
+        if self.ids:
+            return ("index=off", "userxattr")
+        return ("index=off", "metacopy=off", "redirect_dir=off")
+
+    def require(self, feature: Privileged) -> None:
+        """Raise Unsupported, with the reason, if this engine lacks the feature."""
+        is_allowed, hint = {
+            Privileged.PAUSE: (self.has_cgroups, DELEGATION),
+            Privileged.REMAPPING: (self.ids is None, ""),
+            Privileged.SWARM: (not self.is_rootless, ""),
+            Privileged.HOST_LINKS: (not self.is_rootless, "publish ports, or use --network host"),
+        }[feature]
+        if not is_allowed:
+            raise Unsupported(feature.value, hint=hint)
+
+    def list_warnings(self) -> list[str]:
+        """Return the warnings for /info."""
+        if self.has_cgroups:
+            return []
+        return [f"WARNING: No limits, usage figures or pausing without cgroups: {DELEGATION}"]
+
+
+FULL = Privileges()
+
+
+@cache
+def read_privileges() -> Privileges:
+    """Find out what this process may do, once."""
+    try:
+        uids, gids = (parse_ranges(Path(f"/proc/self/{k}_map").read_text()) for k in ("uid", "gid"))
+    except FileNotFoundError:  # a kernel without user namespaces
+        return FULL
+    if uids == _ALL_IDS:
+        return FULL
+    return Privileges(
+        IdMap(uids, gids),
+        frozenset(kind for kind in ("net", "pid", "ipc") if _is_foreign(kind)),
+        any(os.access(file, os.W_OK) for file in _OWN_GROUPS),
+    )
+
+
+def _is_foreign(kind: str) -> bool:
+    """Return whether this process's namespace of that kind belongs to an outer user namespace."""
+    with Path(f"/proc/self/ns/{kind}").open("rb") as namespace:
+        try:
+            os.close(fcntl.ioctl(namespace, _NS_GET_USERNS))
+        except PermissionError:
+            return True
+    return False

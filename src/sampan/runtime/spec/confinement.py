@@ -1,0 +1,49 @@
+"""Adapt a runtime specification to an engine that is root of a user namespace only. Pure.
+
+linux/privileges.py says what the kernel forbids there.
+"""
+
+from collections.abc import Iterable
+from typing import Any
+
+from sampan.linux.privileges import Privileges
+from sampan.runtime.spec.devices import Device
+
+# file systems that only the owner of a namespace may mount: their namespace in OCI's and our words
+_OWNED = {"sysfs": ("network", "net"), "proc": ("pid", "pid"), "mqueue": ("ipc", "ipc")}
+
+
+def confine(spec: dict[str, Any], privileges: Privileges, devices: Iterable[Device]) -> None:
+    """Change `spec` so that it asks for nothing that the engine's user namespace lacks."""
+    linux = spec["linux"]
+    del linux["resources"]["devices"]  # the nodes' own permissions decide
+    if not privileges.has_cgroups:
+        del linux["resources"], linux["cgroupsPath"]
+    own = {namespace["type"] for namespace in linux["namespaces"]}
+    for fstype, (kind, name) in _OWNED.items():
+        if kind not in own and name in privileges.foreign:
+            spec["mounts"] = _use_hosts_mount(spec["mounts"], fstype)
+    # Runtimes can't make nodes either: they bind the host's, but look for it under the new name.
+    renamed = {device.path: device.source for device in devices if device.source}
+    linux["devices"] = [node for node in linux["devices"] if node["path"] not in renamed]
+    spec["mounts"] += [_bind(source, path, ["bind"]) for path, source in renamed.items()]
+
+
+def _use_hosts_mount(mounts: list[dict[str, Any]], fstype: str) -> list[dict[str, Any]]:
+    """Return the mounts with a bind of the host's proc or sysfs in place of a new one.
+
+    A mqueue is left out, since programs have their queues without it; the bind of /sys brings the
+    control groups along.
+    """
+    dropped = {"sysfs": "cgroup", "mqueue": "mqueue"}.get(fstype)
+    return [
+        _bind(one["destination"], one["destination"], ["rbind", *one["options"]])
+        if one["type"] == fstype
+        else one
+        for one in mounts
+        if one["type"] != dropped
+    ]
+
+
+def _bind(source: str, destination: str, options: list[str]) -> dict[str, Any]:
+    return {"destination": destination, "type": "bind", "source": source, "options": options}
