@@ -16,6 +16,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from sampan.linux.beneath import make_dirs_beneath, open_beneath
+from sampan.linux.privileges import read_privileges
 
 BOUND = ("hosts", "hostname", "resolv.conf")  # in /etc
 FILES = (
@@ -111,7 +112,7 @@ def _is_idle_directory(upper: Path, lowers: Sequence[Path], path: str, found: se
     below = _find_in_lowers(lowers, path)
     if below is None:
         return path not in {"etc", "sbin"} or any(one.startswith(f"{path}/") for one in found)
-    if "trusted.overlay.opaque" in os.listxattr(upper / path):
+    if f"{read_privileges().overlay_xattrs}opaque" in os.listxattr(upper / path):
         return False
     return (here.st_mode, here.st_uid, here.st_gid) == (below.st_mode, below.st_uid, below.st_gid)
 

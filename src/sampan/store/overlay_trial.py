@@ -11,6 +11,7 @@ from pathlib import Path
 from sampan.errors import Unsupported
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import describe_overlay, mount_all, unmount, unmount_below
+from sampan.linux.privileges import NESTING, read_privileges
 
 _PREFIX = "trial-"
 
@@ -20,7 +21,8 @@ class UnfitFolder(Unsupported):
         super().__init__(
             f"{root} can't hold images: its file system ({find_mount(root).fstype}) refuses overlay"
             f" mounts: {reason}",
-            hint="put the data root on a disk; in a privileged container, on a volume",
+            hint="put the data root on a disk; in a privileged container, on a volume"
+            + (f"; {NESTING}" if read_privileges().ids else ""),
         )
 
 

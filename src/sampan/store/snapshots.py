@@ -33,6 +33,7 @@ from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.linux.idmap import IdMap
 from sampan.linux.mounts import KernelMount, describe_overlay
+from sampan.linux.privileges import read_privileges
 from sampan.linux.sync import syncfs
 from sampan.oci.digest import ChainId
 from sampan.store.disk import measure_files
@@ -44,7 +45,7 @@ SnapshotKey = NewType("SnapshotKey", str)
 MAX_LAYERS = 500  # OVL_MAX_STACK of fs/overlayfs/params.h
 log = logging.getLogger(__name__)
 
-OPTIONS = ("index=off", "metacopy=off", "redirect_dir=off")
+OPTIONS = read_privileges().overlay_options
 _EMPTY = "empty"
 _DEAD = "dead-"
 _MARK = "work/incompat/volatile"

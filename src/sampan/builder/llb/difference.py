@@ -12,6 +12,7 @@ import stat
 from pathlib import Path
 
 from sampan.store.trees.archive import is_opaque
+from sampan.store.trees.members import OVERLAY_XATTRS
 
 _SECOND_NS = 1_000_000_000
 _GONE = None
@@ -157,7 +158,7 @@ def _read_xattrs(path: str) -> dict[str, bytes]:
     return {
         name: os.getxattr(path, name, follow_symlinks=False)
         for name in names
-        if not name.startswith("trusted.overlay.")
+        if not name.startswith(OVERLAY_XATTRS)
     }
 
 

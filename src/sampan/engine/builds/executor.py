@@ -195,7 +195,7 @@ class BuildExecutor:
                 os.chown(path, *self._userns.ids.root)
             mounts.append(SpecMount("bind", str(path), f"/etc/{name}", _BIND))
         mounts += [_convert_mount(mount) for mount in step.mounts]
-        if self._userns:
+        if self._userns or self._facts.privileges.ids:
             mounts = [*with_locked_options(mounts)]
         spec = build_spec(self._make_spec_input(step, host, joined, tuple(mounts)))
         config = bundle / "config.json"

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Self, TypeVar
 
 from sampan.lib.tar.reader import TarEntry, TarKind, TarReader
+from sampan.linux.privileges import read_privileges
 from sampan.store.trees.directories import Directories
 from sampan.store.trees.members import (
     META_PREFIX,
@@ -93,7 +94,7 @@ class Extractor:
                 return
             self._create(parts, entry, reader)
         except OSError as error:
-            raise explain_error(error, entry.name) from error
+            raise explain_error(error, entry.name, self._choose_owner(entry)) from error
         except (OverflowError, ValueError) as error:
             raise BadEntry("open", entry.name, "a number or name is out of range") from error
         self.inodes += 1
@@ -186,6 +187,8 @@ class Extractor:
         kinds = {TarKind.CHARACTER: stat.S_IFCHR, TarKind.BLOCK_DEVICE: stat.S_IFBLK}
         kind = kinds.get(entry.kind, stat.S_IFIFO)
         device = os.makedev(*entry.device) if entry.kind in kinds else 0
+        if device and self._layer and read_privileges().ids:
+            return  # a user namespace can't make nodes; containers get a /dev of their own anyway
         self._make(parent, name, lambda: os.mknod(name, kind | 0o600, device, dir_fd=parent))
         descriptor = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
         try:

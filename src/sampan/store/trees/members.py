@@ -7,8 +7,10 @@ import errno
 import os
 
 from sampan.errors import Internal, InvalidArgument
+from sampan.linux.privileges import read_privileges
 
-OPAQUE_XATTR = "trusted.overlay.opaque"
+OVERLAY_XATTRS = read_privileges().overlay_xattrs
+OPAQUE_XATTR = f"{OVERLAY_XATTRS}opaque"
 WHITEOUT_PREFIX = ".wh."
 OPAQUE_NAME = ".wh..wh..opq"
 META_PREFIX = ".wh..wh."
@@ -54,8 +56,12 @@ def is_full(error: OSError) -> bool:
     return error.errno in _FULL
 
 
-def explain_error(error: OSError, name: str) -> Exception:
+def explain_error(error: OSError, name: str, owner: tuple[int, int] = (0, 0)) -> Exception:
     """Turn an OSError of extracting a member into BadEntry or NoSpace, where it is one."""
+    ids = read_privileges().ids
+    if error.errno == errno.EINVAL and ids and ids.inside(*ids.outside(*owner)) != owner:
+        why = "its owner {}:{} is beyond the ids of the engine's user namespace (/etc/subuid)"
+        return BadEntry("lchown", name, why.format(*owner))
     if error.errno in _BAD_NAMES | _BAD_FACTS:
         return BadEntry("open", name, os.strerror(error.errno).lower())
     if is_full(error):

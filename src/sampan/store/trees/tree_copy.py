@@ -21,6 +21,7 @@ from sampan.linux.beneath import open_beneath
 from sampan.linux.idmap import IdMap
 from sampan.store.removal import remove_tree
 from sampan.store.trees.entry_owners import OwnerTranslation, inward, outward
+from sampan.store.trees.members import OVERLAY_XATTRS
 
 _FICLONE = 0x40049409  # <linux/fs.h>
 _CHUNK = 1 << 20
@@ -31,9 +32,7 @@ _WRITE = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _PART = ".sampan-part"  # beside the file that it becomes
 
 # What overlayfs notes about the layers below: true for one mount only, and it does without.
-_BOUND = frozenset(
-    f"trusted.overlay.{name}" for name in ("origin", "impure", "nlink", "upper", "uuid")
-)
+_BOUND = frozenset(OVERLAY_XATTRS + name for name in ("origin", "impure", "nlink", "upper", "uuid"))
 
 Progress = Callable[[int], None]
 AS_IT_IS = OwnerTranslation(lambda uid, gid: (uid, gid), lambda _, value: value)
