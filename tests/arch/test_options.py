@@ -23,8 +23,6 @@ WITHOUT_EFFECT = {
     "CheckDuplicate": "names of networks are always unique",
     "Consistency": "for shares of Docker Desktop; dockerd on Linux passes over it, too",
     "ContainerIDFile": "a note of the client's, shown by inspect",
-    "Count": "a device request is refused whole",
-    "DeviceIDs": "a device request is refused whole",
     "DNSNames": "part of an answer",
     "ForceUpdate": "that it differs is all that it says",
     "URL": "an external CA is refused whole",

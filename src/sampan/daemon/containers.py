@@ -52,6 +52,7 @@ from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 from sampan.lib.textfile import decode_text
 from sampan.logs.journal import JournalReader
+from sampan.runtime.additions import SpecAdditions
 from sampan.runtime.spec.seccomp import check_profile
 from sampan.runtime.spec.spec_builder import load_defaults as runtime_defaults
 from sampan.server.routers.batch import BatchRouter
@@ -249,6 +250,17 @@ class ContainerWiring:
             ),
             remapping=parts.remapping,
             volumes=self.shifted_volumes,
+            additions=self.additions,
+        )
+
+    @cached_property
+    def additions(self) -> SpecAdditions:
+        config = self._core.config
+        return SpecAdditions(
+            runtimes=self._parts.runtimes,
+            cdi_folders=config.cdi_folders,
+            time_namespaces=config.features.get("time-namespaces", True)
+            and Path("/proc/self/ns/time").exists(),
         )
 
     def _make_creator(self) -> Creator:

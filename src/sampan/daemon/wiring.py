@@ -127,6 +127,7 @@ class Daemon:
             system=self._system,
             buildkit=config.features.get("buildkit", True),
             on_client=parts.tasks.warm_up,
+            list_devices=lambda: workers.run(containers.additions.list_devices),
         )
         self.server = ApiServer(
             [
@@ -231,6 +232,8 @@ class Daemon:
             built=provenance.read_build_time(),
             init_binary=Path(self._parts.init_path).name,
             labels=config.labels,
+            cdi_folders=config.cdi_folders,
+            generic_resources=config.node_generic_resources,
             insecure_registries=config.insecure_registries,
             registry_mirrors=config.registry_mirrors,
             address_pools=config.default_address_pools,

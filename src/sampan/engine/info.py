@@ -14,6 +14,7 @@ from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.lib.web.proxies import read_proxies
 from sampan.lib.web.url_secrets import hide_in_address
+from sampan.wire.services import parse_generic_resource
 from sampan.wire.swarm_views import SwarmStanding
 from sampan.wire.system import (
     AddressPool,
@@ -86,6 +87,8 @@ class EngineFacts:
     built: str = ""
     init_binary: str = ""
     labels: Sequence[str] = ()
+    cdi_folders: Sequence[str] = ()
+    generic_resources: Sequence[str] = ()
     insecure_registries: Sequence[str] = ()
     registry_mirrors: Sequence[str] = ()
     address_pools: Sequence[tuple[str, int]] = ()
@@ -214,6 +217,8 @@ class SystemInfo:
             Architecture=host.architecture,
             NCPU=host.cpus,
             MemTotal=host.memory_bytes,
+            GenericResources=list(map(parse_generic_resource, facts.generic_resources)) or None,
+            CDISpecDirs=list(facts.cdi_folders),
             DockerRootDir=str(facts.data_root),
             HttpProxy=hide_in_address(proxies.http),
             HttpsProxy=hide_in_address(proxies.https),

@@ -58,6 +58,8 @@ def check_name(name: str) -> None:
         raise InvalidArgument("invalid network name: name is empty")
     if len(name) > _LONGEST_NAME:
         raise InvalidArgument(f"invalid network name: more than {_LONGEST_NAME} characters")
+    if name.partition(":")[0] == "container":  # `--network` would mean a container's network
+        raise InvalidArgument(f"invalid network name {name}: it is the name of a network mode")
     if name in {*PREDEFINED, "default"}:  # the mode "default" means one of them
         raise Denied(f"operation is not permitted on predefined {name} network ")
 

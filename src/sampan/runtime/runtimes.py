@@ -7,11 +7,13 @@ and to learn versions.
 Docker carry them: where it isn't installed, the runtime that is stands in. So with `crun`.
 """
 
+import json
 import logging
 import shutil
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib import needs
@@ -136,20 +138,31 @@ class RuntimeProgram:
 
 def read_version(path: str) -> str:
     """Return the version that the program reports, e.g. "1.8.1"; "" if it doesn't run."""
-    words = _ask_version(path).split()
+    words = _ask(path, "--version").split()
     return words[2] if len(words) > 2 and words[1] == "version" else ""
 
 
 def has_systemd_support(path: str) -> bool:
     """Return whether the runtime can have systemd make cgroups; crun may be built without that."""
-    said = _ask_version(path)
+    said = _ask(path, "--version")
     return not said.startswith("crun ") or "+SYSTEMD" in said.split()
 
 
-def _ask_version(path: str) -> str:
+def read_features(path: str) -> dict[str, Any]:
+    """Return the Linux part of a runtime's features; nothing if it is too old to list them."""
+    try:
+        found = json.loads(_ask(path, "features"))
+        if "run.oci.crun.version" in found.get("annotations", ()):  # it has one, but doesn't say
+            found["linux"]["namespaces"].append("time")
+        return dict(found["linux"])
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return {}
+
+
+def _ask(path: str, question: str) -> str:
     try:
         done = subprocess.run(
-            [path, "--version"],
+            [path, question],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             timeout=CALL_S,

@@ -195,7 +195,7 @@ class Resources(Wire, frozen=True, kw_only=True):
 
 class HostSettings(Resources, frozen=True, kw_only=True):
     OMITEMPTY = frozenset({"Annotations", "Mounts", "StorageOpt", "Tmpfs", "Sysctls", "Runtime"})
-    OMITNONE = frozenset({"Init"})
+    OMITNONE = frozenset({"Init", "Umask"})
     Binds: list[str] | None = None
     ContainerIDFile: str = ""
     LogConfig: LogSettings = LogSettings()
@@ -236,6 +236,7 @@ class HostSettings(Resources, frozen=True, kw_only=True):
     MaskedPaths: list[str] | None = None
     ReadonlyPaths: list[str] | None = None
     Init: bool | None = None
+    Umask: Count | None = None
 
 
 class EndpointAddressing(Wire, frozen=True, kw_only=True):

@@ -7,6 +7,7 @@ CPU is billionths. The mode of a service is the one member of `ServiceMode` that
 
 from typing import Any
 
+from sampan.errors import InvalidArgument
 from sampan.wire.codec import AllFields, Wire
 from sampan.wire.containers import Empty, HealthConfig, Mount, Ulimit
 
@@ -122,6 +123,16 @@ class GenericResource(Wire, frozen=True, kw_only=True):
     OMITEMPTY = frozenset({"NamedResourceSpec", "DiscreteResourceSpec"})
     NamedResourceSpec: NamedResource | None = None
     DiscreteResourceSpec: DiscreteResource | None = None
+
+
+def parse_generic_resource(text: str) -> GenericResource:
+    """Parse a node's offer: `ssd=2` is an amount, `gpu=NAME` one named piece."""
+    kind, _, value = text.partition("=")
+    if not kind or not value or (value[0] == "-" and value[1:].isdecimal()):
+        raise InvalidArgument(f"invalid generic resource {text}: it is KIND=NAME or KIND=COUNT")
+    if value.isdecimal():
+        return GenericResource(DiscreteResourceSpec=DiscreteResource(Kind=kind, Value=int(value)))
+    return GenericResource(NamedResourceSpec=NamedResource(Kind=kind, Value=value))
 
 
 class Limit(Wire, frozen=True, kw_only=True):

@@ -7,6 +7,7 @@ only Windows or removed features fill are left out.
 from typing import Any
 
 from sampan.wire.codec import Wire
+from sampan.wire.services import GenericResource
 from sampan.wire.swarm_views import SwarmStanding
 
 
@@ -79,8 +80,13 @@ class AddressPool(Wire, frozen=True, kw_only=True):
     Size: int
 
 
+class DiscoveredDevice(Wire, frozen=True, kw_only=True):
+    Source: str = "cdi"
+    ID: str
+
+
 class Info(Wire, frozen=True, kw_only=True):
-    OMITEMPTY = frozenset({"DefaultAddressPools", "CDISpecDirs"})
+    OMITEMPTY = frozenset({"DefaultAddressPools", "CDISpecDirs", "DiscoveredDevices"})
     ID: str
     Containers: int = 0
     ContainersRunning: int = 0
@@ -117,7 +123,7 @@ class Info(Wire, frozen=True, kw_only=True):
     RegistryConfig: RegistryServiceConfig = RegistryServiceConfig()
     NCPU: int = 0
     MemTotal: int = 0
-    GenericResources: list[Any] | None = None
+    GenericResources: list[GenericResource] | None = None
     DockerRootDir: str = ""
     HttpProxy: str = ""
     HttpsProxy: str = ""
@@ -139,6 +145,7 @@ class Info(Wire, frozen=True, kw_only=True):
     DefaultAddressPools: list[AddressPool] = []
     FirewallBackend: FirewallInfo | None = None
     CDISpecDirs: list[str] = []
+    DiscoveredDevices: list[DiscoveredDevice] = []
     Warnings: list[str] | None = None
 
 

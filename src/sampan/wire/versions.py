@@ -10,10 +10,10 @@ from typing import NamedTuple
 from sampan.errors import InvalidArgument
 
 ENGINE_VERSION = "0.1.0"  # the package's version; a test compares it with pyproject.toml
-# What clients are told: the Docker release that it was compared with last, then our own version, as
+# What clients are told: the Docker release whose API it serves, then our own version, as
 # distributions do it (20.10.24+dfsg1). Programs refuse engines that look older than some Docker.
-REPORTED_VERSION = f"29.7.2+sampan{ENGINE_VERSION}"
-BUILDKIT_VERSION = f"v0.32.2+sampan{ENGINE_VERSION}"  # of the BuildKit in that release
+REPORTED_VERSION = f"29.10.1+sampan{ENGINE_VERSION}"
+BUILDKIT_VERSION = f"v0.32.2+sampan{ENGINE_VERSION}"  # the BuildKit that it was compared with
 PLATFORM_NAME = "Sampan"
 
 _PREFIX = re.compile(r"/v([0-9.]+)(/.*)?")
@@ -30,7 +30,7 @@ class ApiVersion(NamedTuple):
 
 
 MINIMUM = ApiVersion(1, 24)
-MAXIMUM = ApiVersion(1, 56)
+MAXIMUM = ApiVersion(1, 57)
 
 
 class VersionTooOld(InvalidArgument):

@@ -87,7 +87,7 @@ def start(tmp_path):
 def test_real_cli_gets_version_and_info(start):
     daemon = start().ready()
     status, out, _ = daemon.docker("version", "--format", "{{.Server.APIVersion}} {{.Server.Os}}")
-    assert (status, out.strip()) == (0, "1.56 linux")
+    assert (status, out.strip()) == (0, "1.57 linux")
     info = daemon.info()
     assert info["OSType"] == "linux"
     assert info["Swarm"]["LocalNodeState"] == "inactive"

@@ -167,6 +167,15 @@ async def test_port_range_gives_the_next_free_one(arena):
     assert start < second.host_port <= start + 5
 
 
+async def test_random_ports_are_not_among_those_that_the_host_reserves(arena, monkeypatch):
+    settings = {"port_range": "45000 45100", "reserved_ports": "45000-45049,45051"}
+    monkeypatch.setattr(
+        "sampan.network.ports.portmap.read_sysctl", lambda key: settings[key.split("local_")[1]]
+    )
+    _, (port,) = await published(arena, A, PortRequest("tcp", 80))
+    assert port.host_port in {45050, *range(45052, 45101)}
+
+
 async def test_random_ports_leave_a_container_its_fixed_ones(arena):
     endpoint, (first,) = await published(arena, A, PortRequest("tcp", 80))
     following = first.host_port + 1

@@ -114,6 +114,8 @@ async def test_create_is_refused(arena):
         await arena.service.create(NetworkSpec("host"))
     with pytest.raises(Denied, match="predefined default network"):
         await arena.service.create(NetworkSpec("default"))
+    with pytest.raises(InvalidArgument, match="the name of a network mode"):
+        await arena.service.create(NetworkSpec("container:x"))
 
 
 @pytest.fixture

@@ -49,7 +49,7 @@ def test_version_lists_the_engine_first():
     version = codec.to_plain(system().version())
     names = [component["Name"] for component in version["Components"]]
     assert names == ["Engine", "crun"]
-    assert version["ApiVersion"] == "1.56"
+    assert version["ApiVersion"] == "1.57"
     assert version["MinAPIVersion"] == "1.24"
     assert version["Os"] == "linux"
 
@@ -72,7 +72,7 @@ def test_apparmor_is_named_where_the_kernel_has_it():
 
 def test_programs_that_compare_versions_find_a_docker_of_our_api():
     version = codec.to_plain(system().version())
-    assert (version["Version"], version["ApiVersion"]) == ("29.7.2+sampan0.1.0", "1.56")
+    assert (version["Version"], version["ApiVersion"]) == ("29.10.1+sampan0.1.0", "1.57")
     assert version["Platform"]["Name"] == "Sampan"
     assert codec.to_plain(system().info())["ServerVersion"] == version["Version"]
     major, minor, _ = version["Version"].split(".", 2)  # as scripts take it apart

@@ -79,7 +79,7 @@ async def test_every_response_carries_the_engine_headers(served):
     async with served(ROUTES) as client:
         for path in ("/hello", "/nosuch", "/v1.99/hello", "/broken"):
             answer = await client.ask(f"GET {path}")
-            assert answer.headers["Api-Version"] == "1.56"
+            assert answer.headers["Api-Version"] == "1.57"
             assert answer.headers["Ostype"] == "linux"
             assert answer.headers["Docker-Experimental"] == "false"
             assert answer.headers["Server"].startswith("Docker/")
@@ -89,7 +89,7 @@ async def test_every_response_carries_the_engine_headers(served):
 async def test_path_prefix_chooses_the_version(served):
     async with served(ROUTES) as client:
         assert json.loads((await client.ask("GET /v1.30/hello")).body) == {"version": "1.30"}
-        assert json.loads((await client.ask("GET /hello")).body) == {"version": "1.56"}
+        assert json.loads((await client.ask("GET /hello")).body) == {"version": "1.57"}
 
 
 async def test_versions_outside_the_range_are_refused_with_dockers_texts(served):
@@ -103,7 +103,7 @@ async def test_versions_outside_the_range_are_refused_with_dockers_texts(served)
         new = await client.ask("GET /v1.99/hello")
         assert new.status == 400
         assert message(new) == (
-            "client version 1.99 is too new. Maximum supported API version is 1.56"
+            "client version 1.99 is too new. Maximum supported API version is 1.57"
         )
 
 
@@ -121,7 +121,7 @@ def test_a_greedy_route_takes_what_no_narrower_one_wants():
     greedy = EngineRoute("DELETE", "/containers/{id:.*}", handler)
     narrow = EngineRoute("DELETE", "/containers/{id}/checkpoints/{name}", handler)
     table = RouteTable([greedy, narrow])
-    version = ApiVersion(1, 56)
+    version = ApiVersion(1, 57)
     assert table.find("DELETE", "/containers/a/checkpoints/b", version)[0] is narrow
     assert table.find("DELETE", "/containers/a/b", version) == (greedy, {"id": "a/b"})
 

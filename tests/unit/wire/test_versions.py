@@ -36,4 +36,4 @@ def test_range_is_enforced():
     with pytest.raises(VersionTooOld):
         split_path("/v1.23/info")
     with pytest.raises(VersionTooNew):
-        split_path("/v1.57/info")
+        split_path("/v1.58/info")

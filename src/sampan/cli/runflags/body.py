@@ -180,6 +180,8 @@ def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Documen
     if mounts := flags.objects("mount"):
         host["Mounts"] = mounts
     host |= {"MaskedPaths": [] if unmasked else None, "ReadonlyPaths": [] if unmasked else None}
+    if flags.given("umask"):
+        host["Umask"] = flags.number("umask")
     if flags.given("init"):
         host["Init"] = flags.on("init")
     return host

@@ -222,3 +222,11 @@ def parse_restart_policy(text: str) -> dict[str, object]:
             "invalid restart policy format: maximum retry count must be an integer"
         )
     return {"Name": name, "MaximumRetryCount": int(count) if colon else 0}
+
+
+def parse_umask(text: str) -> int:
+    """Parse `027` or `0o27`."""
+    digits = text.removeprefix("0o")
+    if not digits or set(digits) - set("01234567") or int(digits, 8) > 0o777:
+        raise ValueError("a umask is an octal number from 0 to 777")
+    return int(digits, 8)

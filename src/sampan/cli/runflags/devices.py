@@ -71,18 +71,20 @@ def parse_gpus(text: str) -> dict[str, object]:
         "Capabilities": [["gpu"]],
         "Options": {},
     }
-    counted = False
+    seen: set[str] = set()
     for field in split_fields(text):
         key, equals, value = field.partition("=")
         if not equals:
             key, value = "count", field
+        if key in seen:
+            raise ValueError(f"gpu request key '{key}' can be specified only once")
+        seen.add(key)
         if key == "count":
             if value != "all" and not value.isdecimal():
                 raise ValueError(
                     f'invalid count ({value}): value must be either "all" or an integer'
                 )
             request["Count"] = -1 if value == "all" else int(value)
-            counted = True
         elif key == "driver":
             request["Driver"] = value
         elif key == "device":
@@ -94,7 +96,7 @@ def parse_gpus(text: str) -> dict[str, object]:
             request["Options"] = {name: setting for name, _, setting in pairs}
         else:
             raise ValueError(f"unexpected key '{key}' in '{field}'")
-    if not counted and request["DeviceIDs"] is None:
+    if seen.isdisjoint(("count", "device")):
         request["Count"] = 1
     return request
 

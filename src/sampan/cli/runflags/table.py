@@ -21,6 +21,7 @@ _PROCESS = (
     Flag("stop-signal", "", "string", "Signal to stop the container"),
     Flag("stop-timeout", "", "int", "Timeout (in seconds) to stop a container"),
     Flag("tty", "t", "bool", "Allocate a pseudo-TTY"),
+    Flag("umask", "", "string", "Umask of the processes, in octal", check=checks.parse_umask),
     Flag("use-api-socket", "", "bool", "Bind mount the engine's API socket, with your logins"),
     Flag("user", "u", "string", "Username or UID (format: <name|uid>[:<group|gid>])"),
     Flag("workdir", "w", "string", "Working directory inside the container"),

@@ -160,6 +160,9 @@ class DaemonConfig:
         False, "Without effect where SELinux is off; refused elsewhere: labels aren't set"
     )
     seccomp_profile: str = setting("", "Path to containers' seccomp profile, or unconfined")
+    cdi_spec_dirs: tuple[str, ...] = setting(
+        ("/etc/cdi", "/var/run/cdi"), "Folder of CDI files, weakest first", flag="cdi-spec-dir"
+    )
     log_driver: str = setting("json-file", "Default driver of logs")
     log_opts: Mapping[str, str] = setting(
         dict, "Default option of the log driver", SettingKind.MAP, flag="log-opt"
@@ -207,6 +210,9 @@ class DaemonConfig:
     swarm_default_advertise_addr: str = setting(
         "", "Address or interface that a swarm's other nodes find this one at"
     )
+    node_generic_resources: tuple[str, ...] = setting(
+        (), "Resource that tasks can reserve (gpu=NAME, ssd=2)", flag="node-generic-resource"
+    )
     swarm_etcd_endpoints: tuple[str, ...] = setting(
         (),
         "URL of an etcd for this node's swarm, in place of one of the daemon's own",
@@ -223,6 +229,11 @@ class DaemonConfig:
     def tls_on(self) -> bool:
         """True with `tls`, or if `tlsverify` is given with either value."""
         return bool(self.tls) or self.tls_verify is not None
+
+    @property
+    def cdi_folders(self) -> tuple[str, ...]:
+        """The folders of CDI files; none if the feature is off."""
+        return tuple(filter(None, self.cdi_spec_dirs)) if self.features.get("cdi", True) else ()
 
     @property
     def cgroup_driver(self) -> str:

@@ -141,16 +141,7 @@ FIXED = (
     ),
     _declare("cpu-rt-period", SettingKind.INTEGER, "real-time limits are set by container"),
     _declare("cpu-rt-runtime", SettingKind.INTEGER, "real-time limits are set by container"),
-    _declare(
-        "node-generic-resource",
-        SettingKind.LIST,
-        "nodes tell of no resources but processors and memory",
-        key="node-generic-resources",
-    ),
     _declare("raw-logs", SettingKind.BOOLEAN, "the log has no colours", _accept_any),
-    _declare(
-        "cdi-spec-dir", SettingKind.LIST, "devices of the CDI aren't supported", key="cdi-spec-dirs"
-    ),
     _declare(
         "restart",
         SettingKind.BOOLEAN,
@@ -215,7 +206,9 @@ FIXED_BY_KEY = {each.setting.key: each for each in FIXED if each.setting.key}
 FIXED_BY_FLAG = {each.setting.flag: each for each in FIXED if each.setting.flag}
 
 RENAMED = {"graph": "data-root", "default-init": "init-path"}
-FEATURES = frozenset({"buildkit", "containerd-snapshotter", "cdi", "windows-dns-proxy"})
+FEATURES = frozenset(
+    {"buildkit", "containerd-snapshotter", "cdi", "time-namespaces", "windows-dns-proxy"}
+)
 
 
 def check_fixed(name: str, fixed: FixedSetting, value: Any) -> None:

@@ -12,6 +12,7 @@ from sampan.logs import drivers as log_drivers
 from sampan.network.options import is_interface_name
 from sampan.registry import settings as registries
 from sampan.runtime import runtimes
+from sampan.wire.services import parse_generic_resource
 
 _LEAST_ONE = ("max_concurrent_downloads", "max_concurrent_uploads", "max_download_attempts")
 _EXEC_OPTIONS = {"native.cgroupdriver=cgroupfs", "native.cgroupdriver=systemd"}
@@ -39,6 +40,8 @@ def check(config: DaemonConfig) -> None:
     for label in config.labels:
         if not re.fullmatch(r"[^=]+=.*", label):
             raise InvalidArgument(f"bad attribute format: {label}")
+    for resource in config.node_generic_resources:
+        parse_generic_resource(resource)
     for host in config.hosts:
         check_host(host)
     for server in config.dns:

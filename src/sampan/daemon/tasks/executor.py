@@ -113,7 +113,11 @@ def describe_engine(info: Info) -> NodeDescription:
         hostname=socket.gethostname(),
         os=info.OSType,
         architecture=info.Architecture,
-        resources=ResourceAmounts(NanoCPUs=info.NCPU * 1_000_000_000, MemoryBytes=info.MemTotal),
+        resources=ResourceAmounts(
+            NanoCPUs=info.NCPU * 1_000_000_000,
+            MemoryBytes=info.MemTotal,
+            GenericResources=info.GenericResources,
+        ),
         engine_version=info.ServerVersion,
         engine_labels=dict(label.partition("=")[::2] for label in info.Labels or ()),
         plugins=tuple(_list_plugins(info)),

@@ -101,10 +101,13 @@ class PortReservations:
             yield from range(request.host_port, request.host_port_end + 1)
             return
         first, last = map(int, read_sysctl("net/ipv4/ip_local_port_range").split())
+        spans = read_sysctl("net/ipv4/ip_local_reserved_ports").replace(",", " ").split()
+        reserved = [range(int(one.split("-")[0]), int(one.split("-")[-1]) + 1) for one in spans]
         start = self._next if first <= self._next <= last else first
         for port in chain(range(start, last + 1), range(first, start)):
             self._next = port + 1
-            yield port
+            if not any(port in span for span in reserved):
+                yield port
 
     def _hold_named(self, proto: str, host_ips: Sequence[str], port: int) -> list[Reservation]:
         """Reserve the port on all addresses; if it is taken, name its listener in the error."""

@@ -128,7 +128,7 @@ def build_process(wanted: SpecInput) -> dict[str, Any]:
             "uid": wanted.uid,
             "gid": wanted.gid,
             "additionalGids": list(wanted.additional_gids),
-            "umask": wanted.umask,
+            "umask": wanted.umask if wanted.host.Umask is None else wanted.host.Umask,
         },
         "args": args,
         "env": list(wanted.env),

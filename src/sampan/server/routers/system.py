@@ -1,6 +1,6 @@
 """/_ping, /version and /info: facts about the engine itself."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -9,6 +9,7 @@ from sampan.engine.info import SystemInfo
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute
 from sampan.wire.codec import to_plain
+from sampan.wire.system import DiscoveredDevice
 
 PING_HEADERS: Mapping[str, str] = {
     "Cache-Control": "no-cache, no-store, must-revalidate",
@@ -24,6 +25,7 @@ class SystemRouter:
         system: SystemInfo,
         buildkit: bool = True,
         on_client: Callable[[], None] | None = None,
+        list_devices: Callable[[], Awaitable[tuple[list[str], list[str]]]] | None = None,
     ) -> None:
         """Without `buildkit`, clients are advised to use the classic builder. `on_client` is called
         when a docker CLI begins a command, which it does with `HEAD /_ping`.
@@ -31,6 +33,7 @@ class SystemRouter:
         self._on_client = on_client
         self._builder = {"Builder-Version": "2" if buildkit else "1"}
         self._system = system
+        self._list_devices = list_devices
 
     def routes(self) -> list[EngineRoute]:
         return [
@@ -61,8 +64,10 @@ class SystemRouter:
 
     async def show_info(self, call: EngineCall) -> web.Response:
         found = self._system.info()
-        warnings = [*(found.Warnings or ()), *(found.Swarm.Warnings or ())]
-        shown = to_plain(replace(found, Warnings=warnings or None))
+        names, faults = await self._list_devices() if self._list_devices else ([], [])
+        warnings = [*(found.Warnings or ()), *faults, *(found.Swarm.Warnings or ())]
+        devices = [DiscoveredDevice(ID=name) for name in names if call.version >= (1, 50)]
+        shown = to_plain(replace(found, Warnings=warnings or None, DiscoveredDevices=devices))
         if call.version < (1, 50):  # below 1.42 clients warn if it's false; our rules don't need it
             shown |= dict.fromkeys(
                 ("BridgeNfIptables", "BridgeNfIp6tables"), call.version < (1, 42)

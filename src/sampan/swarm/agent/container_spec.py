@@ -6,6 +6,7 @@ routing mesh doesn't go through the container's own. A container of a task never
 itself: the swarm makes a new task instead.
 """
 
+import re
 from collections.abc import Iterator, Sequence
 from ipaddress import ip_address
 
@@ -16,10 +17,12 @@ from sampan.lib.dataclass import dataclass
 from sampan.network.bridge.device import derive_mac
 from sampan.swarm.agent.templates import Expander
 from sampan.swarm.model import Node, Task, TaskAttachment
+from sampan.swarm.scheduler.resources import list_pieces
 from sampan.swarm.volume_moves import strip_move
 from sampan.wire.containers import (
     CreateRequest,
     DeviceMapping,
+    DeviceRequest,
     EndpointAddressing,
     EndpointSettings,
     HostSettings,
@@ -40,6 +43,7 @@ from sampan.wire.services import (
 LABEL = "com.docker.swarm"
 PREDEFINED = frozenset({"bridge", "host", "none", "default"})
 GRACE_NS = 10_000_000_000
+_CDI_NAME = re.compile(r"[A-Za-z][\w.-]*/[\w.-]+=")  # vendor.com/class=name
 
 
 class UnsupportedRuntime(Unsupported):
@@ -86,7 +90,7 @@ def make_create_request(
         Image=container.Image,
         Hostname=expander.expand(container.Hostname, "hostname"),
         User=container.User,
-        Env=expand_environment(task, expander),
+        Env=[*(expand_environment(task, expander) or ()), *_list_resource_variables(task)] or None,
         WorkingDir=container.Dir,
         Entrypoint=container.Command or None,
         Cmd=container.Args or None,
@@ -120,6 +124,15 @@ def expand_environment(task: Task, expander: Expander) -> list[str] | None:
     return asked and [expander.expand(entry, "env") for entry in asked]
 
 
+def _list_resource_variables(task: Task) -> list[str]:
+    """Name the task's generic resources in variables such as `DOCKER_RESOURCE_GPU=a,b`."""
+    values: dict[str, list[str]] = {}
+    for resource in task.generic_resources:
+        if one := resource.NamedResourceSpec or resource.DiscreteResourceSpec:
+            values.setdefault(one.Kind.upper(), []).append(str(one.Value))
+    return [f"DOCKER_RESOURCE_{kind}={','.join(names)}" for kind, names in values.items()]
+
+
 def list_host_ports(task: Task) -> tuple[PortConfig, ...]:
     """Return the ports that are published on the node itself, not in the routing mesh."""
     ports = task.endpoint.ports if task.endpoint else ()
@@ -149,6 +162,8 @@ def _make_host_settings(
     bindings = {
         _format_port(port): [PortBinding(HostPort=str(port.PublishedPort or ""))] for port in ports
     }
+    pieces = [name for _, name in list_pieces(task.generic_resources)]
+    cdi = [name for name in (*(container.Devices or ()), *pieces) if _CDI_NAME.match(name)]
     return HostSettings(
         NetworkMode=_choose_network_mode(task.networks),
         PortBindings=bindings or None,
@@ -168,7 +183,8 @@ def _make_host_settings(
         Ulimits=container.Ulimits,
         OomScoreAdj=container.OomScoreAdj,
         Privileged=container.Privileged,
-        Devices=[parse_device(text) for text in container.Devices or ()] or None,
+        Devices=[parse_device(text) for text in container.Devices or () if text not in cdi] or None,
+        DeviceRequests=[DeviceRequest(Driver="cdi", DeviceIDs=cdi)] if cdi else None,
         SecurityOpt=list(_list_security_options(container.Privileges)) or None,
         ExtraHosts=list(_convert_hosts(container.Hosts or ())) or None,
         Dns=dns.Nameservers if dns else None,

@@ -211,10 +211,7 @@ def test_several_names_print_what_worked_and_fail_once(sampan, engine):
 def test_forced_rm_of_nothing_is_no_failure(sampan, engine):
     engine.on("DELETE", "/containers/no", {"message": "No such container: no"}, 404)
     outcome = sampan("rm", "-f", "no")
-    assert (outcome.status, outcome.err) == (
-        0,
-        "Error response from daemon: No such container: no\n",
-    )
+    assert (outcome.status, outcome.err) == (0, "")
     assert sampan("rm", "no").status == 1
 
 

@@ -80,8 +80,8 @@ def run_rm(context: Context, flags: Flags, names: list[str]) -> int:
         try:
             context.client.delete(container_path(name), query)
         except EngineError as error:
-            context.err(error.message + "\n")
             if not (force and error.status == 404):
+                context.err(error.message + "\n")
                 status = 1
         else:
             context.say(name)

@@ -63,6 +63,9 @@ def _format_drivers(info: Info) -> str:
     if info.get("CDISpecDirs"):
         text += " CDI spec directories:\n"
         text += "".join(f"  {folder}\n" for folder in info["CDISpecDirs"])
+    if devices := info.get("DiscoveredDevices"):
+        text += " Discovered Devices:\n"
+        text += "".join(_format_line(one["Source"], one["ID"], 2) for one in devices)
     return text
 
 

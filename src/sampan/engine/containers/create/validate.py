@@ -16,7 +16,6 @@ from sampan.runtime.signals import parse_signal
 from sampan.wire.containers import (
     ContainerConfig,
     CreateRequest,
-    DeviceRequest,
     EndpointSettings,
     HealthConfig,
     HostSettings,
@@ -24,6 +23,7 @@ from sampan.wire.containers import (
 
 _MILLISECOND_NS = 1_000_000
 _MAC = re.compile(r"[0-9a-fA-F]{2}([:-][0-9a-fA-F]{2}){5}")
+HOST_NAME_MAX = 64  # the kernel's
 HOST_GATEWAY = "host-gateway"
 
 
@@ -34,17 +34,6 @@ class NoHostGateway(InvalidArgument):
         super().__init__(
             "unable to derive the IP value for host-gateway",
             hint="the daemon has no default bridge: say its address with --host-gateway-ip",
-        )
-
-
-class NoSuchDevices(InvalidArgument):
-    """The refusal of `--gpus` and other device requests, in dockerd's words."""
-
-    def __init__(self, asked: DeviceRequest) -> None:
-        groups = " ".join(f"[{' '.join(group)}]" for group in asked.Capabilities or ())
-        super().__init__(
-            f'could not select device driver "{asked.Driver}" with capabilities: [{groups}]',
-            hint="device requests are not supported; --device passes single devices on",
         )
 
 
@@ -64,6 +53,10 @@ def check_config(config: ContainerConfig) -> None:
         raise InvalidArgument(
             f"the working directory '{config.WorkingDir}' is invalid, "
             "it needs to be an absolute path"
+        )
+    if len(config.Hostname.encode()) > HOST_NAME_MAX:
+        raise InvalidArgument(
+            f'hostname "{config.Hostname}" is too long: it has at most {HOST_NAME_MAX} bytes'
         )
     for entry in config.Env or ():
         if not entry or entry.startswith("="):
@@ -113,7 +106,11 @@ def check_host(config: ContainerConfig, host: HostSettings) -> None:
     if host.Isolation not in {"", "default"}:
         raise InvalidArgument(f'invalid isolation "{host.Isolation}" on linux')
     for asked in host.DeviceRequests or ():
-        raise NoSuchDevices(asked)
+        from sampan.runtime.cdi.requests import check_device_request  # few containers have one
+
+        check_device_request(asked)
+    if (host.Umask or 0) > 0o777:
+        raise InvalidArgument(f"invalid umask {host.Umask:#o}: it is at most 0o777")
     if "" in (host.Annotations or ()):
         raise InvalidArgument(
             "invalid Annotations: the empty string is not permitted as an annotation key"

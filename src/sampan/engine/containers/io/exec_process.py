@@ -37,7 +37,7 @@ def make_process(
         process["cwd"] = request.WorkingDir
     if request.User:
         user = find_user(container, request.User)
-        process["user"] = {
+        process["user"] |= {
             "uid": user.uid,
             "gid": user.gid,
             "additionalGids": list(user.additional_gids),

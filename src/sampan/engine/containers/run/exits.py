@@ -111,4 +111,7 @@ class ExitHandler(ContainerVerb):
         if status.oom_killed and not status.oom_told:
             self.publish(after, "oom")
         seconds = record.count_run_seconds(before, now_ns=status.exited_ns)
-        self.publish(after, "die", exitCode=str(status.code), execDuration=str(seconds))
+        attributes = {"exitCode": str(status.code), "execDuration": str(seconds)}
+        if after.state.restarting or self.restarts.starts_again(after.id):
+            attributes["restarting"] = "true"
+        self.publish(after, "die", **attributes)

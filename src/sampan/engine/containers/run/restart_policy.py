@@ -17,7 +17,7 @@ class Restarts:
     def __init__(self) -> None:
         self._delays_s: dict[ContainerId, float] = {}
         self._waits: dict[ContainerId, asyncio.Event] = {}
-        self._held: set[ContainerId] = set()
+        self._held: dict[ContainerId, bool] = {}  # whether a start follows
 
     def decide(self, container: Container, *, exit_code: int, now_ns: int) -> RestartDecision:
         """Decide whether and when to restart a container, given its record from before the end."""
@@ -56,14 +56,18 @@ class Restarts:
 
     # `docker restart` ends a run that neither a policy nor AutoRemove may act upon.
 
-    def hold(self, identifier: ContainerId) -> None:
+    def hold(self, identifier: ContainerId, *, starts_again: bool = False) -> None:
         """Keep restart policy and AutoRemove from acting on the container until `let_go`."""
-        self._held.add(identifier)
+        self._held[identifier] = starts_again
 
     def is_held(self, identifier: ContainerId) -> bool:
         """Tell whether the container's restart policy and AutoRemove are suspended."""
         return identifier in self._held
 
+    def starts_again(self, identifier: ContainerId) -> bool:
+        """Tell whether the container is held for a restart."""
+        return self._held.get(identifier, False)
+
     def let_go(self, identifier: ContainerId) -> None:
         """Let the restart policy and AutoRemove act on the container again."""
-        self._held.discard(identifier)
+        self._held.pop(identifier, None)

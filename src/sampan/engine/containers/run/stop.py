@@ -89,7 +89,7 @@ class Stopper(ContainerVerb):
     ) -> None:
         """Stop a container that is to be started again; AutoRemove and policies don't act."""
         number = parse_signal(signal_name) if signal_name else choose_stop_signal(container)
-        self.restarts.hold(container.id)
+        self.restarts.hold(container.id, starts_again=True)
         try:
             if container.state.running:
                 await self._end(container.id, number, self._choose_timeout_s(container, timeout_s))

@@ -34,6 +34,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, replace
 from sampan.linux.file_owner import act_as
 from sampan.network.model import BRIDGE
+from sampan.runtime.additions import SpecAdditions
 from sampan.runtime.monitor import files as smallfiles
 from sampan.runtime.placeholders import create_placeholders
 from sampan.runtime.spec import apparmor, devices, security_options
@@ -78,6 +79,7 @@ class BundleWriter:
     default_ulimits: tuple[Ulimit, ...] = ()
     remapping: Remapping = NO_REMAPPING
     volumes: ShiftedVolumes | None = None
+    additions: SpecAdditions | None = None
 
     async def write(self, container: Container, acquired: Acquired) -> WrittenBundle:
         """Write the /etc files and config.json of a run.
@@ -184,6 +186,8 @@ class BundleWriter:
         if namespaces.ids or self.facts.privileges.ids:
             mounts = spec_mounts.with_locked_options(mounts)
         spec = self._build_spec(container, acquired.rootfs, link_facts, namespaces, mounts)
+        if self.additions:
+            self.additions.apply(spec, container.host, {one.destination for one in mounts})
         bundle = self.paths.bundle(container.id)
         bundle.mkdir(parents=True, exist_ok=True, mode=0o700)
         smallfiles.write(f"{bundle}/config.json", msgspec.json.encode(spec))

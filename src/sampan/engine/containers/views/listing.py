@@ -23,8 +23,8 @@ from sampan.wire.filters import Filters, InvalidFilter
 from sampan.wire.images import OciDescriptor
 
 FILTERS = (
-    "ancestor", "before", "exited", "expose", "health", "id", "is-task", "isolation", "label",
-    "name", "network", "publish", "since", "status", "volume",
+    "ancestor", "annotation", "before", "exited", "expose", "health", "id", "is-task", "isolation",
+    "label", "name", "network", "publish", "since", "status", "volume",
 )  # fmt: skip
 TASK_LABEL = "com.docker.swarm.task.id"
 STATES = ("created", "running", "paused", "restarting", "removing", "exited", "dead")
@@ -124,6 +124,8 @@ class Lister:
             values = filters.get(key)
             if key == "label":
                 made.append(lambda one: filters.match_labels(one.labels))
+            elif key == "annotation":
+                made.append(_match_annotations(values))
             elif key == "ancestor":
                 made.append(await self._match_ancestor(values))
             elif key in {"before", "since"}:
@@ -173,6 +175,12 @@ class Lister:
         return lambda one: any(
             _matches(values, name) or _matches(values, name[1:]) for name in links.of(one)
         )
+
+
+def _match_annotations(values: tuple[str, ...]) -> Test:
+    """Build the filter for containers with all of these annotations, given as labels are."""
+    as_labels = Filters({"label": values})
+    return lambda one: as_labels.match_labels(one.host.Annotations or {})
 
 
 def _match_status(key: str, values: tuple[str, ...]) -> Test:

@@ -1,0 +1,62 @@
+"""Add to a container's OCI specification what this machine offers: devices, a time namespace."""
+
+import os
+from collections.abc import Container
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from sampan.errors import Unsupported
+from sampan.lib.dataclass import dataclass, field
+from sampan.runtime.runtimes import Runtimes, read_features
+from sampan.wire.containers import HostSettings
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class SpecAdditions:
+    """`cdi_folders` hold the descriptions of devices, weakest first. All methods block."""
+
+    runtimes: Runtimes
+    cdi_folders: tuple[str, ...] = ()
+    time_namespaces: bool = True
+    _features: dict[str, dict[str, Any]] = field(default_factory=dict, init=False)
+
+    def apply(self, spec: dict[str, Any], host: HostSettings, taken: Container[str]) -> None:
+        """Change `spec` in place; `taken` has the destinations of the container's own mounts."""
+        linux = spec["linux"]
+        is_confined = "uidMappings" in linux or _is_in_user_namespace()
+        is_wanted = self.time_namespaces and not is_confined
+        if is_wanted and "time" in self._get_features(host).get("namespaces", ()):
+            linux["namespaces"].append({"type": "time"})
+        if not host.DeviceRequests:
+            return
+        from sampan.runtime.cdi import edits, files, requests  # few containers have devices
+
+        found = requests.collect_edits(host.DeviceRequests, files.read_catalogue(self.cdi_folders))
+        edits.apply_edits(spec, found, taken=taken, binds_nodes=is_confined)
+        if "netDevices" in linux and "netDevices" not in self._get_features(host):
+            raise Unsupported(
+                "the container's runtime can't move the network interface of a CDI device",
+                hint="that takes a runtime of OCI 1.3, such as runc 1.4",
+            )
+
+    def list_devices(self) -> tuple[list[str], list[str]]:
+        """Return the names of the machine's CDI devices, and warnings about their files."""
+        if not any(map(os.path.isdir, self.cdi_folders)):
+            return [], []
+        from sampan.runtime.cdi.files import read_catalogue
+
+        found = read_catalogue(self.cdi_folders)
+        return sorted(found.devices), [f"WARNING: CDI: {fault}" for fault in found.faults]
+
+    def _get_features(self, host: HostSettings) -> dict[str, Any]:
+        """Return what the container's runtime supports on Linux; each runtime is asked once."""
+        path = self.runtimes.get(host.Runtime).path
+        if path not in self._features:
+            self._features[path] = read_features(path)
+        return self._features[path]
+
+
+@cache
+def _is_in_user_namespace() -> bool:
+    return Path("/proc/self/uid_map").read_text().split() != ["0", "0", "4294967295"]

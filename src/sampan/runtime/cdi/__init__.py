@@ -1,0 +1,1 @@
+"""GPUs and other devices, as vendors describe them with the Container Device Interface (CDI)."""

@@ -1,0 +1,96 @@
+"""Apply the edits of CDI devices to a container's OCI specification."""
+
+import os
+import stat
+from collections.abc import Container, Sequence
+from pathlib import PurePosixPath
+from typing import Any
+
+import msgspec
+
+from sampan.errors import Internal
+from sampan.runtime.cdi.files import CdiEdits, CdiMount, CdiNode
+
+_NODE_TYPES = {stat.S_IFBLK: "b", stat.S_IFCHR: "c", stat.S_IFIFO: "p"}
+
+
+def apply_edits(
+    spec: dict[str, Any], edits: Sequence[CdiEdits], *, taken: Container[str], binds_nodes: bool
+) -> None:
+    """Change `spec` in place. Blocks.
+
+    The container's own mounts, whose destinations are `taken`, win over those of devices.
+    `binds_nodes` says that the runtime can't create nodes, as in a user namespace.
+    """
+    process, linux = spec["process"], spec["linux"]
+    variables = [*process["env"], *(entry for one in edits for entry in one.env)]
+    process["env"] = list({entry.partition("=")[0]: entry for entry in variables}.values())
+    mounts: list[CdiMount] = []
+    for one in edits:
+        for node in one.device_nodes:
+            mounts += _add_node(spec, node, binds_nodes=binds_nodes)
+        for interface in one.net_devices:
+            moved = linux.setdefault("netDevices", {})
+            moved[interface.host_interface_name] = {"name": interface.name}
+        mounts += one.mounts
+        for hook in map(msgspec.to_builtins, one.hooks):
+            spec.setdefault("hooks", {}).setdefault(hook.pop("hookName"), []).append(hook)
+        if one.intel_rdt:
+            linux["intelRdt"] = msgspec.to_builtins(one.intel_rdt)
+        groups = process["user"]["additionalGids"]
+        groups += [gid for gid in one.additional_gids if gid and gid not in groups]
+    _add_mounts(spec, [mount for mount in mounts if mount.container_path not in taken])
+
+
+def _add_node(spec: dict[str, Any], node: CdiNode, *, binds_nodes: bool) -> list[CdiMount]:
+    """Add a node and its cgroup rule; return the mount that stands in for the node, if any."""
+    linux, user = spec["linux"], spec["process"]["user"]
+    source = node.host_path or node.path
+    found = _describe_node(node, source)
+    if found["type"] != "p" and node.permissions != "none":
+        rule = {"type": found["type"], "major": found["major"], "minor": found["minor"]}
+        linux["resources"]["devices"].append(
+            {"allow": True, **rule, "access": node.permissions or "rwm"}
+        )
+    linux["devices"] = [one for one in linux["devices"] if one["path"] != node.path]
+    if binds_nodes and source != node.path:  # the runtime would bind the host's `path`
+        return [CdiMount(source, node.path, "bind", ["bind", "nosuid", "noexec"])]
+    found["uid"] = user["uid"] if node.uid is None else node.uid
+    found["gid"] = user["gid"] if node.gid is None else node.gid
+    linux["devices"].append(found)
+    return []
+
+
+def _describe_node(node: CdiNode, source: str) -> dict[str, Any]:
+    """Return a node in OCI's form; read from `source` what the file doesn't say."""
+    kind, major, minor, mode = node.type.replace("u", "c"), node.major, node.minor, 0o666
+    is_whole = kind == "p" or bool(kind and major)
+    try:
+        facts = os.lstat(source)
+    except OSError as error:
+        if not is_whole:
+            raise Internal(f"CDI device injection failed: {source}: {error.strerror}") from error
+    else:
+        actual = _NODE_TYPES.get(stat.S_IFMT(facts.st_mode), "")
+        if not is_whole:
+            if not actual or kind not in {"", actual}:
+                raise Internal(f"CDI device injection failed: {source}: not such a device node")
+            kind, major, minor = actual, os.major(facts.st_rdev), os.minor(facts.st_rdev)
+        mode = facts.st_mode if actual else mode
+    mode = stat.S_IMODE(mode if node.file_mode is None else node.file_mode)
+    return {"path": node.path, "type": kind, "major": major, "minor": minor, "fileMode": mode}
+
+
+def _add_mounts(spec: dict[str, Any], mounts: Sequence[CdiMount]) -> None:
+    """Add mounts in place of those with their destinations, and put outer ones first."""
+    for mount in mounts:
+        is_bind = not {"bind", "rbind"}.isdisjoint(mount.options)
+        added = {
+            "destination": mount.container_path,
+            "type": mount.type or ("bind" if is_bind else "none"),
+            "source": mount.host_path,
+            "options": mount.options,
+        }
+        others = [one for one in spec["mounts"] if one["destination"] != mount.container_path]
+        spec["mounts"] = [*others, added]
+    spec["mounts"].sort(key=lambda one: len(PurePosixPath(one["destination"]).parts))

@@ -1,0 +1,180 @@
+"""Read CDI files (specification 1.1.0) into a catalogue of devices.
+
+A bad file is reported and skipped. Of two folders that define a device the later wins; a device
+that two files of one folder define is left out. A file is parsed again only when it has changed.
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from pathlib import Path
+from typing import Annotated, Literal
+
+import msgspec
+import yaml
+from msgspec import Meta, field
+
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
+from sampan.wire.codec import convert
+
+VERSIONS = (*(f"0.{minor}.0" for minor in range(1, 9)), "1.0.0", "1.1.0")
+_WORD = r"[A-Za-z]([\w.-]*[A-Za-z0-9])?"
+_KIND = re.compile(f"{_WORD}/{_WORD}", re.ASCII)
+_NAME = re.compile(r"[A-Za-z0-9]([\w.:-]*[A-Za-z0-9])?", re.ASCII)
+
+Filled = Annotated[str, Meta(min_length=1)]
+Variable = Annotated[str, Meta(pattern="^[^=]+=")]
+Number = Annotated[int, Meta(ge=0, lt=1 << 32)]
+
+
+class _Strict(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Base of a file's parts, whose fields have the specification's names."""
+
+
+class CdiNode(_Strict, frozen=True, rename="camel"):
+    path: Filled
+    host_path: str = ""
+    type: Literal["", "b", "c", "u", "p"] = ""
+    major: Number = 0
+    minor: Number = 0
+    file_mode: Number | None = None
+    permissions: Annotated[str, Meta(pattern="^([rwm]*|none)$")] = ""
+    uid: Number | None = None
+    gid: Number | None = None
+
+
+class CdiInterface(_Strict, frozen=True, rename="camel"):
+    host_interface_name: Filled
+    name: Filled
+
+
+class CdiMount(_Strict, frozen=True, rename="camel"):
+    host_path: Filled
+    container_path: Filled
+    type: str = ""
+    options: list[str] = []
+
+
+class CdiHook(_Strict, frozen=True, rename="camel"):
+    hook_name: Literal[
+        "prestart", "createRuntime", "createContainer", "startContainer", "poststart", "poststop"
+    ]
+    path: Annotated[str, Meta(pattern="^/")]
+    args: list[str] = []
+    env: list[Variable] = []
+    timeout: Annotated[int, Meta(gt=0)] | None = None
+
+
+class CdiRdt(_Strict, frozen=True, rename="camel"):
+    clos_id: str = field(default="", name="closID")
+    l3_cache_schema: str = ""
+    mem_bw_schema: str = ""
+    schemata: list[str] = []
+    enable_monitoring: bool = False
+
+
+class CdiEdits(_Strict, frozen=True, rename="camel"):
+    env: list[Variable] = []
+    device_nodes: list[CdiNode] = []
+    net_devices: list[CdiInterface] = []
+    mounts: list[CdiMount] = []
+    hooks: list[CdiHook] = []
+    intel_rdt: CdiRdt | None = None
+    additional_gids: list[Number] = []
+
+
+class CdiDevice(_Strict, frozen=True, rename="camel"):
+    name: str | int  # YAML reads `name: 0` as a number
+    annotations: dict[str, str] = {}
+    container_edits: CdiEdits = field(default_factory=CdiEdits)
+
+
+class CdiFile(_Strict, frozen=True, rename="camel"):
+    cdi_version: str
+    kind: str
+    devices: Annotated[list[CdiDevice], Meta(min_length=1)]
+    annotations: dict[str, str] = {}
+    container_edits: CdiEdits = field(default_factory=CdiEdits)
+
+
+@dataclass(frozen=True, slots=True)
+class CdiCatalogue:
+    """The devices by their full names (`vendor.com/class=name`), and the faults of files."""
+
+    devices: dict[str, tuple[CdiFile, CdiDevice]]
+    faults: list[str]
+
+
+def read_catalogue(folders: Iterable[str]) -> CdiCatalogue:
+    """Read the files of the folders, weakest first. Blocks."""
+    devices: dict[str, tuple[CdiFile, CdiDevice]] = {}
+    faults, doubled = [], set()
+    for folder in folders:
+        origins: dict[str, Path] = {}
+        for path in sorted(Path(folder).glob("*")):
+            if path.suffix not in {".json", ".yaml"} or not path.is_file():
+                continue
+            try:
+                facts = path.stat()
+                file = _read_file(path, (facts.st_ino, facts.st_ctime_ns, facts.st_size))
+            except (OSError, ValueError, RecursionError, yaml.YAMLError) as error:
+                faults.append(f"{path}: {' '.join(str(error).split())}")
+                continue
+            for device in file.devices:
+                name = f"{file.kind}={device.name}"
+                if origins.setdefault(name, path) != path:
+                    faults.append(f"{name} is defined in both {origins[name]} and {path}")
+                    doubled.add(name)
+                devices[name] = file, device
+    return CdiCatalogue({name: one for name, one in devices.items() if name not in doubled}, faults)
+
+
+@lru_cache(maxsize=64)
+def _read_file(path: Path, _revision: tuple[int, ...]) -> CdiFile:
+    """Parse and check a file. Raises ValueError and YAMLError."""
+    data = path.read_bytes()
+    plain = msgspec.json.decode(data) if path.suffix == ".json" else yaml.safe_load(data)
+    try:
+        file = convert(plain, CdiFile)
+    except (InvalidArgument, AttributeError) as error:  # the latter for keys that are no strings
+        raise ValueError(error.__cause__ or error) from error
+    for fault in _list_faults(file):
+        raise ValueError(fault)
+    return file
+
+
+def _list_faults(file: CdiFile) -> Iterator[str]:
+    version = file.cdi_version.removeprefix("v")
+    if version not in VERSIONS:
+        yield f'invalid version "{file.cdi_version}"'
+    if not _KIND.fullmatch(file.kind):
+        yield f'invalid kind "{file.kind}": it is VENDOR/CLASS'
+    names = [str(device.name) for device in file.devices]
+    for name, device in zip(names, file.devices, strict=True):
+        if not _NAME.fullmatch(name):
+            yield f'invalid device name "{name}"'
+        if names.count(name) > 1:
+            yield f'device "{name}" is defined twice'
+        if device.container_edits == CdiEdits():
+            yield f'device "{name}" has no edits'
+    if (needed := _find_least_version(file)) > version:
+        yield f"its fields need cdiVersion {needed}"
+
+
+def _find_least_version(file: CdiFile) -> str:
+    """Return the oldest version of the specification that has all that the file uses."""
+    parts: list[CdiFile | CdiDevice] = [file, *file.devices]
+    edits = [part.container_edits for part in parts]
+    rdts = [one.intel_rdt for one in edits if one.intel_rdt]
+    used = {
+        "0.1.0": True,
+        "0.4.0": any(mount.type for one in edits for mount in one.mounts),
+        "0.5.0": any(node.host_path for one in edits for node in one.device_nodes)
+        or any(str(device.name)[0].isdigit() for device in file.devices),
+        "0.6.0": any(part.annotations for part in parts) or "." in file.kind.partition("/")[2],
+        "0.7.0": rdts or any(one.additional_gids for one in edits),
+        "1.1.0": any(one.net_devices for one in edits)
+        or any(rdt.schemata or rdt.enable_monitoring for rdt in rdts),
+    }
+    return max(version for version, is_used in used.items() if is_used)

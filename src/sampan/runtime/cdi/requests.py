@@ -1,0 +1,74 @@
+"""Turn a container's device requests (`--gpus`, `--device vendor.com/class=name`) into edits."""
+
+from collections.abc import Iterable
+
+from sampan.errors import Internal, InvalidArgument
+from sampan.runtime.cdi.files import CdiCatalogue, CdiEdits
+from sampan.wire.containers import DeviceRequest
+
+GPU_KINDS = {"nvidia": "nvidia.com/gpu", "amd": "amd.com/gpu"}  # by driver; the first is preferred
+
+
+class NoDeviceDriver(Internal):
+    """No CDI file describes the devices of a request; a 500 with dockerd's words."""
+
+    def __init__(self, request: DeviceRequest) -> None:
+        groups = " ".join(f"[{' '.join(group)}]" for group in request.Capabilities or ())
+        super().__init__(
+            f'could not select device driver "{request.Driver}" with capabilities: [{groups}]',
+            hint="GPUs need a CDI file of their vendor, such as that of"
+            " `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml`",
+        )
+
+
+def check_device_request(request: DeviceRequest) -> None:
+    """Refuse a request that no CDI file could satisfy."""
+    if request.Driver == "cdi":
+        if request.Count:
+            raise InvalidArgument(f"unexpected count in CDI device request: {request.Count}")
+        if request.Options:
+            raise InvalidArgument("unexpected options in CDI device request")
+        return
+    if request.Count and request.DeviceIDs:
+        raise InvalidArgument("cannot set both Count and DeviceIDs on device request")
+    is_for_gpus = any("gpu" in group for group in request.Capabilities or ())
+    if request.Driver not in GPU_KINDS and (request.Driver or not is_for_gpus):
+        raise InvalidArgument(NoDeviceDriver(request).message)
+
+
+def collect_edits(requests: Iterable[DeviceRequest], catalogue: CdiCatalogue) -> list[CdiEdits]:
+    """Return the edits of the requested devices, each after those of its file, none twice."""
+    names = dict.fromkeys(name for one in requests for name in _list_names(one, catalogue))
+    if unknown := [name for name in names if name not in catalogue.devices]:
+        raise Internal(
+            f"CDI device injection failed: unresolvable CDI devices {', '.join(unknown)}",
+            hint="`sampan info` lists the devices, and the faults of CDI files",
+        )
+    edits: dict[int, CdiEdits] = {}
+    for name in names:
+        for part in catalogue.devices[name]:
+            edits[id(part)] = part.container_edits
+    return list(edits.values())
+
+
+def _list_names(request: DeviceRequest, catalogue: CdiCatalogue) -> list[str]:
+    """Return the full names of a request's devices. Raises NoDeviceDriver."""
+    ids = request.DeviceIDs or []
+    if request.Driver == "cdi" or (ids and all("=" in one for one in ids)):
+        return ids
+    kind = _choose_gpu_kind(request, catalogue)
+    known = [name for name in catalogue.devices if name.startswith(f"{kind}=")]
+    if request.Count < 0:
+        return [f"{kind}=all"] if f"{kind}=all" in known else known
+    count = min(request.Count, len(known) + 1)  # one missing name is enough for the error
+    return [one if "=" in one else f"{kind}={one}" for one in ids or map(str, range(count))]
+
+
+def _choose_gpu_kind(request: DeviceRequest, catalogue: CdiCatalogue) -> str:
+    """Return the driver's kind of GPUs, or without a driver the first kind that the machine has."""
+    present = sorted({file.kind for file, _ in catalogue.devices.values()})
+    wanted = [*GPU_KINDS.values(), *(kind for kind in present if kind.endswith("/gpu"))]
+    for kind in [GPU_KINDS[request.Driver]] if request.Driver in GPU_KINDS else wanted:
+        if kind in present:
+            return kind
+    raise NoDeviceDriver(request)
