@@ -34,6 +34,7 @@ class EventLog:
         self._history: deque[EngineEvent] = deque(maxlen=kept)
         self._live: Broadcaster[EngineEvent] = Broadcaster()
         self.published = 0
+        self.is_closed = False
         self.observers: list[Callable[[EngineEvent], None]] = []  # the engine's own; lose nothing
         self.hidden: set[str] = set()  # containers whose events are dropped
 
@@ -77,4 +78,5 @@ class EventLog:
 
     def close(self) -> None:
         """End all live streams (at daemon shutdown)."""
+        self.is_closed = True
         self._live.close()

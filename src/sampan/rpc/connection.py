@@ -81,8 +81,9 @@ def _log_unexpected(error: Exception, path: str) -> SampanError:
 
 
 class GrpcConnection(asyncio.Protocol):
-    """Takes the socket over at construction. `methods` are those that the other side may call;
-    `greeting` goes out before HTTP/2 begins, `headers` with each answer."""
+    """Takes the socket over at construction. `methods` are those that the other side may call,
+    by path or, for a whole service, by `/service/`. `greeting` goes out before HTTP/2 begins,
+    `headers` with each answer."""
 
     def __init__(
         self,
@@ -299,7 +300,7 @@ class GrpcConnection(asyncio.Protocol):
 
     async def _serve(self, stream: GrpcStream) -> None:
         path = stream.headers.get(":path", "")
-        method = self._methods.get(path)
+        method = self._methods.get(path) or self._methods.get(path[: path.rfind("/") + 1])
         try:
             if method is None:
                 service, _, name = path.removeprefix("/").partition("/")
