@@ -34,12 +34,13 @@ class Driven:
     def __init__(
         self,
         label: str,
+        group: str,
         host: str = "",
         *,
         program: Path | None = None,
         environment: Mapping[str, str] = os.environ,
     ) -> None:
-        self.label = label
+        self.label, self._group = label, group
         self.socket = Path(host.removeprefix("unix://"))
         self._daemon = self._find_daemon() if host else 0
         self.plain_http = () if host else ("--tls-verify=false",)  # podman must be told
@@ -48,6 +49,8 @@ class Driven:
         self._environment.pop("PYTHONDONTWRITEBYTECODE", None)  # users' interpreters keep bytecode
 
     def docker(self, *words: str | Path, stdin: bytes = b"", check: bool = True) -> str:
+        if not self._daemon and words[0] in {"run", "create", "build"}:
+            words = (words[0], f"--cgroup-parent=/{self._group}/{words[0]}", *words[1:])
         done = subprocess.run(
             [self._program, *words],
             env=self._environment,
@@ -71,7 +74,9 @@ class Driven:
         """Measure `work` and what the engine does after it, `without` the process of that id."""
 
         def read() -> tuple[float, float, float]:
-            cost = accounts.read_when_quiet() - (without and accounts.read_process(without))
+            cost = accounts.read_when_quiet(self._group) - (
+                without and accounts.read_process(without)
+            )
             client = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
             return cost, client, self._daemon and accounts.read_process(self._daemon)
 

@@ -63,7 +63,7 @@ def dockerd(*options: str) -> Iterator[str]:
         process = subprocess.Popen(
             [
                 *("dockerd", "--data-root", home / "data", "--exec-root", home / "exec"),
-                *("-p", home / "pid", "-H", host, "--exec-opt", "native.cgroupdriver=cgroupfs"),
+                *("-p", home / "pid", "-H", host),
                 *("--userland-proxy=false", *options),
             ],
             env={**os.environ, "PATH": PATH},

@@ -38,17 +38,21 @@ class Contestant:
         keep = self._started.enter_context
         os.environ["DOCKER_CONFIG"] = settings = keep(tempfile.TemporaryDirectory())
         Path(settings, "cli-plugins").symlink_to(TOOLS / "cli-plugins")
+        options = ("--exec-opt", "native.cgroupdriver=cgroupfs", f"--cgroup-parent=/{group}")
         if label == "podman":
             program, environment = keep(engines.podman())
-            self._engine = Driven(label, program=program, environment=environment)
+            self._engine = Driven(label, group, program=program, environment=environment)
         elif label in PEERS:  # Docker 29 keeps images in containerd
             feature = f"containerd-snapshotter={str(label != 'dockerd').lower()}"
-            self._engine = Driven(label, keep(engines.dockerd("--feature", feature)))
+            self._engine = Driven(
+                label, group, keep(engines.dockerd(*options, "--feature", feature))
+            )
         else:
             daemon = against / ".venv/bin/sampan" if label == "other" else SAMPAN
-            options = ("--exec-opt", "native.cgroupdriver=cgroupfs")
             host = keep(engines.sampan(*options, program=daemon)).host
-            self._engine = Driven(label, host, program=SAMPAN if label == "`sampan`" else None)
+            self._engine = Driven(
+                label, group, host, program=SAMPAN if label == "`sampan`" else None
+            )
         self._engine.docker("import", "-", BUSYBOX, stdin=busybox_rootfs())
 
     def prepare(self, name: str) -> None:
