@@ -16,8 +16,8 @@ import logging
 import select
 import socket
 import struct
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any, cast
 
 from aiohttp import web
@@ -29,6 +29,7 @@ from sampan.server.gate import UpgradeGate
 log = logging.getLogger(__name__)
 
 KEPT_LIMIT_BYTES = 256 << 10  # bytes ahead of our answer at which the client is paused
+_SEND_BUFFER = socket.SOL_SOCKET, socket.SO_SNDBUF
 
 
 class Hangups:
@@ -162,15 +163,32 @@ class ClientConnection(web.RequestHandler):
             log.warning(fields("stalled client disconnected", request=what, after_s=limit_s))
             self._socket.abort()
 
-    async def duplicate_socket(self) -> socket.socket:
-        """Flush what was written, and return a duplicate of the socket. Raises ConnectionError."""
-        if self.transport is not None:
-            self.transport.set_write_buffer_limits(high=0)  # pauses us if anything is left
-        await self._drain_helper()
+    async def flush(self) -> None:
+        """Wait until the kernel has taken all that was written. Raises ConnectionError."""
+        if self.transport is not None and self.transport.get_write_buffer_size():
+            self.transport.set_write_buffer_limits(high=0)  # pauses us
+            await self._drain_helper()
+            if self.transport is not None:
+                self.transport.set_write_buffer_limits()
         if self.transport is None:
             raise ConnectionResetError("client went away")
-        self.transport.set_write_buffer_limits()
-        return cast("socket.socket", self.transport.get_extra_info("socket").dup())
+
+    @contextmanager
+    def holding_little(self) -> Iterator[None]:
+        """Let a unix socket hold only a few writes, so that `flush` waits for a client that doesn't
+        read. Over TCP that would slow down distant clients.
+        """
+        own = self._socket.get_extra_info("socket")
+        with ExitStack() as undo:
+            if own is not None and own.family == socket.AF_UNIX and not self.gone.done():
+                undo.callback(_set_send_buffer, own, own.getsockopt(*_SEND_BUFFER) // 2)
+                _set_send_buffer(own, 1)  # the kernel takes its least size
+            yield
+
+    async def duplicate_socket(self) -> socket.socket:
+        """Flush what was written, and return a duplicate of the socket. Raises ConnectionError."""
+        await self.flush()
+        return cast("socket.socket", self._socket.get_extra_info("socket").dup())
 
     def eof_received(self) -> bool | None:  # type: ignore[override]  # aiohttp says None
         if self.upgrading:
@@ -206,6 +224,11 @@ class ClientConnection(web.RequestHandler):
         if len(early) >= KEPT_LIMIT_BYTES:
             transport.resume_reading()
         return transport, early, self._saw_eof
+
+
+def _set_send_buffer(own: socket.socket, size_bytes: int) -> None:
+    with suppress(OSError):  # the client has left
+        own.setsockopt(*_SEND_BUFFER, size_bytes)
 
 
 class NoResponse(web.StreamResponse):

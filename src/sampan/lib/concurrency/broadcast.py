@@ -1,6 +1,7 @@
 """One writer, many readers, each with a bounded queue of its own."""
 
 import asyncio
+from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from typing import Generic, TypeVar
@@ -11,32 +12,28 @@ Item = TypeVar("Item")
 class Subscription(Generic[Item]):
     """An async iterator over the items published since `subscribe`, until the broadcaster closes.
 
-    A reader that falls `limit` items behind loses the oldest; `lost` counts them.
+    A reader that falls `limit` items behind loses the oldest.
     """
 
     def __init__(self, limit: int) -> None:
-        self._queue: asyncio.Queue[Item | None] = asyncio.Queue(limit)
-        self.lost = 0
-
-    def push(self, item: Item | None) -> None:
-        """Queue the item, dropping the oldest if the queue is full; None ends the iteration."""
-        while True:
-            try:
-                self._queue.put_nowait(item)
-            except asyncio.QueueFull:
-                self._queue.get_nowait()
-                self.lost += 1
-            else:
-                return
+        self.waiting: deque[Item] = deque(maxlen=limit)
+        self.changed = asyncio.Event()
+        self.is_closed = False
 
     def __aiter__(self) -> AsyncIterator[Item]:
         return self
 
     async def __anext__(self) -> Item:
-        item = await self._queue.get()
-        if item is None:
-            raise StopAsyncIteration
-        return item
+        while not self.waiting:
+            if self.is_closed:
+                raise StopAsyncIteration
+            self.changed.clear()
+            await self.changed.wait()
+        return self.waiting.popleft()
+
+    def take(self, most: int) -> list[Item]:
+        """Return up to so many of the items that wait already."""
+        return [self.waiting.popleft() for _ in range(min(most, len(self.waiting)))]
 
 
 class Broadcaster(Generic[Item]):
@@ -52,11 +49,13 @@ class Broadcaster(Generic[Item]):
 
     def publish(self, item: Item) -> None:
         for subscription in self._subscriptions:
-            subscription.push(item)
+            subscription.waiting.append(item)
+            subscription.changed.set()
 
     def close(self) -> None:
         for subscription in self._subscriptions:
-            subscription.push(None)
+            subscription.is_closed = True
+            subscription.changed.set()
 
     @contextmanager
     def subscribe(self) -> Iterator[Subscription[Item]]:

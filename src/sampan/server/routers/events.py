@@ -1,14 +1,14 @@
 """GET /events: past events since a moment, then new ones, until a moment or for ever."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
 
 import msgspec
 from aiohttp import web
 
 from sampan.engine.events import EngineEvent, EventLog
 from sampan.errors import InvalidArgument
-from sampan.lib.concurrency.broadcast import Subscription
 from sampan.lib.go import gotime
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
@@ -18,7 +18,7 @@ from sampan.wire.events import make_event_message
 from sampan.wire.filters import Filters
 from sampan.wire.versions import ApiVersion
 
-# Actions that carry a command or state after a colon; filters name them without it.
+_AT_ONCE = 64  # events in one write
 _SEQUENCE = "application/json-seq"
 _RECORD = b"\x1e"  # begins each object of a sequence (RFC 7464)
 _KINDS = {  # and the API version that brought them
@@ -26,6 +26,7 @@ _KINDS = {  # and the API version that brought them
     "application/x-ndjson": ApiVersion(1, 52),
     _SEQUENCE: ApiVersion(1, 52),
 }
+# Actions that carry a command or state after a colon; filters name them without it.
 _PREFIXED = ("health_status", "exec_create", "exec_start")
 # Filters on the actor, by its id or name, beginning of either; the type isn't looked at.
 _ACTORS = ("container", "volume", "network", "daemon", "plugin", "service", "node", "secret")
@@ -34,6 +35,7 @@ _ACTORS = ("container", "volume", "network", "daemon", "plugin", "service", "nod
 class EventsRouter:
     def __init__(self, *, events: EventLog) -> None:
         self._events = events
+        self._encoded: dict[tuple[int, bool], tuple[EngineEvent, bytes]] = {}  # by the event's id
 
     def routes(self) -> list[EngineRoute]:
         return [EngineRoute("GET", "/events", self.send_events)]
@@ -47,45 +49,48 @@ class EventsRouter:
             raise InvalidArgument("`since` time cannot be after `until` time")
         wanted = call.filters()
         kind = _choose_content_type(call)
-        found = self._select(since_ns, until_ns, wanted, _make_encoder(call, kind))
-        return await streams.send_bytes(call, found, kind, at_once=True)
+        begin, repeats = _RECORD if kind == _SEQUENCE else b"", call.answers < recent.SINCE
 
-    async def _select(
-        self,
-        since_ns: int | None,
-        until_ns: int | None,
-        wanted: Filters,
-        encode: Callable[[EngineEvent], bytes],
-    ) -> AsyncIterator[bytes]:
-        """Yield the encoded events that pass the filters: first from the history, then live
-        ones.
-        """
+        async def send() -> AsyncIterator[bytes]:
+            async with aclosing(self._follow(since_ns, until_ns)) as batches:
+                async for batch in batches:
+                    found = [one for one in batch if matches_filters(one, wanted)]
+                    if found:
+                        yield b"".join(begin + self._encode(event, repeats) for event in found)
+                        await call.connection.flush()  # so unread events cost next to nothing
+
+        with call.connection.holding_little():
+            return await streams.send_bytes(call, send(), kind, at_once=True)
+
+    def _encode(self, event: EngineEvent, repeats: bool) -> bytes:
+        """Encode an event once for all the clients that keep up."""
+        key = id(event), repeats
+        if key not in self._encoded:
+            if len(self._encoded) >= 2 * _AT_ONCE:
+                self._encoded.clear()
+            self._encoded[key] = event, encode(event, repeats=repeats)
+        return self._encoded[key][1]
+
+    async def _follow(
+        self, since_ns: int | None, until_ns: int | None
+    ) -> AsyncGenerator[list[EngineEvent], None]:
+        """Yield events in batches: first from the history, then live ones."""
         # Subscribing and reading history happen without a pause between: no gap, no doubles.
         with self._events.subscribe() as live:
             if since_ns is not None or until_ns is not None:
-                for event in self._events.history(since_ns or 0, until_ns):
-                    if matches_filters(event, wanted):
-                        yield encode(event)
-            left_s = None
-            if until_ns is not None:
-                left_s = (until_ns - gotime.now_ns()) / gotime.NANOS
-                if left_s <= 0:
+                past = self._events.history(since_ns or 0, until_ns)
+                for first in range(0, len(past), _AT_ONCE):
+                    yield past[first : first + _AT_ONCE]
+            while True:
+                left_s = None if until_ns is None else (until_ns - gotime.now_ns()) / gotime.NANOS
+                try:
+                    async with asyncio.timeout(left_s):
+                        batch = [await anext(live), *live.take(_AT_ONCE)]
+                except (TimeoutError, StopAsyncIteration):
                     return
-            async for event in _follow_for(live, left_s):
-                if matches_filters(event, wanted):
-                    yield encode(event)
-
-
-async def _follow_for(
-    live: Subscription[EngineEvent], left_s: float | None
-) -> AsyncIterator[EngineEvent]:
-    """Yield live events for `left_s` seconds; None means for ever."""
-    try:
-        async with asyncio.timeout(left_s):
-            async for event in live:
-                yield event
-    except TimeoutError:
-        return
+                yield [event for event in batch if until_ns is None or event.time_ns <= until_ns]
+                if until_ns is not None and batch[-1].time_ns > until_ns:
+                    return
 
 
 def _parse_moment_ns(text: str) -> int | None:
@@ -104,13 +109,6 @@ def _choose_content_type(call: EngineCall) -> str:
     return next((kind for kind in offered if kind in accepted), JSON)
 
 
-def _make_encoder(call: EngineCall, kind: str) -> Callable[[EngineEvent], bytes]:
-    """Return the function that encodes events for the client's API and content type `kind`."""
-    begin = _RECORD if kind == _SEQUENCE else b""
-    repeats = call.answers < recent.SINCE
-    return lambda event: begin + encode(event, repeats=repeats)
-
-
 def encode(event: EngineEvent, *, repeats: bool = True) -> bytes:
     """Return an event as a line of JSON; with `repeats` it has the members dropped in API 1.52."""
     message = make_event_message(
@@ -127,7 +125,7 @@ def encode(event: EngineEvent, *, repeats: bool = True) -> bytes:
 
 def matches_filters(event: EngineEvent, wanted: Filters) -> bool:
     """Return whether an event passes the filters of GET /events."""
-    return (
+    return not wanted.values or (
         _matches_action(event.action, wanted)
         and wanted.match_exact("type", event.type)
         and wanted.match_exact("scope", event.scope)

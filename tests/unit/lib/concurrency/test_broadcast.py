@@ -14,13 +14,12 @@ async def test_every_subscriber_gets_every_item_until_the_close() -> None:
         assert [item async for item in second] == [1, 2]
 
 
-async def test_a_slow_reader_loses_the_oldest_and_knows_it() -> None:
+async def test_a_slow_reader_loses_the_oldest() -> None:
     hub: Broadcaster[int] = Broadcaster(limit=2)
     with hub.subscribe() as reader:
         for number in range(4):
             hub.publish(number)
-        assert reader.lost == 2
-        assert await anext(reader) == 2
+        assert (await anext(reader), reader.take(5)) == (2, [3])
 
 
 async def test_keyed_locks_exclude_per_key_and_forget() -> None:

@@ -1,5 +1,6 @@
 """Which events pass which filters, and what is sent."""
 
+import asyncio
 import json
 
 import pytest
@@ -76,6 +77,23 @@ async def test_live_events_follow_until_the_log_closes(served):
         await reader.readuntil(b'"create"')
         log.close()
         assert (await reader.read()).endswith(b"0\r\n\r\n")
+
+
+async def test_nothing_is_written_for_a_client_until_it_reads_again(served):
+    log = EventLog()
+    async with served(EventsRouter(events=log).routes()) as client:
+        reader, writer = await client.connect()
+        writer.write(b"GET /events HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+        await reader.readuntil(b"\r\n\r\n")
+        writer.transport.pause_reading()
+        for number in range(200):
+            log.publish("volume", "create", str(number))
+            await asyncio.sleep(0)
+        log.close()
+        writer.transport.resume_reading()
+        body = await reader.read()
+    assert body.count(b'"Action"') == 200
+    assert body.count(b"\n\r\n") < 30  # chunks
 
 
 async def test_bad_moments_are_refused(served):
