@@ -1,6 +1,7 @@
 """Wires the builder."""
 
 import os
+from collections.abc import Mapping
 
 from sampan.builder.cache.mounts import CacheMounts
 from sampan.builder.cache.records import BuildCache
@@ -36,6 +37,7 @@ from sampan.engine.images.remote.fetch_layers import LayerFetcher
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.lib.dataclass import dataclass
 from sampan.registry.client import Registries
+from sampan.rpc.connection import Handler
 from sampan.server.grpc.records import RecordServices
 from sampan.server.grpc.services import BuildServices
 from sampan.server.routers.build import BuildRouter
@@ -55,9 +57,16 @@ class Building:
 
 
 async def make_builds(
-    core: Core, parts: Mechanisms, images: ImageWiring, registries: Registries
+    core: Core,
+    parts: Mechanisms,
+    images: ImageWiring,
+    registries: Registries,
+    others: Mapping[str, Handler],
 ) -> Building:
-    """Wire the builder, and remove everything that builds of an earlier daemon left."""
+    """Wire the builder, and remove everything that builds of an earlier daemon left.
+
+    `others` are gRPC methods that share the socket with BuildKit's.
+    """
     storage, workers = core.storage, core.workers
     limit = core.config.builder.max_parallelism
     executor = BuildExecutor(
@@ -101,7 +110,9 @@ async def make_builds(
     use = _make_cache_use(core, cache, cache_mounts, copies)
     history = BuildHistory(core.instance.data_root / "build-history", workers)
     await workers.run(history.clean)
-    return Building(use, _make_routes(builds, use, core, images, parts, history=history))
+    return Building(
+        use, _make_routes(builds, use, core, images, parts, history=history, others=others)
+    )
 
 
 def _make_routes(
@@ -112,6 +123,7 @@ def _make_routes(
     parts: Mechanisms,
     *,
     history: BuildHistory,
+    others: Mapping[str, Handler],
 ) -> list[EngineRoute]:
     """Return the routes of the classic protocol and of BuildKit's."""
     storage, workers = core.storage, core.workers
@@ -143,7 +155,7 @@ def _make_routes(
     solves = Solves(bridge=bridge, exporter=exporter, history=history)
     services = BuildServices(solves=solves, bridge=bridge, cache=use, worker=worker)
     records = RecordServices(history=history, content=storage.content, workers=workers)
-    methods = {**services.methods(), **records.methods()}
+    methods = {**services.methods(), **records.methods(), **others}
     legacy = LegacyBuilds(solves=solves, posted=posted)
     return [
         *BuildRouter(builds=builds, buildkit=legacy, cache=use).routes(),

@@ -12,6 +12,7 @@ from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring, make_registry_settings
+from sampan.daemon.jobs import start_jobs
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.daemon.swarm_seat import SwarmRouteBackend, SwarmSeat
 from sampan.daemon.updates import UpdateWiring
@@ -66,7 +67,8 @@ async def make_late_parts(
     await core.workers.run(core.storage.snapshots.check)  # nobody adds a layer before
     registries = Registries(make_registry_settings(core.config, dict(os.environ)))
     images = ImageWiring(core, registries)
-    builds = await make_builds(core, parts, images, registries)
+    jobs = await start_jobs(core, containers.lifecycle)
+    builds = await make_builds(core, parts, images, registries, jobs)
     updates = UpdateWiring(core, containers, images, registries)
     await updates.start()
     backups = BackupService(

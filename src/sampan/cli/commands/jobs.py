@@ -1,0 +1,228 @@
+"""`sampan job`: containers that the engine runs on request or on a schedule."""
+
+import time
+from collections.abc import Callable
+from typing import Any
+
+from sampan.cli.command import Command, Exit
+from sampan.cli.commands.containers.creation import create_container, make_create_body
+from sampan.cli.commands.containers.logs import LOGS as CONTAINER_LOGS
+from sampan.cli.commands.inspect import show
+from sampan.cli.context import Context
+from sampan.cli.each import for_each
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.human import format_age
+from sampan.cli.output import Listing
+from sampan.cli.runflags.table import SHARED
+from sampan.client.api import encode_body
+from sampan.client.exchange import quote
+from sampan.client.jobs import call_jobs
+from sampan.lib.dataclass import fields
+from sampan.lib.go.gotime import NANOS
+from sampan.lib.jsontext import decode
+from sampan.rpc import jobs
+from sampan.rpc.jobs import JobChoice, JobRun, RunChoice, RunReply
+from sampan.wire.buildkit.common import Empty
+from sampan.wire.buildkit.protobuf import Message
+
+_FORMAT = Flag("format", "", "string", "Format output: table, json, or a Go template")
+_LABEL = Flag("label", "", "list", "Only jobs with this label: key or key=value")
+_RUN = Flag("run", "", "string", "The run's number or id (default: the latest)")
+_OF_SCHEDULE = ("timezone", "concurrency", "missed-fires")
+_NOT_FOR_JOBS = {"cidfile", "name", "platform", "rm", "use-api-socket"}
+
+
+def run_create(context: Context, flags: Flags, words: list[str]) -> int:
+    """Create a job, after pulling its image if `--pull` says so."""
+    body: dict[str, Any] = make_create_body(context, flags, words[1:])
+    schedule = jobs.JobSchedule(flags.text("schedule"), *map(flags.text, _OF_SCHEDULE))
+    if not schedule.cron and schedule != jobs.JobSchedule():
+        raise Exit(1, "--timezone, --concurrency and --missed-fires need --schedule")
+    spec = jobs.JobSpec(
+        container_spec=encode_body(body),
+        trigger=jobs.JobTrigger(schedule=schedule) if flags.given("schedule") else None,
+        labels=body.get("Labels") or {},
+        timeout_seconds=-(-flags.number("timeout") // NANOS),
+        remove_on_success=flags.on("rm-on-success"),
+        remove_on_failure=flags.on("rm-on-failure"),
+        run_history_limit=flags.number("history"),
+    )
+
+    def create(_query: object) -> dict[str, str]:
+        context.client.get(f"/images/{quote(words[1], '/:@')}/json")  # 404 asks for a pull
+        call_jobs(context.client, "Create", jobs.NewJob(words[0], spec), Empty)
+        return {"Id": words[0]}
+
+    context.say(create_container(context, flags, body, words[1], create))
+    return 0
+
+
+def _format_moment(moment_ns: int) -> str:
+    return format_age(moment_ns / NANOS) if moment_ns else ""
+
+
+def _format_exit(run: JobRun | None) -> str:
+    return str(run.exit_code.value) if run and run.exit_code else ""
+
+
+def _format_next(job: jobs.JobInfo) -> str:
+    due_s = job.next_fire_at_nano / NANOS
+    return time.strftime("%Y-%m-%d %H:%M %Z", time.localtime(due_s)) if due_s else ""
+
+
+def _format_trigger(job: jobs.JobInfo) -> str:
+    schedule = job.spec and job.spec.trigger and job.spec.trigger.schedule
+    return f"{schedule.cron} {schedule.timezone}".strip() if schedule else jobs.MANUAL
+
+
+def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    columns: dict[str, Any] = {
+        "Name": ("NAME", lambda job: job.name),
+        "Trigger": ("TRIGGER", _format_trigger),
+        "State": ("STATE", lambda job: job.state),
+        "Paused": ("PAUSED", lambda job: str(job.paused).lower()),
+        "LastRun": ("LAST RUN", lambda job: job.latest_run.state if job.latest_run else ""),
+        "Exit": ("EXIT", lambda job: _format_exit(job.latest_run)),
+        "NextFire": ("NEXT FIRE", _format_next),
+    }
+    wanted = jobs.JobFilter(labels=flags.items("label"))
+    found = call_jobs(context.client, "List", wanted, jobs.JobList).jobs
+    listing = Listing("*formatter.jobContext", columns, tuple(columns))
+    context.out(listing.text(found, "{{.Name}}" if flags.on("quiet") else flags.text("format")))
+    return 0
+
+
+def run_runs(context: Context, flags: Flags, names: list[str]) -> int:
+    columns: dict[str, Any] = {
+        "Iteration": ("ITERATION", lambda run: run.iteration),
+        "State": ("STATE", lambda run: run.state),
+        "Exit": ("EXIT", _format_exit),
+        "Trigger": ("TRIGGER", lambda run: run.trigger.kind),
+        "Started": ("STARTED", lambda run: _format_moment(run.started_at_nano)),
+        "Finished": ("FINISHED", lambda run: _format_moment(run.finished_at_nano)),
+        "Container": ("CONTAINER", lambda run: "" if run.container_gone else run.container_id[:12]),
+        "Error": ("ERROR", lambda run: run.error),
+    }
+    query = jobs.RunQuery(names[0], flags.number("limit"), flags.text("before"))
+    page = call_jobs(context.client, "ListRuns", query, jobs.RunPage)
+    listing = Listing("*formatter.runContext", columns, tuple(columns))
+    context.out(listing.text(page.runs, flags.text("format")))
+    if page.cursor_stale:
+        context.err("That run is no longer kept: these are the newest.\n")
+    if page.next_cursor:
+        context.err(f"Older runs: --before {page.next_cursor}\n")
+    return 0
+
+
+def _make_document(value: Any) -> Any:
+    """Convert a message to JSON data whose names are spelled as in Go: `JobID`."""
+    if not isinstance(value, Message):
+        return decode(value) if isinstance(value, bytes) else value
+    names = [one.name for one in fields(value)]  # type: ignore[arg-type] # a dataclass
+    return {
+        name.title().replace("_", "").replace("Id", "ID"): _make_document(getattr(value, name))
+        for name in names
+    }
+
+
+def _get_run(context: Context, method: str, choice: RunChoice) -> JobRun:
+    return call_jobs(context.client, method, choice, RunReply).run or JobRun()
+
+
+def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
+    def get(name: str) -> object:
+        if flags.given("run"):
+            return _get_run(context, "InspectRun", RunChoice(name, flags.text("run")))
+        return call_jobs(context.client, "Inspect", JobChoice(name), jobs.JobCreated).job
+
+    return show(context, flags.text("format"), lambda name: _make_document(get(name)), names)
+
+
+def run_run(context: Context, flags: Flags, names: list[str]) -> int:
+    start = jobs.JobStart(names[0], flags.on("reschedule"))
+    context.say((call_jobs(context.client, "Run", start, RunReply).run or JobRun()).id)
+    return 0
+
+
+def run_wait(context: Context, flags: Flags, names: list[str]) -> int:
+    choice = RunChoice(names[0], flags.text("run") or "latest", flags.text("condition"))
+    run = _get_run(context, "Wait", choice)
+    if run.error:
+        context.err(run.error + "\n")
+    return jobs.choose_exit_status(run)
+
+
+def run_logs(context: Context, flags: Flags, names: list[str]) -> int:
+    """Show the logs of the chosen run, or of the newest that still has its container."""
+    chosen = flags.text("run")
+    run = _get_run(context, "InspectRun", RunChoice(names[0], chosen or "latest"))
+    runs = [_get_run(context, "Wait", RunChoice(names[0], run.id, jobs.RUNNING))]
+    if not chosen:
+        runs += call_jobs(context.client, "ListRuns", jobs.RunQuery(names[0]), jobs.RunPage).runs
+    for run in runs:
+        if run.container_id and not run.container_gone:
+            return CONTAINER_LOGS.run(context, flags, [run.container_id])
+    raise Exit(1, runs[0].error or f"job {names[0]} has no logs: its containers were removed")
+
+
+def run_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    warning = "WARNING! This will remove all idle jobs that have no schedule."
+    if flags.on("force") or context.confirm(warning):
+        wish = jobs.JobPrune(flags.items("label"))
+        for one in call_jobs(context.client, "Prune", wish, jobs.JobsPruned).removed_job_ids:
+            context.say(one)
+    return 0
+
+
+def _call_each(method: str, *flags: Flag) -> Command:
+    """Return the verb that calls a method for each named job."""
+
+    def run(context: Context, given: Flags, names: list[str]) -> int:
+        def call(name: str) -> object:
+            request = jobs.JobRemoval(name, given.text("runs"))  # without `runs`, a JobChoice
+            return call_jobs(context.client, method, request, Empty)
+
+        return for_each(context, names, call, together=True)
+
+    return Command(run, "[OPTIONS] JOB [JOB...]", flags=flags, least=1, most=None)
+
+
+def _take_job(run: Callable[[Context, Flags, list[str]], int], *flags: Flag) -> Command:
+    return Command(run, "[OPTIONS] JOB", flags=flags, least=1, most=1)
+
+
+CREATE = Command(
+    run_create,
+    "[OPTIONS] NAME IMAGE [COMMAND] [ARG...]",
+    flags=(
+        Flag("schedule", "", "string", 'When to run, in cron\'s five fields: "30 3 * * *"'),
+        Flag("timezone", "", "string", "Time zone of the schedule (default UTC)"),
+        Flag("concurrency", "", "string", "A fire during a run: forbid (default) or queue"),
+        Flag("missed-fires", "", "string", "Fires while the engine is down: one (default) or skip"),
+        Flag("timeout", "", "duration", "Stop a run after this time"),
+        Flag("history", "", "uint32", "Number of runs to keep", default=20),
+        Flag("rm-on-success", "", "bool", "Remove the container of a run that succeeded"),
+        Flag("rm-on-failure", "", "bool", "Remove the container of a run that failed"),
+        Flag("help", "", "bool", "Print usage"),
+        *(flag for flag in SHARED if flag.name not in _NOT_FOR_JOBS),
+    ),
+    least=2,
+    most=None,
+    interspersed=False,
+)
+LS = Command(
+    run_ls, "[OPTIONS]", flags=(_FORMAT, _LABEL, Flag("quiet", "q", "bool", "Only display names"))
+)
+PRUNE = Command(run_prune, "[OPTIONS]", flags=(Flag("force", "f", "bool", "Do not prompt"), _LABEL))
+RUNS = _take_job(
+    run_runs,
+    Flag("before", "", "string", "Only runs before the one with this id"),
+    _FORMAT,
+    Flag("limit", "", "int", "Number of runs to show (default 20)"),
+)
+INSPECT = _take_job(run_inspect, Flag("format", "f", "string", "Format with a Go template"), _RUN)
+RUN = _take_job(run_run, Flag("reschedule", "", "bool", "Replace the next scheduled run"))
+WAIT = _take_job(run_wait, Flag("condition", "", "string", "terminal (default) or running"), _RUN)
+LOGS = _take_job(run_logs, *CONTAINER_LOGS.flags, _RUN)
+RM = _call_each("Remove", Flag("runs", "", "string", "keep (default), remove or remove-finished"))
+CANCEL, PAUSE, UNPAUSE = map(_call_each, ("Cancel", "Pause", "Resume"))

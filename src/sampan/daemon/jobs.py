@@ -1,0 +1,53 @@
+"""The wiring of jobs, whose code is loaded at the first call, or at the start if there are any."""
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from sampan.daemon.containers import ContainerVerbs
+from sampan.daemon.core import Core
+from sampan.rpc.connection import Handler
+from sampan.rpc.streams import GrpcStream
+
+if TYPE_CHECKING:
+    from sampan.engine.jobs.service import JobService
+
+
+async def start_jobs(core: Core, verbs: ContainerVerbs) -> dict[str, Handler]:
+    """Take up the stored jobs, and return the handler of their gRPC service."""
+    service: JobService | None = None
+    lock = asyncio.Lock()
+
+    async def load() -> "JobService":
+        nonlocal service
+        async with lock:
+            service = service or await _load(core, verbs)
+            return service
+
+    async def serve(stream: GrpcStream) -> None:
+        await (await load()).serve(stream)
+
+    if await core.workers.run(core.storage.documents("jobs").identifiers, "job/"):
+        await load()
+    return {"/org.mobyproject.extension.jobs.api.v0.Jobs/": serve}
+
+
+async def _load(core: Core, verbs: ContainerVerbs) -> "JobService":
+    from sampan.engine.jobs.runner import JobMeans
+    from sampan.engine.jobs.service import JobService
+    from sampan.engine.jobs.store import JobStore
+    from sampan.lib.concurrency.clock import SystemClock
+    from sampan.swarm.schedules import parse_schedule
+
+    means = JobMeans(
+        **core.shared,
+        store=JobStore(core.storage.documents("jobs")),
+        clock=SystemClock(),
+        find_next=lambda cron, zone, at_ns: parse_schedule(cron, zone).find_next_after(at_ns) or 0,
+        creator=verbs.creator,
+        starter=verbs.starter,
+        stopper=verbs.stopper,
+        remover=verbs.remover,
+    )
+    service = JobService(means)
+    await service.start()
+    return service

@@ -1,0 +1,291 @@
+"""The life of one job: waiting for its schedule, carrying out its runs, and its removal.
+
+    pending --> running --> succeeded | failed | timed_out | cancelled
+
+Callers only commit a decision (`begin_run`, `cancel`, `remove`); the job's own task, `attend`,
+carries out whatever the record says. So the next daemon goes on where a killed one stopped, and a
+client that hangs up changes nothing. A fire that is missed or queued is a due time in the past.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from sampan.engine.containers.create.create import Creator
+from sampan.engine.containers.run.remove import Remover
+from sampan.engine.containers.run.start import ContainerStarter
+from sampan.engine.containers.run.stop import Stopper
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.jobs.spec import LABELS, RUNS_KEPT
+from sampan.engine.jobs.store import JobRecord, JobStore
+from sampan.errors import Conflict, NotFound, NotModified, SampanError
+from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.dataclass import dataclass, replace
+from sampan.lib.ids import ContainerId, random_id, short
+from sampan.lib.log import fields
+from sampan.rpc import jobs
+from sampan.rpc.jobs import JobInfo, JobRun, JobSpec, RunCause, RunExitCode
+from sampan.wire import codec
+from sampan.wire.containers import CreateRequest
+
+log = logging.getLogger(__name__)
+
+LOOK_NS = 60 * NANOS  # clocks are set, machines sleep
+RETRY_NS = 5 * NANOS  # after a failure of the disk
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class JobMeans(ContainerVerb):
+    """The parts that all jobs use. `find_next` takes a cron text, a time zone and a moment."""
+
+    store: JobStore
+    clock: Clock
+    find_next: Callable[[str, str, int], int]
+    creator: Creator
+    starter: ContainerStarter
+    stopper: Stopper
+    remover: Remover
+
+    async def remove_container(self, identifier: str) -> None:
+        if identifier:
+            with suppress(NotFound, Conflict):  # somebody else removes it
+                await self.remover.remove(identifier, force=True, volumes=True)
+
+    async def delete_runs(self, job_id: str, *, keep: int = 0) -> None:
+        """Delete a job's runs with their containers, but for the newest `keep`."""
+        keys = (await self.workers.run(self.store.list_runs, job_id))[keep:]
+        for run in await self.workers.run(self.store.read_runs, keys):
+            await self.remove_container(run.container_id)
+        await self.workers.run(self.store.documents.remove_many, keys)
+
+
+class JobRunner:
+    def __init__(self, means: JobMeans, record: JobRecord) -> None:
+        self.record = record
+        self.spec = record.job.spec or JobSpec()
+        self.schedule = self.spec.trigger and self.spec.trigger.schedule
+        self.is_gone = False
+        self._means = means
+        self._lock = asyncio.Lock()  # from reading the record to its commit
+        self._changed = asyncio.Event()  # replaced each time that it is set
+        self._is_left_over = self.is_running  # the run in flight is an earlier daemon's
+
+    @property
+    def job(self) -> JobInfo:
+        return self.record.job
+
+    @property
+    def run(self) -> JobRun:
+        """The latest run; an empty one before the first."""
+        return self.job.latest_run or JobRun()
+
+    @property
+    def is_running(self) -> bool:
+        return self.run.state in {jobs.PENDING, jobs.RUNNING}
+
+    def find_due(self, after_ns: int) -> int:
+        """Return the schedule's first time after a moment; 0 for a manual job."""
+        schedule = self.schedule
+        return self._means.find_next(schedule.cron, schedule.timezone, after_ns) if schedule else 0
+
+    async def wait_until(self, is_met: Callable[[], object]) -> None:
+        while not is_met():
+            await self._changed.wait()
+
+    # --- decisions --------------------------------------------------------------------------------
+
+    async def begin_run(self, *, reschedule: bool = False) -> JobRun:
+        """Commit a new manual run. Raises Conflict."""
+        async with self._lock:
+            if self.is_running or self.record.removal:
+                why = "being removed" if self.record.removal else "already running"
+                raise Conflict(f"job {self.job.name} is {why}")
+            now_ns, due_ns = self._means.clock.now_ns(), self.job.next_fire_at_nano
+            if reschedule and due_ns:
+                due_ns = self.find_due(self.find_due(now_ns))
+            await self._begin(RunCause(jobs.MANUAL, 0, now_ns), due_ns)
+            return self.run
+
+    async def set_paused(self, *, paused: bool) -> None:
+        async with self._lock:
+            if self.schedule and paused != self.job.paused and not self.record.removal:
+                due_ns = 0 if paused else self.find_due(self._means.clock.now_ns())
+                await self._commit(self.record, paused=paused, next_fire_at_nano=due_ns)
+
+    async def cancel(self) -> str:
+        """Stop the run in flight and wait for its end; return its id, or "" if there is none."""
+        identifier = await self._decide_end(jobs.CANCELLED)
+        await self.wait_until(lambda: self.run.id != identifier or not self.is_running)
+        return identifier
+
+    async def remove(self, removal: str, *, if_idle: bool = False) -> bool:
+        """Cancel the run in flight and wait until the job is gone; return False if it stays."""
+        async with self._lock:
+            if if_idle and self.is_running:
+                return False
+            if not self.record.removal:
+                if removal == "remove-finished" and not self.is_running:
+                    removal = "remove"
+                ending = self.record.ending or jobs.CANCELLED
+                await self._commit(replace(self.record, ending=ending, removal=removal))
+        await self.wait_until(lambda: self.is_gone)
+        return True
+
+    async def _decide_end(self, ending: str) -> str:
+        async with self._lock:
+            if self.is_running and not self.record.ending:
+                await self._commit(replace(self.record, ending=ending))
+            return self.run.id if self.is_running else ""
+
+    async def _begin(self, cause: RunCause, due_ns: int) -> None:
+        run = JobRun(
+            id=random_id(),
+            job_id=self.job.id,
+            iteration=self.run.iteration + 1,
+            state=jobs.PENDING,
+            created_at_nano=cause.fired_at_nano,
+            trigger=cause,
+        )
+        self._is_left_over = False
+        await self._commit(JobRecord(self.job), latest_run=run, next_fire_at_nano=due_ns)
+
+    async def _commit(self, record: JobRecord, **changes: Any) -> None:
+        """Save the record with these changes of its job, and wake who waits. Needs the lock."""
+        job = replace(record.job, updated_at_nano=self._means.clock.now_ns(), **changes)
+        record = replace(record, job=job)
+        await self._means.workers.run(self._means.store.save, record)
+        self.record = record
+        self._wake()
+
+    def _wake(self) -> None:
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    # --- carrying them out ------------------------------------------------------------------------
+
+    async def attend(self) -> None:
+        """Do what the record asks for, until the job is removed or the engine stops."""
+        while not self.is_gone:
+            try:
+                if self.is_running:
+                    await self._advance_run()
+                elif self.record.removal:
+                    await self._erase()
+                else:
+                    await self._fire_when_due()
+            except Exception:  # a full disk, say: the step is tried again
+                log.exception(fields("job.delayed", name=self.job.name))
+                await self._means.clock.sleep(RETRY_NS)
+
+    async def _fire_when_due(self) -> None:
+        async with self._lock:
+            now_ns, due_ns = self._means.clock.now_ns(), self.job.next_fire_at_nano
+            if self.is_running or self.record.removal:
+                return
+            if 0 < due_ns <= now_ns and not self._means.events.is_closed:
+                await self._begin(RunCause(jobs.SCHEDULE, due_ns, now_ns), self.find_due(now_ns))
+                return
+        await self._sleep(due_ns - now_ns if due_ns > now_ns else LOOK_NS)
+
+    async def _sleep(self, duration_ns: int, *others: asyncio.Future[Any]) -> None:
+        """Wait for a while, but only until the record changes or one of `others` is done."""
+        sleep = self._means.clock.sleep(min(duration_ns, LOOK_NS))
+        waits = [*others, asyncio.ensure_future(sleep), asyncio.ensure_future(self._changed.wait())]
+        try:
+            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for wait in waits:
+                wait.cancel()
+
+    async def _advance_run(self) -> None:
+        if self.run.finished_at_nano:
+            await self._conclude()
+        elif self.run.state == jobs.PENDING:
+            await self._launch()
+        else:
+            await self._watch()
+
+    async def _launch(self) -> None:
+        """Create and start the run's container. No run is launched twice."""
+        means, run = self._means, self.run
+        name = f"job-{self.job.name}-{run.iteration}-{short(run.id)}"
+        error = "the engine stopped before the run began" if self._is_left_over else ""
+        if not error and not self.record.ending:
+            self._is_left_over = True  # also if the outcome can't be saved
+            request = codec.decode(self.spec.container_spec, CreateRequest)
+            labels = {
+                **(request.Labels or {}),
+                f"{LABELS}id": run.job_id,
+                f"{LABELS}run-id": run.id,
+            }
+            try:
+                made = await means.creator.create(replace(request, Labels=labels), name=name)
+                await means.starter.start(made.id)
+            except SampanError as failure:
+                error = failure.message
+        container = means.registry.find(name)
+        identifier = container.id if container else ""
+        if container is None or not container.state.started_ns:
+            await self._end(jobs.FAILED, container_id=identifier, error=error)
+            return
+        async with self._lock:
+            run = replace(run, container_id=identifier, started_at_nano=container.state.started_ns)
+            await self._commit(self.record, latest_run=replace(run, state=jobs.RUNNING))
+
+    async def _watch(self) -> None:
+        """Wait for the next thing that happens to the run's container, and act on it."""
+        means, identifier = self._means, ContainerId(self.run.container_id)
+        container = means.registry.find(identifier)
+        limit_ns = self.spec.timeout_seconds * NANOS
+        left_ns = (
+            self.run.started_at_nano + limit_ns - means.clock.now_ns() if limit_ns else LOOK_NS
+        )
+        if container is None:
+            await self._end(jobs.FAILED, error="the run's container was removed")
+        elif not (state := container.state).running:
+            ending = jobs.FAILED if state.exit_code else jobs.SUCCEEDED
+            await self._end(ending, state.finished_ns, exit_code=RunExitCode(state.exit_code))
+        elif self.record.ending:
+            with suppress(NotModified, NotFound):
+                await means.stopper.stop(identifier)
+        elif left_ns <= 0:
+            await self._decide_end(jobs.TIMED_OUT)
+        else:  # a restart that is called off wakes nobody
+            pause_ns = min(left_ns, NANOS) if state.restarting else left_ns
+            await self._sleep(pause_ns, means.live.wait_for_exit(identifier))
+
+    async def _end(self, ending: str, finished_ns: int = 0, **outcome: Any) -> None:
+        """Commit the run's outcome, so that its container is no longer needed."""
+        async with self._lock:
+            finished_ns = finished_ns or self._means.clock.now_ns()
+            run = replace(self.run, finished_at_nano=finished_ns, **outcome)
+            record = replace(self.record, ending=self.record.ending or ending)
+            await self._commit(record, latest_run=run)
+
+    async def _conclude(self) -> None:
+        """Remove what the spec doesn't keep, and commit the run's final state."""
+        spec, ending = self.spec, self.record.ending
+        removes = {jobs.SUCCEEDED: spec.remove_on_success, jobs.FAILED: spec.remove_on_failure}
+        if removes.get(ending):
+            await self._means.remove_container(self.run.container_id)
+        await self._means.delete_runs(self.job.id, keep=spec.run_history_limit or RUNS_KEPT)
+        async with self._lock:
+            run, due_ns = replace(self.run, state=ending), self.job.next_fire_at_nano
+            is_queued = self.schedule and self.schedule.concurrency == "queue"
+            if 0 < due_ns <= run.finished_at_nano and not is_queued:
+                due_ns = self.find_due(run.finished_at_nano)
+            await self._commit(self.record, latest_run=run, next_fire_at_nano=due_ns)
+        log.info(fields("job.ended", name=self.job.name, run=run.iteration, state=ending))
+
+    async def _erase(self) -> None:
+        means, store = self._means, self._means.store
+        if self.record.removal != "keep":
+            await means.delete_runs(self.job.id, keep=int(self.record.removal != "remove"))
+        for key in await means.workers.run(store.list_forgotten):
+            await means.delete_runs(key.rpartition("/")[2])
+            await means.workers.run(store.documents.remove, key)
+        await means.workers.run(store.remove, self.job.id, means.clock.now_ns())
+        self.is_gone = True
+        self._wake()

@@ -1,0 +1,260 @@
+"""The methods of Docker's service for jobs. Each job's own work is in `runner.py`."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from sampan.engine.containers.create.names import check_name, random_name
+from sampan.engine.jobs.runner import JobMeans, JobRunner
+from sampan.engine.jobs.spec import choose, hash_spec
+from sampan.engine.jobs.store import JobRecord
+from sampan.errors import AlreadyExists, Conflict, InvalidArgument, NotFound
+from sampan.lib.dataclass import replace
+from sampan.lib.ids import random_id
+from sampan.rpc import jobs
+from sampan.rpc.calls import failure
+from sampan.rpc.jobs import JobInfo, JobRun, JobSpec, RunReply
+from sampan.rpc.methods import read
+from sampan.rpc.streams import GrpcStream
+from sampan.wire.buildkit.common import Code, Empty
+from sampan.wire.buildkit.protobuf import Message, encode
+from sampan.wire.filters import Filters
+
+PAGE = 20
+_LATEST = ("", "latest")
+
+
+class NoSuchJob(NotFound):
+    def __init__(self, text: str) -> None:
+        super().__init__(f"no such job: {text}")
+
+
+class JobService:
+    def __init__(self, means: JobMeans) -> None:
+        self._means = means
+        self._runners: dict[str, JobRunner] = {}  # by id
+        self._creating = asyncio.Lock()
+        self._methods: dict[str, tuple[type[Message], Callable[[Any], Awaitable[Message]]]] = {
+            "Create": (jobs.NewJob, self.create),
+            "Run": (jobs.JobStart, self.run),
+            "CreateAndRun": (jobs.NewJob, self.create_and_run),
+            "Inspect": (jobs.JobChoice, self.inspect),
+            "List": (jobs.JobFilter, self.list_jobs),
+            "Pause": (jobs.JobChoice, self.pause),
+            "Resume": (jobs.JobChoice, self.resume),
+            "Cancel": (jobs.JobChoice, self.cancel),
+            "Remove": (jobs.JobRemoval, self.remove),
+            "Prune": (jobs.JobPrune, self.prune),
+            "ListRuns": (jobs.RunQuery, self.list_runs),
+            "InspectRun": (jobs.RunChoice, self.inspect_run),
+            "Wait": (jobs.RunChoice, self.wait),
+        }
+
+    async def start(self) -> None:
+        """Take up the stored jobs, and drop the missed fires of those that ask for it."""
+        now_ns = self._means.clock.now_ns()
+        for record in await self._means.workers.run(self._means.store.load):
+            runner = JobRunner(self._means, record)
+            is_missed = 0 < record.job.next_fire_at_nano <= now_ns
+            if is_missed and runner.schedule and runner.schedule.missed_fires == "skip":
+                record.job.next_fire_at_nano = runner.find_due(now_ns)
+            self._adopt(runner)
+
+    async def serve(self, stream: GrpcStream) -> None:
+        """Answer one call. Only `Wait` ends when its client hangs up."""
+        name = stream.headers[":path"].removeprefix(jobs.SERVICE)
+        if name not in self._methods:
+            raise failure(Code.UNIMPLEMENTED, f"unknown method {name} for jobs")
+        kind, method = self._methods[name]
+        work = method(await read(stream, kind))
+        try:
+            reply = await (work if name == "Wait" else self._detach(work))
+        except Conflict as error:
+            raise failure(Code.FAILED_PRECONDITION, error.message) from error
+        await stream.send(encode(reply))
+
+    async def _detach(self, work: Awaitable[Message]) -> Message:
+        """Await work that goes on if the caller is cancelled, until the engine stops."""
+        task = asyncio.ensure_future(work)
+
+        async def own() -> None:
+            await asyncio.gather(task, return_exceptions=True)
+
+        self._means.background.spawn(own(), what="a call about jobs")
+        return await asyncio.shield(task)
+
+    async def create(self, request: jobs.NewJob) -> jobs.JobCreated:
+        runner, is_new = await self._ensure(request.name, request.spec or JobSpec())
+        return jobs.JobCreated(self._describe(runner), is_new)
+
+    async def run(self, request: jobs.JobStart) -> RunReply:
+        runner = self._get(request.job_ref)
+        if request.reschedule and not runner.schedule:
+            raise InvalidArgument(f"job {runner.job.name} has no schedule")
+        return RunReply(await runner.begin_run(reschedule=request.reschedule))
+
+    async def create_and_run(self, request: jobs.NewJob) -> jobs.JobCreatedAndRun:
+        spec = request.spec or self._get(request.name).spec
+        if spec.trigger and spec.trigger.schedule:
+            raise InvalidArgument("only manual jobs can be created and run at once")
+        name = request.name or random_name(lambda name: self._find(name) is not None)
+        runner, is_new = (
+            await self._ensure(name, spec) if request.spec else (self._get(name), False)
+        )
+        run = await runner.begin_run()
+        return jobs.JobCreatedAndRun(self._describe(runner), run, is_new)
+
+    async def inspect(self, request: jobs.JobChoice) -> jobs.JobCreated:
+        return jobs.JobCreated(self._describe(self._get(request.job_ref)))
+
+    async def list_jobs(self, wanted: jobs.JobFilter) -> jobs.JobList:
+        choose("filter paused", wanted.paused, "true", "false")
+        found = [self._describe(runner) for runner in self._runners.values()]
+        found.sort(key=lambda job: job.name)
+        return jobs.JobList([job for job in found if _is_match(job, wanted)])
+
+    async def pause(self, request: jobs.JobChoice) -> Empty:
+        await self._get(request.job_ref).set_paused(paused=True)
+        return Empty()
+
+    async def resume(self, request: jobs.JobChoice) -> Empty:
+        await self._get(request.job_ref).set_paused(paused=False)
+        return Empty()
+
+    async def cancel(self, request: jobs.JobChoice) -> jobs.RunCancelled:
+        return jobs.RunCancelled(await self._get(request.job_ref).cancel())
+
+    async def remove(self, request: jobs.JobRemoval) -> Empty:
+        removal = choose("removal", request.runs_removal, "keep", "remove", "remove-finished")
+        if removal == "remove" and self._find(request.job_ref) is None:
+            await self._list_keys(request.job_ref)  # raises NoSuchJob unless it has kept runs
+            await self._means.delete_runs(request.job_ref)
+        else:
+            await self._get(request.job_ref).remove(removal)
+        return Empty()
+
+    async def prune(self, request: jobs.JobPrune) -> jobs.JobsPruned:
+        removed = []
+        for runner in list(self._runners.values()):
+            is_wanted = not runner.schedule and _has_labels(runner.spec, *request.labels)
+            if is_wanted and await runner.remove("keep", if_idle=True):
+                removed.append(runner.job.id)
+        return jobs.JobsPruned(removed)
+
+    async def list_runs(self, request: jobs.RunQuery) -> jobs.RunPage:
+        if request.limit < 0:
+            raise InvalidArgument("the limit can't be negative")
+        keys = await self._list_keys(request.job_ref)
+        ids = [key.rpartition("/")[2] for key in keys]
+        first = ids.index(request.before) + 1 if request.before in ids else 0
+        end = first + (request.limit or PAGE)
+        cursor = ids[end - 1] if end < len(ids) else ""
+        is_stale = bool(request.before) and not first
+        return jobs.RunPage(await self._read_runs(keys[first:end]), cursor, is_stale)
+
+    async def inspect_run(self, request: jobs.RunChoice) -> RunReply:
+        """Return a run by its id, by its iteration, or the latest."""
+        keys = await self._list_keys(request.job_ref)
+        if request.run_ref not in _LATEST:
+            keys = [key for key in keys if request.run_ref.zfill(12) in key.split("/")[2:]]
+        for run in await self._read_runs(keys[:1]):
+            return RunReply(run)
+        raise NotFound(f"no such run of job {request.job_ref}: {request.run_ref or 'latest'}")
+
+    async def wait(self, request: jobs.RunChoice) -> RunReply:
+        condition = choose("condition", request.condition, "terminal", jobs.RUNNING)
+        early = {jobs.PENDING} if condition == jobs.RUNNING else {jobs.PENDING, jobs.RUNNING}
+        runner = self._get(request.job_ref)
+        if request.run_ref in _LATEST and runner.schedule:
+            await runner.wait_until(lambda: runner.run.id or runner.is_gone)
+        run = runner.run
+        if not run.id or request.run_ref not in {*_LATEST, run.id, str(run.iteration)}:
+            return await self.inspect_run(request)
+        await runner.wait_until(lambda: runner.run.id != run.id or runner.run.state not in early)
+        if runner.run.id != run.id:
+            return await self.inspect_run(jobs.RunChoice(run.job_id, run.id))
+        return RunReply(self._describe_run(runner.run))
+
+    async def _ensure(self, name: str, spec: JobSpec) -> tuple[JobRunner, bool]:
+        """Return the job of this name and spec, and whether it is new. Raises AlreadyExists."""
+        means, name, digest = self._means, check_name(name), hash_spec(spec)
+        async with self._creating:
+            if other := self._find(name):
+                if other.record.removal:
+                    raise Conflict(f"job {name} is being removed")
+                if hash_spec(other.spec) != digest:  # anew: other versions hash other fields
+                    raise AlreadyExists(f"job {name} exists with another spec")
+                return other, False
+            now_ns = means.clock.now_ns()
+            job = JobInfo(
+                random_id(), name, spec, digest, created_at_nano=now_ns, updated_at_nano=now_ns
+            )
+            runner = JobRunner(means, JobRecord(job))
+            job.next_fire_at_nano = runner.find_due(now_ns)
+            await means.workers.run(means.store.save, runner.record)
+            self._adopt(runner)
+            return runner, True
+
+    def _adopt(self, runner: JobRunner) -> None:
+        async def attend() -> None:
+            await runner.attend()
+            del self._runners[runner.job.id]
+
+        self._runners[runner.job.id] = runner
+        self._means.background.spawn(attend(), what=f"job {runner.job.name}")
+
+    def _find(self, text: str) -> JobRunner | None:
+        named = (runner for runner in self._runners.values() if runner.job.name == text)
+        return self._runners.get(text) or next(named, None)
+
+    def _get(self, text: str) -> JobRunner:
+        if not text:
+            raise InvalidArgument("name a job")
+        if (runner := self._find(text)) is None:
+            raise NoSuchJob(text)
+        return runner
+
+    async def _list_keys(self, text: str) -> list[str]:
+        """Return the keys of a job's runs; `text` may be the id of a removed job, too."""
+        means, runner = self._means, self._find(text)
+        keys = await means.workers.run(means.store.list_runs, runner.job.id if runner else text)
+        if not keys and runner is None:
+            raise NoSuchJob(text)
+        return keys
+
+    async def _read_runs(self, keys: list[str]) -> list[JobRun]:
+        runs = await self._means.workers.run(self._means.store.read_runs, keys)
+        return [self._describe_run(run) for run in runs]
+
+    def _describe_run(self, run: JobRun) -> JobRun:
+        is_gone = bool(run.container_id) and run.container_id not in self._means.registry
+        return replace(run, container_gone=is_gone)
+
+    def _describe(self, runner: JobRunner) -> JobInfo:
+        job = runner.job
+        return replace(
+            job,
+            state=jobs.RUNNING if runner.is_running else "idle",
+            next_fire_at_nano=0 if runner.is_running else job.next_fire_at_nano,
+            latest_run=job.latest_run and self._describe_run(job.latest_run),
+        )
+
+
+def _has_labels(spec: JobSpec, *labels: str) -> bool:
+    return Filters({"label": labels}).match_labels(spec.labels)
+
+
+def _is_match(job: JobInfo, wanted: jobs.JobFilter) -> bool:
+    spec = job.spec or JobSpec()
+    checks = (
+        (wanted.names, job.name),
+        (wanted.states, job.state),
+        (
+            wanted.trigger_kinds,
+            jobs.SCHEDULE if spec.trigger and spec.trigger.schedule else "manual",
+        ),
+        (wanted.paused.split(), str(job.paused).lower()),
+        (wanted.latest_run_states, job.latest_run.state if job.latest_run else None),
+    )
+    is_labelled = not wanted.labels or any(_has_labels(spec, one) for one in wanted.labels)
+    return is_labelled and all(not values or value in values for values, value in checks)

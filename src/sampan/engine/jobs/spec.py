@@ -1,0 +1,80 @@
+"""Check a job's spec, and compute the hash that identifies it. Pure."""
+
+import hashlib
+from typing import Any
+
+import msgspec
+
+from sampan.engine.containers.create.validate import check_request
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import replace
+from sampan.rpc.jobs import JobSchedule, JobSpec, JobTrigger
+from sampan.wire import codec
+from sampan.wire.buildkit.protobuf import encode
+from sampan.wire.containers import CreateRequest, HostSettings
+
+LABELS = "com.docker.job."
+RUNS_KEPT = 10_000
+
+
+def complete_spec(spec: JobSpec) -> JobSpec:
+    """Return the spec with its defaults, and its JSON in one spelling. Raises InvalidArgument."""
+    request = codec.decode(spec.container_spec or b"{}", CreateRequest)
+    _check_container(request)
+    _check_known(msgspec.json.decode(spec.container_spec), CreateRequest)
+    if any(name.startswith(LABELS) for name in (*spec.labels, *(request.Labels or ()))):
+        raise InvalidArgument(f"labels that begin with {LABELS} are reserved")
+    if spec.timeout_seconds < 0 or spec.run_history_limit < 0:
+        raise InvalidArgument("a job's timeout and history limit can't be negative")
+    trigger = spec.trigger or JobTrigger(manual=True)
+    if trigger.manual == (trigger.schedule is not None):
+        raise InvalidArgument("a job's trigger is either manual or a schedule")
+    return replace(
+        spec,
+        container_spec=codec.encode(request),
+        trigger=replace(trigger, schedule=trigger.schedule and _complete(trigger.schedule)),
+        labels=dict(sorted(spec.labels.items())),
+        run_history_limit=spec.run_history_limit or RUNS_KEPT,
+    )
+
+
+def hash_spec(spec: JobSpec) -> str:
+    """Return a hash that is equal for specs that mean the same. Raises InvalidArgument."""
+    return "sha256:" + hashlib.sha256(encode(complete_spec(spec))).hexdigest()
+
+
+def choose(what: str, value: str, *allowed: str) -> str:
+    """Return the value, or the first allowed one for "". Raises InvalidArgument."""
+    if value and value not in allowed:
+        raise InvalidArgument(f'invalid {what} "{value}": use {" or ".join(allowed)}')
+    return value or allowed[0]
+
+
+def _complete(schedule: JobSchedule) -> JobSchedule:
+    return JobSchedule(
+        cron=" ".join(schedule.cron.split()),
+        timezone=schedule.timezone or "UTC",
+        concurrency=choose("concurrency", schedule.concurrency, "forbid", "queue"),
+        missed_fires=choose("missed fires", schedule.missed_fires, "one", "skip"),
+    )
+
+
+def _check_container(request: CreateRequest) -> None:
+    if not request.Image:
+        raise InvalidArgument("a job needs an image")
+    check_request(request)
+    if request.HostConfig.AutoRemove:
+        raise InvalidArgument("a job's container can't have AutoRemove: use remove on success")
+    policy = request.HostConfig.RestartPolicy
+    if policy.Name not in {"", "no"} and not policy.MaximumRetryCount:
+        raise InvalidArgument("a job must end: its restart policy is no, or on-failure:N")
+
+
+def _check_known(body: dict[str, Any], kind: type[msgspec.Struct]) -> None:
+    """Refuse unknown fields, but for empty ones: clients written in Go send all that they know."""
+    known = {name.lower() for name in kind.__struct_fields__}
+    for name, value in body.items():
+        if value and name.lower() not in known:
+            raise InvalidArgument(f'unknown field "{name}" in the job\'s container')
+        if name.lower() == "hostconfig" and isinstance(value, dict):
+            _check_known(value, HostSettings)

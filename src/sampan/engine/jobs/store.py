@@ -1,0 +1,66 @@
+"""Jobs and their runs in the database. All methods block.
+
+job/<job id>                        the job with its latest run
+run/<job id>/<iteration>/<run id>   each run; the latest is written together with its job
+kept/<time>/<job id>                a removed job whose runs were kept
+"""
+
+from contextlib import suppress
+
+from sampan.errors import NotFound
+from sampan.lib.dataclass import dataclass
+from sampan.rpc.jobs import JobInfo, JobRun
+from sampan.store.metadata import Documents
+from sampan.wire.buildkit.protobuf import Message, decode, encode, message, text
+
+HISTORIES_KEPT = 1000  # of removed jobs: each `compose run` of a job leaves one
+
+
+@dataclass(slots=True)
+class JobRecord(Message):
+    """A job, and the decisions about it that the next daemon must carry out.
+
+    `ending` is the state in which the run in flight will end. `removal`, once the job is to be
+    removed, says what becomes of its runs.
+    """
+
+    job: JobInfo = message(1, JobInfo)
+    ending: str = text(2)
+    removal: str = text(3)
+
+
+@dataclass(frozen=True, slots=True)
+class JobStore:
+    documents: Documents
+
+    def load(self) -> list[JobRecord]:
+        keys = self.documents.identifiers("job/")
+        return [decode(JobRecord, self.documents.get(key)) for key in keys]
+
+    def save(self, record: JobRecord) -> None:
+        bodies = {f"job/{record.job.id}": encode(record)}
+        if run := record.job.latest_run:
+            bodies[f"run/{run.job_id}/{run.iteration:012}/{run.id}"] = encode(run)
+        self.documents.put_many(bodies)
+
+    def list_runs(self, job_id: str) -> list[str]:
+        """Return the keys of a job's runs, newest first. A key ends with its run's id."""
+        return sorted(self.documents.identifiers(f"run/{job_id}/"), reverse=True)
+
+    def read_runs(self, keys: list[str]) -> list[JobRun]:
+        """Return the runs of these keys, but for those that were deleted meanwhile."""
+        runs = []
+        for key in keys:
+            with suppress(NotFound):
+                runs.append(decode(JobRun, self.documents.get(key)))
+        return runs
+
+    def remove(self, job_id: str, now_ns: int) -> None:
+        """Delete a job. Its runs stay, until `list_forgotten` names it."""
+        if self.list_runs(job_id):
+            self.documents.put(f"kept/{now_ns:020}/{job_id}", b"")
+        self.documents.remove(f"job/{job_id}")
+
+    def list_forgotten(self) -> list[str]:
+        """Return the keys of the oldest removed jobs, beyond the limit. Each ends with the id."""
+        return sorted(self.documents.identifiers("kept/"))[:-HISTORIES_KEPT]
