@@ -1,7 +1,7 @@
 """The context of every verb: the streams, the configuration file, and a client made on first use.
 
 The engine is chosen as by the docker CLI: --host, --context, DOCKER_HOST, DOCKER_CONTEXT,
-`currentContext` of the configuration file, else this machine's.
+`currentContext` of the configuration file, else the account's rootless engine, else this machine's.
 """
 
 from __future__ import annotations
@@ -74,9 +74,20 @@ class Context:
     @property
     def default_address(self) -> str:
         """Return the engine address of the context `default`."""
+        return self.host or self.environment.get("DOCKER_HOST", "") or self._find_local_address()
+
+    def _find_local_address(self) -> str:
+        """Return the address of the account's rootless engine if it has one, else the machine's."""
+        import os
+
         from sampan.client.transport import DEFAULT_HOST
 
-        return self.host or self.environment.get("DOCKER_HOST", "") or DEFAULT_HOST
+        if os.geteuid():
+            from sampan.lib.user_places import find_user_socket
+
+            if os.access(socket := find_user_socket(self.environment), os.F_OK):
+                return f"unix://{socket}"
+        return DEFAULT_HOST
 
     @property
     def directory(self) -> str:

@@ -8,6 +8,7 @@ from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout
+from sampan.linux.privileges import DELEGATION, read_privileges
 from sampan.runtime.runtimes import has_systemd_support
 
 log = logging.getLogger(__name__)
@@ -33,9 +34,12 @@ def choose_driver(
 
     `find_runtime` returns the default runtime's path.
     """
+    privileges = read_privileges()
+    if not privileges.has_cgroups:
+        return CgroupDriver("none", f"WARNING: Running without cgroups, so no limits: {DELEGATION}")
     if config.cgroup_driver != SYSTEMD:
         return CgroupDriver(CGROUPFS)
-    why = find_obstacle(CgroupLayout.detect())
+    why = "the engine is rootless" if config.rootless else find_obstacle(CgroupLayout.detect())
     if not why and not has_systemd_support(runtime := find_runtime()):
         why = f"{runtime} was built without systemd"
     if not why:

@@ -7,6 +7,7 @@ A data root that holds Docker's data is left alone: ours is then the folder `sam
 
     <data-root>/  sampan.db  content/  snapshots/  containers/<id>/  volumes/  tmp/  sampan.lock
     <exec-root>/  tasks/<id>/  rootfs/<id>  netns/<id>  zygote.sock  exec.lock
+                  netns-engine  keeper.sock  keeper.log      (rootless)
 """
 
 import hashlib
@@ -85,6 +86,11 @@ class Instance:
     def rootfs(self) -> Path:
         """Return the directory below which containers' root file systems are mounted."""
         return self.exec_root / "rootfs"
+
+    @property
+    def own_netns(self) -> Path:
+        """Return the path of a rootless engine's network namespace."""
+        return self.exec_root / "netns-engine"
 
     @property
     def netns(self) -> Path:

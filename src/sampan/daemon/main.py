@@ -40,6 +40,7 @@ from sampan.lib.log import fields
 from sampan.lib.systemd import notify
 from sampan.lib.tls import skip_roots
 from sampan.linux.heap import share_one_heap
+from sampan.linux.privileges import check_nesting, read_privileges
 from sampan.runtime.sealed_programs import SELINUX
 
 if TYPE_CHECKING:
@@ -51,6 +52,8 @@ log = logging.getLogger("sampan.daemon")
 EXIT_USAGE = 125  # dockerd's status for a bad command line
 EXIT_FAILURE = 1
 LOOKUP_THREADS = 256  # asyncio's own few would all wait for one name server that doesn't answer
+NEEDS_ROOT = "sampan daemon needs root privileges, or --rootless"
+NEEDS_ACCOUNT = "sampan daemon --rootless is for ordinary accounts, not for root"
 HINT = "`sampan setup` says what this machine lacks"
 
 
@@ -70,8 +73,8 @@ def entry(arguments: list[str] | None = None) -> int:
         return EXIT_FAILURE
     if config.validate:
         return _validate(config)
-    if os.geteuid() != 0:
-        sys.stderr.write("sampan daemon needs root privileges\n")
+    if config.rootless == (os.geteuid() == 0):
+        sys.stderr.write(f"{NEEDS_ACCOUNT if config.rootless else NEEDS_ROOT}\n")
         return EXIT_FAILURE
     if config.detach and (status := detach(config.data_root)) is not None:
         return status
@@ -83,19 +86,10 @@ def entry(arguments: list[str] | None = None) -> int:
         hint = error.hint or lacks
         log.error(fields("start failed", reason=error.message, **({"hint": hint} if hint else {})))
     except OSError as error:
-        log.error(fields("start failed", reason=error, hint=_explain(error)), exc_info=config.debug)
+        log.error(fields("start failed", reason=error, hint=HINT), exc_info=config.debug)
     else:
         return 0
     return EXIT_FAILURE
-
-
-def _explain(error: OSError) -> str:
-    """Return a hint for a start that failed with a system error."""
-    from sampan.setup.machine import UID_MAP, is_machines_root
-
-    if isinstance(error, PermissionError) and not is_machines_root(UID_MAP.read_text()):
-        return "root of a user namespace isn't enough: the engine needs a privileged container"
-    return HINT
 
 
 def _validate(config: DaemonConfig) -> int:
@@ -132,6 +126,7 @@ def _run(config: DaemonConfig, words: list[str]) -> None:
     with ExitStack() as undo:
         for path in (instance.lock, instance.exec_lock):
             undo.callback(RootLock(path).release)
+        _settle_privileges(config, instance)
         listeners = open_listeners(config.hosts, config.group, tcp_port=tcp_port)
         undo.callback(listeners.close)
         tls.check_exposure(config, listeners.tcp_addresses)
@@ -140,6 +135,21 @@ def _run(config: DaemonConfig, words: list[str]) -> None:
         faulthandler.register(signal.SIGUSR1, all_threads=True)
         certificates = tls.Certificates(context) if context else None
         asyncio.run(_serve(config, instance, _ApiSockets(listeners, certificates), words))
+
+
+def _settle_privileges(config: DaemonConfig, instance: Instance) -> None:
+    """Enter a rootless engine's namespaces; refuse a user namespace where no container can run.
+
+    This comes before the engine's modules are loaded, some of which read the privileges.
+    """
+    if config.rootless:
+        from sampan.lib.user_places import find_runtime_folder
+        from sampan.runtime import rootless
+
+        os.environ["XDG_RUNTIME_DIR"] = find_runtime_folder(os.environ)  # for reloads, as uid 0
+        rootless.enter(instance.own_netns)
+    elif read_privileges().ids:
+        check_nesting(instance.exec_root)
 
 
 def _check_selinux(config: DaemonConfig) -> None:

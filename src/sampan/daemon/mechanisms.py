@@ -18,11 +18,13 @@ from sampan.lib import needs
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux.cgroups import CgroupLayout, mount_missing
+from sampan.linux.privileges import read_privileges
 from sampan.network.model import DEFAULT_ADDRESS_POOLS, NameSettings, NetworkSettings
 from sampan.network.service import NodeNetworking
 from sampan.runtime.runtimes import OciRuntime, Runtimes
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.seccomp import SeccompPrograms
+from sampan.runtime.spec.spec_builder import build_default_sysctls
 from sampan.runtime.tasks import TaskService
 from sampan.volumes.store import VolumeStore
 
@@ -48,7 +50,10 @@ class Mechanisms:
 async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     """Start networking and the monitors' service, pushing their stops on `stack`."""
     config, instance, workers = core.config, core.instance, core.workers
-    layout, unmovable = await workers.run(mount_missing, CgroupLayout.detect())
+    found = CgroupLayout.detect()
+    if not read_privileges().has_cgroups:
+        found = found.drop_hierarchies()
+    layout, unmovable = await workers.run(mount_missing, found)
     runtimes = find_runtimes(config)
     if unmovable:
         runtimes.fall_back_from_crun(f"cgroup controllers on version 2: {' '.join(unmovable)}")
@@ -131,7 +136,10 @@ def make_name_settings(config: DaemonConfig) -> NameSettings:
 
 
 def make_network_settings(config: DaemonConfig, instance: Instance) -> NetworkSettings:
+    ids = read_privileges().ids
     return NetworkSettings(
+        own_netns=instance.own_netns if config.rootless else None,
+        sysctls=build_default_sysctls(ids) if ids else {},
         netns_root=instance.netns,
         bridge_name=instance.bridge or "none",
         table_name=instance.table,
@@ -141,7 +149,7 @@ def make_network_settings(config: DaemonConfig, instance: Instance) -> NetworkSe
         overlay_prefix=instance.overlay_prefix,
         topology_path=instance.topology,
         ip_forward=config.ip_forward,
-        ip_forward_no_drop=config.ip_forward_no_drop,
+        ip_forward_no_drop=config.ip_forward_no_drop or config.rootless,
         icc=config.icc,
         masquerade=config.ip_masq and config.iptables,
         rules=config.iptables,

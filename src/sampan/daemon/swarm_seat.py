@@ -18,6 +18,7 @@ from sampan.engine.info import SystemInfo
 from sampan.errors import Unavailable
 from sampan.lib import provenance
 from sampan.lib.concurrency.workers import Workers
+from sampan.linux.privileges import Privileged, read_privileges
 from sampan.server.routers.networks import NetworksBackend
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkCreate, NetworkCreated, NetworksPruned, NetworkView
@@ -107,9 +108,11 @@ class SwarmSeat:
 
     async def init(self, request: InitRequest) -> str:
         """Create a swarm with this node as its manager, and return the node's id."""
+        read_privileges().require(Privileged.SWARM)
         return await (await self.take()).api.init(request)
 
     async def join(self, request: JoinRequest) -> None:
+        read_privileges().require(Privileged.SWARM)
         await (await self.take()).api.join(request)
 
     async def leave(self, *, force: bool) -> None:

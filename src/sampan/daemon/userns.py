@@ -24,6 +24,7 @@ from sampan.engine.containers.spec.user_namespace import (
 from sampan.errors import InvalidArgument
 from sampan.lib.log import fields
 from sampan.linux.mounts import unmount_below
+from sampan.linux.privileges import Privileged, read_privileges
 from sampan.linux.userns import NoShiftedOwners, UserNamespace
 from sampan.runtime.runtimes import Runtimes
 from sampan.runtime.subids import find_ids
@@ -51,6 +52,8 @@ async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack)
     """
     view = core.instance.exec_root / "shifted/snapshots"
     await core.workers.run(_remove_view, view)  # of a daemon that was killed
+    if core.config.userns_remap:
+        read_privileges().require(Privileged.REMAPPING)
     ids = await core.workers.run(find_ids, core.config.userns_remap, make_system_user)
     if ids is None:
         if core.config.userns_remap:

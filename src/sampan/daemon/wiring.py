@@ -239,9 +239,11 @@ class Daemon:
             address_pools=config.default_address_pools,
             warnings=(
                 *filter(None, [runtimes.note, self._driver.warning]),
+                *self._parts.network.warnings,
                 *tls.list_warnings(config),
                 *(subids.list_warnings(userns.ids) if userns else ()),
             ),
+            unsupported_limits=self._parts.facts.unsupported,
             experimental=config.experimental,
             live_restore=config.live_restore,
             security_options=_list_security_options(config, remapped=userns is not None),

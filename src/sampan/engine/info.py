@@ -10,10 +10,13 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+import msgspec
+
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.lib.web.proxies import read_proxies
 from sampan.lib.web.url_secrets import hide_in_address
+from sampan.linux.privileges import read_privileges
 from sampan.wire.services import parse_generic_resource
 from sampan.wire.swarm_views import SwarmStanding
 from sampan.wire.system import (
@@ -33,6 +36,15 @@ from sampan.wire.versions import MAXIMUM, MINIMUM, PLATFORM_NAME, REPORTED_VERSI
 
 # Go's names of architectures, by the kernel's.
 _GO_ARCH = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "i686": "386"}
+_LIMITS = {  # fields of Info, and the fields of Resources that they stand for
+    "MemoryLimit": "Memory",
+    "SwapLimit": "MemorySwap",
+    "CpuCfsPeriod": "CpuPeriod",
+    "CpuCfsQuota": "CpuQuota",
+    "CPUShares": "CpuShares",
+    "CPUSet": "CpusetCpus",
+    "PidsLimit": "PidsLimit",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +108,7 @@ class EngineFacts:
     experimental: bool = False
     live_restore: bool = True
     security_options: Sequence[str] = ("name=seccomp,profile=builtin",)
+    unsupported_limits: frozenset[str] = frozenset()  # fields of Resources
 
 
 def read_machine_info() -> MachineInfo:
@@ -185,7 +198,7 @@ class SystemInfo:
     def info(self) -> Info:
         facts, host, tally = self.facts, self.host, self.tally()
         proxies = read_proxies(os.environ)
-        return Info(
+        found = Info(
             ID=facts.engine_id,
             Name=socket.gethostname(),
             ServerVersion=REPORTED_VERSION,
@@ -201,7 +214,7 @@ class SystemInfo:
                 Network=list(facts.network_drivers),
                 Log=list(facts.log_drivers),
             ),
-            OomKillDisable=facts.cgroup_version == "1",
+            OomKillDisable=facts.cgroup_version == "1" and facts.cgroup_driver != "none",
             IPv4Forwarding=_is_ipv4_forwarding_on(),
             Debug=facts.debug,
             NFd=len(os.listdir("/proc/self/fd")),  # noqa: PTH208 - names only
@@ -225,10 +238,7 @@ class SystemInfo:
             NoProxy=proxies.no_proxy,
             Labels=list(facts.labels),
             RegistryConfig=_make_registry_config(facts),
-            Runtimes={
-                name: RuntimeInfo(path=path, runtimeArgs=list(arguments))
-                for name, (path, arguments) in facts.runtimes.items()
-            },
+            Runtimes=_list_runtimes(facts),
             DefaultRuntime=facts.default_runtime,
             ExperimentalBuild=facts.experimental,
             LiveRestoreEnabled=facts.live_restore,
@@ -242,6 +252,15 @@ class SystemInfo:
             FirewallBackend=FirewallInfo(Driver="nftables"),
             Warnings=list(facts.warnings) or None,
         )
+        lacking = {name: False for name, one in _LIMITS.items() if one in facts.unsupported_limits}
+        return msgspec.structs.replace(found, **lacking)
+
+
+def _list_runtimes(facts: EngineFacts) -> dict[str, RuntimeInfo]:
+    return {
+        name: RuntimeInfo(path=path, runtimeArgs=list(arguments))
+        for name, (path, arguments) in facts.runtimes.items()
+    }
 
 
 def _describe_runtime(facts: EngineFacts) -> str:
@@ -256,13 +275,14 @@ def _list_storage_driver_status(facts: EngineFacts) -> list[tuple[str, str]]:
         ("Backing Filesystem", facts.backing_filesystem),
         ("Supports d_type", "true"),
         ("Native Overlay Diff", "true"),
-        ("userxattr", "false"),
+        ("userxattr", "true" if read_privileges().ids else "false"),
     ]
 
 
 def _list_security_options(facts: EngineFacts) -> list[str]:
     apparmor = ["name=apparmor"] if facts.apparmor else []
-    return [*apparmor, *facts.security_options, "name=cgroupns"]
+    rootless = ["name=rootless"] if read_privileges().is_rootless else []
+    return [*apparmor, *facts.security_options, *rootless, "name=cgroupns"]
 
 
 def _is_ipv4_forwarding_on() -> bool:

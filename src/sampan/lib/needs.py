@@ -183,7 +183,24 @@ EMULATORS = Need(
     {"apt": "qemu-user-static", "dnf": "qemu-user-static"},
     programs=("qemu-aarch64-static", "qemu-x86_64-static", "qemu-aarch64", "qemu-x86_64"),
 )
+UIDMAP = Need(
+    "newuidmap",
+    "gives a rootless engine the account's subordinate ids",
+    {"apt": "uidmap", "dnf": "shadow-utils", "apk": "shadow-subids"},
+    programs=("newuidmap",),
+    area="rootless",
+    required=True,
+)
+UPLINK = Need(
+    "pasta",
+    "connects a rootless engine's containers to the outside (slirp4netns does, too)",
+    _name_everywhere("passt"),
+    programs=("pasta", "slirp4netns"),
+    area="rootless",
+    required=True,
+)
 
+ROOTLESS_NEEDS = (UIDMAP, UPLINK)
 NEEDS = (
     RUNTIME,
     NFTABLES,

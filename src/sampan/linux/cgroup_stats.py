@@ -55,9 +55,7 @@ class GroupStats:
 
 
 def read_stats(layout: CgroupLayout, group: str) -> GroupStats:
-    if layout.version is CgroupVersion.V2:
-        folder = layout.folder(group, "")
-        assert folder is not None
+    if layout.version is CgroupVersion.V2 and (folder := layout.folder(group, "")):
         return GroupStats(
             cpu=_read_cpu_v2(folder),
             memory=_read_memory_v2(folder),

@@ -127,9 +127,12 @@ class CgroupLayout:
             return ()
         return tuple((self.unified / "cgroup.controllers").read_text().split())
 
+    def drop_hierarchies(self) -> "CgroupLayout":
+        """Return the layout of an engine that may write to no group."""
+        return CgroupLayout(self.version, {}, None)
+
     def has(self, controller: str) -> bool:
-        if self.version is CgroupVersion.V2:
-            assert self.unified is not None
+        if self.version is CgroupVersion.V2 and self.unified is not None:
             return controller in (self.unified / "cgroup.controllers").read_text().split()
         return controller in self.controllers
 
@@ -294,9 +297,6 @@ def convert_blkio_weight(weight: int) -> int:
     return 1 + (weight - 10) * 9999 // 990
 
 
-NO_CGROUPS = CgroupLayout(CgroupVersion.V1, {}, None)  # for an engine that may write to none
-
-
 def find_own_procs_file(layout: CgroupLayout) -> Path | None:
     """Return `cgroup.procs` of a group that this process is in; None if none is visible."""
     for row in Path("/proc/self/cgroup").read_text().splitlines():
@@ -314,7 +314,10 @@ def mount_missing(layout: CgroupLayout) -> tuple[CgroupLayout, tuple[str, ...]]:
     Returns the new layout and those that couldn't be moved (in use, or not permitted); crun can't
     run then.
     """
-    for controller in layout.list_unified_controllers():
+    missing = layout.list_unified_controllers()
+    if not missing:
+        return layout, ()
+    for controller in missing:
         target = ROOT / controller
         try:
             target.mkdir(exist_ok=True)

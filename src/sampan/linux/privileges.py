@@ -18,7 +18,9 @@ from pathlib import Path
 
 from sampan.errors import Unsupported
 from sampan.lib.dataclass import dataclass
+from sampan.linux import libc
 from sampan.linux.idmap import IdMap, IdRange, parse_ranges
+from sampan.linux.mounts import unmount
 
 _ALL_IDS = (IdRange(0, 0, 2**32 - 1),)
 _NS_GET_USERNS = 0xB701  # <linux/nsfs.h>
@@ -75,12 +77,6 @@ class Privileges:
         if not is_allowed:
             raise Unsupported(feature.value, hint=hint)
 
-    def list_warnings(self) -> list[str]:
-        """Return the warnings for /info."""
-        if self.has_cgroups:
-            return []
-        return [f"WARNING: No limits, usage figures or pausing without cgroups: {DELEGATION}"]
-
 
 FULL = Privileges()
 
@@ -99,6 +95,31 @@ def read_privileges() -> Privileges:
         frozenset(kind for kind in ("net", "pid", "ipc") if _is_foreign(kind)),
         any(os.access(file, os.W_OK) for file in _OWN_GROUPS),
     )
+
+
+def check_nesting(folder: Path) -> None:
+    """Raise Unsupported if this root of a user namespace can't have containers.
+
+    Mounts a proc below `folder`, as each container needs one. The kernel refuses that while parts
+    of all present ones are covered, as in LXC without nesting.
+    """
+    if read_privileges().foreign:
+        raise Unsupported(
+            "this user namespace doesn't own the network, processes and IPC that it sees",
+            hint="start the engine outside of it, with --rootless",
+        )
+    place = folder / "proc-trial"
+    place.mkdir(exist_ok=True)
+    try:
+        unmount(place)  # of a daemon that was killed
+        libc.mount("proc", place, "proc", libc.MS_NOSUID | libc.MS_NODEV | libc.MS_NOEXEC)
+        unmount(place)
+    except PermissionError as error:
+        raise Unsupported(
+            "containers can't have a /proc of their own here", hint=NESTING
+        ) from error
+    finally:
+        place.rmdir()
 
 
 def _is_foreign(kind: str) -> bool:

@@ -103,6 +103,7 @@ class NetworkSettings:
     rules6: bool = True  # write those for IPv6
     relay: bool = True  # carry published ports where no rules are written
     names: NameSettings = NameSettings()
+    own_netns: Path | None = None  # of a rootless engine: its bridges are there, not on the host
     # Written into each new sandbox, where that's allowed. In LXC, AppArmor keeps OCI runtimes from
     # it: they open /proc in a way that it takes for /sys (runc#4968).
     sysctls: Mapping[str, str] = field(default_factory=dict)

@@ -5,9 +5,9 @@ Made, brought up and shut on that thread, in the order in which the parts need e
 
 import threading
 from contextlib import ExitStack
+from typing import TYPE_CHECKING
 
 from sampan.lib.dataclass import dataclass
-from sampan.lib.go.gotime import now_ns
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.nftwin import NftTwin
 from sampan.linux.net.nfwatch import RulesetWatch
@@ -27,6 +27,9 @@ from sampan.network.ports.firewall import Firewall, Linking
 from sampan.network.ports.no_firewall import NoFirewall
 from sampan.network.ports.publisher import PortPublisher
 from sampan.network.ports.rule_repairs import Call, RuleRepairs
+
+if TYPE_CHECKING:
+    from sampan.network.rootless.boundary import Boundary
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,21 +69,21 @@ class NetworkParts:
 
 
 def open_parts(
-    settings: NetworkSettings, table: NetworkTable, names: NameTable, call: Call
+    settings: NetworkSettings,
+    table: NetworkTable,
+    names: NameTable,
+    call: Call,
+    boundary: "Boundary | None" = None,
 ) -> NetworkParts:
     """Create all parts without changing the machine. `call` runs a function on this thread."""
     netlink, nft, watch = _open_sockets(table)
     kind = Firewall if settings.rules else NoFirewall
     firewall = kind(settings.table_name, nft, six=settings.rules6)
-    publisher, addresses = PortPublisher(firewall, relay=settings.relay), NetworkAddresses()
-    provisioner = Provisioner(
-        table=table,
-        settings=settings,
-        netlink=netlink,
-        firewall=firewall,
-        addresses=addresses,
-        now_ns=now_ns,
-    )
+    reservations = boundary.ports if boundary else None
+    publisher = PortPublisher(firewall, relay=settings.relay, reservations=reservations)
+    addresses = NetworkAddresses()
+    host = boundary.host if boundary else netlink
+    provisioner = Provisioner(table, settings, netlink, firewall, addresses, host=host)
     attachments = EndpointDevices(
         settings=settings, provisioner=provisioner, addresses=addresses, netlink=netlink
     )

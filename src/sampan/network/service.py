@@ -17,13 +17,15 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from sampan.errors import AlreadyExists, Unsupported
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.go.gotime import now_ns
+from sampan.lib.log import fields
 from sampan.linux.namespaces import MakeNetns
+from sampan.network.bridge.sandbox import open_socket
 from sampan.network.endpoints import list_container_names
 from sampan.network.model import (
     BRIDGE,
@@ -47,6 +49,9 @@ from sampan.network.ports.relays import Doors, Relays
 from sampan.network.ports.ruleset import LinkRule
 from sampan.network.templates import check_unused, fill_in, plan_template
 
+if TYPE_CHECKING:
+    from sampan.network.rootless.boundary import Boundary
+
 log = logging.getLogger(__name__)
 
 Result = TypeVar("Result")
@@ -65,15 +70,24 @@ class NewSandbox:
     make: MakeNetns | None = None
 
 
+def _open_boundary(netns: Path) -> "Boundary":
+    from sampan.network.rootless.boundary import Boundary  # few engines need it
+
+    return Boundary(netns)
+
+
 class NodeNetworking:
     def __init__(self, *, documents: NetworkDocuments, settings: NetworkSettings) -> None:
         self._settings = settings
         self._table = NetworkTable(documents)
         self._names = NameTable()
         self._thread = Workers(1, "network")
-        self._resolvers = Resolvers(self._names, self._call)
+        self._boundary = _open_boundary(settings.own_netns) if settings.own_netns else None
+        open_in = self._boundary.open_socket if self._boundary else open_socket
+        self._resolvers = Resolvers(self._names, self._call, open_in)
         self._relays = Relays(self._open_doors, everywhere=not settings.rules)
         self._started = False
+        self.warnings: tuple[str, ...] = ()  # for /info
         self.attacher: OverlayAttacher | None = None  # of a node that is in a swarm
 
     async def _call(
@@ -101,10 +115,17 @@ class NodeNetworking:
         parts.repairs.start()
 
     def _open(self) -> NetworkParts:
-        return open_parts(self._settings, self._table, self._names, self._call)
+        if self._boundary:
+            self._boundary.enter()
+            if problem := self._boundary.ports.await_keeper():
+                self.warnings = (f"WARNING: Containers can't reach other machines: {problem}",)
+                log.warning(fields("network.no_way_out", reason=problem))
+        return open_parts(self._settings, self._table, self._names, self._call, self._boundary)
 
     async def close(self, *, remove: bool = False) -> None:
         """Stop serving. With `remove` the bridges and the table go too; else all keeps working."""
+        if self._boundary:
+            await self._call(self._boundary.close, end=remove)
         if self._started:
             self._started = False
             await self._parts.repairs.aclose()
@@ -170,6 +191,8 @@ class NodeNetworking:
         """Return the host's addresses for containers of the default network, IPv4 first."""
         if self._settings.host_gateway_ips:
             return self._settings.host_gateway_ips
+        if self._boundary and (address := self._boundary.find_host_address()):
+            return (address,)  # the bridges aren't the host's
         found = self._table.find_name(BRIDGE)
         return tuple(pool.gateway for pool in found.live_pools if pool.gateway) if found else ()
 
@@ -371,6 +394,8 @@ class NodeNetworking:
         await self._applier.resume()
         await self._call(self._controller.drop_strays)
         await self._call(self._parts.firewall.release)
+        if self._boundary:
+            await self._call(self._boundary.ports.sweep)
 
     # --- the swarm's networks ----------------------------------------------------------------
 

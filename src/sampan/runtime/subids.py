@@ -10,13 +10,14 @@ asks for no mapping at all, as with dockerd.
 """
 
 import grp
+import os
 import pwd
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.errors import InvalidArgument, NotFound
+from sampan.errors import InvalidArgument, NotFound, Unsupported
 from sampan.linux.idmap import IdMap, IdRange
 
 ETC = Path("/etc")
@@ -79,6 +80,26 @@ def find_ids_of_root(uid: int, gid: int, etc: Path = ETC) -> IdMap:
             found.append(None)
     usual = [(IdRange(0, first, USUAL_COUNT),) for first in (uid, gid)]
     return IdMap(found[0] or usual[0], found[1] or usual[1])
+
+
+def find_own_ids(etc: Path = ETC) -> IdMap:
+    """Return a rootless engine's mapping: this account as root, then its ranges. Raises
+    Unsupported if it has none.
+    """
+    names = _list_user_names(str(os.geteuid()))
+    found = []
+    for file, own in ((etc / "subuid", os.geteuid()), (etc / "subgid", os.getegid())):
+        try:
+            ranges = _read_ranges(file, [names])
+        except NoSubordinateIds:
+            first = _find_first_free(_read_rows(file))
+            raise Unsupported(
+                f"{file} has no subordinate ids for the account {names[0]}",
+                hint=f"as root: echo {names[0]}:{first}:{USUAL_COUNT} >> {file}",
+            ) from None
+        shifted = (IdRange(one.inside + 1, one.outside, one.count) for one in ranges)
+        found.append((IdRange(0, own, 1), *shifted))
+    return IdMap(*found)
 
 
 def check(text: str, etc: Path = ETC) -> None:
@@ -173,12 +194,17 @@ def _read_rows(file: Path) -> list[tuple[str, int, int]]:
     ]
 
 
+def _find_first_free(rows: Sequence[tuple[str, int, int]]) -> int:
+    """Return the first id above all ranges."""
+    return max([FIRST, *(start + count for _, start, count in rows)])
+
+
 def _ensure_range(file: Path, names: Sequence[str]) -> None:
     """Append a range above all others to the file, unless the user has one."""
     rows = _read_rows(file)
     if any(name in names for name, _, _ in rows):
         return
-    first = max([FIRST, *(start + count for _, start, count in rows)])
+    first = _find_first_free(rows)
     text = file.read_text(errors="replace") if file.exists() else ""
     gap = "\n" if text and not text.endswith("\n") else ""
     with file.open("a") as out:

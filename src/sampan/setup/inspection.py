@@ -11,8 +11,9 @@ from pathlib import Path
 from sampan.lib import needs
 from sampan.linux.cgroups import CgroupLayout
 from sampan.linux.mountinfo import find_mount
-from sampan.setup import cgroups, kernel, machine, neighbours, programs
-from sampan.setup.findings import Finding, FindingStatus
+from sampan.linux.privileges import NESTING, read_privileges
+from sampan.setup import account, cgroups, kernel, machine, neighbours, programs
+from sampan.setup.findings import Finding, FindingStatus, can_engine_run
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,22 @@ def inspect(place: EnginePlaces, family: str) -> list[Finding]:
     ]
 
 
+def inspect_rootless(data_root: Path, family: str) -> list[Finding]:
+    """Check this machine and this ordinary account for a rootless engine."""
+    wanted = (needs.RUNTIME, needs.NFTABLES, needs.SECCOMP, needs.INIT, *needs.ROOTLESS_NEEDS)
+    found = [*programs.check_programs(family, wanted), *account.check_account()]
+    if not can_engine_run(found):
+        return found
+    runtime = needs.RUNTIME.find()
+    answers = kernel.run_trial(machine.find_existing_folder(data_root), runtime)
+    return [
+        *found,
+        *(one for one in kernel.check_features(answers) if one.area == "engine"),
+        *([_report_container(runtime, answers)] if "container" in answers else []),
+        machine.check_disk(data_root, _read_file_system_type(data_root), answers),
+    ]
+
+
 def _report_container(runtime: str, answers: Mapping[str, str]) -> Finding:
     """Turn the trial's result of starting a container with `runtime` into a finding."""
     said = answers["container"]
@@ -53,6 +70,7 @@ def _report_container(runtime: str, answers: Mapping[str, str]) -> Finding:
         status=FindingStatus.MISSING if said else FindingStatus.OK,
         found=said or f"started and ended by {Path(runtime).name}",
         why="the host's `true`, with namespaces and limits",
+        remedy=NESTING if said and read_privileges().ids else "",
     )
 
 

@@ -60,14 +60,17 @@ def check_privileges(status: str, uid_map: str) -> Finding:
             name=name, status=FindingStatus.OK, found="this check doesn't run as root", why=why
         )
     vital = [each for each in ("CAP_SYS_ADMIN", "CAP_NET_ADMIN") if each not in held]
-    if vital or not is_machines_root(uid_map):
+    if vital:
         return Finding(
             name=name,
             status=FindingStatus.MISSING,
-            found=f"root without {' '.join(vital)}" if vital else "root of a user namespace only",
+            found=f"root without {' '.join(vital)}",
             why=why,
             remedy="a machine of its own, or a privileged container",
         )
+    if not is_machines_root(uid_map):
+        found = "root of a user namespace: no limit can be raised, no device made"
+        return Finding(name=name, status=FindingStatus.OPTIONAL, found=found, why=why)
     limits = "CAP_SYS_RESOURCE" in held
     return Finding(
         name=name,

@@ -4,6 +4,7 @@ import ctypes
 import re
 import ssl
 import subprocess
+from collections.abc import Sequence
 
 from sampan.lib import needs
 from sampan.lib.needs import Need
@@ -39,9 +40,9 @@ def is_too_old(program: str, said: str) -> bool:
     return bool(said) and tuple(map(int, said.split(".")[:2])) < OLDEST.get(program, (0, 0))
 
 
-def check_programs(family: str) -> list[Finding]:
+def check_programs(family: str, wanted: Sequence[Need] = needs.NEEDS) -> list[Finding]:
     """Check the needed programs and libraries; `family` picks the command to install them."""
-    return [_check_program(need, family) for need in needs.NEEDS]
+    return [_check_program(need, family) for need in wanted]
 
 
 def _check_program(need: Need, family: str) -> Finding:
@@ -72,7 +73,8 @@ def find_installed(need: Need) -> tuple[bool, str]:
     path = need.find()
     if not path:
         return False, "not installed"
-    said, program = _read_version(path), path.rpartition("/")[2]
+    program = path.rpartition("/")[2]
+    said = "" if need in needs.ROOTLESS_NEEDS else _read_version(path)  # few of these tell
     if is_too_old(program, said):
         least = ".".join(map(str, OLDEST[program]))
         return False, f"{program} {said}, older than {least}"

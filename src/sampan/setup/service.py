@@ -3,6 +3,7 @@
     /etc/systemd/system/sampan.service   the daemon, on the socket that systemd hands over
     /etc/systemd/system/sampan.socket    /run/sampan.sock, for root and the group sampan
     /etc/init.d/sampan                   the same for OpenRC; the daemon makes its socket itself
+    ~/.config/systemd/user/sampan.service   a rootless engine
 
 The files come with the package (setup/units) and name /usr/bin/sampan; the written files name the
 running program instead. Writing is idempotent and starts nothing.
@@ -48,6 +49,13 @@ OPENRC = Init(
     (("sampan.openrc", "etc/init.d/sampan", 0o755),),
     (),
     (("rc-update", "add", "sampan", "default"), ("rc-service", "sampan", "start")),
+)
+
+USER_SYSTEMD = Init(  # its file lies below the user's folder for configuration
+    "systemd",
+    (("sampan-rootless.service", "systemd/user/sampan.service", 0o644),),
+    ("systemctl", "--user", "daemon-reload"),
+    (("systemctl", "--user", "enable", "--now", "sampan.service"),),
 )
 
 

@@ -1,4 +1,4 @@
-"""Try the kernel's features in a separate process with namespaces of its own. Needs root.
+"""Try the kernel's features in a separate process with namespaces of its own.
 
     python -m sampan.setup.trial FOLDER [RUNTIME]     {"overlay": "", "vxlan": "why it failed", ...}
 
@@ -6,6 +6,8 @@ An empty text means that the feature works. The trial uses the engine's own call
 below FOLDER (on the data root's file system), links, nftables rules, and a container of the host's
 files by RUNTIME. Mounts, links and rules end with the process; the caller removes FOLDER. The
 kernel may load modules, as it would for the engine.
+
+An ordinary account tries them as a rootless engine would.
 
 The order counts: the mount and network namespaces come first, the filter of system calls last.
 """
@@ -30,11 +32,13 @@ from sampan.linux.net import rtneigh
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.nfmessages import commit
 from sampan.linux.net.nft import Nft
+from sampan.linux.privileges import read_privileges
 from sampan.linux.sysctl import write_sysctl
 from sampan.network.overlay.model import MeshPort, OverlayService
 from sampan.network.overlay.rules import render_mesh_table
 from sampan.network.overlay.vip_rules import make_whole_table
 from sampan.network.ports.ruleset import IPV4, IPV6, render_table
+from sampan.runtime import rootless
 
 _CLONE_NEWCGROUP, _CLONE_NEWUTS = 0x02000000, 0x04000000  # <linux/sched.h>
 _CLONE_NEWIPC, _CLONE_NEWPID = 0x08000000, 0x20000000
@@ -47,10 +51,15 @@ _MAC = "02:00:00:00:00:01"
 
 def enter_namespaces() -> None:
     """Move this process into new mount, network, UTS and IPC namespaces; try a cgroup one."""
+    if os.geteuid():
+        rootless.create_namespaces()
+    is_rootless = read_privileges().is_rootless
     libc.unshare(libc.CLONE_NEWNS | libc.CLONE_NEWNET)
     mounts.make_private(Path("/"))
     for kind in (_CLONE_NEWUTS, _CLONE_NEWIPC):
         libc.unshare(kind)
+    if is_rootless:  # it couldn't return from the next one
+        return
     # only tried: /sys/fs/cgroup is mounted as the first namespace sees it, and a runtime in another
     # one doesn't find there what it has made
     first = os.open("/proc/self/ns/cgroup", os.O_RDONLY | os.O_CLOEXEC)
@@ -85,7 +94,9 @@ def try_overlay(folder: Path) -> None:
     for each in (lower, upper, work, merged, lower / "dir"):
         each.mkdir()
     (lower / "file").touch()
-    mounts.mount_one(mounts.describe_overlay([lower], upper=upper, work=work), merged)
+    options = read_privileges().overlay_options
+    wanted = mounts.describe_overlay([lower], upper=upper, work=work, options=options)
+    mounts.mount_one(wanted, merged)
     try:
         (merged / "file").unlink()
         (merged / "dir").rmdir()
@@ -166,7 +177,7 @@ def try_container(folder: Path, runtime: str) -> None:
     HierarchyMounts().complete()
     bundle = folder / "bundle"
     (bundle / "rootfs").mkdir(parents=True)
-    libc.mount("/", bundle / "rootfs", "", libc.MS_BIND)
+    libc.mount("/", bundle / "rootfs", "", libc.MS_BIND | libc.MS_REC)
     name = f"sampan-setup-{os.getpid()}"
     (bundle / "config.json").write_text(json.dumps(_render_config(name)))
     try:
@@ -189,6 +200,10 @@ def try_container(folder: Path, runtime: str) -> None:
 def _render_config(name: str) -> dict[str, object]:
     """Return the OCI config of a trial container that runs `true` in the cgroup `name`."""
     namespaces = ("pid", "mount", "ipc", "uts", "network")
+    limited = {
+        "cgroupsPath": f"/{name}",
+        "resources": {"memory": {"limit": 64 << 20}, "pids": {"limit": 100}},
+    }
     return {
         "ociVersion": "1.0.0",
         "process": {
@@ -199,11 +214,13 @@ def _render_config(name: str) -> dict[str, object]:
             "noNewPrivileges": True,
         },
         "root": {"path": "rootfs", "readonly": True},
-        "mounts": [{"destination": "/proc", "type": "proc", "source": "proc"}],
+        "mounts": [
+            {"destination": "/proc", "type": "proc", "source": "proc"},
+            {"destination": "/dev", "type": "tmpfs", "source": "tmpfs"},
+        ],
         "linux": {
-            "cgroupsPath": f"/{name}",
             "namespaces": [{"type": each} for each in namespaces],
-            "resources": {"memory": {"limit": 64 << 20}, "pids": {"limit": 100}},
+            **({} if read_privileges().ids else limited),  # a user namespace may have no limits
         },
     }
 

@@ -32,7 +32,8 @@ def test_root_in_a_bare_container_is_not_enough(monkeypatch):
     assert machine.check_privileges(NO_CAPABILITY, FIRST).status is FindingStatus.MISSING
     assert machine.check_privileges(ALL_CAPABILITIES, FIRST).status is FindingStatus.OK
     mapped = machine.check_privileges(ALL_CAPABILITIES, "0 100000 65536\n")
-    assert (mapped.status, mapped.found) == (FindingStatus.MISSING, "root of a user namespace only")
+    assert mapped.status is FindingStatus.OPTIONAL
+    assert mapped.found.startswith("root of a user namespace")
 
 
 @pytest.mark.parametrize(

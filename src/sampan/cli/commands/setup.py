@@ -3,6 +3,7 @@
     sampan setup                 look, try, tell; exit status 0 if an engine would run
     sampan setup --install       and install the packages that are missing (asks first)
     sampan setup --service       write the service's files, make the group, offer to enable it
+    sampan setup --rootless      the same for an ordinary account's own engine, with a context
     sampan setup --from-docker   take over what Docker has on this machine; --back hands it back
 
 Every line that isn't ok says what it is needed for and how to get it.
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
 DATA_ROOT = "/var/lib/sampan"  # the daemon's defaults
 BRIDGE = "sampan0"
+ROOTLESS = "sampan-rootless"  # the context
 COLUMNS: dict[str, Any] = {
     "Status": ("STATUS", lambda each: str(each.status)),
     "Name": ("NAME", lambda each: each.name),
@@ -44,20 +46,60 @@ FIELDS = ("Status", "Name", "For", "Found", "Why")
 
 def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
     """Report what this machine lacks for an engine, or install or migrate as flagged."""
-    from sampan.setup.findings import can_engine_run
-
     if flags.on("from-docker") or flags.on("back"):
         return _move(context, flags)
+    if flags.on("rootless"):
+        return _set_up_rootless(context, flags)
     if flags.on("service"):
         return _install_service(context, yes=flags.on("yes"))
     findings = _look(flags.text("data-root"))
     if flags.on("install") and _install(context, flags, findings):
         findings = _look(flags.text("data-root"))
+    return 0 if _report(context, flags, findings) else 1
+
+
+def _report(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
+    """Print the findings, and return whether an engine would run."""
+    from sampan.setup.findings import can_engine_run
+
     chosen = flags.text("format")
     context.out(Listing("setup.finding", COLUMNS, FIELDS).text(findings, chosen))
     if chosen in {"", "table"}:
         context.out(_format_advice(findings))
-    return 0 if can_engine_run(findings) else 1
+    return can_engine_run(findings)
+
+
+def _set_up_rootless(context: Context, flags: Flags) -> int:
+    """Check the account for a rootless engine; then add a context and the user's service."""
+    from sampan.cli.contexts import ENGINE, StoredContext
+    from sampan.lib import needs, user_places
+    from sampan.setup import service
+    from sampan.setup.inspection import inspect_rootless
+
+    if not os.geteuid():
+        raise Exit(1, "setup --rootless is for the ordinary account that shall have the engine")
+    environment = context.environment
+    own = f"{user_places.find_base_folder('DATA', environment)}/sampan"
+    data_root = flags.text("data-root") if flags.given("data-root") else own
+    if not _report(context, flags, inspect_rootless(Path(data_root), needs.find_family())):
+        return 1
+    made = StoredContext(context.directory, ROOTLESS)
+    made.values["Metadata"]["Description"] = "Rootless Sampan"
+    host = f"unix://{user_places.find_user_socket(environment)}"
+    made.values["Endpoints"][ENGINE] = {"Host": host, "SkipTLSVerify": False}
+    made.write()
+    context.say(f"\nfor the docker CLI: docker context use {ROOTLESS}")
+    context.say(f"for other clients:  export DOCKER_HOST={host}")
+    if not Path(user_places.find_runtime_folder(environment), "systemd").is_dir():
+        context.say("no systemd runs for this account; start: sampan daemon --rootless --detach")
+        return 0
+    command = service.find_own_command(sys.argv[0], sys.executable)
+    folder = Path(user_places.find_base_folder("CONFIG", environment))
+    for path in service.write(service.USER_SYSTEMD, command, folder):
+        context.say(f"wrote {path}")
+    if _enable(context, service.USER_SYSTEMD, yes=flags.on("yes")):
+        context.say("the engine runs while you are logged in; from boot on: loginctl enable-linger")
+    return 0
 
 
 def _move(context: Context, flags: Flags) -> int:
@@ -177,18 +219,26 @@ def _install_service(context: Context, *, yes: bool) -> int:
     if not runs:
         context.say(f"{init.name} doesn't run here. Where it does:{_format_enabling(init)}")
         return 0
+    if _enable(context, init, yes=yes):
+        context.say(
+            "the engine is enabled and runs; for docker and other clients:\n"
+            f"  export DOCKER_HOST={DEFAULT_HOST}"
+        )
+    return 0
+
+
+def _enable(context: Context, init: Init, *, yes: bool) -> bool:
+    """Enable and start the written service if the user agrees; return whether that was done."""
+    from sampan.setup import service
+
     if init.after_writing:
         service.run(init.after_writing)
     if not yes and not context.confirm(f"This will run:{_format_enabling(init)}"):
         context.say(f"To enable it later:{_format_enabling(init)}")
-        return 0
+        return False
     for step in init.enabling:
         service.run(step)
-    context.say(
-        "the engine is enabled and runs; for docker and other clients:\n"
-        f"  export DOCKER_HOST={DEFAULT_HOST}"
-    )
-    return 0
+    return True
 
 
 def _format_enabling(init: Init) -> str:
@@ -230,6 +280,7 @@ SETUP = Command(
             "volumes, networks, containers and settings",
         ),
         Flag("install", "", "bool", "Install the packages that are missing"),
+        Flag("rootless", "", "bool", "Set up an engine for this ordinary account"),
         Flag("service", "", "bool", "Make the engine a service of systemd or OpenRC"),
         Flag("yes", "y", "bool", "Don't ask before installing or enabling"),
     ),

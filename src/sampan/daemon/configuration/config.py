@@ -57,6 +57,7 @@ class DaemonConfig:
     detach: bool = setting(
         False, "Run in the background; return when the engine answers", key="", short="d"
     )
+    rootless: bool = setting(False, "Run as an ordinary account, in a user namespace", key="")
     trash: Mapping[str, str] = setting(
         dict, "Limit of the trash: keep=72h (0 turns it off), max=10% (or 20g)", SettingKind.MAP
     )

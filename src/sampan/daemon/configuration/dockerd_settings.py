@@ -122,7 +122,7 @@ FIXED = (
         _accept_any,
     ),
     _declare("network-diagnostic-port", SettingKind.INTEGER, "there is no diagnostic server"),
-    _declare("rootless", SettingKind.BOOLEAN, "rootless mode isn't supported"),
+    _declare("", SettingKind.BOOLEAN, "it is the flag --rootless", key="rootless"),
     _declare(
         "authorization-plugin",
         SettingKind.LIST,

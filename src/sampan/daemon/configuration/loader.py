@@ -6,6 +6,7 @@ without, with any line ends. Nothing here touches the machine, except that the f
 """
 
 import difflib
+import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,7 @@ from sampan.daemon.configuration.validation import check
 from sampan.daemon.configuration.values import NotTextual, read_json
 from sampan.daemon.listeners import add_scheme
 from sampan.errors import InvalidArgument
+from sampan.lib import user_places
 from sampan.lib.textfile import decode_object
 
 _MERGED = frozenset(
@@ -46,16 +48,30 @@ def load(arguments: list[str]) -> DaemonConfig:
     Raises InvalidArgument naming the fault.
     """
     given = parse_arguments(arguments)
-    path = Path(given.get("config_file", DEFAULT_CONFIG_FILE))
+    defaults = _list_rootless_defaults() if given.get("rootless") else {}
+    path = Path({**defaults, **given}.get("config_file", DEFAULT_CONFIG_FILE))
     from_file = _read(path, required="config_file" in given)
     _refuse_conflicts(path, given, from_file)
-    values = _read_values(path, from_file)
+    values = defaults | _read_values(path, from_file)
     for name, value in given.items():
         merges = isinstance(value, dict) and name in values
         values[name] = {**values[name], **value} if merges else value
     config = _build(values)
     check(config)
     return config
+
+
+def _list_rootless_defaults() -> dict[str, Any]:
+    """Return the account's own places, by field of Config."""
+    runtime = user_places.find_runtime_folder(os.environ)
+    return {
+        "config_file": f"{user_places.find_base_folder('CONFIG', os.environ)}/sampan/daemon.json",
+        "data_root": f"{user_places.find_base_folder('DATA', os.environ)}/sampan",
+        "exec_root": f"{runtime}/sampan",
+        "pidfile": f"{runtime}/sampan.pid",
+        "hosts": (f"unix://{user_places.find_user_socket(os.environ)}",),
+        "group": "0",  # the account's own
+    }
 
 
 def _read(path: Path, *, required: bool) -> dict[str, Any]:

@@ -47,7 +47,7 @@ _BATCH = struct.pack(">BBH", 0, 0, SUBSYSTEM)
 _SOL_NETLINK, _ADD_MEMBERSHIP = 270, 1
 _GROUP_NFTABLES = 7  # NFNLGRP_NFTABLES
 _NOTICES_BYTES = 64 << 20  # a bound, not a reservation: some hundred thousand elements at once
-_SNDBUFFORCE, _RCVBUFFORCE = 32, 33
+_FORCED = {socket.SO_SNDBUF: 32, socket.SO_RCVBUF: 33}  # SO_SNDBUFFORCE, SO_RCVBUFFORCE
 _BUFFER_BYTES = 1 << 20
 _PATIENCE_S = 30  # for a kernel that still takes an earlier transaction apart
 
@@ -74,7 +74,7 @@ def commit(changes: Sequence[NftMessage], channel: socket.socket | None = None) 
     parts.append(_pack(_BATCH_END, REQUEST, 0, _BATCH))
     whole = b"".join(parts)
     if channel is not None:
-        channel.setsockopt(socket.SOL_SOCKET, _SNDBUFFORCE, max(len(whole) * 2, _BUFFER_BYTES))
+        _resize(channel, socket.SO_SNDBUF, max(len(whole) * 2, _BUFFER_BYTES))
         _exchange(channel, whole, len(changes))
         return
     with open_channel(max(len(whole) * 2, _BUFFER_BYTES)) as own:
@@ -107,11 +107,19 @@ def ask(kind: int, family: int = 0, body: bytes = b"") -> list[tuple[int, bytes]
         raise
 
 
+def _resize(channel: socket.socket, buffer: int, size_bytes: int) -> None:
+    """Set a buffer's size; in a user namespace only up to net.core.wmem_max or rmem_max."""
+    try:
+        channel.setsockopt(socket.SOL_SOCKET, _FORCED[buffer], size_bytes)
+    except PermissionError:
+        channel.setsockopt(socket.SOL_SOCKET, buffer, size_bytes)
+
+
 def open_channel(buffer_bytes: int) -> socket.socket:
     """Open a netfilter netlink socket with buffers of this size and a receive timeout."""
     made = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, NETFILTER)
-    made.setsockopt(socket.SOL_SOCKET, _SNDBUFFORCE, buffer_bytes)
-    made.setsockopt(socket.SOL_SOCKET, _RCVBUFFORCE, buffer_bytes)
+    _resize(made, socket.SO_SNDBUF, buffer_bytes)
+    _resize(made, socket.SO_RCVBUF, buffer_bytes)
     made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", _PATIENCE_S, 0))
     made.bind((0, 0))
     return made

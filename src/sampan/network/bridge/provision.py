@@ -6,13 +6,14 @@ their documents. Each step pushes its undo before it runs, since it may fail hal
 """
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from ipaddress import ip_interface, ip_network
 
 from sampan.errors import AlreadyExists, Denied, Internal, SampanError, Unavailable
 from sampan.lib.concurrency.cleanup import attempt
 from sampan.lib.dataclass import replace
+from sampan.lib.go.gotime import now_ns
 from sampan.lib.ids import random_id
 from sampan.lib.log import fields
 from sampan.linux.net.netlink import Netlink
@@ -62,20 +63,21 @@ log = logging.getLogger(__name__)
 class Provisioner:
     def __init__(
         self,
-        *,
         table: NetworkTable,
         settings: NetworkSettings,
         netlink: Netlink,
         firewall: Firewall,
         addresses: NetworkAddresses,
-        now_ns: Callable[[], int],
+        *,
+        host: Netlink,
     ) -> None:
+        """`netlink` is the bridges' namespace; for a rootless engine `host` is another one."""
+        self._host = host
         self._table = table
         self._settings = settings
         self._netlink = netlink
         self._firewall = firewall
         self._addresses = addresses
-        self._now_ns = now_ns
         self._indexes: dict[str, int] = {}  # network id -> bridge's interface index
         self.underlay = overlay_device.Underlay(settings.encrypted_path)
 
@@ -86,7 +88,7 @@ class Provisioner:
         self._firewall.start()
         for name, driver in ((HOST, HOST), (NONE, NULL_DRIVER)):
             if self._table.find_name(name) is None:
-                self._table.put(LocalNetwork(random_id(), name, driver, self._now_ns()))
+                self._table.put(LocalNetwork(random_id(), name, driver, now_ns()))
         self._ensure_default_bridge()
         networks = self._table.list_with_devices()
         bridges = [network for network in networks if not network.on_parent]
@@ -192,7 +194,7 @@ class Provisioner:
             raise AlreadyExists(f"network with name {spec.name} already exists")
         network = plan_network(
             spec,
-            created_ns=self._now_ns(),
+            created_ns=now_ns(),
             ours=self._table.subnets(),
             host=self._list_host_subnets(),
             default_pools=self._settings.default_address_pools,
@@ -344,7 +346,7 @@ class Provisioner:
             id=present.id if present else random_id(),
             name=BRIDGE,
             driver=BRIDGE,
-            created_ns=present.created_ns if present else self._now_ns(),
+            created_ns=present.created_ns if present else now_ns(),
             enable_ipv6=self._settings.ipv6,
             pools=(pool, *self._choose_default_pools6(present)),
             options=self._make_default_options(),
@@ -409,8 +411,10 @@ class Provisioner:
 
     def _list_host_subnets(self) -> list[Net]:
         """Return the IPv4 subnets that the machine uses: its routes, addresses and name servers."""
-        found: list[Net] = self._netlink.claimed()
-        found += [entry.network for _, entry in self._netlink.addresses(version=4)]
+        found: list[Net] = []
+        for netlink in {self._netlink, self._host}:
+            found += netlink.claimed()
+            found += [entry.network for _, entry in netlink.addresses(version=4)]
         for server in list_nameservers(read_host_resolv_conf()):
             try:
                 found.append(ip_network(server))

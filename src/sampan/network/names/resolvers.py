@@ -8,6 +8,7 @@ host's from the host.
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from sampan.lib.dataclass import dataclass, replace
@@ -20,6 +21,7 @@ from sampan.network.names.table import NameTable, View
 from sampan.network.slots import SocketSlots, count_slots
 
 Call = Callable[..., Awaitable[Any]]  # runs a function on the networking thread
+OpenIn = Callable[[Path, socket.AddressFamily, socket.SocketKind], socket.socket]
 Sockets = tuple[socket.socket, socket.socket]  # UDP, TCP
 
 
@@ -33,9 +35,10 @@ class ResolverSettings:
 
 
 class Resolvers:
-    def __init__(self, names: NameTable, call: Call) -> None:
+    def __init__(self, names: NameTable, call: Call, open_in: OpenIn = open_socket) -> None:
         self._names = names
         self._call = call
+        self._open_in = open_in
         self._slots = SocketSlots(count_slots(8))
         self._upstream = UpstreamServers()
         self._expected: dict[str, ResolverSettings] = {}
@@ -78,7 +81,7 @@ class Resolvers:
             seen = controller.view(container_id)
             return replace(seen, forwards=True) if explicit else seen
 
-        opener = partial(open_socket, controller.sandbox_path(container_id))  # takes microseconds
+        opener = partial(self._open_in, controller.sandbox_path(container_id))  # takes microseconds
         resolver = SandboxResolver(
             udp=udp,
             tcp=tcp,

@@ -27,6 +27,8 @@ from sampan.network.ports.ruleset import ANY_ADDRESSES
 
 _KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 _TAKEN = frozenset({errno.EADDRINUSE})
+_BACKLOG = 128
+_FIRST_UNPRIVILEGED = 1024
 _LISTEN, _BOUND = "0A", "07"  # TCP_LISTEN; an unconnected UDP socket shows TCP_CLOSE
 
 
@@ -50,9 +52,13 @@ class PortTaken(Internal):
     def __init__(
         self, proto: str, host_ip: str, port: int, reason: str, *, owner: str = ""
     ) -> None:
+        hint = f"{owner} listens there" if owner else ""
+        if reason == "permission denied" and port < _FIRST_UNPRIVILEGED:
+            setting = f"net.ipv4.ip_unprivileged_port_start={port}"
+            hint = f"choose a port from {_FIRST_UNPRIVILEGED} on, or as root: sysctl {setting}"
         super().__init__(
             f"failed to bind host port {format_host_ip(host_ip)}:{port}/{proto}: {reason}",
-            hint=f"{owner} listens there" if owner else "",
+            hint=hint,
         )
         self.host_ip = host_ip
         self.reason = reason
@@ -135,15 +141,20 @@ class PortReservations:
         others = [other for other in self._held.get((proto, port), ()) if (":" in other) == six]
         if others and (host_ip in others or ANY_ADDRESSES & {host_ip, *others}):
             raise PortAllocated(host_ip, port)
-        holder = None
-        if proto in _KINDS:
-            try:
-                holder = _bind(_KINDS[proto], host_ip, port)
-            except OSError as error:
-                reason = (error.strerror or str(error)).lower()
-                raise PortTaken(proto, host_ip, port, reason) from error
+        try:
+            holder = self._bind(proto, host_ip, port)
+        except OSError as error:
+            reason = (error.strerror or str(error)).lower()
+            raise PortTaken(proto, host_ip, port, reason) from error
         self._held.setdefault((proto, port), []).append(host_ip)
         return Reservation(proto, host_ip, port, holder)
+
+    def _bind(self, proto: str, host_ip: str, port: int) -> socket.socket | None:
+        """Take the port in the kernel, and return the socket that holds it. Raises OSError."""
+        return bind_port(proto, host_ip, port) if proto in _KINDS else None
+
+    def lead(self, held: Reservation, address: str, port: int) -> None:
+        """Note where the port leads; only a rootless engine's reservations carry clients there."""
 
     def release(self, reservation: Reservation) -> None:
         if reservation.holder:
@@ -156,9 +167,9 @@ class PortReservations:
             self._held.pop(key, None)
 
 
-def _bind(kind: socket.SocketKind, host_ip: str, port: int) -> socket.socket:
+def bind_port(proto: str, host_ip: str, port: int) -> socket.socket:
     """Bind without listening. Connections of an earlier program that only linger don't count."""
-    six = ":" in host_ip
+    kind, six = _KINDS[proto], ":" in host_ip
     family = socket.AF_INET6 if six else socket.AF_INET
     holder = socket.socket(family, kind | socket.SOCK_CLOEXEC)
     try:
@@ -180,6 +191,14 @@ def _bind(kind: socket.SocketKind, host_ip: str, port: int) -> socket.socket:
         holder.close()
         raise
     return holder
+
+
+def start_listening(holder: socket.socket) -> None:
+    """Let TCP clients connect to a bound port; for UDP there is nothing to do."""
+    if holder.type == socket.SOCK_STREAM:
+        # connections that linger must not keep the next daemon from the port
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.listen(_BACKLOG)
 
 
 def find_listener(proto: str, port: int) -> str:

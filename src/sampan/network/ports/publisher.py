@@ -28,7 +28,13 @@ from sampan.lib.log import fields
 from sampan.linux.net.conntrack import forget_udp_ports
 from sampan.network.model import PortRequest, PublishedPort
 from sampan.network.ports.firewall import Firewall
-from sampan.network.ports.portmap import PortReservations, PortTaken, Reservation, format_host_ip
+from sampan.network.ports.portmap import (
+    PortReservations,
+    PortTaken,
+    Reservation,
+    format_host_ip,
+    start_listening,
+)
 from sampan.network.ports.ruleset import IPV4, IPV6, PortRule
 
 log = logging.getLogger(__name__)
@@ -36,7 +42,6 @@ log = logging.getLogger(__name__)
 _HOST_IPV6 = Path("/proc/thread-self/net/if_inet6")  # missing: the kernel does without
 _LOOPBACK6 = "0" * 31 + "1 "
 _RELAYED = frozenset({"tcp", "udp"})
-_BACKLOG = 128
 _ANY_PORT = 1 << 16  # more choice than any range has
 
 
@@ -73,10 +78,16 @@ class Publication:
 class PortPublisher:
     """The published ports of all containers; with `relay` they work without a firewall."""
 
-    def __init__(self, firewall: Firewall, *, relay: bool = True) -> None:
+    def __init__(
+        self,
+        firewall: Firewall,
+        *,
+        relay: bool = True,
+        reservations: PortReservations | None = None,
+    ) -> None:
         self._firewall = firewall
         self._relay = relay
-        self._reservations = PortReservations()
+        self._reservations = reservations or PortReservations()
         self._publications: dict[str, Publication] = {}
 
     def target(self, container_id: str) -> PortTarget:
@@ -155,7 +166,7 @@ class PortPublisher:
         publication = self._publications.setdefault(heir, Publication(target=target))
         publication.ports += moved.ports
         self._firewall.add_ports(moved.rules())
-        self._forget_flows(moved)
+        self._turn_flows(moved)
         self.withdraw_ports(source, {(held.proto, held.port) for held, _ in left})
         return tuple(
             PublishedPort(held.proto, port, held.host_ip, held.port)
@@ -188,7 +199,7 @@ class PortPublisher:
         fresh = Publication(held, target)
         undo.callback(attempt, self._firewall.remove_ports, fresh.rules(), what="undo ports")
         self._firewall.add_ports(fresh.rules())
-        self._forget_flows(fresh)
+        self._turn_flows(fresh)
         publication = self._publications.setdefault(container_id, Publication(target=target))
         publication.ports += held
 
@@ -208,6 +219,7 @@ class PortPublisher:
         if held:
             self._publications[container_id] = Publication(held, target)
             self._firewall.restore_ports(self._publications[container_id].rules())
+            self._tell_targets(self._publications[container_id])
 
     def redirect(self, container_id: str, target: PortTarget) -> None:
         """Lead the container's ports to other addresses of it, or nowhere; or all is as before."""
@@ -228,7 +240,18 @@ class PortPublisher:
         replaced = {rule.key for rule in fresh}
         self._firewall.add_ports(fresh)
         self._firewall.remove_ports([rule for rule in old if rule.key not in replaced])
+        self._turn_flows(publication)
+
+    def _turn_flows(self, publication: Publication) -> None:
+        """Send what arrives from now on to the publication's target, after its rules changed."""
+        self._tell_targets(publication)
         self._forget_flows(publication)
+
+    def _tell_targets(self, publication: Publication) -> None:
+        """Tell the reservations where their ports lead."""
+        ipv4, ipv6 = publication.target
+        for held, port in publication.ports:
+            self._reservations.lead(held, (ipv6 or ipv4) if ":" in held.host_ip else ipv4, port)
 
     def withdraw_ports(self, container_id: str, ports: Collection[tuple[str, int]]) -> None:
         """Withdraw only these (protocol, host port) pairs of the container."""
@@ -270,10 +293,7 @@ class PortPublisher:
         for held, container_port in publication.ports if publication else ():
             has_door = held.relayed or self._is_relayed(held.host_ip)
             if held.proto in _RELAYED and held.holder and has_door:
-                if not held.is_udp:
-                    # connections that linger must not keep the next daemon from the port
-                    held.holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                    held.holder.listen(_BACKLOG)
+                start_listening(held.holder)
                 door = held.holder.dup()
                 door.setblocking(False)
                 opened.append((door, container_port))

@@ -48,7 +48,7 @@ class Relay:
     ) -> None:
         self._tells = tells
         self._door = door
-        self._port = port
+        self.port = port
         self._target = target
         self._slots = slots
         self._loop = asyncio.get_running_loop()
@@ -110,7 +110,7 @@ class Relay:
             await near.closed
             await far.closed
         except (OSError, TimeoutError) as error:
-            log.debug(fields("relay.failed", port=self._port, reason=error or "timeout"))
+            log.debug(fields("relay.failed", port=self.port, reason=error or "timeout"))
         finally:
             for end in (near, far):
                 end.abort()
@@ -121,7 +121,7 @@ class Relay:
         end = self._loop.time() + REFUSED_S
         while True:
             try:
-                await self._loop.create_connection(lambda: far, self._target(), self._port)
+                await self._loop.create_connection(lambda: far, self._target(), self.port)
             except ConnectionRefusedError:
                 if self._loop.time() > end:
                     raise

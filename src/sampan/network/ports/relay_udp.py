@@ -37,7 +37,7 @@ class UdpRelay:
         self, door: socket.socket, port: int, target: Callable[[], str], slots: SocketSlots
     ) -> None:
         self._door = door
-        self._port = port
+        self.port = port
         self._target = target
         self._slots = slots
         self._six = door.family == socket.AF_INET6
@@ -93,7 +93,7 @@ class UdpRelay:
             return None
         flow = self._flows[key] = Flow(made, address, time.monotonic())
         with suppress(OSError):
-            made.connect((address, self._port))
+            made.connect((address, self.port))
         self._loop.add_reader(made, self._hear_container, key, flow)
         if self._sweep is None:
             self._sweep = self._loop.call_later(IDLE_S, self._drop_idle)

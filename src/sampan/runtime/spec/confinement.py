@@ -37,12 +37,16 @@ def _use_hosts_mount(mounts: list[dict[str, Any]], fstype: str) -> list[dict[str
     """
     dropped = {"sysfs": "cgroup", "mqueue": "mqueue"}.get(fstype)
     return [
-        _bind(one["destination"], one["destination"], ["rbind", *one["options"]])
-        if one["type"] == fstype
-        else one
+        _bind_tree(one) if one["type"] == fstype else one
         for one in mounts
         if one["type"] != dropped
     ]
+
+
+def _bind_tree(mount: dict[str, Any]) -> dict[str, Any]:
+    """Return a bind of the host's tree at the mount's place; read-only covers all of it."""
+    options = ["rro" if word == "ro" else word for word in mount["options"]]
+    return _bind(mount["destination"], mount["destination"], ["rbind", *options])
 
 
 def _bind(source: str, destination: str, options: list[str]) -> dict[str, Any]:

@@ -116,7 +116,7 @@ def test_ordinary_files_of_other_machines_read(configured):
         ({"storage-opts": ["overlay2.size=10G"]}, "overlayfs gets no options"),
         ({"oom-score-adjust": 2000}, "invalid oom-score-adjust: 2000"),
         ({"runtimes": {"k": {"runtimeType": "io.containerd.kata.v2"}}}, "no containerd to run"),
-        ({"rootless": True}, "rootless can't be true: rootless mode isn't supported"),
+        ({"rootless": True}, "rootless can't be true: it is the flag --rootless"),
         ({"iptables": False, "icc": False}, "--iptables=false with --icc=false"),
         ({"iptables": False, "ip6tables": True}, "say both or neither"),
         ({"exec-opts": ["isolation=x"]}, "exec-opts can't be"),

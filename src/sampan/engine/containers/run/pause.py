@@ -10,6 +10,7 @@ from sampan.engine.containers import record
 from sampan.engine.containers.live import NotRunning
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict
+from sampan.linux.privileges import Privileged, read_privileges
 from sampan.runtime.monitor.control import MonitorGone
 
 
@@ -30,6 +31,7 @@ class Pauser(ContainerVerb):
                 )
             if container.state.paused:
                 raise Conflict(f"container {container.id} is already paused")
+            read_privileges().require(Privileged.PAUSE)
             task = self.live.task(container.id)
             await self.registry.update(container.id, partial(record.set_paused, value=True))
             try:

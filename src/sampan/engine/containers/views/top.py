@@ -6,6 +6,8 @@ none; its rows are kept when their PID column names a process of the container's
 
 import subprocess
 from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
 
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, Internal, InvalidArgument, Unavailable
@@ -45,6 +47,16 @@ def list_processes(arguments: str, pids: Collection[int]) -> ProcessTable:
     return select_rows(done.stdout, pids)
 
 
+def list_namespace_members(first: int) -> list[int]:
+    """Return the processes in the mount namespace of `first`, for an engine without cgroups."""
+    found = []
+    for entry in Path("/proc").iterdir():
+        with suppress(OSError):
+            if entry.name.isdecimal() and (entry / "ns/mnt").samefile(f"/proc/{first}/ns/mnt"):
+                found.append(int(entry.name))
+    return found
+
+
 def _run_ps(*words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         ["ps", *words], capture_output=True, text=True, timeout=LIMIT_S, check=False
@@ -77,6 +89,7 @@ class Top(ContainerVerb):
             raise Conflict(f"Container {container.id} is not running")
         group = self.live.task(container.id).spec.cgroup_path
         pids = await self.workers.run(self.layout.processes, group)
+        pids = pids or await self.workers.run(list_namespace_members, container.state.pid)
         table = await self.workers.run(list_processes, arguments, frozenset(pids))
         self.publish(container, "top")
         return table

@@ -1,0 +1,32 @@
+"""The folders of a rootless engine, by the XDG base directory specification.
+
+The command line loads this module, so it uses `os` alone.
+"""
+
+from __future__ import annotations
+
+import os
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+_DEFAULTS = {"CONFIG": ".config", "DATA": ".local/share", "STATE": ".local/state"}
+
+
+def find_base_folder(kind: str, environment: Mapping[str, str]) -> str:
+    """Return the user's folder for CONFIG, DATA or STATE."""
+    home = environment.get("HOME") or os.path.expanduser("~")  # noqa: PTH111
+    return environment.get(f"XDG_{kind}_HOME") or f"{home}/{_DEFAULTS[kind]}"
+
+
+def find_runtime_folder(environment: Mapping[str, str]) -> str:
+    """Return the folder for the socket and the exec root, also where no login has made one."""
+    for folder in (environment.get("XDG_RUNTIME_DIR", ""), f"/run/user/{os.geteuid()}"):
+        if os.access(folder, os.W_OK):  # after `su` the variable may name somebody else's
+            return folder
+    return f"{find_base_folder('STATE', environment)}/sampan"
+
+
+def find_user_socket(environment: Mapping[str, str]) -> str:
+    return f"{find_runtime_folder(environment)}/sampan.sock"

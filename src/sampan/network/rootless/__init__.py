@@ -1,0 +1,1 @@
+"""The network of a rootless engine: its way out, and its ports on the host."""

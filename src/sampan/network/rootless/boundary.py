@@ -1,0 +1,58 @@
+"""The two network namespaces of a rootless engine.
+
+The daemon stays in the host's, for its API, pulls, name servers and `--network host`. Bridges and
+rules are in the engine's own, where the networking thread lives. A thread that has left the host's
+namespace can't return, so no other thread may enter a sandbox: `open_socket` does it for them.
+"""
+
+import os
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from sampan.linux import libc
+from sampan.linux.namespaces import open_netns
+from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import set_up
+from sampan.network.bridge import sandbox
+from sampan.network.rootless.keeper_link import KeptPorts
+
+
+class Boundary:
+    """Create it in the host's namespace. `host` is for the networking thread."""
+
+    def __init__(self, netns: Path) -> None:
+        self._netns = netns
+        self._inside = ThreadPoolExecutor(1, "sandboxes", initializer=self.enter)
+        self.host = Netlink()
+        self.ports = KeptPorts(netns)
+
+    def enter(self) -> None:
+        """Move the calling thread into the engine's namespace for good."""
+        netns = open_netns(self._netns)
+        try:
+            libc.setns(netns, libc.CLONE_NEWNET)
+        finally:
+            os.close(netns)
+        with Netlink() as netlink:
+            netlink.execute(set_up(sandbox.LOOPBACK_INDEX))
+
+    def open_socket(
+        self, path: Path, family: socket.AddressFamily, kind: socket.SocketKind
+    ) -> socket.socket:
+        """Return a non-blocking socket in a sandbox, to a thread in the host's namespace."""
+        return self._inside.submit(sandbox.open_socket, path, family, kind).result()
+
+    def close(self, *, end: bool) -> None:
+        """Let go of the keeper; with `end` it ends, with all ports and the way out."""
+        self.ports.close(end=end)
+        self._inside.shutdown()
+        self.host.close()
+
+    @staticmethod
+    def find_host_address() -> str:
+        """Return the IPv4 address of the interface with the default route, or ""."""
+        with Netlink() as netlink:
+            ways = [way.index for way in netlink.routes() if way.destination.prefixlen == 0]
+            found = netlink.addresses(ways[0], version=4) if ways else []
+        return str(found[0][1].ip) if found else ""

@@ -1,0 +1,168 @@
+"""The daemon's connection to the keeper, and the ports that it has there.
+
+A thread of its own adopts the keeper of an earlier daemon or starts one, and replaces one that ends
+or hangs. The new keeper is given all ports again. Calls come from the networking thread.
+"""
+
+import json
+import logging
+import os
+import select
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from sampan.errors import Unavailable, Unsupported
+from sampan.lib.log import fields
+from sampan.network.ports.portmap import PortReservations, Reservation
+from sampan.network.rootless.keeper import MESSAGE_BYTES, PortKey
+
+log = logging.getLogger(__name__)
+
+ANSWER_S = 30.0
+RETRY_S = 1.0
+END_S = 5.0
+
+
+class KeptPorts(PortReservations):
+    """Host ports that the keeper holds and carries. Create it in the host's network namespace."""
+
+    def __init__(self, netns: Path) -> None:
+        super().__init__()
+        self._netns = netns
+        self._socket = netns.with_name("keeper.sock")
+        self._targets: dict[PortKey, tuple[str, int] | None] = {}
+        self._lock = threading.Lock()
+        self._connected, self._closed = threading.Event(), threading.Event()
+        self._channel: socket.socket | None = None
+        self._pidfd = -1
+        self._child: subprocess.Popen[bytes] | None = None
+        self._problem = ""
+        threading.Thread(target=self._keep_connected, name="keeper", daemon=True).start()
+
+    def await_keeper(self) -> str:
+        """Wait for the keeper; return why containers have no way out, or "". Raises Unavailable."""
+        if not self._connected.wait(ANSWER_S):
+            log_file = self._netns.with_name("keeper.log")
+            raise Unavailable("the keeper of ports doesn't answer", hint=f"see {log_file}")
+        return self._problem
+
+    def _bind(self, proto: str, host_ip: str, port: int) -> None:
+        if proto not in {"tcp", "udp"}:
+            raise Unsupported(f"a rootless engine publishes TCP and UDP, not {proto}")
+        self.await_keeper()
+        with self._lock:
+            if number := self._ask("hold", proto, host_ip, port)[0]:
+                raise OSError(number, os.strerror(number))
+            self._targets[proto, host_ip, port] = None
+
+    def lead(self, held: Reservation, address: str, port: int) -> None:
+        key = (held.proto, held.host_ip, held.port)
+        with self._lock, suppress(OSError):  # the next keeper is told
+            self._targets[key] = (address, port)
+            self._ask("lead", *key, address, port)
+
+    def release(self, reservation: Reservation) -> None:
+        super().release(reservation)
+        key = (reservation.proto, reservation.host_ip, reservation.port)
+        with self._lock, suppress(OSError):
+            self._targets.pop(key, None)
+            self._ask("release", *key)
+
+    def sweep(self) -> None:
+        """Release the ports that an earlier daemon had and this one hasn't asked for."""
+        with self._lock, suppress(OSError):
+            self._ask("sweep")
+
+    def close(self, *, end: bool) -> None:
+        """Disconnect, so that later releases change nothing; with `end` the keeper ends."""
+        self._closed.set()
+        with self._lock:
+            if self._channel is None:
+                return
+            self._channel.close()
+            self._channel = None
+            if end:
+                self._signal(signal.SIGTERM)
+                select.select([self._pidfd], [], [], END_S)
+                self._socket.unlink(missing_ok=True)
+
+    def _ask(self, *request: object) -> list[Any]:  # Any: JSON
+        """Send a request and return its answer; kill a keeper that fails. Raises OSError."""
+        if self._channel is None:
+            raise ConnectionResetError("the keeper of ports is being replaced")
+        try:
+            self._channel.send(json.dumps(request).encode())
+            answer: list[Any] = json.loads(self._channel.recv(MESSAGE_BYTES))
+        except (OSError, ValueError) as error:
+            self._channel.close()
+            self._channel = None
+            self._signal(signal.SIGKILL)
+            raise ConnectionResetError("the keeper of ports doesn't answer") from error
+        return answer
+
+    def _signal(self, number: int) -> None:
+        with suppress(OSError):
+            signal.pidfd_send_signal(self._pidfd, number)
+
+    # --- the thread --------------------------------------------------------------------------
+
+    def _keep_connected(self) -> None:
+        while not self._closed.is_set():
+            with suppress(OSError):
+                with self._lock:
+                    self._connect()
+                self._connected.set()
+                ending = select.poll()
+                ending.register(self._pidfd, select.POLLIN)
+                ending.poll()
+            self._connected.clear()
+            if self._child is not None:
+                self._child.poll()
+            if not self._closed.wait(RETRY_S):
+                log.warning(fields("keeper ended, starting another"))
+
+    def _connect(self) -> None:
+        """Connect to the keeper, starting one if none listens, and give it all ports."""
+        if self._channel is not None:
+            self._channel.close()
+        if self._pidfd >= 0:
+            os.close(self._pidfd)
+            self._pidfd = -1
+        self._channel = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._channel.settimeout(ANSWER_S)
+        if self._channel.connect_ex(str(self._socket)):
+            self._start()
+            self._channel.connect(str(self._socket))
+        pid, self._problem = self._ask("hello")
+        self._pidfd = os.pidfd_open(pid)
+        for key, target in self._targets.items():
+            if number := self._ask("hold", *key)[0]:
+                log.warning(fields("port.not_reserved", port=key[2], reason=os.strerror(number)))
+            elif target:
+                self._ask("lead", *key, *target)
+
+    def _start(self) -> None:
+        self._socket.unlink(missing_ok=True)
+        with (
+            socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener,
+            self._netns.with_name("keeper.log").open("wb") as output,
+        ):
+            listener.bind(str(self._socket))
+            self._socket.chmod(0o600)
+            listener.listen()
+            module = f"{__package__}.keeper"
+            self._child = subprocess.Popen(
+                [sys.executable, "-P", "-m", module, str(listener.fileno()), self._netns],
+                cwd="/",
+                pass_fds=[listener.fileno()],
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+            )

@@ -1,0 +1,96 @@
+"""Keep pasta or slirp4netns running, which connect the engine's network namespace to the outside.
+
+Both read packets from an interface in the namespace and open ordinary sockets on the host for them.
+Neither may lead to the host's loopback or open ports: the keeper does that.
+"""
+
+import asyncio
+import os
+import shutil
+import subprocess
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
+
+from sampan.lib import needs
+from sampan.linux.net.netlink import Netlink
+
+RETRY_S = 3.0
+START_S = 10.0
+TUN = Path("/dev/net/tun")
+# The addresses are of 192.0.0.0/24, which is for single links (RFC 6890): the usual 10.0.2.0/24
+# would hide the network of many virtual machines.
+_ARGUMENTS = {
+    "pasta": "--foreground --quiet --config-net --ns-ifname tap0 --mtu 65520 --ipv4-only"
+    " --address 192.0.0.228 --netmask 25 --gateway 192.0.0.130 --no-map-gw"
+    " -t none -u none -T none -U none --netns NETNS",
+    "slirp4netns": "--configure --mtu 65520 --cidr 192.0.0.128/25 --disable-host-loopback"
+    " --enable-sandbox --enable-seccomp --netns-type=path NETNS tap0",
+}
+
+Process = subprocess.Popen[bytes]
+OnHost = Callable[[Callable[[], Process]], Awaitable[Process]]  # calls in the host's namespace
+
+
+class Uplink:
+    """The program that is the way out. Once `settled`, `problem` says why none runs, or is ""."""
+
+    def __init__(self, netns: Path, on_host: OnHost) -> None:
+        self._netns = netns
+        self._on_host = on_host
+        self.settled = asyncio.Event()
+        self.problem = ""
+
+    async def keep(self) -> None:
+        """Run the first program that works, and again when it ends, until cancelled."""
+        while True:
+            failed = []
+            for name in filter(shutil.which, _ARGUMENTS):
+                failed.append(f"{name} failed")
+                if await self._run(name):
+                    break
+            else:
+                self.problem = _explain(failed)
+                self.settled.set()
+            await asyncio.sleep(RETRY_S)
+
+    async def _run(self, name: str) -> bool:
+        """Run a program to its end; return whether it has ever been the way out."""
+        words = [str(self._netns) if one == "NETNS" else one for one in _ARGUMENTS[name].split()]
+        setpriv = needs.SETPRIV.find()
+        tied = [setpriv, "--pdeathsig", "KILL"] if setpriv else []
+        process = await self._on_host(lambda: subprocess.Popen([*tied, name, *words]))
+        loop, ended, pidfd = asyncio.get_running_loop(), asyncio.Event(), os.pidfd_open(process.pid)
+        loop.add_reader(pidfd, ended.set)
+        try:
+            if not await _await_route(ended):
+                return False
+            self.problem = ""
+            self.settled.set()
+            await ended.wait()
+            return True
+        finally:
+            loop.remove_reader(pidfd)
+            os.close(pidfd)
+            process.kill()
+            process.wait()
+
+
+async def _await_route(ended: asyncio.Event) -> bool:
+    """Wait for a default route in this namespace; return False if the program ends or hangs."""
+    with suppress(TimeoutError), Netlink() as netlink:
+        async with asyncio.timeout(START_S):
+            while not ended.is_set():
+                if any(route.destination.prefixlen == 0 for route in netlink.routes()):
+                    return True
+                await asyncio.sleep(0.01)
+    return False
+
+
+def _explain(failed: list[str]) -> str:
+    """Return why there is no way out, after these failures."""
+    if not failed:
+        return f"neither pasta nor slirp4netns is there; {needs.UPLINK.hint()}"
+    if not os.access(TUN, os.R_OK | os.W_OK):
+        return f"{TUN} is missing or closed to this account"
+    return f"{' and '.join(failed)}; see keeper.log in the exec root"

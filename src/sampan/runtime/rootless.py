@@ -1,0 +1,138 @@
+"""Make an ordinary account's process the root of user and mount namespaces of its own.
+
+The account becomes root, and its ranges of /etc/subuid and /etc/subgid become the ids from 1 on.
+The namespaces last as long as a daemon, a monitor or the keeper of ports is in them, and the next
+daemon joins them. It knows them by a mount that they alone have: the engine's network namespace.
+No file names a process, so none can be stale.
+
+The control group that is delegated to the account is mounted over /sys/fs/cgroup, where the engine
+and the runtime then find a tree of their own. All of this needs a process without threads.
+"""
+
+import errno
+import os
+import shlex
+import shutil
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from itertools import takewhile
+from pathlib import Path
+
+from sampan.errors import Unsupported
+from sampan.lib import needs
+from sampan.linux import libc, mounts, namespaces
+from sampan.linux.cgroups import ROOT, CgroupLayout
+from sampan.linux.idmap import IdRange
+from sampan.linux.pidfd import read_start_tick
+from sampan.linux.privileges import read_privileges
+from sampan.runtime.subids import find_own_ids
+
+_MAPPING_S = 30.0
+
+
+class NoUserNamespaces(Unsupported):
+    def __init__(self, error: OSError) -> None:
+        hint = (
+            "as root: sysctl user.max_user_namespaces=28633"
+            if error.errno == errno.ENOSPC
+            else "as root: sysctl kernel.unprivileged_userns_clone=1 (Debian) or"
+            " kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu); in LXC, turn nesting on"
+        )
+        super().__init__(f"this account may not use user namespaces: {error.strerror}", hint=hint)
+
+
+def enter(netns: Path) -> None:
+    """Join the namespaces that have `netns` mounted, or create them and it. Raises Unsupported."""
+    if not _join(netns):
+        create_namespaces()
+        with ThreadPoolExecutor(1) as thread:  # which can't come back
+            thread.submit(_create_netns, netns).result()
+    mount_delegated_group()
+    read_privileges.cache_clear()
+
+
+def _join(netns: Path) -> bool:
+    """Join the namespaces of the oldest process that sees `netns`; return False without one."""
+    pids = [int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdecimal()]
+    members = [pid for pid in pids if _is_member(pid, netns)]
+    folder = Path.cwd()
+    for pid in sorted(members, key=lambda pid: read_start_tick(pid) or 0):
+        with suppress(ProcessLookupError):
+            process = os.pidfd_open(pid)
+            try:
+                libc.setns(process, libc.CLONE_NEWUSER | libc.CLONE_NEWNS)
+            finally:
+                os.close(process)
+            os.chdir(folder)
+            return True
+    return False
+
+
+def _is_member(pid: int, netns: Path) -> bool:
+    """Return whether the process has our root folder, unlike containers, and the mount in it."""
+    root = Path(f"/proc/{pid}/root")
+    try:
+        return root.samefile("/") and namespaces.is_netns(root / netns.relative_to("/"))
+    except OSError:  # somebody else's, or gone
+        return False
+
+
+def create_namespaces() -> None:
+    """Move this process into new user and mount namespaces, as their root. Raises Unsupported."""
+    ids = find_own_ids()
+    script = " && ".join(
+        ["read _", _render_mapping("newuidmap", ids.uids), _render_mapping("newgidmap", ids.gids)]
+    )
+    with subprocess.Popen(  # it stays outside, where the setuid bits of the two programs count
+        ["/bin/sh", "-c", script], stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    ) as mapper:
+        try:
+            libc.unshare(libc.CLONE_NEWUSER | libc.CLONE_NEWNS)
+        except OSError as error:
+            raise NoUserNamespaces(error) from error
+        _, said = mapper.communicate("\n", _MAPPING_S)
+    if mapper.returncode:
+        raise Unsupported(f"subordinate ids can't be mapped: {said.strip()}")
+    try:
+        libc.mount("", "/", "", libc.MS_SLAVE | libc.MS_REC)
+    except OSError as error:  # AppArmor allows the namespace, but nothing in it
+        raise NoUserNamespaces(error) from error
+
+
+def _render_mapping(program: str, ranges: tuple[IdRange, ...]) -> str:
+    """Return the command that gives this process's namespace the ranges."""
+    path = shutil.which(program)
+    if path is None:
+        raise Unsupported(f"a rootless engine needs {program}", hint=needs.UIDMAP.hint())
+    numbers = [number for one in ranges for number in (one.inside, one.outside, one.count)]
+    return shlex.join(map(str, [path, os.getpid(), *numbers]))
+
+
+def _create_netns(path: Path) -> None:
+    path.touch()
+    libc.unshare(libc.CLONE_NEWNET)
+    libc.mount(namespaces.OWN, path, "", libc.MS_BIND)
+
+
+def find_delegated_groups() -> list[Path]:
+    """Return this process's version 2 group and those above it, as far as they are its own."""
+    layout = CgroupLayout.detect()
+    _, found, group = Path("/proc/self/cgroup").read_text().rpartition("0::/")
+    if layout.unified is None or not found:
+        return []
+    own = layout.unified / group.strip()
+    return list(
+        takewhile(lambda one: os.access(one / "cgroup.procs", os.W_OK), [own, *own.parents])
+    )
+
+
+def mount_delegated_group() -> None:
+    """Mount the uppermost group of the account over /sys/fs/cgroup, if it has one."""
+    mounts.unmount(ROOT, lazy=True)  # an earlier daemon's; the machine's own is locked
+    groups = find_delegated_groups()
+    if len(groups) == 1:  # a group with processes can't pass controllers on
+        (groups[0] / "daemon").mkdir(exist_ok=True)
+        (groups[0] / "daemon/cgroup.procs").write_text("0")
+    if groups:
+        mounts.bind(groups[-1], ROOT)

@@ -1,0 +1,87 @@
+"""Check what a rootless engine needs of an ordinary account."""
+
+import os
+from pathlib import Path
+
+from sampan.errors import Unsupported
+from sampan.linux.cgroups import CgroupLayout, CgroupVersion
+from sampan.linux.sysctl import read_sysctl
+from sampan.network.rootless.uplink import TUN
+from sampan.runtime.subids import USUAL_COUNT, find_own_ids
+from sampan.setup.findings import Finding, FindingStatus
+
+_CONTROLLERS = ("cpu", "cpuset", "io", "memory", "pids")
+# settings that close user namespaces: the value that does, and one that opens them
+_CLOSING = {
+    "user.max_user_namespaces": ("0", "28633"),
+    "kernel.unprivileged_userns_clone": ("0", "1"),  # Debian's
+    "kernel.apparmor_restrict_unprivileged_userns": ("1", "0"),  # Ubuntu's
+}
+
+
+def check_account() -> list[Finding]:
+    return [
+        _check_ids(),
+        _check_namespaces(),
+        _check_tun(),
+        check_delegation(CgroupLayout.detect()),
+    ]
+
+
+def _check_ids() -> Finding:
+    status, remedy = FindingStatus.OK, ""
+    try:
+        count = sum(one.count for one in find_own_ids().uids) - 1
+        found = f"{count} users"
+        if count < USUAL_COUNT - 1:
+            status, remedy = FindingStatus.OPTIONAL, f"images use up to {USUAL_COUNT}"
+    except Unsupported as error:
+        status, found, remedy = FindingStatus.MISSING, error.message, error.hint
+    why = "the users of containers"
+    return Finding(name="subordinate ids", status=status, found=found, why=why, remedy=remedy)
+
+
+def _check_namespaces() -> Finding:
+    """Report settings that close user namespaces; the trial decides, as a profile may exempt us."""
+    closed = [
+        f"{name}={opening}"
+        for name, (closing, opening) in _CLOSING.items()
+        if Path("/proc/sys", path := name.replace(".", "/")).exists()
+        and read_sysctl(path) == closing
+    ]
+    return Finding(
+        name="user namespaces",
+        status=FindingStatus.OPTIONAL if closed else FindingStatus.OK,
+        found="restricted" if closed else "allowed",
+        why="the engine is root in one",
+        remedy=f"as root: sysctl {' '.join(closed)}" if closed else "",
+    )
+
+
+def _check_tun() -> Finding:
+    is_open = os.access(TUN, os.R_OK | os.W_OK)
+    return Finding(
+        name=str(TUN),
+        status=FindingStatus.OK if is_open else FindingStatus.OPTIONAL,
+        found="open" if is_open else "missing or closed to this account",
+        why="containers reach other machines",
+        remedy="" if is_open else f"as root: modprobe tun; chmod 666 {TUN}",
+    )
+
+
+def check_delegation(layout: CgroupLayout) -> Finding:
+    """Report the controllers that systemd delegates to this account's services."""
+    uid, given = os.geteuid(), list[str]()
+    group = layout.folder(f"user.slice/user-{uid}.slice/user@{uid}.service", "")
+    remedy = "systemd with cgroup version 2"
+    if layout.version is CgroupVersion.V2 and group is not None and group.is_dir():
+        given = (group / "cgroup.controllers").read_text().split()
+        remedy = f"as root: systemctl edit user@.service; Delegate={' '.join(_CONTROLLERS)}"
+    absent = [name for name in _CONTROLLERS if name not in given]
+    return Finding(
+        name="limits",
+        status=FindingStatus.OPTIONAL if absent else FindingStatus.OK,
+        found=f"not delegated: {' '.join(absent)}" if absent else "all controllers",
+        why="--memory, --cpus, --pids-limit, stats, pause",
+        remedy=remedy if absent else "",
+    )

@@ -1,0 +1,192 @@
+"""Engines without real root: a rootless one, and root of an unprivileged LXC container."""
+
+import io
+import json
+import shutil
+import signal
+import subprocess
+import tarfile
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from integration.harness import BUSYBOX
+from integration.unprivileged.machines import ADDRESS, FIRST_ID, UID, Account, Lxc, wait_for
+
+pytestmark = pytest.mark.timeout(120)
+
+WEB = (BUSYBOX, "httpd", "-f", "-h", "/etc")
+
+
+@pytest.fixture(params=["rootless", "lxc"])
+def machine(request):
+    return request.getfixturevalue(request.param)
+
+
+def run(machine, *options, script, image=BUSYBOX):
+    return machine.sampan("run", "--rm", *options, image, "sh", "-ec", script).stdout
+
+
+def is_served(machine, address):
+    page = machine.run("busybox", "wget", "-qO-", f"http://{address}/group", check=False).stdout
+    return page.startswith("root:")
+
+
+def find_processes(machine, word):
+    """Return the pids of the machine's programs that have the word in their command line."""
+    listed = subprocess.run(["ps", "-eo", "pid,args", "-ww"], capture_output=True, check=True)
+    rows = listed.stdout.decode().splitlines()
+    return [row.split()[0] for row in rows if word in row and str(machine.home) in row]
+
+
+@contextmanager
+def serving(machine, address):
+    """Run a web server on the machine itself."""
+    with subprocess.Popen(machine.command("busybox", *WEB[1:], "-p", address)) as server:
+        try:
+            wait_for(lambda: is_served(machine, address), "web server")
+            yield
+        finally:
+            server.kill()
+
+
+def make_archive(**facts):
+    member, buffer = tarfile.TarInfo("member"), io.BytesIO()
+    for name, value in facts.items():
+        setattr(member, name, value)
+    with tarfile.open(fileobj=buffer, mode="w") as archive:
+        archive.addfile(member)
+    return buffer.getvalue()
+
+
+def test_layers_keep_removals_and_owners_through_build_save_and_load(machine):
+    steps = "RUN mkdir /a && touch /a/old /b\nRUN rm -r /a /b && mkdir /a && chown 999 /a\n"
+    machine.sampan("build", "-t", "made", "-", stdin=f"FROM {BUSYBOX}\n{steps}")
+    machine.sampan("save", "-o", machine.home / "made.tar", "made")
+    machine.sampan("rmi", "made")
+    machine.sampan("builder", "prune", "-af")
+    machine.sampan("load", "-i", machine.home / "made.tar")
+    assert run(machine, image="made", script="ls /a; test ! -e /b; stat -c %u /a") == "999\n"
+
+
+def test_device_nodes_of_images_are_left_out_and_unmapped_owners_are_named(machine):
+    node = make_archive(type=tarfile.CHRTYPE, devmajor=1, devminor=3)
+    machine.sampan("import", "-", "node", stdin=node)
+    refused = machine.sampan("import", "-", stdin=make_archive(uid=70000), check=False)
+    assert "its owner 70000:0 is beyond the ids" in refused.stderr
+
+
+def test_containers_get_the_usual_sysctls_devices_and_limits_of_files(machine):
+    script = "cat /proc/sys/net/ipv4/ip_unprivileged_port_start; head -c3 /dev/other | wc -c"
+    options = ("--device", "/dev/zero:/dev/other", "--ulimit", "nofile=-1", "--oom-score-adj=-9")
+    assert run(machine, *options, script=script).split() == ["0", "3"]
+
+
+def test_a_privileged_container_may_share_all_namespaces_of_the_host(machine):
+    shared = ("--network=host", "--pid=host", "--ipc=host", "--privileged")
+    assert ADDRESS in run(machine, *shared, script="test -d /sys/class/net; ip address")
+
+
+def test_volumes_have_subordinate_owners_and_come_back_from_the_trash(machine):
+    run(machine, "-v", "kept:/v", script="touch /v/file; chown 7 /v/file")
+    point = machine.sampan("volume", "inspect", "-f", "{{.Mountpoint}}", "kept").stdout.strip()
+    assert Path(point, "file").stat().st_uid == FIRST_ID + (6 if machine.owner == UID else 7)
+    machine.sampan("volume", "rm", "kept")
+    machine.sampan("trash", "restore", "kept")
+    assert run(machine, "-v", "kept:/v:ro", script="stat -c %u /v/file") == "7\n"
+
+
+def test_names_and_ports_work_and_outlast_a_killed_daemon(machine):
+    machine.sampan("network", "create", "net")
+    machine.sampan("run", "-d", "--name=web", "--network=net", "-p", "8080:80", *WEB)
+    wait_for(lambda: is_served(machine, "127.0.0.1:8080"), "page")
+    machine.stop(signal.SIGKILL)
+    assert is_served(machine, f"{ADDRESS}:8080")
+    machine.start()
+    script = "wget -qO- http://web/group; wget -qO- http://host:8080/group"
+    options = ("--network=net", "--dns", ADDRESS, "--add-host=host:host-gateway")
+    assert run(machine, *options, script=script).count("root:") == 2
+    assert "httpd" in machine.sampan("top", "web").stdout
+    taken = machine.sampan("run", "--rm", "-p", "8080:80", *WEB, check=False)
+    assert "port is already allocated" in taken.stderr
+    machine.sampan("rm", "-f", "web")
+    assert not is_served(machine, "127.0.0.1:8080")
+
+
+def test_limits_and_pauses_work_in_lxc(lxc):
+    script = "cat /sys/fs/cgroup/pids/pids.max 2>/dev/null || cat /sys/fs/cgroup/pids.max"
+    assert run(lxc, "--pids-limit=33", script=script) == "33\n"
+    lxc.sampan("run", "-d", "--name=paused", *WEB)
+    lxc.sampan("pause", "paused")
+    assert "started and ended by" in lxc.run("sampan", "setup", "--data-root", lxc.home).stdout
+
+
+def test_lxc_without_nesting_is_refused_with_the_remedy():
+    with Lxc(nesting=False) as plain:
+        assert "nesting=1" in plain.start(check=False).stderr
+        checked = plain.run("sampan", "setup", "--data-root", plain.home, check=False)
+        assert "nesting=1" in checked.stdout
+
+
+def test_the_client_finds_the_rootless_engine_which_says_what_it_is(rootless):
+    info = json.loads(rootless.run("sampan", "info", "--format", "json").stdout)
+    assert "name=rootless" in info["SecurityOptions"]
+    assert (info["CgroupDriver"], info["MemoryLimit"]) == ("none", False)
+    assert (rootless.socket.stat().st_uid, rootless.socket.stat().st_gid) == (UID, UID)
+
+
+@pytest.mark.parametrize(
+    ("command", "reason"),
+    [
+        (f"run --rm -p 80:80 {BUSYBOX}", "sysctl net.ipv4.ip_unprivileged_port_start=80"),
+        (f"run --rm -p 8000:80/sctp {BUSYBOX}", "publishes TCP and UDP"),
+        ("network create -d macvlan -o parent=eth0 lan", "on the host's interfaces"),
+        ("swarm init", "can't be a node of a swarm"),
+    ],
+)
+def test_what_needs_root_is_refused_with_the_reason(rootless, command, reason):
+    assert reason in rootless.sampan(*command.split(), check=False).stderr
+
+
+def test_containers_reach_the_host_but_not_its_loopback(rootless):
+    with serving(rootless, f"{ADDRESS}:8001"), serving(rootless, "127.0.0.1:8002"):
+        script = f"wget -qO- http://{ADDRESS}:8001/group; ! nc -w1 192.0.0.130 8002 </dev/null"
+        assert "root:" in run(rootless, script=script)
+
+
+def test_a_killed_keeper_is_replaced_with_its_ports(rootless):
+    rootless.sampan("run", "-d", "--name=kept", "-p", "127.0.0.1:8003:80", *WEB)
+    rootless.run("kill", "-9", *find_processes(rootless, "rootless.keeper"))
+    wait_for(lambda: is_served(rootless, "127.0.0.1:8003"), "page")
+    assert not is_served(rootless, f"{ADDRESS}:8003")
+    assert "no control groups" in rootless.sampan("pause", "kept", check=False).stderr
+
+
+def test_slirp4netns_and_a_delegated_group_work_and_nothing_stays():
+    with Account(delegated=True) as account:
+        account.administer(f"mount --bind /dev/null {shutil.which('pasta')}")
+        account.start()
+        account.import_busybox()
+        with serving(account, f"{ADDRESS}:8001"):
+            assert "root:" in run(account, script=f"wget -qO- http://{ADDRESS}:8001/group")
+        assert find_processes(account, "slirp4netns")
+        identifier = account.sampan("run", "-d", *WEB).stdout.strip()
+        account.sampan("pause", identifier)
+        [events] = account.groups[0].glob(f"*/{identifier}/cgroup.events")
+        assert "frozen 1" in events.read_text()
+        account.remove_containers()
+        account.stop()
+        wait_for(lambda: not find_processes(account, "netns-engine"), "end of the keeper")
+
+
+def test_setup_checks_the_account_and_adds_a_context(rootless):
+    said = rootless.run("sampan", "setup", "--rootless").stdout
+    assert "An engine runs here." in said
+    assert rootless.host in rootless.run("sampan", "context", "inspect", "sampan-rootless").stdout
+
+
+def test_an_account_without_subordinate_ids_is_told_the_line_to_add():
+    with Account() as account:
+        (account.home / "etc/subuid").write_text("other:100000:65536\n")
+        assert "echo student:165536:65536 >> /etc/subuid" in account.start(check=False).stderr
