@@ -92,7 +92,12 @@ class Apply:
         kinds = {ActionKind.RECREATE, ActionKind.REPLACE}
         going = [one.container.id for one in actions if one.container and one.kind in kinds]
         with record_change(self._api, self._project.name, self._options.command, going):
-            run_steps(self._add_waits(plan, steps), self._options.parallel)
+            try:
+                run_steps(self._add_waits(plan, steps), self._options.parallel)
+            except KeyboardInterrupt:
+                for hook in list(self.containers.hooks):
+                    self._api.remove_container(hook, force=True)
+                raise
             if self._failed_update:
                 raise self._failed_update
 
@@ -130,28 +135,39 @@ class Apply:
         return ParallelStep(action.id, lambda: act(self, action), action.after)
 
     def _add_waits(self, plan: ProjectPlan, steps: list[ParallelStep]) -> list[ParallelStep]:
-        """Return the steps with a wait for each service's dependencies before its starts."""
+        """Return the steps with a service's dependencies and hooks awaited before its starts."""
         kinds = {ActionKind.START, ActionKind.REPLACE, ActionKind.RESTART}
         starts = {action.id: action.key for action in plan.actions if action.kind in kinds}
+        rolled = {action.key for action in plan.actions if action.kind is ActionKind.REPLACE}
         waits: dict[str, ParallelStep] = {}
         found = []
         for step in steps:
             service = self._project.services[starts[step.name]] if step.name in starts else None
-            if service is not None and any(map(is_waited_for, service.depends_on.values())):
-                name = f"wait for dependencies of {service.name}"
-                wait = partial(self.wait_for_dependencies, service)
+            if service and (
+                service.pre_start or any(map(is_waited_for, service.depends_on.values()))
+            ):
+                name = f"prepare the start of {service.name}"
+                wait = partial(self._prepare_start, service, is_rolled=service.name in rolled)
                 waits.setdefault(name, ParallelStep(name, wait, step.after))
                 step = ParallelStep(step.name, step.run, step.after | {name})
             found.append(step)
         return [*waits.values(), *found]
 
-    def wait_for_dependencies(self, service: ComposeService) -> None:
+    def _prepare_start(self, service: ComposeService, *, is_rolled: bool) -> None:
+        """Wait for the service's dependencies, then run its `pre_start` hooks."""
         wanted = {
             name: how
             for name, how in service.depends_on.items()
             if how.required or name in self._project.services
         }
         self._waiting.dependencies(service.name, wanted, self.containers.members())
+        if service.pre_start and not (is_rolled and self._failed_update):
+            from sampan.compose.apply.start_hooks import StartHooks
+
+            hooks = StartHooks(
+                self._api, self._project, self.containers, self._progress, self._heard
+            )
+            hooks.run(service, is_rolled=is_rolled)
 
     # Networks and volumes
 

@@ -56,6 +56,7 @@ def _needs_nothing(project: Project, service: ComposeService) -> bool:
     """
     return not (
         list_references(service)
+        or service.pre_start
         or service.post_start
         or any(is_waited_for(how) for how in service.depends_on.values())
         or list_injected(project, service)

@@ -151,7 +151,7 @@ class RestartWatch:
                 raise
             text = f": it exited ({state['ExitCode']}) and restarts"
             raise Unhealthy(
-                member.name, append_last_lines(text, self._read_last_lines(member))
+                member.name, append_last_lines(text, read_last_lines(self._api, member.id))
             ) from error
         if not held:
             self._count_restarts(member, inspected, reporter)
@@ -168,18 +168,19 @@ class RestartWatch:
         if not again or times < TOLD_EXITS:
             return
         if time.monotonic() - self._since > EXITING_S:
-            raise KeepsExiting(member.name, times, self._read_last_lines(member))
+            raise KeepsExiting(member.name, times, read_last_lines(self._api, member.id))
         if times == TOLD_EXITS:
             reporter.working(f"Waiting, has exited {times} times")
 
-    def _read_last_lines(self, member: AwaitedContainer) -> list[str]:
-        """Return the container's last ten log lines, if its log can be read."""
-        from sampan.compose.apply.logs import copy_logs, make_logs_query
 
-        lines: list[str] = []
-        with suppress(SampanError):  # drivers that keep nothing
-            copy_logs(self._api, member.id, make_logs_query(tail="10"), lines.append)
-        return lines
+def read_last_lines(api: EngineApi, container: str) -> list[str]:
+    """Return the container's last ten log lines, if its log can be read."""
+    from sampan.compose.apply.logs import copy_logs, make_logs_query
+
+    lines: list[str] = []
+    with suppress(SampanError):  # drivers that keep nothing
+        copy_logs(api, container, make_logs_query(tail="10"), lines.append)
+    return lines
 
 
 class ConditionWaiter:

@@ -15,6 +15,7 @@ class ProjectContainers:
     def __init__(self, observed: ObservedProject) -> None:
         self._lock = Lock()
         self._known: dict[str, dict[str, str]] = {}
+        self.hooks: set[str] = set()  # the ids of running `pre_start` hooks
         for container in observed.containers:
             if not container.oneoff:
                 self.put(container.service, container.id, container.name)

@@ -56,7 +56,9 @@ def _list_aliases(
     """Return a container's DNS names on a network: its own, its service's and aliases."""
     names = [around.name] if around.name else []
     if around.aliases:
-        names += [service.name, *(attachment.aliases if attachment else ())]
+        if attachment is None or attachment.use_service_name_alias is not False:
+            names.append(service.name)
+        names += attachment.aliases if attachment else ()
     return list(dict.fromkeys(names))
 
 

@@ -107,17 +107,19 @@ def _is_cdi(source: str, target: str) -> bool:
 
 
 def translate_device_requests(service: ComposeService) -> list[Json]:
-    """Return the requests for CDI devices and for reserved devices."""
+    """Return the requests for CDI devices, reserved devices and GPUs."""
     named = [device.source for device in service.devices if _is_cdi(device.source, device.target)]
     found: list[Json] = [{"Driver": "cdi", "DeviceIDs": named}] if named else []
     reserved = service.deploy.resources.reservations if service.deploy else None
+    requests = [(one, one.capabilities) for one in (reserved.devices if reserved else ())]
+    requests += [(one, (*one.capabilities, "gpu")) for one in service.gpus]
     return found + [
         {
             "Driver": request.driver,
             "Count": request.count,
             "DeviceIDs": list(request.device_ids),
-            "Capabilities": [list(request.capabilities)],
+            "Capabilities": [list(capabilities)],
             "Options": dict(request.options),
         }
-        for request in (reserved.devices if reserved else ())
+        for request, capabilities in requests
     ]

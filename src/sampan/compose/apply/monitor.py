@@ -10,7 +10,7 @@ from threading import Thread
 from sampan.client.api import encode_filters
 from sampan.client.exchange import Response
 from sampan.compose.api import EngineApi, Json
-from sampan.compose.model.labels import ONEOFF, PROJECT, SERVICE
+from sampan.compose.model.labels import HOOK, ONEOFF, PROJECT, SERVICE
 from sampan.errors import SampanError
 from sampan.lib.records import LightRecord
 
@@ -36,7 +36,7 @@ def read_change(event: Json) -> ContainerChange | None:
         return None
     actor = event.get("Actor") or {}
     attributes = actor.get("Attributes") or {}
-    if attributes.get(ONEOFF, "") == "True":
+    if attributes.get(ONEOFF, "") == "True" or HOOK in attributes:
         return None
     nanos = int(event.get("timeNano") or 0)
     return ContainerChange(

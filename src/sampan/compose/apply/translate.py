@@ -49,12 +49,10 @@ def check_supported(service: ComposeService) -> None:
         )
     if service.models:
         raise NotHonoured(service.name, "models", "is not supported: there is no model runner")
-    if service.pre_start:
-        raise NotHonoured(service.name, "pre_start", "is not supported: use a service of its own")
+    if any(hook.per_replica for hook in service.pre_start):
+        raise NotHonoured(service.name, "pre_start.per_replica", "is not supported")
     if service.credential_spec is not None:
         raise NotHonoured(service.name, "credential_spec", "is for Windows containers only")
-    if service.gpus:
-        raise NotHonoured(service.name, "gpus", "is not supported: name devices instead")
 
 
 def name_image(project: Project, service: ComposeService) -> str:
@@ -204,6 +202,8 @@ def _translate_host_config(
     }
     if service.init is not None:
         host["Init"] = service.init
+    if service.umask is not None:
+        host["Umask"] = service.umask
     return host
 
 

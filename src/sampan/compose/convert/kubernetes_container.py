@@ -62,6 +62,8 @@ def convert_pre_start(scope: KubernetesScope, service: ComposeService, name: str
     for index, hook in enumerate(service.pre_start, 1):
         if hook.user or hook.privileged:
             scope.report.dropped(service.name, "pre_start.user", "runs as the image says")
+        for key in hook.written.keys() - {*hook.__fields__, *hook.extensions}:
+            scope.report.dropped(service.name, f"pre_start.{key}", "set it on the init container")
         known = {key: text for key, text in hook.environment.items() if text is not None}
         found.append(
             drop_empty(

@@ -18,6 +18,7 @@ def load_source(options: LoadOptions) -> ConversionSource:
     options = replace(options, resolve_environment=False, discard_label_files=True)
     project = load_project(options)
     check_names(project)
+    warnings += [f'job "{name}" is left out: jobs are not converted' for name in project.jobs]
     extra: dict[str, dict[str, str]] = {}
     services = {}
     for name, service in project.services.items():

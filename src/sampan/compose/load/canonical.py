@@ -216,6 +216,7 @@ _STEPS: PathRules[Step] = PathRules(
         "services.*.secrets.*": _wrap_text("source"),
         "services.*.configs.*": _wrap_text("source"),
         "services.*.ports": _expand_ports,
+        "services.*.triggers.schedule.*": _wrap_text("cron"),
         "services.*.develop.watch.*.ignore": _expand_list,
         "services.*.develop.watch.*.include": _expand_list,
         "volumes.*": _expand_external,

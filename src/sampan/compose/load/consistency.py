@@ -6,6 +6,7 @@ They work on the model and raise BadKey for the first fault, taking services in 
 from collections.abc import Iterator
 
 from sampan.compose.load.failures import BadKey
+from sampan.compose.load.start_hooks import list_hook_containers
 from sampan.compose.model.model import ComposeService, Project
 
 _TESTS = {"CMD", "CMD-SHELL", "NONE"}
@@ -18,7 +19,11 @@ def check_project(project: Project) -> None:
     for name in sorted(project.services):
         service = project.services[name]
         for key, problem in _list_faults(project, service):
-            raise BadKey(("services", name, *key.split(".")), problem, whole=True)
+            raise BadKey(
+                ("jobs" if service.triggers else "services", name, *key.split(".")),
+                problem,
+                whole=True,
+            )
     for name, secret in project.secrets.items():
         if not (secret.external or secret.file or secret.environment):
             problem = f'secret "{name}" must declare either `file` or `environment`: {_INVALID}'
@@ -37,6 +42,9 @@ def _list_faults(project: Project, service: ComposeService) -> Iterator[tuple[st
         text = f"service {name} declares mutually exclusive `network_mode` and `networks`"
         yield "network_mode", f"{text}: {_INVALID}"
     yield from _list_reference_faults(project, service)
+    for hook in list_hook_containers(service):
+        yield from (("pre_start", text) for _, text in _list_reference_faults(project, hook))
+    yield from _list_job_faults(project, service)
     yield from _list_limit_faults(service)
     yield from _list_count_faults(service)
     test = service.healthcheck.test if service.healthcheck else ()
@@ -100,6 +108,16 @@ def _list_reference_faults(project: Project, service: ComposeService) -> Iterato
         for key in used:
             if key not in known:
                 yield f"{kind}s", f'service "{name}" refers to undefined {kind} {key}: {_INVALID}'
+
+
+def _list_job_faults(project: Project, service: ComposeService) -> Iterator[tuple[str, str]]:
+    triggers, known = service.triggers, project.all_services()
+    if triggers is None:
+        for other in service.depends_on:
+            if other in known and known[other].triggers:
+                yield "depends_on", f'service "{service.name}" can\'t depend on job "{other}"'
+    elif bool(triggers.manual) == bool(triggers.schedule):
+        yield "triggers", f'job "{service.name}" needs either `manual: true` or a `schedule`'
 
 
 def _list_limit_faults(service: ComposeService) -> Iterator[tuple[str, str]]:

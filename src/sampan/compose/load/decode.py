@@ -90,6 +90,9 @@ def _read(kind: Any, value: Any, path: Path) -> Any:
             return ServiceUlimit(single=_read_number(value))
         if not isinstance(value, dict):
             raise TypeError(f"expected a mapping, got {format_scalar(value)}")
+        if kind is StartHook:
+            own = {key: value[key] for key in value if key in kind.__fields__ or key[:2] == "x-"}
+            return decode(kind, own, path, written=value)
         return decode(kind, value, path)
     return _read_scalar(kind, value)
 
@@ -210,6 +213,16 @@ def _read_device_count(value: Any, path: Path) -> int:
     return _read_number(value)
 
 
+def _read_umask(value: Any, path: Path) -> int | None:
+    """Decode a umask; text is octal if it begins with `0` or `0o`, like a number in YAML."""
+    if value is None:
+        return None
+    mask = int(value, 8 if value.startswith("0") else 10) if isinstance(value, str) else int(value)
+    if not 0 <= mask <= 0o777:
+        raise BadKey(path, f"invalid umask {value}: it is at most 0777")
+    return mask
+
+
 def _read_repeatable(value: Any, path: Path) -> dict[str, tuple[str, ...]]:
     """Decode a mapping whose values are scalars or lists to tuples of strings."""
     return {
@@ -221,6 +234,7 @@ def _read_repeatable(value: Any, path: Path) -> dict[str, tuple[str, ...]]:
 _SPECIAL: dict[tuple[type[ModelRecord], str], _Reader] = {
     (ComposeService, "command"): _read_command,
     (ComposeService, "entrypoint"): _read_command,
+    (ComposeService, "umask"): _read_umask,
     (LifecycleHook, "command"): _read_command,
     (StartHook, "command"): _read_command,
     (Healthcheck, "test"): _read_health_test,

@@ -13,7 +13,7 @@ from sampan.compose.load.failures import BadKey, FileMissing
 from sampan.compose.load.files import refuse_remote
 from sampan.lib.records import LightRecord
 
-_KINDS = ("services", "volumes", "networks", "secrets", "configs", "models")
+_KINDS = ("services", "jobs", "volumes", "networks", "secrets", "configs", "models")
 
 
 class Included(LightRecord, frozen=True):

@@ -106,7 +106,11 @@ def load_project(options: LoadOptions) -> Project:
     except BadKey as error:
         raise loaded.notes.located(error) from error
     return replace(
-        project, services=services, warnings=loaded.notes.warnings, version=loaded.notes.version
+        project,
+        services={name: one for name, one in services.items() if one.triggers is None},
+        jobs={name: one for name, one in services.items() if one.triggers is not None},
+        warnings=loaded.notes.warnings,
+        version=loaded.notes.version,
     )
 
 
@@ -175,10 +179,12 @@ def _list_profiles(options: LoadOptions, environment: Mapping[str, str]) -> list
 
 def _decode_project(loaded: LoadedTree) -> Project:
     tree = loaded.tree
-    services = {
-        name: decode(ComposeService, service or {}, ("services", name), name=name)
-        for name, service in sorted((tree.get("services") or {}).items())
-    }
+    services: dict[str, ComposeService] = {}  # with the jobs, until the project is loaded
+    for kind in ("services", "jobs"):
+        for name, service in sorted((tree.get(kind) or {}).items()):
+            if name in services:
+                raise BadKey((kind, name), "has the name of a service", joint=" ")
+            services[name] = decode(ComposeService, service or {}, (kind, name), name=name)
     parts: dict[str, dict[str, Any]] = {
         kind: {
             key: decode(record, value or {}, (kind, key))

@@ -166,6 +166,7 @@ _SPECIAL: PathRules[Merger] = PathRules(
         "services.*.networks": _merge_mappings,
         "services.*.sysctls": _merge_sequences,
         "services.*.tmpfs": _merge_sequences,
+        "services.*.triggers.schedule": _replace,
         "services.*.ulimits.*": _replace,
     }
 )

@@ -14,19 +14,20 @@ _NAMED = ("networks", "volumes", "configs", "secrets")
 def normalise(tree: dict[str, Any], name: str, environment: Mapping[str, str]) -> None:
     """Add a Compose tree's implied names, defaults and default network, in place."""
     tree["name"] = name
-    services = tree.get("services")
-    if isinstance(services, dict):
-        for key, service in services.items():
-            services[key] = service = {} if service is None else service
+    every = []
+    for group in (tree.get("services") or {}, tree.get("jobs") or {}):
+        for key, service in group.items():
+            group[key] = service = {} if service is None else service
             _normalise_service(service, environment)
-        _add_default_network(tree, services)
+            every.append(service)
+    _add_default_network(tree, every)
     _name_resources(tree, name)
 
 
-def _add_default_network(tree: dict[str, Any], services: dict[str, Any]) -> None:
+def _add_default_network(tree: dict[str, Any], services: list[dict[str, Any]]) -> None:
     """Put services without networks on `default`, and declare it if any service uses it."""
     used = False
-    for service in services.values():
+    for service in services:
         if "provider" in service or "network_mode" in service:
             continue
         if not service.get("networks"):

@@ -2,6 +2,7 @@
 
 A star stands for any one key or list index. Patterns of one table don't overlap: where one has a
 star, no other has a key. A walk can skip the branches that have no rules.
+The rules for services also hold for jobs and `pre_start` hooks.
 """
 
 from collections.abc import Iterator, Mapping
@@ -30,6 +31,8 @@ class PathRules(Generic[T]):
                 node = node.below.setdefault(part, _Node())
                 assert not node.below or "*" not in node.below or len(node.below) == 1
             node.rule = rule
+        if services := self._root.below.get("services"):
+            self._root.below["jobs"] = services.below["*"].below["pre_start"] = services
 
     def find(self, path: Path) -> T | None:
         """Return the rule whose pattern matches this path of keys, or None."""

@@ -24,6 +24,11 @@ from sampan.lib.jsontext import decode
 _DATA = FilePath(__file__).parent / "data"
 COMPOSE = "compose-spec.json"
 STACK = "stack-config_schema_v3.13.json"
+_NOT_FOR_JOBS = (
+    *("deploy", "scale", "restart", "post_start", "pre_start", "pre_stop", "container_name"),
+    *("attach", "develop", "extends", "provider", "links", "external_links"),
+)
+NOT_FOR_HOOKS = (*_NOT_FOR_JOBS, "build", "depends_on", "healthcheck", "ports", "expose")
 
 Fault = tuple[Path, str, int]  # where, what, how specific
 _TYPES: dict[str, Callable[[Any], bool]] = {
@@ -44,7 +49,32 @@ _PORT = re.compile(r"^\d+(-\d+)?(/[a-zA-Z]+)?$")
 @cache
 def load_schema(name: str) -> dict[str, Any]:
     schema: dict[str, Any] = decode((_DATA / name).read_bytes())
+    if name == COMPOSE:
+        _add_newer_keys(schema)
     return schema
+
+
+def _add_newer_keys(schema: dict[str, Any]) -> None:
+    """Add the keys of Compose 5.6 to 5.8, which the data file doesn't have yet."""
+
+    def mapping(properties: dict[str, Any], *required: str) -> dict[str, Any]:
+        return {**schema["$defs"]["service"], "properties": properties, "required": required}
+
+    text, switch = {"type": "string"}, {"type": ["boolean", "string"]}
+    keys = schema["$defs"]["service"]["properties"]
+    keys["umask"] = {"type": ["integer", "string", "null"]}
+    (attachment,) = keys["networks"]["oneOf"][1]["patternProperties"].values()
+    attachment["oneOf"][0]["properties"]["use_service_name_alias"] = switch
+    hook = {key: rule for key, rule in keys.items() if key not in NOT_FOR_HOOKS}
+    schema["$defs"]["pre_start_hook"] = mapping(hook | {"per_replica": switch})
+    choices = {"concurrency": ["forbid", "queue"], "missed_fires": ["one", "skip"]}
+    when = {"cron": text, "timezone": text} | {key: {"enum": one} for key, one in choices.items()}
+    schedule = {"type": "array", "items": {"oneOf": [text, mapping(when, "cron")]}}
+    job = {key: rule for key, rule in keys.items() if key not in _NOT_FOR_JOBS}
+    job["triggers"] = mapping({"manual": switch, "schedule": schedule})
+    services = schema["properties"]["services"]
+    names = dict.fromkeys(services["patternProperties"], mapping(job, "triggers"))
+    schema["properties"]["jobs"] = {**services, "patternProperties": names}
 
 
 def check(tree: Any, name: str = COMPOSE, *, duplicates: bool = False) -> bool:

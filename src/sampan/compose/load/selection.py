@@ -6,6 +6,7 @@ All pure: each returns a changed project.
 from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase
 
+from sampan.compose.load.start_hooks import list_hook_containers
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import NotFound
 from sampan.lib.records import replace
@@ -84,7 +85,8 @@ def _collect(project: Project, name: str, chosen: set[str], *, dependencies: boo
 
 def drop_unused_resources(project: Project) -> Project:
     """Keep only the networks, volumes, secrets, configs and models that enabled services use."""
-    services = project.services.values()
+    services = list(project.services.values())
+    services += [hook for service in services for hook in list_hook_containers(service)]
     volumes = {
         mount.source
         for service in services

@@ -81,10 +81,28 @@ class LifecycleHook(ModelRecord, frozen=True, kw_only=True):
 
 
 class StartHook(LifecycleHook, frozen=True, kw_only=True):
-    """A hook before the start, which runs in a container of its own (newest schema only)."""
+    """A hook before the start, which runs in a container of its own.
+
+    `written` has all of the hook's keys, which may be any that describe a container.
+    """
 
     image: str = ""
     per_replica: bool = False
+    written: Mapping[str, Any] = {}
+
+
+class ScheduleTrigger(ModelRecord, frozen=True, kw_only=True):
+    cron: str = ""
+    timezone: str = ""
+    concurrency: str = ""
+    missed_fires: str = ""
+
+
+class Triggers(ModelRecord, frozen=True, kw_only=True):
+    """The causes of a job's runs; `manual` false forbids `run`."""
+
+    manual: bool | None = None
+    schedule: tuple[ScheduleTrigger, ...] = ()
 
 
 class WatchRule(ModelRecord, frozen=True, kw_only=True):
@@ -253,6 +271,7 @@ class NetworkAttachment(ModelRecord, frozen=True, kw_only=True):
     link_local_ips: tuple[str, ...] = ()
     mac_address: str = ""
     priority: int = 0
+    use_service_name_alias: bool | None = None
 
 
 class ServicePort(ModelRecord, frozen=True, kw_only=True):

@@ -2,7 +2,8 @@
 
     Project
       services            name -> Service, those whose profiles are on
-      disabled_services   name -> Service, the others
+      jobs                name -> Service with triggers, likewise
+      disabled_services   name -> Service, the others of both
       networks volumes secrets configs models    key -> record; `name` is the real name
 
 Records are immutable (`records.replace` makes changed copies), names are Compose's keys,
@@ -29,12 +30,14 @@ from sampan.compose.model.attributes import (
     ModelRecord,
     NetworkAttachment,
     RequestedDevices,
+    ScheduleTrigger,
     ServiceDevice,
     ServiceModel,
     ServicePort,
     ServiceProvider,
     ServiceUlimit,
     StartHook,
+    Triggers,
     VolumeMount,
 )
 from sampan.compose.model.scalars import Bytes, Duration, Float32
@@ -125,6 +128,7 @@ class ComposeService(ModelRecord, frozen=True, kw_only=True):
     tmpfs: tuple[str, ...] = ()
     tty: bool = False
     ulimits: Mapping[str, ServiceUlimit] = {}
+    umask: int | None = None
     use_api_socket: bool = False
     user: str = ""
     userns_mode: str = ""
@@ -135,6 +139,11 @@ class ComposeService(ModelRecord, frozen=True, kw_only=True):
     pre_start: tuple[StartHook, ...] = ()
     post_start: tuple[LifecycleHook, ...] = ()
     pre_stop: tuple[LifecycleHook, ...] = ()
+    triggers: Triggers | None = None  # only jobs have them
+
+    @property
+    def schedule(self) -> tuple[ScheduleTrigger, ...]:
+        return self.triggers.schedule if self.triggers else ()
 
     @property
     def replicas(self) -> int:
@@ -220,6 +229,7 @@ class Project(BaseRecord, frozen=True, kw_only=True):
     env_files: tuple[str, ...] = ()  # those given by option, as given; not the default `.env`
     environment: Mapping[str, str] = {}  # what interpolation saw
     services: Mapping[str, ComposeService] = {}
+    jobs: Mapping[str, ComposeService] = {}
     networks: Mapping[str, ComposeNetwork] = {}
     volumes: Mapping[str, ComposeVolume] = {}
     secrets: Mapping[str, FileObject] = {}
@@ -233,5 +243,9 @@ class Project(BaseRecord, frozen=True, kw_only=True):
     separator: str = "-"  # within names of containers and images; Compose 1 had "_"
 
     def all_services(self) -> dict[str, ComposeService]:
-        """Return the services by name, including the disabled ones."""
-        return {**self.disabled_services, **self.services}
+        """Return the services by name, including the disabled ones and the jobs."""
+        return {**self.disabled_services, **self.jobs, **self.services}
+
+    def list_enabled(self) -> list[ComposeService]:
+        """Return the services and jobs whose profiles are on."""
+        return [*self.services.values(), *self.jobs.values()]

@@ -48,7 +48,7 @@ _ALWAYS_JSON = {
     (StartHook, "command"),
 }
 _TITLED_JSON = (BlkioWeight, BlkioRate)  # Docker Compose names no keys for their JSON
-_RESOURCES = ("networks", "volumes", "secrets", "configs")
+_RESOURCES = ("jobs", "networks", "volumes", "secrets", "configs")
 
 
 def render_for_json(project: Project) -> dict[str, Any]:
@@ -176,9 +176,18 @@ def _render_file_object(record: Any, json: bool) -> Any:
     return _render_fields(record, json)
 
 
+def _render_start_hook(record: Any, json: bool) -> Any:
+    """Render a hook's fields, then its other keys as they are written."""
+    found = _render_fields(replace(record, written={}), json)
+    hidden = (*record.__fields__, *record.extensions)
+    others = {key: value for key, value in record.written.items() if key not in hidden}
+    return found | _render_value(others, json)
+
+
 _SPECIAL: dict[type[ModelRecord], Callable[[Any, bool], Any]] = {
     EnvFile: _render_env_file,
     SshKey: _render_ssh,
+    StartHook: _render_start_hook,
     ServiceUlimit: _render_ulimit,
     FileObject: _render_file_object,
 }

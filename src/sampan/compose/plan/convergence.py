@@ -23,7 +23,7 @@ from sampan.compose.apply.translate import check_supported, name_image
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.updates import read_update_settings
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
-from sampan.compose.plan.images import ImageChoice, list_mounted_images, plan_images
+from sampan.compose.plan.images import ImageChoice, list_other_images, plan_images
 from sampan.compose.plan.observe import ObservedProject, observe, observe_images
 from sampan.compose.plan.plan import PlanOptions, plan_up
 from sampan.errors import SampanError
@@ -69,10 +69,13 @@ class Convergence:
         wanted: UpOptions,
     ) -> None:
         self._api = api
-        self._project = project
+        # scheduled jobs need their images, networks and volumes, but no containers
+        jobs = {name: job for name, job in project.jobs.items() if job.schedule}
+        self._project = replace(project, services={**project.services, **jobs})
         self._progress = progress
         self._images = images
-        self._wanted = wanted
+        plan = replace(wanted.plan, untouched=wanted.plan.untouched.union(jobs))
+        self._wanted = replace(wanted, plan=plan)
 
     def _observe(self) -> ObservedProject:
         """Refuse unsupported services, then fetch the project's state from the engine."""
@@ -81,7 +84,7 @@ class Convergence:
             read_update_settings(self._project, service)
         services = self._project.services.values()
         references = [name_image(self._project, service) for service in services]
-        references += [image for service in services for image in list_mounted_images(service)]
+        references += [image for service in services for image in list_other_images(service)]
         return observe(self._api, self._project, references)
 
     def _get_image_choice(self) -> ImageChoice:

@@ -14,7 +14,7 @@ from sampan.compose.apply.lifecycle import ProjectContainerVerbs, act_in_order, 
 from sampan.compose.apply.parallel import UNLIMITED, gather
 from sampan.compose.apply.progress import Progress, StepReporter
 from sampan.compose.apply.translate import name_image
-from sampan.compose.model.labels import PROJECT, SERVICE
+from sampan.compose.model.labels import HOOK, ONEOFF, PROJECT, SERVICE
 from sampan.compose.model.model import Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject, collect_ids
 from sampan.compose.plan.from_labels import read_project_from_labels
@@ -62,7 +62,11 @@ def find_present(
     if project is not None:
         external = {network.name for network in project.networks.values() if network.external}
         external |= {volume.name for volume in project.volumes.values() if volume.external}
-    containers = list_containers(api, name, oneoff=options.remove_orphans)
+    containers = tuple(
+        one
+        for one in list_containers(api, name, oneoff=True)
+        if options.remove_orphans or one.labels.get(ONEOFF) == "False" or HOOK in one.labels
+    )
     images: list[str] = []
     if options.images:
         built = api.list_images(label)
@@ -84,7 +88,7 @@ def list_removable_images(
     """Return the images that services name or had built; `built` have the project's label."""
     found = [
         name_image(project, service)
-        for service in project.services.values()
+        for service in project.list_enabled()
         if options.images == ALL or not service.image
     ]
     found += [
@@ -106,7 +110,7 @@ def plan_down(project: Project | None, present: Present, options: DownOptions) -
     chosen: list[ObservedContainer] = []
     orphans: list[ObservedContainer] = []
     for container in present.containers:
-        if not _is_selected(project, container.service, options):
+        if not is_selected(project, container.service, options):
             continue
         gone = known is not None and container.service not in known
         (orphans if gone else chosen).append(container)
@@ -126,7 +130,7 @@ def plan_down(project: Project | None, present: Present, options: DownOptions) -
     return ProjectPlan(actions=tuple(actions), orphans=left)
 
 
-def _is_selected(project: Project | None, service: str, options: DownOptions) -> bool:
+def is_selected(project: Project | None, service: str, options: DownOptions) -> bool:
     """Tell whether `down` covers a service: named, or not disabled if none is named."""
     if options.services:
         return service in options.services

@@ -54,7 +54,7 @@ def plan_images(
         for action in _plan_service_image(project, service, images, choice):
             found.setdefault(action.id, replace(action, optional=service.image in built))
     for service in services:
-        for image in list_mounted_images(service):
+        for image in list_other_images(service):
             if image not in images and image not in required:
                 pull = _make_action(
                     ActionKind.PULL, service, image, "it isn't here", optional=image in built
@@ -65,6 +65,11 @@ def plan_images(
 
 def list_mounted_images(service: ComposeService) -> list[str]:
     return [volume.source for volume in service.volumes if volume.type == "image"]
+
+
+def list_other_images(service: ComposeService) -> list[str]:
+    """Return the images that a service needs besides its own: mounted ones, and those of hooks."""
+    return [*list_mounted_images(service), *(one.image for one in service.pre_start if one.image)]
 
 
 def _plan_service_image(

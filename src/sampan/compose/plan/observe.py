@@ -103,7 +103,7 @@ def read_container(summary: Json) -> ObservedContainer:
         name=next((name for name in known if "/" not in name), ""),
         service=labels.get(names.SERVICE, ""),
         number=int(number) if number.isdecimal() else 0,
-        oneoff=labels.get(names.ONEOFF, "").lower() == "true",
+        oneoff=labels.get(names.ONEOFF, "").lower() == "true" or names.HOOK in labels,
         state=summary.get("State", ""),
         status=summary.get("Status", ""),
         config_hash=labels.get(names.CONFIG_HASH, ""),

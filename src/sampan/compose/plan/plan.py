@@ -16,6 +16,7 @@ from collections.abc import Mapping
 from enum import StrEnum
 
 from sampan.compose.apply.translate import name_replica
+from sampan.compose.model.labels import HOOK
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.updates import is_rolled
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject, collect_ids
@@ -128,7 +129,7 @@ def find_orphans(project: Project, observed: ObservedProject) -> tuple[ObservedC
         for container in observed.containers
         if (
             container.state in {"exited", "dead"}
-            if container.oneoff
+            if container.oneoff and HOOK not in container.labels
             else container.service not in known
         )
     )

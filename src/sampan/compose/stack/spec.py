@@ -57,6 +57,7 @@ UNSUPPORTED = (
     "runtime",
     "shm_size",
     "storage_opt",
+    "umask",
     "userns_mode",
     "uts",
     "volumes_from",
@@ -70,6 +71,8 @@ class NoImage(InvalidArgument):
 
 def find_unsupported_key(tree: Mapping[str, Any]) -> BadKey | None:
     """Return an error for the first key that a swarm's services can't have, or None."""
+    if tree.get("jobs"):
+        return BadKey(("jobs",), "a stack's jobs are services with `deploy.mode: replicated-job`")
     for name, service in (tree.get("services") or {}).items():
         for key in UNSUPPORTED:
             if (service or {}).get(key):

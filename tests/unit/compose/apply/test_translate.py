@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from sampan.compose.apply.create_inputs import CreateInputs, Inherited
+from sampan.compose.apply.limits import translate_device_requests
 from sampan.compose.apply.mounts import ExternalFile
 from sampan.compose.apply.oneoff import OneOff, apply_choices, make_oneoff_body
 from sampan.compose.apply.references import (
@@ -29,6 +30,7 @@ from sampan.compose.model.attributes import (
     ServicePort,
     ServiceProvider,
     ServiceUlimit,
+    StartHook,
     TmpfsSettings,
     VolumeMount,
     VolumeOptions,
@@ -276,7 +278,7 @@ def test_health_checks_and_grace_periods():
     ("change", "key"),
     [
         ({"provider": ServiceProvider(type="x")}, "provider"),
-        ({"gpus": (RequestedDevices(count=-1),)}, "gpus"),
+        ({"pre_start": (StartHook(per_replica=True),)}, "pre_start.per_replica"),
         ({"use_api_socket": True}, "use_api_socket"),
     ],
 )
@@ -330,3 +332,9 @@ def test_an_entrypoint_from_the_command_line_drops_the_command():
     service = ComposeService(name="web", command=("serve",))
     changed = apply_choices(service, OneOff(entrypoint="sh -c 'a b'"), "/w")
     assert (changed.entrypoint, changed.command) == (("sh", "-c", "a b"), ())
+
+
+def test_gpus_are_device_requests_with_that_capability():
+    service = ComposeService(name="a", gpus=(RequestedDevices(count=-1, capabilities=("video",)),))
+    (request,) = translate_device_requests(service)
+    assert (request["Count"], request["Capabilities"]) == (-1, [["video", "gpu"]])

@@ -7,7 +7,7 @@ from sampan.compose.load.files import NoComposeFile
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.load.schema import COMPOSE, load_schema
 from sampan.compose.load.selection import NoSuchService
-from sampan.compose.model.attributes import Deploy, Healthcheck, LifecycleHook, StartHook
+from sampan.compose.model.attributes import Deploy, Healthcheck, LifecycleHook
 from sampan.compose.model.model import (
     ComposeNetwork,
     ComposeService,
@@ -15,6 +15,7 @@ from sampan.compose.model.model import (
     FileObject,
     Model,
 )
+from sampan.compose.model.render import render_for_yaml
 from sampan.errors import InvalidArgument, Unsupported
 
 
@@ -294,7 +295,6 @@ def keys_of(schema, rule):
         ("deployment", Deploy),
         ("healthcheck", Healthcheck),
         ("service_hook", LifecycleHook),
-        ("pre_start_hook", StartHook),
     ],
 )
 def test_records_have_every_key_of_the_schema(rule, record):
@@ -333,3 +333,36 @@ def test_ranges_of_ports_are_bounded_for_all_services_together(load):
     text = "services:\n  a: {image: a, ports: [1-20000]}\n  b: {image: a, ports: [1-20000/udp]}\n"
     with pytest.raises(ComposeError, match=r"services.b.ports.0: more than 32768 ports.*line 3"):
         load(text)
+
+
+def test_jobs_are_loaded_like_services_and_printed_apart(load):
+    project = load("""
+services: {web: {image: a}}
+jobs:
+  dump: {image: a, volumes: [vol:/v], umask: 027, triggers: {schedule: ["0 3 * * *"]}}
+  other: {image: a, profiles: [off], triggers: {manual: true}}
+volumes: {vol: {}}
+""")
+    assert (list(project.services), list(project.volumes)) == (["web"], ["vol"])
+    (shown,) = render_for_yaml(project)["jobs"].values()
+    assert (shown["umask"], shown["networks"]) == (0o27, {"default": None})
+    assert shown["triggers"] == {"schedule": [{"cron": "0 3 * * *"}]}
+
+
+@pytest.mark.parametrize(
+    ("service", "job", "fault"),
+    [
+        ("", "a: {image: a, triggers: {manual: true}}", "jobs.a has the name of a service"),
+        ("", "j: {image: a}", "missing property 'triggers'"),
+        ("", "j: {image: a, triggers: {}}", "needs either"),
+        ("", "j: {image: a, triggers: {manual: true, schedule: [x]}}", "needs either"),
+        ("", "j: {image: a, restart: always, triggers: {manual: true}}", "'restart' not allowed"),
+        ("depends_on: [j]", "j: {image: a, triggers: {manual: true}}", "can't depend on job"),
+        ("pre_start: [{ports: [80]}]", "", "'ports' not allowed"),
+        ("pre_start: [{volumes: [vol:/v]}]", "", "undefined volume v"),
+        ("umask: 777", "", "invalid umask"),
+    ],
+)
+def test_faults_of_jobs_and_hooks_are_refused(load, service, job, fault):
+    with pytest.raises(ComposeError, match=fault):
+        load(f"services: {{a: {{image: a, {service}}}}}\njobs: {{{job}}}")

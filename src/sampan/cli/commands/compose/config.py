@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
     from sampan.compose.load.load import LoadOptions
-    from sampan.compose.model.model import Project
+    from sampan.compose.model.model import ComposeService, Project
 
 COLUMN = 20
 
@@ -181,9 +181,7 @@ def _print_profiles(context: ComposeContext, flags: Flags, names: list[str]) -> 
 
 def _print_images(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     project = _load(context, flags, names, environment=False)
-    _print_lines(
-        context, (name_image(project, each) for _, each in sorted(project.services.items()))
-    )
+    _print_lines(context, (name_image(project, each) for each in project.list_enabled()))
 
 
 def _print_variables(context: ComposeContext, flags: Flags, names: list[str]) -> None:
@@ -277,11 +275,14 @@ CONFIG = Verb(
 
 def pin_project(project: Project, context: Context) -> Project:
     """Return the project with every service's image named by digest. Raises EngineError."""
-    services = {
-        name: replace(service, image=pin(service.image, context)) if service.image else service
-        for name, service in project.services.items()
-    }
-    return replace(project, services=services)
+
+    def pin_service(service: ComposeService) -> ComposeService:
+        hooks = tuple(replace(one, image=pin(one.image, context)) for one in service.pre_start)
+        return replace(service, image=pin(service.image, context), pre_start=hooks)
+
+    services = {name: pin_service(one) for name, one in project.services.items()}
+    jobs = {name: pin_service(one) for name, one in project.jobs.items()}
+    return replace(project, services=services, jobs=jobs)
 
 
 def pin_tree(tree: dict[str, Any], context: Context) -> dict[str, Any]:
@@ -304,6 +305,8 @@ def pin(image: str, context: Context) -> str:
     from sampan.oci.digest import parse_digest
     from sampan.oci.reference import parse_reference
 
+    if not image:
+        return image
     reference = parse_reference(image).with_default_tag()
     if reference.digest is not None:
         return f"{reference.name}@{reference.digest}"  # a tag beside a digest says nothing

@@ -13,7 +13,7 @@ from sampan.compose.plan.plan import PlanOptions, Recreate
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.commands.compose.display import Display
@@ -146,6 +146,35 @@ def converge(
     apply, plan = prepare_plan(context, project, display, choices, flags)
     apply.run(plan)
     return apply
+
+
+def plan_jobs(
+    context: ComposeContext, project: Project, choices: UpOptions
+) -> Callable[[Apply, Display], None]:
+    """Check the project's jobs; return the step that schedules them once the services are there."""
+    scheduled = [job for job in project.jobs.values() if job.schedule]
+    for name in sorted(project.jobs.keys() - {job.name for job in scheduled}):
+        context.warn(f'job "{name}" has no schedule: `compose run {name}` runs it')
+    if not (scheduled or choices.plan.remove_orphans):
+        return lambda _apply, _display: None
+    from sampan.cli.commands.compose.jobs import ProjectJobs, check_scheduled
+
+    for job in scheduled:
+        check_scheduled(project, job)
+    jobs, known = ProjectJobs(context, project.name), project.all_services()
+    keys = jobs.list_keys(needed=bool(scheduled))
+    lost = [key for key in keys if key not in known or not known[key].schedule]
+
+    def schedule(apply: Apply, display: Display) -> None:
+        for key in lost:
+            if choices.plan.remove_orphans:
+                jobs.remove(key, display)
+            else:
+                context.warn(f'job "{key}" is no longer in the file: --remove-orphans removes it')
+        for job in scheduled:
+            jobs.schedule(project, job, apply.containers.names(), display)
+
+    return schedule
 
 
 def print_dry_run(context: ComposeContext, project: Project, choices: UpOptions) -> int:

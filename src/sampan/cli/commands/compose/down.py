@@ -7,12 +7,21 @@ from sampan.cli.commands.compose.convergence import CHANGES_STATUS, should_remov
 from sampan.cli.commands.compose.selection import check_services
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
-from sampan.compose.plan.down import ALL, LOCAL, Down, DownOptions, find_present, plan_down
+from sampan.compose.plan.down import (
+    ALL,
+    LOCAL,
+    Down,
+    DownOptions,
+    find_present,
+    is_selected,
+    plan_down,
+)
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.flags import Flags
+    from sampan.compose.model.model import Project
 
 
 def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) -> int:
@@ -29,6 +38,8 @@ def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) ->
         timeout_s=flags.number("timeout") if flags.given("timeout") else None,
         parallel=context.parallel,
     )
+    if not context.dry_run:
+        _remove_jobs(context, project, options)
     plan = plan_down(project, find_present(context.api, name, project, options), options)
     if context.dry_run:
         for line in plan.lines():
@@ -39,6 +50,21 @@ def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) ->
     with context.display() as display:
         Down(context.api, display, project, options).run(plan)
     return 0
+
+
+def _remove_jobs(context: ComposeContext, project: Project | None, options: DownOptions) -> None:
+    """Remove the scheduled jobs that `down` covers, first, so that they start nothing new."""
+    has_some = project is None or any(one.schedule for one in project.all_services().values())
+    if not (has_some or options.remove_orphans):
+        return
+    from sampan.cli.commands.compose.jobs import ProjectJobs
+
+    jobs = ProjectJobs(context, context.project_name())
+    for key in jobs.list_keys(needed=False):
+        is_known = project is None or key in project.all_services()
+        if is_selected(project, key, options) and (is_known or options.remove_orphans):
+            with context.display() as display:
+                jobs.remove(key, display)
 
 
 DOWN = Verb(

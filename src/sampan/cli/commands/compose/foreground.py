@@ -14,7 +14,7 @@ from fnmatch import fnmatchcase
 from functools import partial
 from queue import Empty
 
-from sampan.cli.commands.compose.convergence import prepare_plan
+from sampan.cli.commands.compose.convergence import plan_jobs, prepare_plan
 from sampan.compose.api import Query
 from sampan.compose.apply.lifecycle import ProjectContainerVerbs, act_in_order, map_dependencies
 from sampan.compose.apply.logs import STDERR, LogPrinter, copy_logs, make_logs_query, read_streams
@@ -92,6 +92,7 @@ class Foreground:
 
     def run(self) -> int:
         """Bring the project up, print its output until it ends, and return the exit status."""
+        schedule = plan_jobs(self._context, self._project, self._choices)
         previous = signal.signal(signal.SIGTERM, _interrupt)
         try:
             with self._context.display() as display:
@@ -100,6 +101,7 @@ class Foreground:
                 )
                 is_rolling = bool(_keep_actions(plan, ActionKind.REPLACE).actions)
                 apply.run(plan if is_rolling else _drop_actions(plan, ActionKind.START))
+                schedule(apply, display)
             if is_rolling:  # everything was started already, since updates wait for dependencies
                 plan = ProjectPlan()
                 for one in list_containers(self._context.api, self._project.name):

@@ -67,7 +67,9 @@ def run_compose_images(context: ComposeContext, flags: Flags, names: list[str]) 
         for identity in dict.fromkeys(container.image for container in containers):
             context.say(identity.removeprefix("sha256:"))
         return 0
-    rows = gather([partial(_make_image_row, context, container) for container in containers])
+    rows = gather(
+        [partial(_make_image_row, context, container) for container in containers], context.parallel
+    )
     if flags.text("format") == "json":
         context.cli.out(encode([{k: v for k, v in row.items() if k != "Created"} for row in rows]))
         return 0

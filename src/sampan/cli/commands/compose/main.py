@@ -57,7 +57,7 @@ VERBS = {
     "run": ("run:RUN", "Run a one-off command on a service"),
     "scale": ("up:SCALE", "Scale services"),
     "start": ("lifecycle:START", "Start services"),
-    "stats": ("top:STATS", "Display a live stream of container(s) resource usage statistics"),
+    "stats": ("stats:STATS", "Display a live stream of container(s) resource usage statistics"),
     "stop": ("lifecycle:STOP", "Stop services"),
     "top": ("top:TOP", "Display the running processes"),
     "unpause": ("lifecycle:UNPAUSE", "Unpause services"),

@@ -15,7 +15,7 @@ from sampan.cli.commands.containers.listing import (
 from sampan.cli.flags import Flag
 from sampan.cli.human import format_age, format_labels, format_local_time, format_size, shorten_id
 from sampan.cli.output import Listing
-from sampan.compose.model.labels import ONEOFF, PROJECT, SERVICE
+from sampan.compose.model.labels import ENGINE, HOOK, ONEOFF, PROJECT, SERVICE
 from sampan.errors import InvalidArgument
 
 TYPE_CHECKING = False
@@ -78,7 +78,7 @@ def parse_health(item: Item) -> str:
     return ""
 
 
-def make_listing(*, full: bool) -> Listing:
+def make_listing(*, full: bool, engines: bool = False) -> Listing:
     """Return the listing of containers, with its columns in the order of their JSON."""
     columns: dict[str, Any] = {
         "Command": ("COMMAND", lambda item: format_command(item, full=full)),
@@ -102,7 +102,9 @@ def make_listing(*, full: bool) -> Listing:
         "State": ("STATE", lambda item: item.get("State", "")),
         "Status": ("STATUS", lambda item: item.get("Status", "")),
     }
-    return Listing("*formatter.ContainerContext", columns, FIELDS)
+    if engines:
+        columns["Engine"] = ("ENGINE", lambda item: _get_label(item, ENGINE))
+    return Listing("*formatter.ContainerContext", columns, FIELDS + ("Engine",) * engines)
 
 
 def _read_statuses(flags: Flags) -> list[str]:
@@ -131,6 +133,7 @@ def _list_items(context: ComposeContext, flags: Flags, names: list[str]) -> list
     if not every:
         labels.append(f"{ONEOFF}=False")
     items = context.api.list_containers(labels, all_states=every)
+    items = [item for item in items if not _get_label(item, HOOK)]
     if names:
         items = [item for item in items if _get_label(item, SERVICE) in names]
     elif project is not None and not flags.on("orphans"):
@@ -151,7 +154,10 @@ def run_compose_ps(context: ComposeContext, flags: Flags, names: list[str]) -> i
             context.say(service)
         return 0
     format_text = flags.text("format") or context.cli.config.text("psFormat")
-    context.cli.out(make_listing(full=flags.on("no-trunc")).text(items, format_text))
+    engines = any(_get_label(item, ENGINE) for item in items)
+    context.cli.out(
+        make_listing(full=flags.on("no-trunc"), engines=engines).text(items, format_text)
+    )
     return 0
 
 
@@ -172,31 +178,39 @@ PS = Verb(
 
 
 def run_compose_port(context: ComposeContext, flags: Flags, words: list[str]) -> int:
-    service, text = words
-    if not text.isdecimal() or int(text) > 65535:
+    service, text = (*words, "")[:2]
+    if words[1:] and (not text.isdecimal() or int(text) > 65535):
         raise Exit(1, f'strconv.ParseUint: parsing "{text}": invalid syntax')
     protocol = flags.text("protocol").lower()
     container = find_running_container(context, service, flags.number("index"))
     ports = context.api.inspect_container(container.id)["NetworkSettings"]["Ports"] or {}
+    if not text:
+        for key, bound in sorted(ports.items(), key=lambda item: (len(item[0]), item[0])):
+            if key.endswith(f"/{protocol}") or not flags.given("protocol"):
+                context.cli.out(
+                    "".join(f"{key} -> {_format_binding(one)}\n" for one in bound or ())
+                )
+        return 0
     bindings = ports.get(f"{text}/{protocol}")
     if not bindings:
         known = ", ".join(sorted(key for key, value in ports.items() if value)) or "<none>"
         raise Exit(1, f"no port {text}/{protocol} for container {container.name}: {known}")
-    binding = bindings[0]
-    host = binding["HostIp"]
-    context.say(
-        f"[{host}]:{binding['HostPort']}" if ":" in host else f"{host}:{binding['HostPort']}"
-    )
+    context.say(_format_binding(bindings[0]))
     return 0
+
+
+def _format_binding(binding: Item) -> str:
+    host = binding["HostIp"]
+    return f"[{host}]:{binding['HostPort']}" if ":" in host else f"{host}:{binding['HostPort']}"
 
 
 PORT = Verb(
     run_compose_port,
-    "[OPTIONS] SERVICE PRIVATE_PORT",
+    "[OPTIONS] SERVICE [PRIVATE_PORT]",
     flags=(
         Flag("index", "", "int", "Index of the container if service has multiple replicas"),
         Flag("protocol", "", "string", "tcp or udp", default="tcp"),
     ),
-    least=2,
+    least=1,
     most=2,
 )

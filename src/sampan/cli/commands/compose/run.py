@@ -13,6 +13,7 @@ from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.apply.conditions import ConditionWaiter
 from sampan.compose.apply.create_inputs import CreateInputs
+from sampan.compose.apply.hooks import run_hooks
 from sampan.compose.apply.injection import inject
 from sampan.compose.apply.oneoff import (
     SLUG_BYTES,
@@ -25,6 +26,8 @@ from sampan.compose.apply.references import hash_resolved_service, resolve_refer
 from sampan.compose.apply.translate import name_image
 from sampan.compose.load.selection import NoSuchService
 from sampan.compose.plan.observe import observe_images
+from sampan.compose.plan.ordering import order_services
+from sampan.errors import SampanError
 from sampan.lib.records import replace
 
 TYPE_CHECKING = False
@@ -32,6 +35,12 @@ if TYPE_CHECKING:
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.flags import Flags
     from sampan.compose.apply.apply import Apply
+    from sampan.compose.model.model import Project
+
+CHANGES = (  # of a container: a scheduled job can't have them
+    *("cap-add", "cap-drop", "entrypoint", "env", "env-from-file", "label", "name", "publish"),
+    *("user", "volume", "workdir"),
+)
 
 
 def _read_environment(context: ComposeContext, flags: Flags) -> dict[str, str | None]:
@@ -95,18 +104,23 @@ class OneOffRun:
         self._flags = flags
         self._choices = choices
         self._project = context.project([name], needed=not flags.on("no-deps"))
-        if name not in self._project.services:
+        service = self._project.services.get(name) or self._project.jobs.get(name)
+        if service is None:
             raise NoSuchService(name)
-        service = self._project.services[name]
+        needs = {
+            key: how for key, how in service.depends_on.items() if key not in self._project.jobs
+        }
+        service = replace(service, depends_on=needs)
         base = str(self._project.working_dir)
         self._service = apply_choices(service, choices, base)
 
-    def _prepare(self) -> Apply:
+    def prepare(self) -> Apply:
         """Bring up images, networks, volumes and dependencies, and wait for their conditions."""
         name = self._service.name
         choices = read_up_options(self._context, self._flags, [])
         choices = replace(choices, plan=replace(choices.plan, untouched=frozenset({name})))
-        project = replace(self._project, services={**self._project.services, name: self._service})
+        services = {**self._project.services, name: self._service}
+        project = replace(self._project, services=services, jobs={})
         shown = QuietProgress() if self._flags.on("quiet") else self._context.display("Creating")
         with shown as display:
             apply = converge(self._context, project, display, choices, self._flags)
@@ -117,7 +131,7 @@ class OneOffRun:
 
     def create(self) -> str:
         """Bring up the service's dependencies, create the container, and return its id."""
-        apply = self._prepare()
+        apply = self.prepare()
         slug = os.urandom(SLUG_BYTES).hex()
         name = self._choices.name or name_oneoff_container(self._project, self._service, slug)
         reference = name_image(self._project, self._service)
@@ -139,6 +153,14 @@ class OneOffRun:
         inject(self._context.api, self._project, service, container)
         return container
 
+    def start(self, container: str) -> None:
+        """Start the container and run its `post_start` hooks, which it may not live to see."""
+        self._context.api.start_container(container)
+        try:
+            run_hooks(self._context.api, self._service.name, container, self._service.post_start)
+        except SampanError as error:
+            self._context.warn(error.message)
+
     def attached(self, container: str) -> int:
         """Start the container with our streams attached, and return its exit status."""
         client = self._context.cli.client
@@ -147,7 +169,7 @@ class OneOffRun:
                 client,
                 container,
                 ("stderr", "stdin", "stdout") if self._choices.stdin else ("stderr", "stdout"),
-                lambda _waiting: client.post(f"/containers/{container}/start"),
+                lambda _waiting: self.start(container),
                 tty=self._choices.tty,
                 signals=not self._choices.tty,
                 removed=self._choices.remove,
@@ -164,13 +186,44 @@ def run_compose_run(context: ComposeContext, flags: Flags, words: list[str]) -> 
         context.say(f"create   container {name}: a one-off container is asked for")
         return 2
     choices = _read_choices(context, flags, command)
+    project = context.project([name], needed=not flags.on("no-deps"))
+    if name in project.jobs:
+        return _run_jobs(context, flags, project, name, choices)
     one = OneOffRun(context, flags, name, choices)
     container = one.create()
     if flags.on("detach"):
-        context.api.start_container(container)
+        one.start(container)
         context.say(container)
         return 0
     return one.attached(container)
+
+
+def _run_jobs(
+    context: ComposeContext, flags: Flags, project: Project, name: str, choices: OneOff
+) -> int:
+    """Run a job after the jobs that it depends on; return the first status that isn't 0."""
+    if flags.on("detach"):
+        raise Exit(1, "a job can't be run with --detach")
+    if project.jobs[name].schedule and (choices.command or any(map(flags.given, CHANGES))):
+        raise Exit(1, f'job "{name}" has a schedule: it runs as defined, without other options')
+    for key, job in project.jobs.items():
+        if job.triggers and job.triggers.manual is False:
+            raise Exit(1, f'job "{key}" has `manual: false`: only its schedule runs it')
+    for key in order_services(project.jobs):
+        one = OneOffRun(context, flags, key, choices if key == name else OneOff(stdin=False))
+        if project.jobs[key].schedule:
+            from sampan.cli.commands.compose.jobs import ProjectJobs
+
+            one.prepare()
+            status = ProjectJobs(context, project.name).run(key)
+        else:
+            container = one.create()
+            status = one.attached(container)
+            if not status and not (key == name and choices.remove):
+                context.api.remove_container(container, volumes=True)
+        if status:
+            return status
+    return 0
 
 
 RUN = Verb(
@@ -189,6 +242,7 @@ RUN = Verb(
         Flag("labels", "", "stringArray", "The same", hidden=True, stands_for="label"),
         Flag("name", "", "string", "Assign a name to the container"),
         Flag("no-deps", "", "bool", "Don't start linked services"),
+        Flag("no-recreate", "", "bool", "Don't recreate dependencies that exist"),
         Flag("no-TTY", "T", "bool", "Disable pseudo-TTY allocation", stands_for="no-tty"),
         Flag("no-tty", "", "bool", "The same"),
         Flag("publish", "p", "stringArray", "Publish a container's port(s) to the host"),

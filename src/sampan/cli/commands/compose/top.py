@@ -1,4 +1,4 @@
-"""`top`, `stats` and `wait`: processes, resource usage and exits of a project's containers."""
+"""`top` and `wait`: processes and exits of a project's containers."""
 
 from __future__ import annotations
 
@@ -7,9 +7,7 @@ from functools import partial
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.compose.verb import Verb
-from sampan.cli.commands.containers.stats import STATS as CONTAINER_STATS
-from sampan.cli.commands.containers.stats import make_listing
-from sampan.cli.flags import Flag, parse
+from sampan.cli.flags import Flag
 from sampan.cli.output import align
 from sampan.compose.apply.parallel import gather
 
@@ -23,7 +21,9 @@ GAP = 2
 
 def run_compose_top(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
     containers = list_service_containers(context, names, all_states=False, oneoff=True)
-    found = gather([partial(context.api.top, container.id) for container in containers])
+    found = gather(
+        [partial(context.api.top, container.id) for container in containers], context.parallel
+    )
     titles: list[str] = []
     for answer in found:
         titles += [title for title in answer["Titles"] if title not in titles]
@@ -60,24 +60,4 @@ WAIT = Verb(
     "SERVICE [SERVICE...] [OPTIONS]",
     flags=(Flag("down-project", "", "bool", "Drops project when the first container stops"),),
     least=1,
-)
-
-
-def run_compose_stats(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    containers = list_service_containers(context, names, all_states=flags.on("all"))
-    if not containers:
-        if names:
-            raise Exit(1, f'no containers for service "{names[0]}"')
-        context.cli.out(make_listing(full=False).text([], flags.text("format")))
-        return 0
-    words = [f"--{name}" for name in ("no-stream", "no-trunc") if flags.on(name)]
-    words += ["--format", flags.text("format")] if flags.text("format") else []
-    given, _ = parse(CONTAINER_STATS.flags, words)
-    return CONTAINER_STATS.run(context.cli, given, [container.id for container in containers])
-
-
-STATS = Verb(
-    run_compose_stats,
-    "[OPTIONS] [SERVICE]",
-    flags=CONTAINER_STATS.flags,
 )

@@ -12,6 +12,7 @@ from sampan.cli.flags import Flag
 from sampan.cli.references import split_reference
 from sampan.compose.apply.parallel import gather
 from sampan.compose.apply.progress import StepReporter
+from sampan.compose.model.model import ComposeService
 from sampan.errors import SampanError
 
 TYPE_CHECKING = False
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.commands.compose.display import Display
     from sampan.cli.flags import Flags
-    from sampan.compose.model.model import ComposeService
 
 MUST_BUILD = "WARNING: Some service image(s) must be built from source by running:"
 POLICIES = frozenset({"", "missing", "always"})
@@ -33,7 +33,8 @@ def run_compose_pull(context: ComposeContext, flags: Flags, names: list[str]) ->
     with context.display("Pulling") as display:
         images = CliImages(context, project, display, quiet=flags.on("quiet"))
         wanted: dict[str, ComposeService] = {}
-        for service in project.services.values():
+        own = {service.image for service in project.list_enabled()}
+        for service in project.list_enabled():
             reporter = StepReporter(display, service.name, near=True)
             if why := _explain_skip(context, flags, service):
                 reporter.done(f"Skipped {why}".strip())
@@ -42,6 +43,10 @@ def run_compose_pull(context: ComposeContext, flags: Flags, names: list[str]) ->
                 reporter.done(f"Skipped - Image is already being pulled by {other}")
             else:
                 wanted[service.image] = service
+            for index, hook in enumerate(service.pre_start):
+                if hook.image and hook.image not in own:
+                    name = f"{service.name} pre_start[{index}]"
+                    wanted.setdefault(hook.image, ComposeService(name=name, image=hook.image))
         if context.dry_run:
             return 2 if wanted else 0
         failures: dict[str, SampanError] = {}
@@ -96,9 +101,11 @@ def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) ->
     project = context.project(names, needed=flags.on("include-deps"), complete=False)
     with context.display("Pushing") as display:
         calls = []
-        for service in project.services.values():
+        for service in project.list_enabled():
             if service.build is None or not service.image:
                 StepReporter(display, service.name, near=True).done("Skipped")
+            elif flags.on("ignore-missing") and not context.api.find_image(service.image):
+                StepReporter(display, service.name, near=True).done("Skipped - Image is missing")
             elif not context.dry_run:
                 calls.append(partial(_push_service_image, context, display, service, flags))
         gather(calls, context.parallel)
@@ -138,6 +145,7 @@ PUSH = Verb(
     run_compose_push,
     "[OPTIONS] [SERVICE...]",
     flags=(
+        Flag("ignore-missing", "", "bool", "Skip images that aren't there"),
         Flag("ignore-push-failures", "", "bool", "Ignore images with push failures"),
         Flag("include-deps", "", "bool", "Also push images of services declared as dependencies"),
         Flag("quiet", "q", "bool", "Push without printing progress information"),

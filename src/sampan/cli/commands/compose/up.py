@@ -8,6 +8,7 @@ from sampan.cli.commands.compose.convergence import (
     converge,
     load_scaled_project,
     parse_counts,
+    plan_jobs,
     print_dry_run,
     read_up_options,
 )
@@ -63,7 +64,7 @@ def run_compose_up(context: ComposeContext, flags: Flags, names: list[str]) -> i
         raise Exit(1, f"no such service: {chosen}")
     if unknown := sorted(set(flags.items("attach")) - set(project.services)):
         raise Exit(1, f"cannot attach to services not included in up: {', '.join(unknown)}")
-    if not project.services and not context.flags.on("all-resources"):
+    if not project.list_enabled() and not context.flags.on("all-resources"):
         raise Exit(1, "no service selected")
     if context.dry_run:
         return print_dry_run(context, project, choices)
@@ -78,8 +79,10 @@ def _converge_detached(
     context: ComposeContext, flags: Flags, project: Project, choices: UpOptions
 ) -> int:
     """Bring the project to its desired state without attaching, honouring `--wait`."""
+    schedule = plan_jobs(context, project, choices)
     with context.display() as display:
         apply = converge(context, project, display, choices, flags)
+        schedule(apply, display)
         if flags.on("wait"):
             timeout_s = flags.number("wait-timeout")
             members = apply.containers.members()

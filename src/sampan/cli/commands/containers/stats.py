@@ -187,8 +187,11 @@ def _print_live(context: Context, names: list[str], shown: Listing, flags: Flags
 
 
 def run_stats(context: Context, flags: Flags, names: list[str]) -> int:
+    return print_stats(context, flags, names, make_listing(full=flags.on("no-trunc")))
+
+
+def print_stats(context: Context, flags: Flags, names: list[str], shown: Listing) -> int:
     format_text = flags.text("format") or context.config.text("statsFormat")
-    shown = make_listing(full=flags.on("no-trunc"))
     if flags.on("no-stream"):
         chosen = names or _list_container_ids(context, stopped_too=flags.on("all"))
         return _print_once(context, chosen, shown, format_text)

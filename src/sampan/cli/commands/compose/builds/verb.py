@@ -23,7 +23,7 @@ def run_compose_build(context: ComposeContext, flags: Flags, names: list[str]) -
     if flags.given("progress"):
         context.flags.store(PROGRESS, flags.text("progress"))
     project = context.project(names, needed=flags.on("with-dependencies"), complete=False)
-    services = [service for service in project.services.values() if service.build is not None]
+    services = [service for service in project.list_enabled() if service.build is not None]
     if not services:
         context.warn("No services to build")
         return 0

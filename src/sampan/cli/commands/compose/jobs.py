@@ -1,0 +1,141 @@
+"""A project's scheduled jobs on the engine, where each is called PROJECT.JOB.
+
+The containers of the last runs are kept, so that `logs` and `run` can show their output.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+
+from sampan.client.jobs import call_jobs
+from sampan.compose.apply.create_inputs import CreateInputs
+from sampan.compose.apply.injection import list_injected
+from sampan.compose.apply.logs import STDERR, make_logs_query, read_streams
+from sampan.compose.apply.progress import report_step
+from sampan.compose.apply.references import resolve_references
+from sampan.compose.apply.translate import NotHonoured, make_create_body
+from sampan.compose.model import labels
+from sampan.errors import NotFound, SampanError, Unsupported
+from sampan.lib.jsontext import encode
+from sampan.rpc import jobs
+from sampan.rpc.calls import CallFailed
+from sampan.wire.buildkit.common import Code, Empty
+from sampan.wire.versions import parse_version
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from sampan.cli.commands.compose.context import ComposeContext
+    from sampan.compose.apply.progress import Progress
+    from sampan.compose.model.model import ComposeService, Project
+
+KEPT_RUNS = 5
+
+
+class ProjectJobs:
+    def __init__(self, context: ComposeContext, project: str) -> None:
+        self._context = context
+        self._project = project
+        self._call = partial(call_jobs, context.cli.client)
+
+    def list_keys(self, *, needed: bool) -> list[str]:
+        """Return the jobs on the engine. Raises Unsupported if it has none and they're `needed`."""
+        try:
+            if parse_version(self._context.cli.client.get("/version")["ApiVersion"]) < (1, 57):
+                raise Unsupported("this engine is too old for scheduled jobs: they need API 1.57")
+            wanted = jobs.JobFilter(labels=[f"{labels.PROJECT}={self._project}"])
+            found = self._call("List", wanted, jobs.JobList).jobs
+        except (SampanError, OSError):
+            if needed:
+                raise
+            return []
+        return [one.name.removeprefix(f"{self._project}.") for one in found]
+
+    def schedule(
+        self,
+        project: Project,
+        job: ComposeService,
+        containers: Mapping[str, Sequence[str]],
+        progress: Progress,
+    ) -> None:
+        """Create a job, or replace it if its definition changed; `containers` are names."""
+        request = jobs.NewJob(self._name(job.name), _make_spec(project, job, containers))
+        with report_step(progress, f"Job {request.name}", "Scheduling", "Scheduled"):
+            try:
+                self._call("Create", request, jobs.JobCreated)
+            except CallFailed as error:
+                if error.status.code != Code.ALREADY_EXISTS:
+                    raise
+                if job.name not in self.list_keys(needed=True):  # somebody else's
+                    raise
+                self.remove(job.name, progress)
+                self._call("Create", request, jobs.JobCreated)
+
+    def remove(self, key: str, progress: Progress) -> None:
+        """Remove a job with its runs and their containers."""
+        with report_step(progress, f"Job {self._name(key)}", "Removing", "Removed"):
+            self._call("Remove", jobs.JobRemoval(self._name(key), "remove"), Empty)
+
+    def run(self, key: str) -> int:
+        """Run a job now, print its output, and return its exit status. Ctrl-C cancels the run."""
+        name = self._name(key)
+        try:
+            run = self._call("Run", jobs.JobStart(name), jobs.RunReply).run
+        except CallFailed as error:
+            if error.status.code != Code.NOT_FOUND:
+                raise
+            raise NotFound(f'job "{key}" is not scheduled yet', hint="run `up` first") from error
+        assert run is not None
+        try:
+            if container := self._wait(name, run.id, jobs.RUNNING).container_id:
+                self._print_output(container)
+            run = self._wait(name, run.id, "")
+        except KeyboardInterrupt:
+            self._call("Cancel", jobs.JobChoice(name), jobs.RunCancelled)
+            raise
+        if run.error:
+            self._context.err(f"{run.error}\n")
+        return jobs.choose_exit_status(run)
+
+    def _wait(self, name: str, run_id: str, condition: str) -> jobs.JobRun:
+        run = self._call("Wait", jobs.RunChoice(name, run_id, condition), jobs.RunReply).run
+        assert run is not None
+        return run
+
+    def _print_output(self, container: str) -> None:
+        api, cli = self._context.api, self._context.cli
+        with suppress(SampanError):  # it is gone, or its log driver keeps nothing
+            framed = not api.inspect_container(container)["Config"]["Tty"]
+            chunks = api.logs(container, make_logs_query(follow=True)).chunks()
+            for stream, line in read_streams(chunks, framed=framed):
+                (cli.err if stream == STDERR else cli.out)(f"{line}\n")
+
+    def _name(self, key: str) -> str:
+        return f"{self._project}.{key}"
+
+
+def check_scheduled(project: Project, job: ComposeService) -> None:
+    """Refuse what the engine can't do for a job without the client."""
+    if len(job.schedule) > 1:
+        raise NotHonoured(job.name, "triggers.schedule", "can have one entry only")
+    for kind, file, *_ in list_injected(project, job):
+        raise NotHonoured(job.name, f'{kind} "{file.name}"', "needs `file` in a scheduled job")
+
+
+def _make_spec(
+    project: Project, job: ComposeService, containers: Mapping[str, Sequence[str]]
+) -> jobs.JobSpec:
+    resolved = resolve_references(job, containers)
+    body = make_create_body(project, resolved, CreateInputs(links=containers))
+    for key in (labels.NUMBER, labels.CONFIG_HASH):
+        del body["Labels"][key]
+    when = job.schedule[0]
+    schedule = jobs.JobSchedule(when.cron, when.timezone, when.concurrency, when.missed_fires)
+    return jobs.JobSpec(
+        container_spec=encode(body).encode(),
+        trigger=jobs.JobTrigger(schedule=schedule),
+        labels={labels.PROJECT: project.name, labels.JOB: job.name},
+        run_history_limit=KEPT_RUNS,
+    )

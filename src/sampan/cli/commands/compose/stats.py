@@ -1,0 +1,85 @@
+"""`stats`: the resource usage of a project's containers, or of whole projects."""
+
+from __future__ import annotations
+
+from sampan.cli.command import Exit
+from sampan.cli.commands.compose.selection import list_service_containers
+from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.commands.containers import stats
+from sampan.cli.flags import Flag
+from sampan.cli.output import Listing
+from sampan.compose.model.labels import PROJECT
+from sampan.compose.plan.observe import read_container
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+    from typing import Any
+
+    from sampan.cli.commands.compose.context import ComposeContext
+    from sampan.cli.flags import Flags
+
+
+class ProjectSums(Listing):
+    """The table of `stats` with a row for each project; `projects` has their names by container."""
+
+    def __init__(self, projects: Mapping[str, str]) -> None:
+        super().__init__(stats.TYPE_NAME, stats.make_listing(full=False).columns, stats.FIELDS[1:])
+        self._projects = projects
+
+    def text(self, items: Iterable[Any], format_text: str = "", *, strict: bool = False) -> str:
+        samples: dict[str, list[stats.Sample]] = {}
+        for reading in filter(lambda one: one.sample, items):
+            samples.setdefault(self._projects[reading.asked], []).append(reading.sample)
+        rows = [stats.Reading(name) for name in sorted(samples)]
+        for row in rows:
+            row.sample = add_samples(samples[row.asked]) | {"name": row.asked, "id": ""}
+        return super().text(rows, format_text, strict=strict)
+
+
+def add_samples(samples: list[stats.Sample]) -> stats.Sample:
+    """Return one sample with the sums, and with the highest limit of memory."""
+    limits = [(one.get("memory_stats") or {}).get("limit") or 0 for one in samples]
+    usage = sum(map(stats.compute_memory_bytes, samples))
+    cpu = {"total_usage": sum(map(stats.compute_cpu_percent, samples))}
+    networks = [each for one in samples for each in (one.get("networks") or {}).values()]
+    key = "io_service_bytes_recursive"
+    disks = [each for one in samples for each in (one.get("blkio_stats") or {}).get(key) or ()]
+    pids = sum((one.get("pids_stats") or {}).get("current") or 0 for one in samples)
+    return {
+        "cpu_stats": {"cpu_usage": cpu, "system_cpu_usage": 100, "online_cpus": 1},
+        "memory_stats": {"usage": usage, "limit": max(limits)},
+        "networks": dict(enumerate(networks)),
+        "blkio_stats": {key: disks},
+        "pids_stats": {"current": pids},
+    }
+
+
+def run_compose_stats(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    if not flags.on("all-projects"):
+        containers = list_service_containers(context, names, all_states=flags.on("all"))
+    elif names:
+        raise Exit(1, "--all-projects can't be combined with a service")
+    else:
+        found = context.api.list_containers([PROJECT], all_states=flags.on("all"))
+        containers = sorted(map(read_container, found), key=lambda one: one.name)
+    projects = {one.id: one.labels[PROJECT] for one in containers}
+    shown = stats.make_listing(full=flags.on("no-trunc"))
+    shown = ProjectSums(projects) if flags.on("aggregate") else shown
+    if containers:
+        return stats.print_stats(context.cli, flags, list(projects), shown)
+    if names:
+        raise Exit(1, f'no containers for service "{names[0]}"')
+    context.cli.out(shown.text([], flags.text("format")))
+    return 0
+
+
+STATS = Verb(
+    run_compose_stats,
+    "[OPTIONS] [SERVICE]",
+    flags=(
+        *stats.STATS.flags,
+        Flag("aggregate", "", "bool", "Show one row for each project"),
+        Flag("all-projects", "", "bool", "Show the containers of all projects"),
+    ),
+)

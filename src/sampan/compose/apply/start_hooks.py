@@ -1,0 +1,86 @@
+"""Run a service's `pre_start` hooks, each in a container with the mounts of the first replica.
+
+The container of a hook that failed stays for inspection, until the next attempt or `down`.
+"""
+
+from contextlib import suppress
+
+from sampan.compose.api import EngineApi
+from sampan.compose.apply.conditions import DependencyFailed, append_last_lines, read_last_lines
+from sampan.compose.apply.containers import ProjectContainers
+from sampan.compose.apply.create_inputs import CreateInputs
+from sampan.compose.apply.hooks import Heard
+from sampan.compose.apply.injection import inject
+from sampan.compose.apply.logs import copy_logs, make_logs_query
+from sampan.compose.apply.progress import Progress, name_container, report_step
+from sampan.compose.apply.references import resolve_references
+from sampan.compose.apply.translate import make_create_body
+from sampan.compose.load.environment import resolve_environment, resolve_labels
+from sampan.compose.load.start_hooks import list_hook_containers
+from sampan.compose.model import labels
+from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.plan.observe import list_containers
+from sampan.errors import SampanError
+from sampan.lib.records import LightRecord, replace
+
+
+class StartHooks(LightRecord, frozen=True):
+    """The runner of a project's hooks; `heard` gets their output."""
+
+    api: EngineApi
+    project: Project
+    containers: ProjectContainers
+    progress: Progress
+    heard: Heard | None
+
+    def run(self, service: ComposeService, *, is_rolled: bool) -> None:
+        """Run the hooks in turn, unless a replica runs and stays. Raises DependencyFailed."""
+        every = list_containers(self.api, self.project.name)
+        replicas = [one for one in every if one.service == service.name]
+        if not replicas or (any(one.alive for one in replicas) and not is_rolled):
+            return
+        for index, hook in enumerate(list_hook_containers(service)):
+            parts = (self.project.name, service.name, "pre_start", str(index))
+            name = self.project.separator.join(parts)
+            with report_step(self.progress, name_container(name), "Running", "Exited"):
+                container = self._create(name, hook, replicas[0].id)
+                if status := self._await_end(container, replicas[0].id):
+                    text = f"{service.name} pre_start[{index}] hook exited with status {status}"
+                    lines = read_last_lines(self.api, container)
+                    raise DependencyFailed(append_last_lines(text, lines))
+                self.api.remove_container(container, volumes=True)
+
+    def _create(self, name: str, hook: ComposeService, replica: str) -> str:
+        """Create a hook's container in place of what an earlier attempt left; return its id."""
+        for old in self.api.list_containers([f"{labels.PROJECT}={self.project.name}", labels.HOOK]):
+            if f"/{name}" in old["Names"]:
+                self.api.remove_container(old["Id"], force=True)
+        hook = resolve_labels(hook, discard=True)
+        hook = resolve_environment(hook, self.project.environment, lambda _warning: None)
+        hook = resolve_references(hook, self.containers.ids())
+        hook = replace(hook, volumes_from=(replica, *hook.volumes_from))
+        around = CreateInputs(name=name, links=self.containers.names(), aliases=False)
+        body = make_create_body(self.project, hook, around)
+        body["Labels"] = {
+            **hook.labels,
+            **{
+                key: body["Labels"][key] for key in (labels.PROJECT, labels.SERVICE, labels.VERSION)
+            },
+            labels.HOOK: "pre_start",
+        }
+        body["Healthcheck"] = {"Test": ["NONE"]}
+        container = str(self.api.create_container(name, hook.platform, body)["Id"])
+        inject(self.api, self.project, hook, container)
+        return container
+
+    def _await_end(self, container: str, replica: str) -> int:
+        """Start a hook's container and return its exit status; its output counts as `replica`'s."""
+        self.containers.hooks.add(container)
+        self.api.start_container(container)
+        if heard := self.heard:
+            with suppress(SampanError):  # drivers that keep nothing
+                query = make_logs_query(follow=True)
+                copy_logs(self.api, container, query, lambda line: heard(replica, line))
+        status = self.api.wait_container(container)
+        self.containers.hooks.discard(container)
+        return status

@@ -1,0 +1,81 @@
+"""The keys and flags of Compose 5.3 to 5.8: `pre_start`, `jobs`, and the smaller ones."""
+
+import json
+import signal
+
+HOOKS = """
+services:
+  web:
+    image: busybox
+    command: sh -c "cat /data/log; umask; sleep 300"
+    environment: {WHO: web, WORD: kept}
+    scale: 2
+    umask: "0o27"
+    ports: [80]
+    volumes: [data:/data]
+    stop_grace_period: 0s
+    networks: {default: {use_service_name_alias: false, aliases: [other]}}
+    pre_start:
+      - command: sh -c "echo $$WHO $$WORD $$(ls /in | wc -l) >> /data/log"
+        environment: [WHO=hook]
+        volumes: [.:/in]
+      - command: sh -c "echo last words; ${THEN:-true}"
+volumes: {data: {}}
+"""
+JOBS = """
+services:
+  db: {image: busybox, command: sleep 300, stop_grace_period: 0s}
+jobs:
+  first:
+    image: busybox
+    command: echo first
+    triggers: {manual: true}
+  second:
+    image: busybox
+    command: sh -c "ping -c1 db >/dev/null && echo second; exit $${CODE:-0}"
+    depends_on: [db, first]
+    triggers: {manual: true}
+  yearly:
+    image: busybox
+    command: sh -c "echo ${WORD:-old}; exit 3"
+    triggers: {schedule: ["0 0 1 1 *"]}
+"""
+
+
+def test_hooks_run_once_before_a_service_starts_and_a_failed_one_stays(project):
+    project.write(HOOKS)
+    failed = project.run("up", "-d", status=1, THEN="exit 4").stderr
+    assert "web pre_start[1] hook exited with status 4. Its last lines:\n  last words" in failed
+    assert project.inspect("proj-web-pre_start-1")["State"]["ExitCode"] == 4
+    assert project.run("ps", "-a", "--format", "{{.State}}").stdout.split() == ["created"] * 2
+    assert "orphan" not in project.run("up", "-d").stderr
+    assert "pre_start" not in project.run("up", "-d", "--scale", "web=3").stderr
+    said = project.run("exec", "web", "sh", "-c", "cat /data/log; umask").stdout
+    assert said == "hook kept 1\n" * 2 + "0027\n"
+    (network,) = project.inspect("proj-web-1")["NetworkSettings"]["Networks"].values()
+    assert {"web", "other"} & set(network["Aliases"]) == {"other"}
+    assert project.run("port", "web").stdout.startswith("80/tcp -> 0.0.0.0:")
+    words = ("stats", "--all-projects", "--aggregate", "--no-stream", "--format", "json")
+    rows = {row["Name"]: row for row in map(json.loads, project.run(*words).stdout.splitlines())}
+    assert int(rows["proj"]["PIDs"]) >= 3
+    project.run("up", "-d", status=1, THEN="false")
+    project.run("down")
+    assert "proj-web" not in project.engine.docker("ps", "-a").stdout
+
+
+def test_an_interrupt_removes_the_running_hook(project, lines):
+    project.write(HOOKS.replace("${THEN:-true}", "sleep 300"))
+    process = project.spawn("up")
+    lines(process, "| last words")
+    process.send_signal(signal.SIGINT)
+    assert process.wait(60) == 130
+    assert "pre_start" not in project.engine.docker("ps", "-a").stdout
+
+
+def test_a_manual_job_runs_after_its_dependencies_and_stays_if_it_fails(project):
+    project.write(JOBS)
+    assert project.run("run", "second").stdout == "first\nsecond\n"
+    assert len(project.ids()) == 1
+    project.run("run", "-e", "CODE=5", "second", status=5)
+    assert len(project.ids()) == 2
+    assert "--detach" in project.run("run", "-d", "first", status=1).stderr
