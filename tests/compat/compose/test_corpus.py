@@ -28,7 +28,11 @@ OPTIONS = {
     "project_directory": "--project-directory",
     "project_name": "--project-name",
 }
-NEWER = {"pre_start", "pull_refresh_after"}  # Docker Compose 2.40 doesn't know these service keys
+NEWER = {
+    "pre_start",
+    "pull_refresh_after",
+    "umask",
+}  # Docker Compose 2.40 doesn't know these service keys
 FORMS = [["--format", "json"], [], ["--hash", "*"]]
 
 

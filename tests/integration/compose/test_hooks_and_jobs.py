@@ -79,3 +79,24 @@ def test_a_manual_job_runs_after_its_dependencies_and_stays_if_it_fails(project)
     project.run("run", "-e", "CODE=5", "second", status=5)
     assert len(project.ids()) == 2
     assert "--detach" in project.run("run", "-d", "first", status=1).stderr
+
+
+def test_scheduled_jobs_follow_the_file(project):
+    def list_jobs():
+        return project.engine.sampan("job", "ls").stdout
+
+    project.write(JOBS)
+    assert "run `up` first" in project.run("run", "yearly", status=1).stderr
+    assert "Job proj.yearly  Scheduled" in project.run("up", "-d").stderr
+    assert "Remov" not in project.run("up", "-d").stderr
+    assert project.run("run", "yearly", status=3).stdout == "old\n"
+    assert "runs as defined" in project.run("run", "yearly", "true", status=1).stderr
+    project.run("up", "-d", WORD="new")
+    assert project.run("run", "yearly", status=3).stdout == "new\n"
+    assert "| new" in project.run("logs", "yearly").stdout
+    project.write(JOBS.replace("yearly", "annual"))
+    assert 'job \\"yearly\\" is no longer' in project.run("up", "-d").stderr
+    project.run("up", "-d", "--remove-orphans")
+    assert ("proj.yearly" in list_jobs(), "proj.annual" in list_jobs()) == (False, True)
+    project.run("down")
+    assert "proj." not in list_jobs()

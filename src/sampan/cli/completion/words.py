@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from sampan.cli.command import Command
-    from sampan.cli.commands.compose.verb import Verb
+    from sampan.cli.commands.compose.main import Verb
     from sampan.cli.context import Context
     from sampan.cli.flags import Flag
 

@@ -17,7 +17,6 @@ from sampan.compose.load.environment import resolve_environment, resolve_labels
 from sampan.compose.load.failures import BadKey, BadSyntax, ComposeError
 from sampan.compose.load.files import ProjectFiles, check_name, find_project_files, normalise_name
 from sampan.compose.load.normalise import normalise
-from sampan.compose.load.origins import Notes
 from sampan.compose.load.selection import (
     apply_profiles,
     drop_unused_resources,
@@ -25,7 +24,7 @@ from sampan.compose.load.selection import (
     select_services,
 )
 from sampan.compose.load.template import substitute
-from sampan.compose.load.trees import TreeLoader, TreeOptions
+from sampan.compose.load.trees import Notes, TreeLoader, TreeOptions
 from sampan.compose.model.model import (
     ComposeNetwork,
     ComposeService,

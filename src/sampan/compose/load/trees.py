@@ -15,19 +15,63 @@ from sampan.compose.load import schema
 from sampan.compose.load.canonical import Canonical, drop_empty, set_defaults
 from sampan.compose.load.checks import check_tree
 from sampan.compose.load.extends import Base, apply_extends, reset
-from sampan.compose.load.failures import BadKey, FileMissing
+from sampan.compose.load.failures import BadKey, ComposeError, FileMissing
 from sampan.compose.load.files import refuse_remote
 from sampan.compose.load.include import Included, apply_include
 from sampan.compose.load.interpolate import interpolate
 from sampan.compose.load.merge import drop_redefined, merge
-from sampan.compose.load.origins import Notes
 from sampan.compose.load.paths import PathResolver
 from sampan.compose.load.text import read_yaml_text
 from sampan.compose.load.yamltree import YamlDocument, read_documents
 from sampan.errors import InvalidArgument
 from sampan.lib.records import LightRecord
 
+_MOST_HINTS = 5
 MAX_FILE_BYTES = 16 * 2**20
+
+
+class Notes:
+    """The documents read so far and the warnings they gave rise to, each once, in order."""
+
+    def __init__(self) -> None:
+        self.version = ""  # the obsolete key `version`, which stacks still use
+        self.contents: dict[tuple[str, str], str] = {}  # see TreeLoader._load_included
+        self._documents: list[YamlDocument] = []
+        self._warnings: dict[str, None] = {}
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        return tuple(self._warnings)
+
+    def add(self, document: YamlDocument) -> None:
+        """Remember a loaded document, so that errors can be traced to its lines."""
+        self._documents.append(document)
+
+    def warn(self, text: str) -> None:
+        """Record a warning, unless the same text is recorded already."""
+        self._warnings.setdefault(text)
+
+    def located(self, error: BadKey, prefix: str = "", file: str = "") -> ComposeError:
+        """Return the error with its file and line, from the last document that matches best.
+
+        The first few warnings become its hint, because a variable that isn't set is often the
+        cause.
+        """
+        found = self._locate(error, prefix, file)
+        shown = self.warnings[:_MOST_HINTS]
+        more = len(self._warnings) - len(shown)
+        found.hint = "\n".join((*shown, *([f"... and {more} more warnings"] if more else ())))
+        return found
+
+    def _locate(self, error: BadKey, prefix: str, file: str) -> ComposeError:
+        """Attach the file and line of the bad key, or of its nearest parent, to the error."""
+        for length in range(len(error.path), 0, -1):
+            start = error.path[:length]
+            for document in reversed(self._documents):
+                if start in document.marks and file in ("", document.file):
+                    return error.located(document.file, document.marks[start], prefix)
+        last = self._documents[-1].file if self._documents else ""
+        return error.located(file or last, 0, prefix)
 
 
 class TreeOptions(LightRecord, frozen=True, kw_only=True):

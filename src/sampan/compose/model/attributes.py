@@ -98,7 +98,7 @@ class ScheduleTrigger(ModelRecord, frozen=True, kw_only=True):
     missed_fires: str = ""
 
 
-class Triggers(ModelRecord, frozen=True, kw_only=True):
+class ComposeTriggers(ModelRecord, frozen=True, kw_only=True):
     """The causes of a job's runs; `manual` false forbids `run`."""
 
     manual: bool | None = None

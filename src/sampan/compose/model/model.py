@@ -18,6 +18,7 @@ from typing import Any
 from sampan.compose.model.attributes import (
     BlkioConfig,
     BuildSection,
+    ComposeTriggers,
     CredentialSpec,
     DependsOn,
     Deploy,
@@ -37,7 +38,6 @@ from sampan.compose.model.attributes import (
     ServiceProvider,
     ServiceUlimit,
     StartHook,
-    Triggers,
     VolumeMount,
 )
 from sampan.compose.model.scalars import Bytes, Duration, Float32
@@ -139,7 +139,7 @@ class ComposeService(ModelRecord, frozen=True, kw_only=True):
     pre_start: tuple[StartHook, ...] = ()
     post_start: tuple[LifecycleHook, ...] = ()
     pre_stop: tuple[LifecycleHook, ...] = ()
-    triggers: Triggers | None = None  # only jobs have them
+    triggers: ComposeTriggers | None = None  # only jobs have them
 
     @property
     def schedule(self) -> tuple[ScheduleTrigger, ...]:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from sampan.cli.archive import save_body
 from sampan.cli.command import Exit
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import list_service_containers
-from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.commands.containers.cp import CP as CONTAINER_CP
 from sampan.cli.commands.containers.cp_paths import split_spec
 from sampan.cli.flags import Flag

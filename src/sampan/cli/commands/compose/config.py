@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.apply.translate import name_image
 from sampan.compose.load.consistency import check_names

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.convergence import CHANGES_STATUS, should_remove_orphans
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import check_services
-from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.plan.down import (
     ALL,

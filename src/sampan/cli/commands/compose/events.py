@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 import time
 
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import check_services
-from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.client.api import encode_filters
 from sampan.compose.model.labels import ONEOFF, PROJECT, SERVICE

@@ -6,8 +6,8 @@ import sys
 
 from sampan.cli.attachment import AttachSession, Detached, stay_attached
 from sampan.cli.command import Exit
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import find_running_container
-from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 
 TYPE_CHECKING = False

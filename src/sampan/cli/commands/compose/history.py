@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.flags import Flag
 from sampan.cli.human import format_age, shorten_id
 from sampan.cli.output import align

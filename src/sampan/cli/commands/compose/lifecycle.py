@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import Exit
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import list_service_containers, load_known_project
-from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.apply.conditions import AwaitedContainer, ConditionWaiter
 from sampan.compose.apply.lifecycle import ProjectContainerVerbs, act_in_order, map_dependencies

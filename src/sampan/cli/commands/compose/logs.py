@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.commands.compose.foreground import GRACE_S, OutputThread, start_reader
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import list_service_containers
-from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.client.errors import EngineError
 from sampan.compose.apply.logs import LogPrinter, make_logs_query

@@ -19,7 +19,9 @@ from sampan.errors import SampanError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from sampan.cli.commands.compose.verb import Verb
+    from collections.abc import Callable, Sequence
+
+    from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
 
@@ -59,12 +61,12 @@ VERBS = {
     "start": ("lifecycle:START", "Start services"),
     "stats": ("stats:STATS", "Display a live stream of container(s) resource usage statistics"),
     "stop": ("lifecycle:STOP", "Stop services"),
-    "top": ("top:TOP", "Display the running processes"),
+    "top": ("listing:TOP", "Display the running processes"),
     "unpause": ("lifecycle:UNPAUSE", "Unpause services"),
     "up": ("up:UP", "Create and start containers"),
     "version": ("version:VERSION", "Show the Docker Compose version information"),
     "volumes": ("listing:VOLUMES", "List volumes"),
-    "wait": ("top:WAIT", "Block until containers of all (or specified) services stop."),
+    "wait": ("listing:WAIT", "Block until containers of all (or specified) services stop."),
     "watch": ("watch:WATCH", "Rebuild or refresh containers when files are updated"),
 }
 ALIASES = {"convert": "config"}
@@ -102,6 +104,43 @@ GLOBAL_FLAGS = (
 
 
 DRY_RUN = Flag("dry-run", "", "bool", "The same behind the verb", hidden=True)
+
+
+class Verb:
+    """One verb of `compose`; `run` gets the compose context, the flags and the arguments."""
+
+    def __init__(
+        self,
+        run: Callable[[ComposeContext, Flags, list[str]], int],
+        usage: str,
+        *,
+        flags: Sequence[Flag] = (),
+        least: int = 0,
+        most: int | None = None,
+        interspersed: bool = True,
+    ) -> None:
+        self.run = run
+        self.usage = usage
+        self.flags = flags
+        self.least = least
+        self.most = most
+        self.interspersed = interspersed
+
+    def count_complaint(self, count: int) -> str:
+        """Return the message for a wrong number of arguments, or "" if `count` is right."""
+        if count < self.least:
+            return f"requires at least {self.least} arg(s), only received {count}"
+        if self.most is not None and count > self.most:
+            return f"accepts at most {self.most} arg(s), received {count}"
+        return ""
+
+    def help(self, name: str, summary: str) -> str:
+        from sampan.cli.usage import format_flag_lines
+
+        parts = [f"Usage:  {PROGRAM} compose {name} {self.usage}".rstrip(), "", summary]
+        if any(not flag.hidden for flag in self.flags):
+            parts += ["", "Options:", *format_flag_lines(self.flags)]
+        return "\n".join(parts) + "\n"
 
 
 def load(name: str) -> Verb:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import check_services, find_running_container
-from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.commands.containers.listing import (
     count_local_volumes,
     format_command,

@@ -9,7 +9,7 @@ from sampan.cli.attachment import Detached, stay_attached
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.convergence import converge, read_up_options
 from sampan.cli.commands.compose.display import QuietProgress
-from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.apply.conditions import ConditionWaiter
 from sampan.compose.apply.create_inputs import CreateInputs

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import list_service_containers
-from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.commands.containers import stats
 from sampan.cli.flags import Flag
 from sampan.cli.output import Listing

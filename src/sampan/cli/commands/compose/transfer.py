@@ -6,7 +6,7 @@ from functools import partial
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.image_provider import CliImages, read_progress
-from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.images.transfer import request_push
 from sampan.cli.flags import Flag
 from sampan.cli.references import split_reference

@@ -12,7 +12,7 @@ from sampan.cli.commands.compose.convergence import (
     print_dry_run,
     read_up_options,
 )
-from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.plan.convergence import wait_running
 from sampan.compose.plan.ordering import scale_services

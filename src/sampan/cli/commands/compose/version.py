@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.model.labels import COMPOSE_VERSION
 from sampan.lib.jsontext import encode

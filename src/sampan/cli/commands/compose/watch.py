@@ -11,7 +11,7 @@ from sampan.cli.commands.compose.convergence import (
     read_up_options,
 )
 from sampan.cli.commands.compose.display import QuietProgress
-from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.flags import Flag, Flags
 from sampan.client.api import encode_filters
 from sampan.compose.apply.hooks import run_hooks

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.builds.runner import build_services
-from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.commands.compose.main import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.apply.translate import name_image
 
