@@ -2,6 +2,7 @@
 
 import os
 import zlib
+from functools import lru_cache
 from typing import NoReturn
 
 from sampan.errors import InvalidArgument
@@ -25,6 +26,7 @@ def sum_bytes(block: bytes) -> int:
     return (first & 0xFFFF) + (second & 0xFFFF) - 2
 
 
+@lru_cache(256)  # most of them are the same from one header to the next
 def parse_number(field: bytes) -> int:
     """Parse a header's number: octal text, or GNU's base 256 (high bit of the first byte set)."""
     if field[0] & 0x80:

@@ -82,17 +82,19 @@ def plain_extract(
     keep_directories: bool = False,
     refuse_climbing: bool = False,
     ids: IdMap | None = None,
+    write_back: bool = False,
 ) -> None:
     """Unpack an archive, compressed or not, at `into` inside the tree `root`.
 
     Links in the tree are followed as if chrooted to it. `owner` overrides the members' owners.
     With `keep_directories` a directory is never replaced by a file nor the other way round. `ids`
     are those of the user namespace that has the tree; archive and `owner` say its own numbers.
+    `write_back` is for a tree that is synced next: see TarReader.
     """
     change = to_machine(ids) if ids else None
     parts = resolve_beneath(root, into).relative_to(root).parts
     _, plain = open_decompressed(source)
-    reader = TarReader(plain)
+    reader = TarReader(plain, write_back=write_back)
     with (
         act_as(ids.root if ids else None),
         Extractor(

@@ -125,6 +125,7 @@ class Archives(ContainerVerb):
                     keep_directories=keep_directories,
                     refuse_climbing=True,
                     ids=ids,
+                    write_back=not container.state.pid,  # the unmount waits for the disk
                 ),
             )
         self.publish(container, "extract-to-dir")
