@@ -23,6 +23,7 @@ from sampan.registry.failures import ErrorAnswer, Unreachable, is_transfer_retry
 CHUNK_BYTES = 256 * 1024
 
 Chunks = Callable[[], AsyncGenerator[bytes, None]]
+LateDigest = Digest | Callable[[], Digest]
 Progress = Callable[[int], None]  # bytes sent so far
 
 
@@ -92,9 +93,12 @@ class BlobPusher:
         await self.upload_stream(digest, size_bytes, chunks, progress)
 
     async def upload_stream(
-        self, digest: Digest, size_bytes: int, chunks: Chunks, progress: Progress
+        self, digest: LateDigest, size_bytes: int | None, chunks: Chunks, progress: Progress
     ) -> None:
-        """Send a blob from `chunks`, which is called anew for each attempt."""
+        """Send a blob from `chunks`, which is called anew for each attempt.
+
+        A blob that is made on the way has no size, and a function that returns its digest.
+        """
         attempts = self._repository.max_attempts
         for attempt in range(1, attempts):
             try:
@@ -120,35 +124,41 @@ class BlobPusher:
             pass
 
     async def _upload_once(
-        self, digest: Digest, size_bytes: int, chunks: Chunks, progress: Progress
+        self, digest: LateDigest, size_bytes: int | None, chunks: Chunks, progress: Progress
     ) -> None:
         location = await self._open_session()
+        failures: list[Exception] = []  # of the source: aiohttp would blame the connection
 
         async def body() -> AsyncIterator[bytes]:
             sent = 0
-            async with aclosing(chunks()) as source:
-                async for chunk in source:
-                    yield chunk
-                    sent += len(chunk)
-                    progress(sent)
+            try:
+                async with aclosing(chunks()) as source:
+                    async for chunk in source:
+                        yield chunk
+                        sent += len(chunk)
+                        progress(sent)
+            except Exception as error:
+                failures.append(error)
+                raise
 
-        headers = {
-            "Content-Type": "application/octet-stream",
-            "Content-Length": str(size_bytes),
-        }
+        headers = {"Content-Type": "application/octet-stream"}
+        if size_bytes is not None:
+            headers["Content-Length"] = str(size_bytes)
         try:
             async with self._repository.request(
                 "PATCH",
                 location,
                 headers=headers,
-                body=body if size_bytes else b"",
+                body=b"" if size_bytes == 0 else body,
                 expect=(202, 204),
                 retry=False,
             ) as response:
                 location = self._resolve_location(response.headers.get("Location"), location)
-            await self._finish(location, digest)
-        except BaseException:
+            await self._finish(location, digest() if callable(digest) else digest)
+        except BaseException as error:
             await self._cancel(location)
+            if failures and size_bytes is None and isinstance(error, Unreachable):
+                raise failures[0] from None
             raise
 
     async def _open_session(self) -> str:

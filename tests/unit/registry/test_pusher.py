@@ -13,6 +13,7 @@ from sampan.registry.failures import ErrorAnswer
 from sampan.registry.keychain import Credentials
 from sampan.registry.pusher import BlobPusher, NoUploadLocation
 from sampan.registry.settings import RegistrySettings
+from sampan.store.trees.members import NoSpace
 
 DATA = b"layer" * 100_000
 DIGEST = sha256_of(DATA)
@@ -168,3 +169,25 @@ def test_a_registry_without_location_is_named():
             await upload(pusher)
 
     with_pusher(handler, use)
+
+
+def test_a_blob_that_is_made_on_the_way_is_sent_in_chunks_or_fails_with_its_own_error():
+    got, failures = [], [NoSpace("content")]
+
+    async def handler(request):
+        got.append((request.method, request.query.get("digest"), await request.read()))
+        status = 201 if request.method == "PUT" else 202
+        return web.Response(status=status, headers={"Location": "/v2/a/b/blobs/uploads/1"})
+
+    async def chunks():
+        yield DATA
+        if failures:
+            raise failures.pop()
+
+    async def use(pusher, _):
+        with pytest.raises(NoSpace):
+            await pusher.upload_stream(lambda: DIGEST, None, chunks, print)
+        await pusher.upload_stream(lambda: DIGEST, None, chunks, print)
+
+    with_pusher(handler, use)
+    assert got[-2:] == [("PATCH", None, DATA), ("PUT", DIGEST, b"")]

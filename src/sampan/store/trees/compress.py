@@ -6,7 +6,7 @@ uncompressed    the tar itself
 """
 
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from typing import Protocol
 
 import zstandard
@@ -70,7 +70,7 @@ def describe_layer(digest: Digest, size_bytes: int, compression: Compression) ->
 
 def compress(content: ContentStore, blob: Descriptor, lease: Lease) -> Descriptor:
     """Write a gzip blob of the same layer, which `lease` keeps."""
-    return _repack(content, blob, lease, Form(is_oci=False))
+    return Repacking(content, blob, lease, Form(is_oci=False)).run()
 
 
 def pack(content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> Descriptor:
@@ -80,7 +80,7 @@ def pack(content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> D
     if compression is form.compression or (is_kept and not form.forces):
         names = _OCI_TYPES if form.is_oci else _DOCKER_TYPES
         return Descriptor(mediaType=names[compression], digest=blob.digest, size=blob.size)
-    return _repack(content, blob, lease, form)
+    return Repacking(content, blob, lease, form).run()
 
 
 def _detect_compression(content: ContentStore, blob: Descriptor) -> Compression:
@@ -88,18 +88,40 @@ def _detect_compression(content: ContentStore, blob: Descriptor) -> Compression:
         return detect(file.read(MAGIC_BYTES))
 
 
-def _repack(content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> Descriptor:
-    """Store the layer again in the compression of `form`, and return the new descriptor."""
-    packer = _PACKERS[form.compression](form.level)
-    with content.open(blob.digest) as file, content.writer() as writer:
-        _, plain = open_decompressed(file)
-        while piece := plain.read(CHUNK):
-            writer.write(packer.compress(piece))
-        writer.write(packer.flush())
-        lease.add_content(writer.digest)
-        info = writer.commit()
-    names = _OCI_TYPES if form.is_oci else _DOCKER_TYPES
-    return Descriptor(mediaType=names[form.compression], digest=info.digest, size=info.size_bytes)
+class Repacking:
+    """Stores a layer again in the compression of `form`; `lease` keeps the new blob."""
+
+    result: Descriptor  # once `write` has ended
+
+    def __init__(self, content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> None:
+        self._content = content
+        self._blob = blob
+        self._lease = lease
+        self._form = form
+        self.read_bytes = 0  # of the old blob
+
+    def run(self) -> Descriptor:
+        for _ in self.write():
+            pass
+        return self.result
+
+    def write(self) -> Generator[bytes, None, None]:
+        """Write the new blob, and yield its pieces on the way; none is empty. Blocks."""
+        form = self._form
+        packer = _PACKERS[form.compression](form.level)
+        with self._content.open(self._blob.digest) as file, self._content.writer() as writer:
+            _, plain = open_decompressed(file)
+            more = True
+            while more:
+                data = plain.read(CHUNK)
+                more, self.read_bytes = bool(data), file.tell()
+                if piece := packer.compress(data) if more else packer.flush():
+                    writer.write(piece)
+                    yield piece
+            self._lease.add_content(writer.digest)
+            info = writer.commit()
+        kind = (_OCI_TYPES if form.is_oci else _DOCKER_TYPES)[form.compression]
+        self.result = Descriptor(mediaType=kind, digest=info.digest, size=info.size_bytes)
 
 
 class _Plain:

@@ -1,10 +1,11 @@
 """One layer on its way to a registry: found there, mounted there, or sent.
 
 A layer is pushed as it came from a registry when its blob is compressed; else it is compressed
-once, in the content store, under a lease (gc takes it when the push is over).
+while it is sent, into the content store, under a lease (gc takes it when the push is over).
 """
 
-from collections.abc import Callable
+from collections.abc import AsyncGenerator, Callable, Iterator
+from itertools import islice
 
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.lib.concurrency.workers import Workers
@@ -15,7 +16,7 @@ from sampan.registry.pusher import BlobPusher
 from sampan.store.content import ContentStore
 from sampan.store.image_records import LocalLayer
 from sampan.store.leases import Lease
-from sampan.store.trees.compress import compress, describe_compressed
+from sampan.store.trees.compress import Form, Repacking, describe_compressed
 
 Show = Callable[[str], None]  # a row's new state
 ShowBytes = Callable[[int, int], None]  # sent, in all
@@ -48,12 +49,12 @@ class LayerPusher:
                 if await self.pusher.mount(entry.blob.digest, source):
                     show(f"Mounted from {source}")
                     return entry.blob
-        blob = own
-        if blob is None:
-            blob = await self.workers.run(compress, self.content, layer.blob, self.lease)
-        await self._send(blob, show_bytes)
+        if own is None:
+            own = await self._compress_and_send(layer.blob, show_bytes)
+        else:
+            await self._send(own, show_bytes)
         show("Pushed")
-        return blob
+        return own
 
     async def _send(self, blob: Descriptor, show_bytes: ShowBytes) -> None:
         await self.pusher.upload(
@@ -62,3 +63,28 @@ class LayerPusher:
             lambda: self.content.open(blob.digest),
             lambda sent: show_bytes(sent, blob.size),
         )
+
+    async def _compress_and_send(self, plain: Descriptor, show_bytes: ShowBytes) -> Descriptor:
+        """Send a layer while it is compressed; return the new blob."""
+        packing = Repacking(self.content, plain, self.lease, Form(is_oci=False))
+
+        async def chunks() -> AsyncGenerator[bytes, None]:
+            pieces = packing.write()
+            try:
+                while chunk := await self.workers.run(_take_chunk, pieces):
+                    yield chunk
+            finally:
+                await self.workers.run(pieces.close)
+
+        await self.pusher.upload_stream(
+            lambda: packing.result.digest,
+            None,
+            chunks,
+            lambda _: show_bytes(packing.read_bytes, plain.size),
+        )
+        return packing.result
+
+
+def _take_chunk(pieces: Iterator[bytes]) -> bytes:
+    """Join some pieces, since each trip to a thread has its price."""
+    return b"".join(islice(pieces, 4))
