@@ -51,6 +51,14 @@ class Solver:
             return await asyncio.shield(known)
         return await self._solve_once(vertex, emit, step, use_cache=use_cache)
 
+    async def solve_chain(
+        self, chain: Sequence[Vertex], steps: Sequence[StepPlace], emit: Emit, *, use_cache: bool
+    ) -> None:
+        """Solve the vertices of a stage in order; the cache is read once for all of them."""
+        with await self._cache.look_ahead(steps if use_cache and self._use_cache else ()):
+            for vertex, step in zip(chain, steps, strict=True):
+                await self.solve(vertex, emit, step, use_cache=use_cache)
+
     async def begin(self, vertex: Vertex) -> None:
         """Solve a vertex early; its events and its failure go to the first caller of `solve`."""
         if vertex not in self._solved:

@@ -43,6 +43,7 @@ from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.dataclass import dataclass, replace
 from sampan.oci.platform import host_platform
 
+_STEPS_IN_A_ROW = 16  # then a long stage leaves others their turns
 _OWN_SYNTAX = re.compile(r"(?:docker\.io/)?docker/dockerfile(?:-upstream)?(?:[:@]|$)")
 
 
@@ -282,14 +283,13 @@ class _StageBuild:
         for instruction in self._instructions:
             lowering.label = self._count_step(instruction)
             self._lower(lowering, instruction)
-            await asyncio.sleep(0)  # a long stage leaves others their turns
+            if self._number % _STEPS_IN_A_ROW == 0:
+                await asyncio.sleep(0)
         for other in {other: None for vertex in lowering.chain for other in vertex.inputs[1:]}:
             shared.begin(other)
-        for vertex, step in zip(lowering.chain, self._steps, strict=True):
-            result = await shared.solver.solve(
-                vertex, self.emit, step, use_cache=self._can_use_cache()
-            )
-            state = require_state(result)
+        use_cache = self._can_use_cache()
+        await shared.solver.solve_chain(lowering.chain, self._steps, self.emit, use_cache=use_cache)
+        state = require_state(await shared.solver.solve(lowering.last, self.emit))
         if state.image is None:
             raise NothingBuilt
         return state

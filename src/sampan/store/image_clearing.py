@@ -20,6 +20,10 @@ _HAS_OTHER_PLATFORMS = (
     " UNION SELECT top FROM image_members WHERE image = ?1)"
 )
 
+NAMES = (
+    "SELECT reference FROM image_refs WHERE image = ?1"
+    " UNION ALL SELECT name || '@' || digest FROM image_digests WHERE image = ?1"
+)
 RELEASE = (
     "UPDATE images SET tagged_ns = -1"
     " WHERE id = ?1 AND EXISTS (SELECT 1 FROM images WHERE parent = ?1)"
@@ -51,7 +55,7 @@ def clear_images(
 
 def _clear(cursor: sqlite3.Cursor, identifier: Digest, *, untagged: bool) -> Cleared:
     """Delete the image's names and, if childless, the image; `untagged` spares a tagged one."""
-    names = read_names(cursor, identifier)
+    names = parse_names(cursor.execute(NAMES, (identifier,)))
     if untagged and any(name.tag is not None for name in names):
         return Cleared((), is_removed=False)
     cursor.execute("DELETE FROM image_refs WHERE image = ?", (identifier,))
@@ -64,12 +68,8 @@ def _clear(cursor: sqlite3.Cursor, identifier: Digest, *, untagged: bool) -> Cle
     return Cleared(names, is_removed=removed > 0)
 
 
-def read_names(cursor: sqlite3.Cursor, identifier: Digest) -> list[Reference]:
-    rows = cursor.execute(
-        "SELECT reference FROM image_refs WHERE image = ?1"
-        " UNION ALL SELECT name || '@' || digest FROM image_digests WHERE image = ?1",
-        (identifier,),
-    ).fetchall()
+def parse_names(rows: Iterable[tuple[str]]) -> list[Reference]:
+    """Return the references in the rows of `NAMES`, sorted."""
     return sorted((parse_reference(text) for (text,) in rows), key=str)
 
 

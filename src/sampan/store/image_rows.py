@@ -17,7 +17,14 @@ from sampan.oci.digest import Digest, chain_ids
 from sampan.oci.image_config import ImageSpec
 from sampan.oci.reference import Reference
 from sampan.store.content import ContentStore
-from sampan.store.image_clearing import RELEASE, Cleared, LayerTree, clear_images, read_names
+from sampan.store.image_clearing import (
+    NAMES,
+    RELEASE,
+    Cleared,
+    LayerTree,
+    clear_images,
+    parse_names,
+)
 from sampan.store.image_records import COLUMNS, Image, from_row, replace_layers, to_row
 from sampan.store.metadata import Database
 from sampan.store.tops import FORGET_UNNAMED
@@ -101,8 +108,11 @@ class ImageRows:
 
     def identifiers(self) -> set[Digest]:
         """Return the ids of all images, without reading their configs."""
-        with self._database.reading() as cursor:
-            return {identifier for (identifier,) in cursor.execute("SELECT id FROM images")}
+        return {identifier for (identifier,) in self._database.query("SELECT id FROM images")}
+
+    def is_in_memory(self, identifier: Digest) -> bool:
+        """Return whether the image was read before and not removed since. Doesn't block."""
+        return identifier in self._specs
 
     def count_shared_layers(self, spec: ImageSpec) -> int:
         """Count how many of these layers, from the lowest on, a stored image has as well."""
@@ -125,8 +135,7 @@ class ImageRows:
 
     def list_names(self, identifier: Digest) -> Sequence[Reference]:
         """Return the image's tags and digests, sorted."""
-        with self._database.reading() as cursor:
-            return read_names(cursor, identifier)
+        return parse_names(self._database.query(NAMES, (identifier,)))
 
     def set_parent(self, identifier: Digest, parent: Digest) -> None:
         with self._database.transaction() as cursor:
@@ -194,8 +203,7 @@ class ImageRows:
         return tree
 
     def _select(self, rest: str, values: Sequence[object]) -> Images:
-        with self._database.reading() as cursor:
-            rows = cursor.execute(f"SELECT {COLUMNS} FROM images {rest}", values).fetchall()  # noqa: S608 - `rest` is ours
+        rows = self._database.query(f"SELECT {COLUMNS} FROM images {rest}", values)  # noqa: S608 - `rest` is ours
         return [from_row(row, self._read_spec(row[0])) for row in rows]
 
     def _read_spec(self, identifier: Digest) -> ImageSpec:

@@ -6,7 +6,7 @@ are image_rows.py's.
 
 import re
 import threading
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from sampan.lib.go import gotime
 from sampan.oci.digest import PREFIX, Digest, InvalidDigest, parse_digest
@@ -117,11 +117,10 @@ class ImageStore(ImageRows):
 
     def references(self, identifier: Digest) -> References:
         """Return an image's tags, sorted."""
-        with self._database.reading() as cursor:
-            rows = cursor.execute(
-                "SELECT reference FROM image_refs WHERE image = ? ORDER BY reference",
-                (identifier,),
-            ).fetchall()
+        rows = self._database.query(
+            "SELECT reference FROM image_refs WHERE image = ? ORDER BY reference",
+            (identifier,),
+        )
         return [parse_reference(text) for (text,) in rows]
 
     def record_digest(self, name: str, digest: Digest, identifier: Digest) -> None:
@@ -140,19 +139,15 @@ class ImageStore(ImageRows):
 
     def digests(self, identifier: Digest) -> Texts:
         """Return an image's RepoDigests, such as "busybox@sha256:..."."""
-        with self._database.reading() as cursor:
-            rows = cursor.execute(
-                "SELECT name, digest FROM image_digests WHERE image = ? ORDER BY name, digest",
-                (identifier,),
-            ).fetchall()
+        rows = self._database.query(
+            "SELECT name, digest FROM image_digests WHERE image = ? ORDER BY name, digest",
+            (identifier,),
+        )
         return [parse_reference(f"{name}@{digest}").familiar for name, digest in rows]
 
     def all_references(self) -> dict[Digest, References]:
         """Return the tags of all images, with one query."""
-        with self._database.reading() as cursor:
-            rows = cursor.execute(
-                "SELECT image, reference FROM image_refs ORDER BY reference"
-            ).fetchall()
+        rows = self._database.query("SELECT image, reference FROM image_refs ORDER BY reference")
         found: dict[Digest, References] = {}
         for image, text in rows:
             found.setdefault(image, []).append(parse_reference(text))
@@ -160,10 +155,9 @@ class ImageStore(ImageRows):
 
     def all_digests(self) -> dict[Digest, References]:
         """Return the repository digests of all images, with one query."""
-        with self._database.reading() as cursor:
-            rows = cursor.execute(
-                "SELECT image, name, digest FROM image_digests ORDER BY name, digest"
-            ).fetchall()
+        rows = self._database.query(
+            "SELECT image, name, digest FROM image_digests ORDER BY name, digest"
+        )
         found: dict[Digest, References] = {}
         for image, name, digest in rows:
             found.setdefault(image, []).append(parse_reference(f"{name}@{digest}"))
@@ -184,9 +178,8 @@ class ImageStore(ImageRows):
         else:
             query = "SELECT image, digest FROM image_digests WHERE name = ? AND digest = ?"
             values = (reference.name, reference.digest)
-        with self._database.reading() as cursor:
-            row = cursor.execute(query, values).fetchone()
-        return NamedImage(self.get(row[0]), row[1]) if row else None
+        rows = self._database.query(query, values)
+        return NamedImage(self.get(rows[0][0]), rows[0][1]) if rows else None
 
     def resolve(self, text: str, platform: Platform | None = None) -> Image:
         """Return the image for a name, name@digest, id, id prefix or manifest digest.
@@ -247,10 +240,9 @@ class ImageStore(ImageRows):
         return self._resolve_id(found[0]) if len(found) == 1 else None
 
     def _list_ids_with_prefix(self, prefix: str) -> Digests:
-        with self._database.reading() as cursor:
-            rows: Iterable[tuple[Digest]] = cursor.execute(
-                "SELECT id FROM images WHERE id >= ? AND id < ? LIMIT 2", (prefix, prefix + "g")
-            ).fetchall()
+        rows = self._database.query(
+            "SELECT id FROM images WHERE id >= ? AND id < ? LIMIT 2", (prefix, prefix + "g")
+        )
         return [identifier for (identifier,) in rows]
 
 

@@ -11,6 +11,7 @@ On a full disk things can still be stopped and removed: see lib/sqlitespare.py.
 `Documents` is a table of opaque bodies for the owners of records (containers, networks, volumes).
 """
 
+import json
 import sqlite3
 import threading
 from collections import deque
@@ -18,6 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from threading import Lock
+from typing import Any, cast
 
 from sampan.errors import Internal, NotFound
 from sampan.lib.sqlitespare import CHECKPOINT_PAGES, keep_spare_pages, reserve_log
@@ -140,17 +142,10 @@ class Database:
         finally:
             self._connection.execute("PRAGMA synchronous = FULL")
 
-    @contextmanager
-    def reading(self) -> Iterator[sqlite3.Cursor]:
-        """Yield a cursor that sees one consistent state, without waiting for writers."""
+    def query(self, statement: str, values: Sequence[object] = ()) -> list[Any]:
+        """Return the rows of one SELECT, without waiting for writers."""
         with self._reading:
-            cursor = self._reader.cursor()
-            try:
-                cursor.execute("BEGIN")  # the first row read decides what all others are as of
-                yield cursor
-            finally:
-                cursor.execute("ROLLBACK")
-                cursor.close()
+            return self._reader.execute(statement, values).fetchall()
 
     def close(self) -> None:
         with self._reading:
@@ -182,14 +177,18 @@ class Documents:
 
     def get(self, identifier: str) -> bytes:
         """Raises NotFound."""
-        with self._database.reading() as cursor:
-            row = cursor.execute(
-                "SELECT body FROM documents WHERE kind = ? AND id = ?", (self._kind, identifier)
-            ).fetchone()
-        if row is None:
-            raise NotFound(f"no {self._kind} {identifier}")
-        body: bytes = row[0]
-        return body
+        statement = "SELECT body FROM documents WHERE kind = ? AND id = ?"
+        for (body,) in self._database.query(statement, (self._kind, identifier)):
+            return cast("bytes", body)
+        raise NotFound(f"no {self._kind} {identifier}")
+
+    def get_many(self, identifiers: Sequence[str]) -> dict[str, bytes]:
+        """Return the bodies of those documents that exist, by id."""
+        statement = (
+            "SELECT id, body FROM documents"
+            " WHERE kind = ? AND id IN (SELECT value FROM json_each(?))"
+        )
+        return dict(self._database.query(statement, (self._kind, json.dumps(identifiers))))
 
     def remove(self, identifier: str) -> None:
         """Delete a document if it exists."""
@@ -202,16 +201,14 @@ class Documents:
 
     def identifiers(self, prefix: str) -> list[str]:
         """Return the ids that begin with `prefix`, without reading any body."""
-        with self._database.reading() as cursor:
-            rows = cursor.execute(
-                "SELECT id FROM documents WHERE kind = ? AND id >= ? AND id < ?",
-                (self._kind, prefix, f"{prefix}\U0010ffff"),
-            ).fetchall()
+        rows = self._database.query(
+            "SELECT id FROM documents WHERE kind = ? AND id >= ? AND id < ?",
+            (self._kind, prefix, f"{prefix}\U0010ffff"),
+        )
         return [identifier for (identifier,) in rows]
 
     def all(self) -> list[tuple[str, bytes]]:
         """Return all ids and bodies, sorted by id."""
-        with self._database.reading() as cursor:
-            return cursor.execute(
-                "SELECT id, body FROM documents WHERE kind = ? ORDER BY id", (self._kind,)
-            ).fetchall()
+        return self._database.query(
+            "SELECT id, body FROM documents WHERE kind = ? ORDER BY id", (self._kind,)
+        )

@@ -49,6 +49,7 @@ OPTIONS = read_privileges().overlay_options
 _EMPTY = "empty"
 _DEAD = "dead-"
 _MARK = "work/incompat/volatile"
+_ROW = "SELECT * FROM snapshots WHERE key = ?"
 _CHAIN = (
     "WITH RECURSIVE chain(depth, key) AS (SELECT 0, ?1 UNION ALL"
     " SELECT depth + 1, snapshots.parent FROM chain JOIN snapshots USING (key)"
@@ -157,9 +158,8 @@ class Snapshotter:
 
     def check(self) -> None:
         """Try an overlay mount in an empty store; if that fails, `stage` raises the reason."""
-        with self._database.reading() as cursor:
-            if cursor.execute("SELECT 1 FROM snapshots LIMIT 1").fetchone():
-                return
+        if self._database.query("SELECT 1 FROM snapshots LIMIT 1"):
+            return
         try:
             try_overlay(self._root, OPTIONS)
         except UnfitFolder as refusal:
@@ -168,8 +168,7 @@ class Snapshotter:
 
     def clean(self) -> None:
         """Delete directories that no row names, and remake those of active snapshots. At start."""
-        with self._database.reading() as cursor:
-            rows: list[Row] = cursor.execute("SELECT * FROM snapshots").fetchall()
+        rows: list[Row] = self._database.query("SELECT * FROM snapshots")
         known = {row[3] for row in rows} | {_EMPTY} | self._stages
         for name in set(os.listdir(self._root)) - known:  # noqa: PTH208 - thousands, too
             end_trial(self._root / name)
@@ -277,8 +276,7 @@ class Snapshotter:
 
     def remove(self, key: str) -> None:
         """Delete a snapshot and its files. Idempotent. Raises SnapshotHasChildren."""
-        with self._database.reading() as cursor:
-            row = _find_row(cursor, key)
+        row = self._find(key)
         if row is None:
             return
         statement = "DELETE FROM snapshots WHERE key = ? AND directory = ?"  # it may be a new one
@@ -338,16 +336,17 @@ class Snapshotter:
         """Return the directories of the layers below the snapshot, uppermost first."""
         return [self._locate_files(row[3]) for row in self._read_chain(key)[1:]]
 
+    def _find(self, key: str) -> "Row | None":
+        return next(iter(self._database.query(_ROW, (key,))), None)
+
     def _get_row(self, key: str) -> "Row":
-        with self._database.reading() as cursor:
-            row = _find_row(cursor, key)
+        row = self._find(key)
         if row is None:
             raise SnapshotNotFound(key)
         return row
 
     def exists(self, key: str) -> bool:
-        with self._database.reading() as cursor:
-            return _find_row(cursor, key) is not None
+        return self._find(key) is not None
 
     def get(self, key: str) -> Snapshot:
         return _parse_row(self._get_row(key))
@@ -366,8 +365,7 @@ class Snapshotter:
         return Usage(sum(row[4] for row in rows), sum(row[5] for row in rows))
 
     def walk(self) -> Iterator[Snapshot]:
-        with self._database.reading() as cursor:
-            rows = cursor.execute("SELECT * FROM snapshots ORDER BY created_ns").fetchall()
+        rows = self._database.query("SELECT * FROM snapshots ORDER BY created_ns")
         yield from map(_parse_row, rows)
 
     # --- inside -----------------------------------------------------------------------------
@@ -380,8 +378,7 @@ class Snapshotter:
 
     def _read_chain(self, key: str) -> "list[Row]":
         """Return the rows of a snapshot and of all below it, uppermost first."""
-        with self._database.reading() as cursor:
-            found: list[Row] = cursor.execute(_CHAIN, (key,)).fetchall()
+        found: list[Row] = self._database.query(_CHAIN, (key,))
         missing = found[-1][1] if found else key
         if missing is not None:
             raise SnapshotNotFound(missing)
@@ -416,7 +413,7 @@ Row = tuple[str, str | None, int, str, int, int, int]
 
 
 def _find_row(cursor: sqlite3.Cursor, key: str) -> Row | None:
-    row: Row | None = cursor.execute("SELECT * FROM snapshots WHERE key = ?", (key,)).fetchone()
+    row: Row | None = cursor.execute(_ROW, (key,)).fetchone()
     return row
 
 

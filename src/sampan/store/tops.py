@@ -75,42 +75,40 @@ class Tops:
 
     def members(self, top: Digest) -> list[TopMember]:
         """Return the local images of a top, in the order of their arrival."""
-        with self._database.reading() as cursor:
-            rows = cursor.execute(
-                "SELECT manifest, image FROM image_members WHERE top = ? ORDER BY rowid", (top,)
-            ).fetchall()
+        rows = self._database.query(
+            "SELECT manifest, image FROM image_members WHERE top = ? ORDER BY rowid", (top,)
+        )
         return [TopMember(manifest, image) for manifest, image in rows]
 
     def of_image(self, image: Digest) -> Digest | None:
         """Return the top whose names mean this image, else the image's own manifest."""
-        queries = (
-            "SELECT top FROM image_refs WHERE image = ? AND top IS NOT NULL ORDER BY reference",
-            "SELECT digest FROM image_digests WHERE image = ? ORDER BY rowid DESC",
-            "SELECT iif(chosen, top, manifest) FROM image_members WHERE image = ? ORDER BY -chosen",
+        query = (
+            "SELECT coalesce("
+            "(SELECT top FROM image_refs WHERE image = ?1 AND top IS NOT NULL ORDER BY reference),"
+            "(SELECT digest FROM image_digests WHERE image = ?1 ORDER BY rowid DESC),"
+            "(SELECT iif(chosen, top, manifest) FROM image_members"
+            " WHERE image = ?1 ORDER BY -chosen))"
         )
-        with self._database.reading() as cursor:
-            rows = (cursor.execute(query, (image,)).fetchone() for query in queries)
-            return next((row[0] for row in rows if row), None)
+        top: Digest | None = self._database.query(query, (image,))[0][0]
+        return top
 
     def find_published(self, digest: Digest) -> tuple[Digest, Digest] | None:
         """Return the image that a manifest or index means on this machine, and that digest."""
-        with self._database.reading() as cursor:
-            row = cursor.execute(
-                "SELECT image FROM image_members WHERE top = ?1 AND chosen"
-                " UNION ALL SELECT image FROM image_members WHERE manifest = ?1"
-                " UNION ALL SELECT image FROM image_digests WHERE digest = ?1",
-                (digest,),
-            ).fetchone()
-        return (row[0], digest) if row else None
+        rows = self._database.query(
+            "SELECT image FROM image_members WHERE top = ?1 AND chosen"
+            " UNION ALL SELECT image FROM image_members WHERE manifest = ?1"
+            " UNION ALL SELECT image FROM image_digests WHERE digest = ?1",
+            (digest,),
+        )
+        return (rows[0][0], digest) if rows else None
 
     def names(self, image: Digest) -> list[Reference]:
         """Return the tags of an image and of the indexes that it is a platform of."""
-        with self._database.reading() as cursor:
-            rows = cursor.execute(
-                "SELECT reference FROM image_refs WHERE image = ?1 OR top IN"
-                " (SELECT top FROM image_members WHERE image = ?1) ORDER BY reference",
-                (image,),
-            ).fetchall()
+        rows = self._database.query(
+            "SELECT reference FROM image_refs WHERE image = ?1 OR top IN"
+            " (SELECT top FROM image_members WHERE image = ?1) ORDER BY reference",
+            (image,),
+        )
         return [parse_reference(text) for (text,) in rows]
 
     def manifest_of(self, found: NamedImage) -> Digest | None:
@@ -120,30 +118,27 @@ class Tops:
 
     def repositories(self, top: Digest) -> list[Reference]:
         """Return the references under which registries have or had the top, newest first."""
-        with self._database.reading() as cursor:
-            rows = cursor.execute(
-                "SELECT name FROM image_digests WHERE digest = ? ORDER BY rowid DESC", (top,)
-            ).fetchall()
+        rows = self._database.query(
+            "SELECT name FROM image_digests WHERE digest = ? ORDER BY rowid DESC", (top,)
+        )
         return [parse_reference(name).with_digest(top) for (name,) in rows]
 
     def companions(self) -> set[Digest]:
         """Return the images that exist only as another platform of a listed image."""
-        with self._database.reading() as cursor:
-            rows = cursor.execute(
-                "SELECT other.image FROM image_members AS shown JOIN image_members AS other"
-                " ON other.top = shown.top AND shown.chosen AND NOT other.chosen"
-                " EXCEPT SELECT image FROM image_members WHERE chosen"
-                " EXCEPT SELECT image FROM image_refs EXCEPT SELECT image FROM image_digests"
-            ).fetchall()
+        rows = self._database.query(
+            "SELECT other.image FROM image_members AS shown JOIN image_members AS other"
+            " ON other.top = shown.top AND shown.chosen AND NOT other.chosen"
+            " EXCEPT SELECT image FROM image_members WHERE chosen"
+            " EXCEPT SELECT image FROM image_refs EXCEPT SELECT image FROM image_digests"
+        )
         return {image for (image,) in rows}
 
     def others(self) -> dict[Digest, set[Digest]]:
         """Map each listed image to the images of its other platforms."""
-        with self._database.reading() as cursor:
-            rows = cursor.execute(
-                "SELECT shown.image, other.image FROM image_members AS shown JOIN image_members"
-                " AS other ON other.top = shown.top AND shown.chosen AND NOT other.chosen"
-            ).fetchall()
+        rows = self._database.query(
+            "SELECT shown.image, other.image FROM image_members AS shown JOIN image_members"
+            " AS other ON other.top = shown.top AND shown.chosen AND NOT other.chosen"
+        )
         found: dict[Digest, set[Digest]] = {}
         for image, other in rows:
             found.setdefault(image, set()).add(other)
@@ -151,11 +146,10 @@ class Tops:
 
     def reachable(self) -> Iterator[Digest]:
         """Yield all tops and the digests that they refer to, stored here or not."""
-        with self._database.reading() as cursor:
-            rows = cursor.execute(
-                "SELECT top FROM image_refs WHERE top IS NOT NULL"
-                " UNION SELECT digest FROM image_digests UNION SELECT top FROM image_members"
-            ).fetchall()
+        rows = self._database.query(
+            "SELECT top FROM image_refs WHERE top IS NOT NULL"
+            " UNION SELECT digest FROM image_digests UNION SELECT top FROM image_members"
+        )
         return self.walk(top for (top,) in rows)
 
     def walk(self, start: Iterable[Digest]) -> Iterator[Digest]:

@@ -9,19 +9,17 @@ the diff id that the config promises. An import that can't be fetched is no hit;
 
 import logging
 from collections.abc import Sequence
-from contextlib import AbstractContextManager
 from typing import Protocol
 
 import msgspec
 
 from sampan.builder.cache.document import BadCacheDocument, CacheDocument, ExportedStep
 from sampan.builder.cache.keys import CacheKey, StepPlace
-from sampan.builder.cache.records import SolvedStep, StepCache
-from sampan.builder.progress import Reason
+from sampan.builder.cache.records import CacheView, SolvedStep
 from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import SampanError
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import KW_ONLY, dataclass
+from sampan.lib.dataclass import dataclass
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
@@ -77,12 +75,10 @@ class DocumentCache:
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class CacheWithImports:
+class CacheWithImports(CacheView):
     """See cache.StepCache. Looks into `cache` first, then into `imports`."""
 
-    cache: StepCache
     imports: Sequence[ImportedCache]
-    _: KW_ONLY
     images: ImageStore
     unpacker: Unpacker
     leases: Leases
@@ -120,17 +116,6 @@ class CacheWithImports:
             except SampanError as error:
                 log.warning("an imported layer is not used: %s", error)
         return None
-
-    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
-        """Return the reasons why the local cache has no result for the step."""
-        return await self.cache.why(key, step)
-
-    async def record(self, made: Sequence[SolvedStep]) -> None:
-        await self.cache.record(made)
-
-    def running(self) -> AbstractContextManager[None]:
-        """Return a context that marks a build as running in the local cache."""
-        return self.cache.running()
 
     async def _take(self, source: ImportedCache, step: ExportedStep, key: CacheKey) -> ImageState:
         """Check an imported step, fetch its layer, and store its image. Raises SampanError."""

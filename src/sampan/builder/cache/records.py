@@ -18,7 +18,7 @@ Entries that were used since the oldest running build began are in use, and stay
 
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from typing import Protocol
 
 import msgspec
@@ -63,6 +63,10 @@ class StepCache(Protocol):
 
     async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None: ...
 
+    async def look_ahead(self, steps: Sequence[StepPlace]) -> AbstractContextManager[object]:
+        """Read the steps' last results in one go, for a quick `find` while the context lasts."""
+        ...
+
     async def find_layer(self, apart: str) -> LocalLayer | None:
         """Return the layer of a step with this `CacheKey.apart`, whatever its base image was."""
         ...
@@ -86,6 +90,8 @@ class BuildCache:
         self._images = images
         self._workers = workers
         self._lock = threading.RLock()  # an entry is met, or removed with its image
+        self._counting = threading.Lock()  # of `_used`; never held while the disk is asked
+        self._ahead: dict[str, ImageState] = {}  # by key: results that running builds expect
         self._running: dict[int, int] = {}  # builds: when they began
         self._used: dict[str, tuple[int, int]] = {}  # key: (when last, how often since)
         self._places: dict[str, bytes] = {}  # changes that aren't written yet
@@ -105,7 +111,17 @@ class BuildCache:
                 del self._running[id(token)]
 
     async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
-        return await self._workers.run(self._find, key, step)
+        state = self._ahead.get(key.digest)
+        if state is None or not self._images.is_in_memory(Digest(state.identity)):
+            return await self._workers.run(self._find, key, step)
+        self._count_use(key.digest)
+        return state
+
+    async def look_ahead(self, steps: Sequence[StepPlace]) -> AbstractContextManager[object]:
+        with ExitStack() as stack:
+            if steps:
+                await self._workers.run(self._read_ahead, steps, stack)
+            return stack.pop_all()
 
     async def find_layer(
         self, apart: str, among: frozenset[str] | None = None
@@ -152,7 +168,7 @@ class BuildCache:
         """
         with self._lock:
             entry = self.entry(key)
-            if entry is None or key in self._used or self.in_use(entry):
+            if entry is None or key in self._ahead or key in self._used or self.in_use(entry):
                 return False
             self._documents.remove(key)
             then(entry)
@@ -167,8 +183,9 @@ class BuildCache:
     def forget(self, keys: Iterable[str]) -> None:
         """Remove entries, and their pending counts of uses."""
         gone = set(keys)
-        with self._lock:
+        with self._counting:
             for key in gone:
+                self._ahead.pop(key, None)
                 self._used.pop(key, None)
         for key in gone:
             self._documents.remove(key)
@@ -200,6 +217,19 @@ class BuildCache:
             self._note_places(key, step)
         return state
 
+    def _read_ahead(self, steps: Sequence[StepPlace], stack: ExitStack) -> None:
+        """Keep the results in `_ahead`, until `stack` is closed, of steps that haven't moved."""
+        places = [[f"{_AT}{place}" for place in step.places()] for step in steps]
+        with self._lock:
+            last = self._documents.get_many([name for pair in places for name in pair])
+            last |= self._places
+            keys = [last[a].decode() for a, b in places if a in last and last[a] == last.get(b)]
+            for key, body in self._documents.get_many(keys).items():
+                with suppress(NotFound):
+                    if entry := _decode(body):
+                        self._ahead[key] = ImageState(self._images.get(entry.image))
+                        stack.callback(self._ahead.pop, key, None)
+
     def _find_layer(self, apart: str, among: frozenset[str] | None) -> LocalLayer | None:
         """Find a cached layer by its layer key, only in the images `among` if given."""
         state = self._use_entry(self._get_place(f"{_APART}{apart}"))
@@ -218,9 +248,13 @@ class BuildCache:
             except NotFound:
                 self.forget([digest])
                 return None
+            self._count_use(digest)
+        return state
+
+    def _count_use(self, digest: str) -> None:
+        with self._counting:
             _, count = self._used.get(digest, (0, 0))
             self._used[digest] = (gotime.now_ns(), count + 1)
-        return state
 
     def _note_places(self, key: CacheKey, step: StepPlace) -> None:
         """Note the key that the step's places have now; it is written with the next record."""
@@ -284,7 +318,7 @@ class BuildCache:
 
     def _write_uses(self, also: Mapping[str, bytes] | None = None) -> None:
         """Write the pending uses and places, and the documents `also`, in one transaction."""
-        with self._lock:
+        with self._lock, self._counting:
             used, self._used = self._used, {}
             places, self._places = self._places, {}
         bodies = dict(places)
@@ -307,7 +341,26 @@ def _decode(body: bytes) -> CachedStep | None:
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class CacheFrom:
+class CacheView:
+    """The base of caches that change only what another one finds."""
+
+    cache: StepCache
+
+    async def look_ahead(self, steps: Sequence[StepPlace]) -> AbstractContextManager[object]:
+        return await self.cache.look_ahead(steps)
+
+    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        return await self.cache.why(key, step)
+
+    async def record(self, made: Sequence[SolvedStep]) -> None:
+        await self.cache.record(made)
+
+    def running(self) -> AbstractContextManager[None]:
+        return self.cache.running()
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class CacheFrom(CacheView):
     """The cache as `--cache-from` narrows it: only steps of the images named, or of their parents.
 
     Images that are named but not here are passed over; if none is left, nothing is found.
@@ -327,17 +380,6 @@ class CacheFrom:
     async def find_layer(self, apart: str) -> LocalLayer | None:
         """Find a layer by its layer key in the `--cache-from` images and their ancestors."""
         return await self.cache.find_layer(apart, await self._get_allowed())
-
-    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
-        """Return the underlying cache's reasons for missing the step."""
-        return await self.cache.why(key, step)
-
-    async def record(self, made: Sequence[SolvedStep]) -> None:
-        await self.cache.record(made)
-
-    def running(self) -> AbstractContextManager[None]:
-        """Return a context that marks a build as running in the underlying cache."""
-        return self.cache.running()
 
     async def _get_allowed(self) -> frozenset[str]:
         """Return the ids of the `--cache-from` images and their ancestors, listed once."""

@@ -32,6 +32,9 @@ class CacheSpace:
     async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
         return await self._cache.find(self._convert_key(key), self._convert_step(step))
 
+    async def look_ahead(self, steps: Sequence[StepPlace]) -> AbstractContextManager[object]:
+        return await self._cache.look_ahead([self._convert_step(step) for step in steps])
+
     async def find_layer(self, apart: str) -> LocalLayer | None:
         """Find a cached layer by its layer key `apart`, within this space only."""
         return await self._cache.find_layer(self._hash_with_space(apart))

@@ -161,3 +161,22 @@ def test_a_layer_is_found_whatever_it_was_put_on_as_long_as_its_step_is_there(ca
     cache.forget([LINKED.digest])
     cache.tidy()
     assert find_layer(cache) is None
+
+
+async def test_steps_that_were_read_ahead_are_found_without_a_thread(cache, images, monkeypatch):
+    made = ImageState(image(images, "a"))
+    await cache.record([SolvedStep(KEY, STEP, made)])
+    with await cache.look_ahead([STEP, StepPlace(text="RUN new")]):
+        monkeypatch.setattr(cache, "_workers", None)
+        assert not cache.forget_unused(KEY.digest, print)
+        assert await cache.find(KEY, STEP) == made
+    assert cache.entries()[KEY.digest].uses == 1
+
+
+async def test_reading_ahead_is_no_use_and_doesnt_bring_a_removed_image_back(cache, images):
+    made = ImageState(image(images, "a"))
+    await cache.record([SolvedStep(KEY, STEP, made)])
+    with await cache.look_ahead([STEP]):
+        assert cache.entries()[KEY.digest].uses == 0
+        images.remove(made.identity)
+        assert await cache.find(KEY, STEP) is None

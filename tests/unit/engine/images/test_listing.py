@@ -174,8 +174,8 @@ def test_an_image_for_several_platforms_is_one_row(engine):
 
 def test_more_images_are_no_more_questions(engine, monkeypatch):
     asked = []
-    reading = engine.database.reading
-    monkeypatch.setattr(engine.database, "reading", lambda: asked.append(1) or reading())
+    query = engine.database.query
+    monkeypatch.setattr(engine.database, "query", lambda *args: asked.append(1) or query(*args))
 
     def count_questions():
         asked.clear()
