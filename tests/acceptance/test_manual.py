@@ -27,7 +27,7 @@ STORIES = {  # pages that continue each other
     "swarm": ["docs/swarm.md", "docs/services.md"],
 }
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-_DONE_BY_SETUP = re.compile(r"^(apt-get|git clone|scripts/setup)\b.*\n", re.MULTILINE)
+_DONE_BY_SETUP = re.compile(r"^(apt-get|git clone|scripts/(setup|package))\b.*\n", re.MULTILINE)
 
 MACHINE = """
 set -e
@@ -72,7 +72,7 @@ def test_the_commands_succeed(story, tmp_path):
     copy_root(tmp_path / "public")
     settings = {"default-registry": "127.0.0.1:5999"}
     (tmp_path / "daemon.json").write_text(json.dumps(settings))
-    engine = "" if "sampan daemon --detach" in commands else ENGINE
+    engine = "" if "\nsampan daemon --detach" in f"\n{commands}" else ENGINE
     (tmp_path / "story").write_text(f"{MACHINE}{engine}set -x -o pipefail\n{commands}")
     with (tmp_path / "output").open("w") as output:
         done = subprocess.run(

@@ -9,6 +9,7 @@ Ubuntu), dnf (Fedora and relatives), apk (Alpine). A family without an entry has
 """
 
 import shutil
+import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -29,6 +30,11 @@ _INSTALL = {
 }
 
 
+def find_program(name: str) -> str | None:
+    """Return the path of a program that the self-contained file brings, or else of one in PATH."""
+    return shutil.which(name, path=f"{sys.prefix}/libexec/sampan") or shutil.which(name)
+
+
 @dataclass(frozen=True, slots=True)
 class Need:
     """A needed program or library. The first of `programs` that is found is taken."""
@@ -44,7 +50,7 @@ class Need:
 
     def find(self) -> str:
         """Return the program's path, or "" if it isn't installed."""
-        return next(filter(None, map(shutil.which, self.programs)), "")
+        return next(filter(None, map(find_program, self.programs)), "")
 
     def hint(self, release: Path = OS_RELEASE) -> str:
         """Return advice on how to install it on this machine."""

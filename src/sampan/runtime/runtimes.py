@@ -55,7 +55,7 @@ class Runtimes:
         found = {
             name: OciRuntime(name, path)
             for name in needs.RUNTIME.programs  # the first is preferred
-            if (path := shutil.which(name)) is not None
+            if (path := needs.find_program(name)) is not None
         }
         runtimes = {**found, **{name: _locate(one) for name, one in configured.items()}}
         if not runtimes:

@@ -1,0 +1,141 @@
+#!/bin/bash
+# The checks that scripts/try-packages runs inside its machines: checks.sh FUNCTION
+set -Eeuo pipefail
+trap 'echo "failed in line $LINENO: $BASH_COMMAND" >&2' ERR
+export DEBIAN_FRONTEND=noninteractive
+
+wait_for() { for _ in {1..600}; do "$@" >/dev/null 2>&1 && return; sleep 0.1; done; "$@"; }
+fails_with() { # TEXT COMMAND...
+    local said
+    if said=$("${@:2}" 2>&1); then return 1; fi
+    [[ $said = *"$1"* ]]
+}
+fetch() ( # PORT PATH
+    exec 3<>"/dev/tcp/127.0.0.1/$1" && printf 'GET %s HTTP/1.0\r\n\r\n' "$2" >&3 && cat <&3
+)
+has_page() { [[ $(fetch 8080 /) = *hello* ]]; }
+has_compressed_log() { find /var/lib/sampan/containers -name '*.gz' | grep -q .; }
+
+serve_page() { # TAR: starts a web server from this image
+    sampan import "$1" busybox >/dev/null
+    sampan run -d --name web --init -p 8080:80 --log-opt max-size=10k --log-opt max-file=3 --log-opt compress=true \
+        busybox sh -c 'mkdir /www && echo hello >/www/index.html && exec httpd -f -h /www' >/dev/null
+    wait_for has_page
+    web=$(sampan inspect -f '{{.State.Pid}}' web)
+}
+
+check_survivor() { # the server is the same, and its old monitor can load what it needs late
+    has_page
+    [ "$(sampan inspect -f '{{.State.Pid}}' web)" = "$web" ]
+    sampan exec web sh -c 'seq 2000 >/proc/1/fd/1'
+    wait_for has_compressed_log
+    [ "$(sampan run --rm busybox echo new)" = new ]
+}
+
+check_hub() {
+    sampan hub --root /tmp/hub --listen 127.0.0.1:5000 >/tmp/hub.log 2>&1 &
+    wait_for fetch 5000 /healthz
+    [[ $(fetch 5000 /) = *"200 OK"* ]]
+    kill $! && wait $!
+}
+
+stop_engine() { kill "$(cat /run/sampan.pid)" && wait_for test ! -e /run/sampan.pid; }
+
+make_next_version() { # the same program with another checksum: an empty gzip member is appended
+    local size sum
+    size=$(sed -n 's/.*tail -c \([0-9]*\) .*/\1/p; /^exec "/q' /dist/sampan)
+    sum=$(basename "$(sampan --folder)")
+    { tail -c "$size" /dist/sampan && gzip </dev/null; } >/tmp/archive
+    sed "s/$sum/$(sha256sum </tmp/archive | cut -c1-16)/; s/$size/$(wc -c </tmp/archive)/; /^exec \"/q" /dist/sampan |
+        cat - /tmp/archive | install /dev/stdin /tmp/next
+}
+
+check_file() {
+    local versions=/usr/local/lib/sampan old starts=()
+    install /dist/sampan /usr/local/bin/sampan
+    SECONDS=0
+    sampan daemon --detach >/dev/null
+    old=$(sampan --folder)
+    serve_page "$old/share/busybox.tar"
+    echo "a page is served $SECONDS s after the file was copied"
+    sampan setup >/tmp/setup || { cat /tmp/setup && false; }
+    grep -q '[0-9] authorities' /tmp/setup
+    test -s "$old/share/licenses/crun/copyright" -a -s "$old/share/licenses/libc6/copyright"
+    "$old/python" -c 'import zoneinfo; zoneinfo.ZoneInfo("Asia/Tokyo")'
+    ln -s sampan /usr/local/bin/docker
+    [[ $(PYTHONHOME=/nowhere docker --version) = Docker* ]]
+    check_hub
+    if grep -h '\.so' "/proc/$(cat /run/sampan.pid)/maps" | grep -v " $old/"; then false; fi # the machine's
+
+    # An ordinary account: shared folders, a damaged copy, a kill, then three starts at once
+    make_next_version
+    useradd -m ann
+    local ann=(setpriv --reuid ann --regid ann --clear-groups --reset-env)
+    [ "$("${ann[@]}" sampan --folder)" = "$old" ]
+    mkdir -m 777 /home/shared
+    fails_with "other accounts can write to /home/shared" "${ann[@]}" env HOME=/home/shared /tmp/next --version
+    head -c -1 /tmp/next | install /dev/stdin /tmp/short
+    fails_with damaged "${ann[@]}" /tmp/short --version
+    setsid "${ann[@]}" /tmp/next --version &
+    wait_for test -e /home/ann/.local/lib/sampan/.new/lib
+    kill -KILL -- -$! && { wait $! || true; } 2>/dev/null
+    for _ in 1 2 3; do "${ann[@]}" /tmp/next --version >/dev/null & starts+=($!); done
+    for start in "${starts[@]}"; do wait "$start"; done
+    "${ann[@]}" "$("${ann[@]}" /tmp/next --folder)/libexec/sampan/crun" --version | grep -q +EBPF
+    test ! -e /home/ann/.local/lib/sampan/.new
+
+    # An upgrade keeps the version that a monitor runs and the latest, and removes the others
+    mkdir $versions/000000000000000{1,2}
+    touch -d yesterday $versions/0000000000000001
+    stop_engine
+    install /tmp/next /usr/local/bin/sampan
+    sampan daemon --detach >/dev/null
+    test "$(sampan --folder)" != "$old" -a -e "$old" -a ! -e $versions/0000000000000001 -a -e $versions/0000000000000002
+    check_survivor
+    sampan rm -f web >/dev/null
+    stop_engine
+}
+
+download() { # systemd is installed, and the package's dependencies wait in apt's cache
+    apt-get update -qq -o Acquire::Languages=none -o Acquire::Check-Valid-Until=false
+    apt-get install -y -qq --no-install-recommends systemd >/dev/null 2>&1
+    apt-get install -y -qq --no-install-recommends --download-only /dist/sampan_*.deb >/dev/null
+}
+
+boot() { # systemd, without the units and rights with which it would change the outer machine
+    rm -rf /usr/lib/systemd/system/{sysinit,multi-user,timers}.target.wants /etc/systemd/system/*.wants
+    for folder in /proc/sys/{fs,kernel,vm}; do mount --bind -o ro $folder $folder; done
+    exec env container=sampan /lib/systemd/systemd
+}
+
+check_deb() {
+    local apt=(apt-get -y -qq --no-install-recommends) engine
+    wait_for systemctl is-active multi-user.target
+    "${apt[@]}" install /dist/sampan_*.deb >/tmp/apt 2>&1 || { cat /tmp/apt && false; }
+    systemctl is-enabled --quiet sampan.service
+    test -s /usr/share/bash-completion/completions/sampan
+    sampan setup >/tmp/setup || { cat /tmp/setup && false; }
+    serve_page "$(/dist/sampan --folder)/share/busybox.tar"
+    check_hub
+
+    engine=$(cat /run/sampan.pid)
+    dpkg -i /dist/sampan_*.deb >/dev/null # takes the steps of an upgrade
+    [ "$(cat /run/sampan.pid)" != "$engine" ]
+    check_survivor
+
+    "${apt[@]}" remove sampan >/dev/null
+    test ! -e /usr/lib/sampan -a ! -e /run/sampan.pid -a ! -e "/proc/$web"
+    "${apt[@]}" purge sampan >/dev/null
+    [ -z "$(find /etc/systemd -name 'sampan*')" ]
+
+    # The data stays, and the self-contained file takes it over as a service
+    install /dist/sampan /usr/local/bin/sampan
+    hash -r
+    sampan setup --service --yes >/dev/null
+    sampan start web >/dev/null
+    wait_for has_page
+    sampan rm -f web >/dev/null
+    systemctl stop sampan.socket sampan.service
+}
+
+"$1"
