@@ -6,13 +6,8 @@ import os
 import sys
 
 from sampan.cli.command import Exit
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from typing import BinaryIO
-
-    from sampan.client.exchange import Response
+from sampan.cli.hints import BinaryIO, Iterator
+from sampan.client.exchange import Response
 
 CHUNK = 1 << 20
 

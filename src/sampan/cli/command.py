@@ -1,7 +1,7 @@
 """The description of a verb, and the exception that ends a command line.
 
 A verb's module holds one `Command` per spelling: usage, flags, number of arguments, and `run`.
-`run` gets the context, the flags and the arguments, and returns the exit status.
+`run` gets the context, the flags and the arguments, and returns the exit status, or None for 0.
 """
 
 from __future__ import annotations
@@ -17,42 +17,46 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flag, Flags
 
 __all__ = ["PROGRAM", "Command", "Exit"]
+_BY_USAGE = -1
 
 
 class Command:
     """One verb.
 
-    `usage` is what follows the verb's words, `least` and `most` count arguments (None: any
-    number), `aliases` the other spellings. `interspersed` is off for verbs that pass the words
-    after their first argument on to a program. `failure_status` is the exit status of a failed
-    request: 125 for `run`, so that it can't be taken for the program's own. A `raw` verb gets all
-    its words unread.
+    `usage` is what follows the verb's words, and says how many arguments it takes, unless `most`
+    (None: any number) is given, with `least`. `aliases` are the other spellings. `interspersed` is
+    off for verbs that pass the words after their first argument on to a program. `failure_status`
+    is the exit status of a failed request: 125 for `run`, so that it can't be taken for the
+    program's own. A `raw` verb gets all its words unread.
     """
 
     def __init__(
         self,
-        run: Callable[[Context, Flags, list[str]], int],
+        run: Callable[[Context, Flags, list[str]], int | None],
         usage: str,
         *,
         flags: Sequence[Flag] = (),
         least: int = 0,
-        most: int | None = 0,
+        most: int | None = _BY_USAGE,
         aliases: Sequence[str] = (),
         interspersed: bool = True,
         failure_status: int = 1,
         description: str = "",
         raw: bool = False,
     ) -> None:
-        self.run = run
+        self._run = run
         self.usage = usage
         self.flags = flags
-        self.least = least
-        self.most = most
+        self.least, self.most = count_arguments(usage) if most == _BY_USAGE else (least, most)
         self.aliases = aliases
         self.interspersed = interspersed
         self.failure_status = failure_status
         self.description = description
         self.raw = raw
+
+    def run(self, context: Context, flags: Flags, arguments: list[str]) -> int:
+        """Run the verb, and return its exit status."""
+        return self._run(context, flags, arguments) or 0
 
     def count_complaint(self, count: int) -> str:
         """Return the message for a wrong number of arguments, or "" if `count` is right."""
@@ -68,6 +72,13 @@ class Command:
         if least == 0:
             return f"requires at most {_format_argument_count(most)}"
         return f"requires at least {least} and at most {_format_argument_count(most)}"
+
+
+def count_arguments(usage: str) -> tuple[int, int | None]:
+    """Return the least and the most arguments of a usage such as "[OPTIONS] NAME [NAME...]"."""
+    words = [word for word in usage.split() if word != "[OPTIONS]"]
+    required = sum(not word.startswith("[") for word in words)
+    return required, None if "..." in usage else len(words)
 
 
 def _format_argument_count(count: int) -> str:

@@ -16,14 +16,11 @@ import shutil
 from pathlib import Path
 
 from sampan.cli.config import DEFAULT_CONTEXT
+from sampan.cli.hints import Any
 from sampan.client.transport import EngineAddress, TlsFiles
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.jsontext import NotJson, decode, encode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
 ENGINE = "docker"  # of a context's endpoints, the one that matters here
 TLS_NAMES = ("ca.pem", "cert.pem", "key.pem")

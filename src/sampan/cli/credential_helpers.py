@@ -14,9 +14,7 @@ from __future__ import annotations
 from sampan.errors import Internal
 from sampan.lib.jsontext import NotJson, decode, encode
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    Auth = dict[str, str]
+Auth = dict[str, str]
 
 TOKEN_USER = "<token>"  # noqa: S105 - the marker of the protocol
 TIMEOUT_S = 60

@@ -9,14 +9,14 @@ from __future__ import annotations
 import sys
 
 from sampan.cli import credential_helpers as helpers
+from sampan.cli.config import ConfigFile
+from sampan.cli.context import Context
 from sampan.cli.credential_helpers import TOKEN_USER
 from sampan.cli.references import INDEX_KEY, get_auth_key
-from sampan.lib.jsontext import encode
+from sampan.lib.jsontext import NotJson, decode, encode
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from sampan.cli.config import ConfigFile
-    from sampan.cli.context import Context
     from sampan.oci.reference import Reference
     from sampan.registry.keychain import Credentials
 
@@ -128,8 +128,6 @@ def _read_variable_auths(config: ConfigFile) -> dict[str, Auth]:
     """Return the credentials in DOCKER_AUTH_CONFIG; if it is garbled, warn once and return {}."""
     if not config.auth_variable:
         return {}
-    from sampan.lib.jsontext import NotJson, decode
-
     try:
         return _parse_given(decode(config.auth_variable))
     except (NotJson, LookupError, TypeError, AttributeError):  # texts may show passwords

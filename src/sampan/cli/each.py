@@ -7,16 +7,12 @@ what is printed keeps the order of the names.
 
 from __future__ import annotations
 
+from sampan.cli.context import Context
+from sampan.cli.hints import Callable, Sequence
 from sampan.errors import SampanError
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from sampan.cli.context import Context
-
-    Act = Callable[[str], object]
-    Result = object | SampanError
+Act = Callable[[str], object]
+Result = object | SampanError
 
 
 def for_each(context: Context, names: Sequence[str], act: Act, *, together: bool = False) -> int:

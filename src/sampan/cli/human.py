@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import time
 
+from sampan.cli.hints import Callable, Mapping
 from sampan.lib.units import human_duration, human_size
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
 
 SHORT_ID = 12
 ELLIPSIS = "…"

@@ -9,17 +9,15 @@ table needs neither rows nor the template engine, which are loaded for `--format
 from __future__ import annotations
 
 from sampan.cli.command import Exit
+from sampan.cli.hints import Any, Callable, Iterable, Mapping, Sequence
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
-    from typing import Any
-
     from sampan.lib.gotemplate.template import Template
     from sampan.lib.gotemplate.values import TemplateRow
 
-    Column = tuple[str | Callable[..., object], Callable[..., object]]
-    Columns = Mapping[str, Column]
+Column = tuple[str | Callable[..., object], Callable[..., object]]
+Columns = Mapping[str, Column]
 
 TEMPLATE_STATUS = 64  # of a template that can't be parsed
 MIN_WIDTH = 10

@@ -10,12 +10,8 @@ import sys
 import time
 
 from sampan.cli.command import Exit
+from sampan.cli.hints import Any, Iterable, TextIO
 from sampan.lib.units import human_size
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from typing import Any, TextIO
 
 BAR_WIDTH = 50
 NARROW = 110

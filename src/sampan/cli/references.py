@@ -8,6 +8,7 @@ request is made are done here; the engine has the full grammar.
 from __future__ import annotations
 
 from sampan.errors import InvalidArgument
+from sampan.lib.jsontext import encode
 
 DEFAULT_DOMAIN = "docker.io"
 INDEX_KEY = "https://index.docker.io/v1/"
@@ -100,8 +101,6 @@ def get_auth_key(name: str) -> str:
 
 def encode_platform(text: str) -> str:
     """Encode os[/arch[/variant]] as the JSON that queries take since API 1.48."""
-    from sampan.lib.jsontext import encode
-
     return encode(dict(zip(NAMES, text.lower().split("/"), strict=False)))
 
 

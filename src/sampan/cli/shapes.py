@@ -7,11 +7,8 @@ map, so the names of the maps are listed here.
 
 from __future__ import annotations
 
+from sampan.cli.hints import Mapping
 from sampan.lib.gotemplate.values import GoStruct, NilList, NilMap
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 MAPS = frozenset(
     {

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import os
 
+from sampan.cli.hints import Iterator
 from sampan.lib.tar.file_entries import find_kind, make_entry
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.lib.tar.writer import encode_header
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 CHUNK = 1 << 18
 BLOCK = 512

@@ -7,16 +7,11 @@ from __future__ import annotations
 
 import sys
 
-from sampan.cli.command import PROGRAM
+from sampan.cli.command import PROGRAM, Command
+from sampan.cli.flags import Flag
+from sampan.cli.hints import Iterable, Sequence
 from sampan.cli.verbs import ALIASES, GROUPS, VERBS, find_row, list_spellings
 from sampan.lib.optionlines import format_option, lay_out_options
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from sampan.cli.command import Command
-    from sampan.cli.flags import Flag
 
 COMMON = (
     "run",

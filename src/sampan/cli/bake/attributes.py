@@ -6,14 +6,10 @@ from fnmatch import fnmatchcase
 
 from sampan.cli.bake.values import BadHcl, to_boolean, to_list, to_object, to_text
 from sampan.cli.building.fields import parse_pairs
+from sampan.cli.hints import Any, Callable, Iterable, Mapping
 from sampan.errors import InvalidArgument, NotFound
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-    from typing import Any
-
-    Target = dict[str, Any]
+Target = dict[str, Any]
 
 
 class UnknownTarget(NotFound):

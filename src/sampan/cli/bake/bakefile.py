@@ -8,22 +8,16 @@ from __future__ import annotations
 
 from sampan.cli.bake.attributes import FORMS, Overrides, UnknownTarget, lay_over, read_attribute
 from sampan.cli.bake.constraints import Kinds
-from sampan.cli.bake.expressions import Spread, find_value, make_constant, refuse_depth
+from sampan.cli.bake.expressions import Expression, Spread, find_value, make_constant, refuse_depth
 from sampan.cli.bake.functions import SPECIAL, call
 from sampan.cli.bake.hcl import HclBlock, HclParser, parse_template
 from sampan.cli.bake.values import BadHcl, to_boolean, to_number, to_text
 from sampan.cli.building.fields import split_fields
+from sampan.cli.hints import Any, Callable, Mapping, Sequence
 from sampan.errors import InvalidArgument
 from sampan.lib.jsontext import NotJson, decode
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-    from typing import Any
-
-    from sampan.cli.bake.expressions import Expression
-
-    Target = dict[str, Any]
+Target = dict[str, Any]
 
 
 class BakeScope:

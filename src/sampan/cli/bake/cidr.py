@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-from ipaddress import ip_network
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from ipaddress import IPv4Network, IPv6Network
+from ipaddress import IPv4Network, IPv6Network, ip_network
 
 
 def find_host(prefix: str, number: int) -> str:

@@ -6,17 +6,13 @@ import os
 
 from sampan.cli.bake.attributes import LISTS
 from sampan.cli.commands.compose.builds.bakefile import format_bake_file
+from sampan.cli.hints import Any, Mapping
 from sampan.compose.load.load import LoadOptions, load_project
+from sampan.compose.model.attributes import BuildSection
 from sampan.lib.jsontext import decode
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from typing import Any
+Target = dict[str, Any]
 
-    from sampan.compose.model.attributes import BuildSection
-
-    Target = dict[str, Any]
 
 _COMPOSE_LABELS = "com.docker.compose."
 

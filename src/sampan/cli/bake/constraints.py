@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from sampan.cli.bake.expressions import Expression
 from sampan.cli.bake.values import (
     BadHcl,
     to_boolean,
@@ -11,15 +12,9 @@ from sampan.cli.bake.values import (
     to_set,
     to_text,
 )
+from sampan.cli.hints import Any, Callable, Mapping, Sequence
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-    from typing import Any
-
-    from sampan.cli.bake.expressions import Expression
-
-    Convert = Callable[[object], Any]
+Convert = Callable[[object], Any]
 
 
 class Kinds:

@@ -4,32 +4,31 @@ from __future__ import annotations
 
 import math
 import operator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from typing import Any, Protocol, TypeVar
 
 from sampan.cli.bake.values import BadHcl, to_boolean, to_list, to_number, to_text
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
-    from typing import Any, Protocol, TypeVar
+Wanted = TypeVar("Wanted", list[object], dict[str, object])
 
-    Wanted = TypeVar("Wanted", list[object], dict[str, object])
 
-    class Scope(Protocol):
-        """The meanings of the names in an expression."""
+class Scope(Protocol):
+    """The meanings of the names in an expression."""
 
-        def find(self, name: str) -> object:
-            """Return a name's value. Raises BadHcl for an unknown name."""
-            ...
+    def find(self, name: str) -> object:
+        """Return a name's value. Raises BadHcl for an unknown name."""
+        ...
 
-        def call(self, name: str, arguments: Sequence[Expression]) -> object:
-            """Call a function on unevaluated arguments. Raises BadHcl for an unknown name."""
-            ...
+    def call(self, name: str, arguments: Sequence[Expression]) -> object:
+        """Call a function on unevaluated arguments. Raises BadHcl for an unknown name."""
+        ...
 
-        def extend(self, names: Mapping[str, object]) -> Scope: ...
+    def extend(self, names: Mapping[str, object]) -> Scope: ...
 
-    Expression = Callable[[Scope], object]
-    Operator = Callable[[Any, Any], object]
+
+Expression = Callable[[Scope], object]
+Operator = Callable[[Any, Any], object]
 
 
 class Spread(list[object]):

@@ -20,7 +20,7 @@ from uuid import NAMESPACE_DNS, NAMESPACE_OID, NAMESPACE_URL, NAMESPACE_X500, UU
 
 from sampan.cli.bake import cidr, strings, times
 from sampan.cli.bake.constraints import Kinds
-from sampan.cli.bake.expressions import get_member, is_equal
+from sampan.cli.bake.expressions import Expression, Scope, get_member, is_equal
 from sampan.cli.bake.values import (
     BadHcl,
     to_boolean,
@@ -31,14 +31,8 @@ from sampan.cli.bake.values import (
     to_text,
 )
 from sampan.cli.bake.versions import is_version_in
+from sampan.cli.hints import Any, Callable, Sequence
 from sampan.lib.jsontext import decode, encode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-    from typing import Any
-
-    from sampan.cli.bake.expressions import Expression, Scope
 
 _KINDS: dict[str, Callable[[object], Any]] = {
     "t": to_text,

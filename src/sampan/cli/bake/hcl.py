@@ -13,6 +13,8 @@ import re
 
 from sampan.cli.bake.expressions import (
     LEVELS,
+    Expression,
+    Scope,
     bind,
     combine,
     make_constant,
@@ -22,12 +24,7 @@ from sampan.cli.bake.expressions import (
 )
 from sampan.cli.bake.tokens import HclTokenizer
 from sampan.cli.bake.values import to_boolean, to_number, to_text
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sampan.cli.bake.expressions import Expression, Scope
+from sampan.cli.hints import Callable
 
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\"}
 _WORDS = {"true": True, "false": False, "null": None}

@@ -5,11 +5,8 @@ from __future__ import annotations
 import re
 
 from sampan.cli.bake.values import BadHcl, to_boolean, to_number, to_text
+from sampan.cli.hints import Any
 from sampan.lib.jsontext import encode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
 # RE2's classes that Python's patterns lack
 _CLASSES = {

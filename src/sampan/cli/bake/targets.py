@@ -8,12 +8,8 @@ from posixpath import normpath
 
 from sampan.cli.bake.attributes import FORMS
 from sampan.cli.building.sources import REMOTE
+from sampan.cli.hints import Any, Mapping
 from sampan.errors import InvalidArgument
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from typing import Any
 
 HERE = "cwd://"  # before a path that is on this machine, wherever the bake file is
 TARGET = "target:"

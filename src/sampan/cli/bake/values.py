@@ -6,15 +6,11 @@ here, maps are objects, and sets are sorted lists without duplicates.
 
 from __future__ import annotations
 
+from sampan.cli.hints import Any, Iterable
 from sampan.errors import InvalidArgument
 from sampan.lib.go.gobool import BOOLEANS
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from typing import Any
-
-    Number = int | float
+Number = int | float
 
 
 class BadHcl(InvalidArgument):

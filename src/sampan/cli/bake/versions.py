@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import re
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    Key = tuple[list[int], list[tuple[int, int, str]]]
+Key = tuple[list[int], list[tuple[int, int, str]]]
 
 _VERSION = re.compile(r"v?([\d.]*?)(?:\.?[xX*])*(?:-([\w.-]+))?(?:\+[\w.-]+)?")
 _DEMAND = re.compile(r"([<>=!~^]*)\s*([\w.*+-]+)")

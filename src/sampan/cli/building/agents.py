@@ -16,10 +16,7 @@ import time
 from contextlib import ExitStack, contextmanager
 
 from sampan.cli.command import Exit
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+from sampan.cli.hints import Iterator, Mapping
 
 _START_S = 5.0
 _SUCCESS = b"\0\0\0\1\6"

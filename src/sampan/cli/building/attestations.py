@@ -10,10 +10,7 @@ The last one of a type holds; `disabled=true` and `false` take it back.
 from __future__ import annotations
 
 from sampan.cli.building.fields import guard_flag, parse_pairs
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.flags import Flags
+from sampan.cli.flags import Flags
 
 SHORTHANDS = ("provenance", "sbom")
 _ON = frozenset({"1", "t", "T", "true", "TRUE", "True"})

@@ -13,12 +13,8 @@ import json
 import sys
 
 from sampan.cli.building.fields import split_fields
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from sampan.cli.flags import Flags
+from sampan.cli.flags import READERS, Flags
+from sampan.cli.hints import Mapping
 
 _REQUESTS = {
     "check": "frontend.lint",
@@ -65,8 +61,6 @@ def read_call(text: str) -> FrontendCall | None:
 
 def read_check(text: str) -> FrontendCall | None:
     """Parse --check, a switch that stands for --call=check. Raises ValueError."""
-    from sampan.cli.flags import READERS
-
     return read_call("check" if READERS["bool"](text) else "build")
 
 

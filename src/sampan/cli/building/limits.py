@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
-from sampan.cli.flags import Flag, FlagError, parse
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.flags import Flags
+from sampan.cli.flags import Flag, FlagError, Flags, parse
 
 LIMIT_FLAGS = (
     Flag("cpu-period", "", "int", "Limit the CPU CFS (Completely Fair Scheduler) period"),

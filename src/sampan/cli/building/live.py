@@ -15,14 +15,9 @@ import os
 import time
 import unicodedata
 
-from sampan.cli.building.trace import format_status
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import TextIO
-
-    from sampan.cli.building.trace import Trace, TracedLine, TracedStep
-    from sampan.wire.buildkit.control import StatusResponse
+from sampan.cli.building.trace import Trace, TracedLine, TracedStep, format_status
+from sampan.cli.hints import TextIO
+from sampan.wire.buildkit.control import StatusResponse
 
 LOG_LINES = 6
 STATUS_LINES = 8

@@ -12,13 +12,9 @@ import os
 from contextlib import suppress
 
 from sampan.cli.building.sources import REMOTE
+from sampan.cli.context import Context
+from sampan.cli.hints import Mapping
 from sampan.lib.jsontext import NotJson, decode, encode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from sampan.cli.context import Context
 
 NODE = "default/default"  # the builder and its node: the engine itself
 _DEFAULT_FILE = "/Dockerfile"

@@ -12,14 +12,9 @@ from __future__ import annotations
 
 import time
 
-from sampan.cli.building.trace import format_status
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import TextIO
-
-    from sampan.cli.building.trace import Trace, TracedLine, TracedStep
-    from sampan.wire.buildkit.control import StatusResponse
+from sampan.cli.building.trace import Trace, TracedLine, TracedStep, format_status
+from sampan.cli.hints import TextIO
+from sampan.wire.buildkit.control import StatusResponse
 
 PATIENCE_S = 5.0
 

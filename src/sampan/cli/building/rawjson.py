@@ -6,13 +6,10 @@ import base64
 import json
 import time
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any, TextIO
-
-    from sampan.cli.building.trace import TracedLine
-    from sampan.wire.buildkit.common import Position, Timestamp
-    from sampan.wire.buildkit.control import StatusResponse, VertexWarning
+from sampan.cli.building.trace import TracedLine
+from sampan.cli.hints import Any, TextIO
+from sampan.wire.buildkit.common import Position, Timestamp
+from sampan.wire.buildkit.control import StatusResponse, VertexWarning
 
 
 class RawJson:

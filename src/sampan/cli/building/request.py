@@ -11,18 +11,15 @@ from urllib.parse import quote
 from sampan.cli.building import fields
 from sampan.cli.building.attestations import list_attestations
 from sampan.cli.building.calls import find_call
+from sampan.cli.building.fields import OutputFlag
 from sampan.cli.building.limits import list_limits
+from sampan.cli.building.sources import LocalSources
 from sampan.cli.command import Exit
+from sampan.cli.context import Context
+from sampan.cli.flags import Flags
 from sampan.client.buildkit.layout import find_cache
 from sampan.client.buildkit.session import ExportTarget
 from sampan.wire.buildkit.control import CacheEntry, CacheOptions, Exporter, SolveRequest
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.building.fields import OutputFlag
-    from sampan.cli.building.sources import LocalSources
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 FRONTEND = "dockerfile.v0"
 EPOCH = "SOURCE_DATE_EPOCH"

@@ -14,6 +14,7 @@ import os
 import sys
 from base64 import b64decode
 from contextlib import ExitStack
+from typing import Protocol, TextIO
 
 from sampan.cli.building import fields, summary
 from sampan.cli.building.agents import lend_agents
@@ -21,25 +22,22 @@ from sampan.cli.building.calls import find_call, show_answer
 from sampan.cli.building.local_refs import NODE, remember
 from sampan.cli.building.request import list_outputs, list_targets, make_request
 from sampan.cli.building.sources import prepare
-from sampan.cli.building.trace import Trace
+from sampan.cli.building.trace import Trace, TracedLine
 from sampan.cli.command import Exit
+from sampan.cli.context import Context
 from sampan.cli.credentials import auth_of
+from sampan.cli.flags import Flags
+from sampan.cli.hints import Mapping
 from sampan.cli.references import INDEX_KEY
 from sampan.client.buildkit.layout import write_cache_index, write_index
 from sampan.client.buildkit.session import SessionOffer
 from sampan.client.buildkit.solve import make_reference, solve
 from sampan.lib.dataclass import replace
 from sampan.rpc.calls import CallFailed
+from sampan.wire.buildkit.control import SolveRequest, StatusResponse
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from typing import Protocol, TextIO
-
-    from sampan.cli.building.trace import TracedLine
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.wire.buildkit.control import SolveRequest, StatusResponse
 
     class Display(Protocol):
         def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None: ...

@@ -15,10 +15,7 @@ from contextlib import ExitStack
 
 from sampan.cli.archive import pieces, reason
 from sampan.cli.command import Exit
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+from sampan.cli.hints import Callable, Iterable, Iterator
 
 DEFAULT_NAME = "Dockerfile"
 REMOTE = ("http://", "https://", "git://", "git@", "github.com/")

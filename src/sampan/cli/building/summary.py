@@ -25,15 +25,10 @@ import binascii
 import json
 
 from sampan.builder.dockerfile.excerpt import render_excerpt
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from typing import Any
-
-    from sampan.cli.building.trace import Trace
-    from sampan.wire.buildkit.common import Status
-    from sampan.wire.buildkit.control import VertexWarning
+from sampan.cli.building.trace import Trace
+from sampan.cli.hints import Any, Iterator
+from sampan.wire.buildkit.common import Status
+from sampan.wire.buildkit.control import VertexWarning
 
 _SOURCE = "errdefs.Source+json"
 _SHOWN_LOG = 50

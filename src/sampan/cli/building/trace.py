@@ -6,16 +6,14 @@ their own but what they have drawn.
 
 from __future__ import annotations
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.wire.buildkit.common import Timestamp
-    from sampan.wire.buildkit.control import (
-        StatusResponse,
-        VertexLog,
-        VertexRecord,
-        VertexStatus,
-        VertexWarning,
-    )
+from sampan.wire.buildkit.common import Timestamp
+from sampan.wire.buildkit.control import (
+    StatusResponse,
+    VertexLog,
+    VertexRecord,
+    VertexStatus,
+    VertexWarning,
+)
 
 EXPLANATION = 3  # the stream of logs that say why a step isn't cached
 KEPT_LINES = 1000

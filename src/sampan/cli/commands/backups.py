@@ -7,18 +7,13 @@ import sys
 from pathlib import Path
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import format_age, format_local_time, format_size, parse_seconds
 from sampan.cli.output import align
 from sampan.errors import SampanError
 from sampan.lib.jsontext import encode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 _SERVERS = ("sftp:", "s3:", "rest:", "b2:", "azure:", "gs:")
 _CREDENTIALS = ("AWS_", "B2_", "AZURE_", "GOOGLE_", "RESTIC_REST_", "RESTIC_CACERT")
@@ -66,21 +61,19 @@ def _run_job(context: Context, flags: Flags, kind: str, **request: object) -> An
     raise SampanError("Error: the engine ended before the job was done")
 
 
-def run_backup(context: Context, flags: Flags, _names: list[str]) -> int:
+def run_backup(context: Context, flags: Flags, _names: list[str]) -> None:
     _run_job(context, flags, "save")
-    return 0
 
 
-def run_backup_test(context: Context, flags: Flags, _names: list[str]) -> int:
+def run_backup_test(context: Context, flags: Flags, _names: list[str]) -> None:
     _run_job(context, flags, "test")
-    return 0
 
 
-def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> int:
+def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> None:
     listing = _run_job(context, flags, "list")
     if flags.on("json"):
         context.say(encode(listing))
-        return 0
+        return
     rows = [["BACKUP", "CREATED", "ENGINE", "VOLUMES", "CONTAINERS", "SIZE", "STATUS", "TEST"]]
     rows += [
         [
@@ -95,10 +88,9 @@ def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> int:
         context.err(f"The last backup failed: {listing['Failure']}\n")
     if listing["Next"]:
         context.err(f"Next backup: {format_local_time(listing['Next'])}\n")
-    return 0
 
 
-def run_restore(context: Context, flags: Flags, names: list[str]) -> int:
+def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
     if not names and (flags.given("as") or flags.on("replace")):
         raise Exit(1, "--as and --replace need a VOLUME")
     if not flags.given("dump"):
@@ -108,7 +100,6 @@ def run_restore(context: Context, flags: Flags, names: list[str]) -> int:
         raise Exit(1, "--dump takes no VOLUME, and its output must go to a file or a pipe")
     else:
         _run_job(context, flags, "dump", target=flags.text("dump"))
-    return 0
 
 
 _KEY = Flag("key-file", "", "string", "File with the key of an existing repository (- for STDIN)")
@@ -127,6 +118,7 @@ BACKUP = Command(
         Flag("max-pause", "", "string", "Longest pause of a project", shown="10m"),
         Flag("webhook", "", "string", "URL that is told of failed and missed backups"),
     ),
+    most=0,
 )
 LS = Command(run_backup_ls, "[OPTIONS]", flags=(*_FROM, Flag("json", "", "bool", "Print JSON")))
 TEST = Command(run_backup_test, "[OPTIONS]", flags=(*_FROM, _WHICH))
@@ -140,5 +132,4 @@ RESTORE = Command(
         Flag("replace", "", "bool", "Overwrite the volume or file if it exists"),
         Flag("dump", "", "string", "Write the database dump of this container to STDOUT"),
     ),
-    most=1,
 )

@@ -6,11 +6,11 @@ import sys
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.completion.sources import SHELLS
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+from sampan.cli.context import Context
+from sampan.cli.context import Context as Connected
+from sampan.cli.flags import Flags, parse
+from sampan.cli.main import GLOBAL_FLAGS, find_tls_files, read_host
+from sampan.errors import SampanError
 
 _HELP = f"""Print a script that completes command lines in a shell: {", ".join(SHELLS)}.
 
@@ -22,7 +22,7 @@ _HELP = f"""Print a script that completes command lines in a shell: {", ".join(S
          for good: sampan completion fish > ~/.config/fish/completions/sampan.fish"""
 
 
-def run_completion(context: Context, _flags: Flags, words: list[str]) -> int:
+def run_completion(context: Context, _flags: Flags, words: list[str]) -> None:
     """Print the completion script for the shell that the first word names."""
     from sampan.cli.completion.scripts import SCRIPTS
 
@@ -30,16 +30,11 @@ def run_completion(context: Context, _flags: Flags, words: list[str]) -> int:
     if shell not in SCRIPTS:
         raise Exit(1, f"unsupported shell {shell!r}: must be one of {', '.join(SHELLS)}")
     context.out(SCRIPTS[shell])
-    return 0
 
 
-def run_complete(context: Context, _flags: Flags, words: list[str]) -> int:
+def run_complete(context: Context, _flags: Flags, words: list[str]) -> None:
     """Print the candidates for the last word; errors yield no candidates and status 0."""
     from sampan.cli.completion.line import complete, take_global_words
-    from sampan.cli.context import Context as Connected
-    from sampan.cli.flags import parse
-    from sampan.cli.main import GLOBAL_FLAGS, find_tls_files, read_host
-    from sampan.errors import SampanError
 
     words = words or [""]
     try:
@@ -53,10 +48,9 @@ def run_complete(context: Context, _flags: Flags, words: list[str]) -> int:
         )
         found = complete(asking, GLOBAL_FLAGS, words)
     except SampanError:
-        return 0
+        return
     sys.stdout.write("\n".join(found.lines(words[-1])) + "\n")
-    return 0
 
 
-COMPLETION = Command(run_completion, "SHELL", least=1, most=1, description=_HELP)
+COMPLETION = Command(run_completion, "SHELL", description=_HELP)
 COMPLETE = Command(run_complete, "WORD...", most=None, raw=True)

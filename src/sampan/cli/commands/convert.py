@@ -10,14 +10,12 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Callable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
     from sampan.compose.convert.report import ConversionReport, ConversionSource
 
 TARGETS = ("kubernetes", "ecs")

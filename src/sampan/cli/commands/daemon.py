@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+from sampan.cli.context import Context
+from sampan.cli.flags import Flags
 
 
 def run_daemon(_context: Context, _flags: Flags, words: list[str]) -> int:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any, Callable, Sequence
 from sampan.cli.output import TEMPLATE_STATUS, parse_template, unescape
 from sampan.cli.references import make_platform_query
 from sampan.client.errors import EngineError
@@ -11,15 +13,8 @@ from sampan.client.exchange import quote
 from sampan.errors import SampanError
 from sampan.lib.jsontext import encode, encode_indented
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-    from typing import Any
+Get = Callable[[str], Any]
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-    Get = Callable[[str], Any]
 
 KINDS = ("container", "image", "network", "volume", "service", "task", "node", "secret", "config")
 OF_SWARM = frozenset({"service", "task", "node", "secret", "config"})
@@ -157,15 +152,9 @@ INSPECT = Command(
         _SIZE,
         Flag("type", "", "string", "Only inspect objects of the given type"),
     ),
-    least=1,
-    most=None,
 )
 INSPECT_CONTAINER = Command(
-    _make_inspect_verb("container"),
-    "[OPTIONS] CONTAINER [CONTAINER...]",
-    flags=(_FORMAT, _SIZE),
-    least=1,
-    most=None,
+    _make_inspect_verb("container"), "[OPTIONS] CONTAINER [CONTAINER...]", flags=(_FORMAT, _SIZE)
 )
 INSPECT_IMAGE = Command(
     _make_inspect_verb("image"),
@@ -174,20 +163,12 @@ INSPECT_IMAGE = Command(
         _FORMAT,
         Flag("platform", "", "string", "Inspect this platform (os[/arch[/variant]])"),
     ),
-    least=1,
-    most=None,
 )
 INSPECT_NETWORK = Command(
     _make_inspect_verb("network"),
     "[OPTIONS] NETWORK [NETWORK...]",
     flags=(_FORMAT, Flag("verbose", "v", "bool", "Verbose output for diagnostics")),
-    least=1,
-    most=None,
 )
 INSPECT_VOLUME = Command(
-    _make_inspect_verb("volume"),
-    "[OPTIONS] VOLUME [VOLUME...]",
-    flags=(_FORMAT,),
-    least=1,
-    most=None,
+    _make_inspect_verb("volume"), "[OPTIONS] VOLUME [VOLUME...]", flags=(_FORMAT,)
 )

@@ -4,18 +4,13 @@ from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT, check_builder
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any, Callable, Mapping
 from sampan.client.api import encode_filters
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-    from typing import Any
+Filters = dict[str, list[str]]
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-    Filters = dict[str, list[str]]
 
 CONTAINERS_WARNING = "WARNING! This will remove all stopped containers."
 DANGLING_WARNING = "WARNING! This will remove all dangling images."
@@ -189,7 +184,7 @@ def _format_system_warning(flags: Flags) -> str:
     return text
 
 
-def run_system_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_system_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
     filters = _read_filters(context, flags)
     if flags.on("volumes") and "until" in filters:
         raise Exit(1, 'ERROR: The "until" filter is not supported with "--volumes"')
@@ -197,9 +192,9 @@ def run_system_prune(context: Context, flags: Flags, _arguments: list[str]) -> i
         kinds = ["containers", "networks", *(["volumes"] if flags.on("volumes") else []), "images"]
         _preview(context, kinds, filters, whole=flags.on("all"))
         context.out(f"Would remove {'all' if flags.on('all') else 'unused'} build cache\n")
-        return 0
+        return
     if not flags.on("force") and not context.confirm(_format_system_warning(flags)):
-        return 0
+        return
     whole = flags.on("all")
     steps = [prune_containers(context, filters), prune_networks(context, filters)]
     if flags.on("volumes"):
@@ -209,7 +204,6 @@ def run_system_prune(context: Context, flags: Flags, _arguments: list[str]) -> i
     for _, text in steps:
         context.out(text)
     _print_reclaimed(context, sum(size for size, _ in steps))
-    return 0
 
 
 _DRY_RUN = Flag("dry-run", "", "bool", "Only list what would be removed")

@@ -7,15 +7,15 @@ import sys
 import time
 
 from sampan.cli.command import Exit
+from sampan.cli.context import Context
+from sampan.cli.flags import Flags
+from sampan.cli.hints import Callable
 from sampan.cli.human import format_size
+from sampan.client.api import Client
+from sampan.client.transport import EngineAddress
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.client.api import Client
     from sampan.takeover.inventory import Inventory
     from sampan.takeover.journal import JournalFile
     from sampan.takeover.moving_back import MovingBack
@@ -70,9 +70,6 @@ def _clients(context: Context, flags: Flags) -> tuple[Client, Client]:
     """Return clients of Docker's engine and of ours. Raises Exit unless both are local and
     differ.
     """
-    from sampan.client.api import Client
-    from sampan.client.transport import EngineAddress
-
     docker, ours = Client(EngineAddress(flags.text("docker-host"))), context.client
     for each in (docker, ours):
         if not each.endpoint.path:

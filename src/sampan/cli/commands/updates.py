@@ -3,14 +3,9 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
-from sampan.cli.output import Listing, render_document
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.cli.output import Columns
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.output import Columns, Listing, render_document
 
 _COLUMNS: Columns = {
     "Name": ("CONTAINER", lambda row: row["Name"]),
@@ -21,22 +16,20 @@ _COLUMNS: Columns = {
 }
 
 
-def run_updates(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_updates(context: Context, flags: Flags, _arguments: list[str]) -> None:
     listing = Listing("*formatter.updateContext", _COLUMNS, tuple(_COLUMNS))
     context.out(listing.text(context.client.get("/sampan/updates"), flags.text("format")))
-    return 0
 
 
-def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
     if flags.on("remove"):
         if flags.given("listen"):
             raise Exit(1, "conflicting options: --listen and --remove")
         context.client.delete("/sampan/updates/hook")
-        return 0
+        return
     hook = context.client.post("/sampan/updates/hook", [("listen", flags.text("listen"))])
     text = flags.text("format") or "Address: {{.Address}}\nSecret:  {{.Secret}}"
     context.out(render_document(hook, "{{json .}}" if text == "json" else text) + "\n")
-    return 0
 
 
 UPDATES = Command(

@@ -15,14 +15,10 @@ from sampan.cli.completion.words import (
     complete_kind,
     list_flags,
 )
+from sampan.cli.context import Context
 from sampan.cli.flags import parse
+from sampan.cli.hints import Sequence
 from sampan.errors import SampanError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from sampan.cli.context import Context
 
 # Verb -> what its arguments are, where that isn't any number of services: `=` and `:` are what
 # follows a service in the same word.

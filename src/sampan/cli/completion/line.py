@@ -19,15 +19,11 @@ from sampan.cli.completion.words import (
     complete_value,
     list_flags,
 )
-from sampan.cli.flags import FlagError, parse
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, FlagError, parse
+from sampan.cli.hints import Sequence
+from sampan.cli.main import load
 from sampan.cli.verbs import ALIASES, GROUPS, MOST_WORDS, VERBS, find_row, list_spellings
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flag
 
 
 def _complete_verbs(group: str = "") -> Completion:
@@ -66,8 +62,6 @@ def _complete_in_verb(context: Context, row: str, words: Sequence[str], current:
         return complete_compose(context, words, current)
     if row.startswith("hub") and current.startswith("-"):
         return Completion(list_hub_flags([*row.split()[1:], *words]))
-    from sampan.cli.main import load
-
     found = complete_command(context, row, load(row), words, current)
     if isinstance(found, Completion):
         return found

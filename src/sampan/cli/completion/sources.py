@@ -5,16 +5,12 @@ An engine that can't be reached yields no candidates, because errors would distu
 
 from __future__ import annotations
 
+from sampan.cli.context import Context
+from sampan.cli.hints import Any, Callable, Iterator
 from sampan.errors import SampanError
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from typing import Any
+Candidates = list[tuple[str, str]]  # (word, description)
 
-    from sampan.cli.context import Context
-
-    Candidates = list[tuple[str, str]]  # (word, description)
 
 SHELLS = ("bash", "zsh", "fish")
 STACK = "com.docker.stack.namespace"

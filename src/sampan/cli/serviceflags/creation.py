@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
+from sampan.cli.flags import Flags
+from sampan.cli.hints import Document
 from sampan.cli.runflags.keyvalues import read_environment
 from sampan.cli.serviceflags.references import resolve_files
 from sampan.cli.serviceflags.shared import (
@@ -12,15 +14,7 @@ from sampan.cli.serviceflags.shared import (
     set_mode_numbers,
     set_shared,
 )
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.flags import Flags
-    from sampan.client.api import Client
-
-    Document = dict[str, Any]
+from sampan.client.api import Client
 
 _MODES = {
     "replicated": "Replicated",

@@ -7,21 +7,14 @@ reached, the service is made without it, with a warning, as by Docker's client.
 from __future__ import annotations
 
 from sampan.cli.command import Exit
+from sampan.cli.context import Context
 from sampan.cli.credentials import make_auth_header
+from sampan.cli.hints import Document
 from sampan.cli.references import join_reference, shorten_name, split_reference
-from sampan.client.api import encode_filters
+from sampan.client.api import Client, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.lib.jsontext import decode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.client.api import Client
-
-    Document = dict[str, Any]
 
 
 def resolve_files(client: Client, kind: str, wanted: list[Document]) -> list[Document]:

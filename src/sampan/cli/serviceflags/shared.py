@@ -9,17 +9,11 @@ from __future__ import annotations
 import shlex
 
 from sampan.cli.command import Exit
+from sampan.cli.flags import Flags
+from sampan.cli.hints import Document
 from sampan.cli.runflags.body import normalise_capability
 from sampan.cli.runflags.health import read_healthcheck
 from sampan.cli.serviceflags.values import KEEP_SOURCE, NOTE, PROXY_PROTOCOL
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.flags import Flags
-
-    Document = dict[str, Any]
 
 POLICY: Document = {
     "Parallelism": 1,

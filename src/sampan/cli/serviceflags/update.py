@@ -8,6 +8,8 @@ from __future__ import annotations
 import shlex
 
 from sampan.cli.command import Exit
+from sampan.cli.flags import Flags
+from sampan.cli.hints import Any, Callable, Document
 from sampan.cli.runflags.keyvalues import read_environment
 from sampan.cli.serviceflags.references import resolve_files
 from sampan.cli.serviceflags.shared import (
@@ -17,16 +19,8 @@ from sampan.cli.serviceflags.shared import (
     set_mode_numbers,
     set_shared,
 )
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Any
-
-    from sampan.cli.flags import Flags
-    from sampan.client.api import Client
-
-    Document = dict[str, Any]
+from sampan.client.api import Client
+from sampan.client.exchange import quote
 
 # flag's stem -> member of the container
 _LISTS = {"group": "Groups", "device": "Devices", "host": "Hosts"}
@@ -164,7 +158,6 @@ def _change_task(client: Client, task: Document, flags: Flags) -> None:
 
 def _change_networks(client: Client, task: Document, flags: Flags) -> None:
     """Remove and add the task's networks, looking up the ids of the flags' names."""
-    from sampan.client.exchange import quote
 
     def identify(name: str) -> str:
         return str(client.get(f"/networks/{quote(name)}")["Id"])

@@ -6,13 +6,9 @@ message. `-p` takes the short form (with ranges) and the long one.
 
 from __future__ import annotations
 
+from sampan.cli.hints import Document
 from sampan.cli.runflags.mounts import split_fields
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    Document = dict[str, Any]
+from sampan.errors import InvalidArgument
 
 FILE_MODE = 0o444
 NOTE = "Note"  # a port's temporary member: the label that shall list the port
@@ -38,7 +34,6 @@ def parse_ports(text: str) -> list[Document]:
     if "=" in text:
         return [_parse_long_port(text)]
     from sampan.cli.runflags.ports import parse_published
-    from sampan.errors import InvalidArgument
 
     try:
         pairs = parse_published(text)

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
+from sampan.cli.context import Context
+from sampan.cli.hints import Any
 from sampan.client.buildkit.calls import ask
 from sampan.lib.jsontext import NotJson, decode
 from sampan.wire.buildkit.content import READ, ReadContentRequest, ReadContentResponse
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
     from sampan.wire.buildkit.history import BlobDescriptor, HistoryRecord
 
 PREDICATE = "in-toto.io/predicate-type"

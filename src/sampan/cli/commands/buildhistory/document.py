@@ -16,16 +16,10 @@ from sampan.cli.commands.buildhistory.attachments import (
     list_materials,
 )
 from sampan.cli.commands.buildhistory.records import get_status, measure_duration_ns, to_nanoseconds
+from sampan.cli.context import Context
+from sampan.cli.hints import Document
 from sampan.lib.go.gotime import NANOS, format_ns
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.wire.buildkit.history import HistoryRecord
-
-    Document = dict[str, Any]
+from sampan.wire.buildkit.history import HistoryRecord
 
 _CONFIG = {
     "Network": "force-network-mode",

@@ -16,29 +16,22 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildhistory.attachments import list_attachments, read_blob
 from sampan.cli.commands.buildhistory.records import find_record, list_records
 from sampan.cli.commands.buildx.common import COMMON, check_builder
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Document
 from sampan.lib.dataclass import fields
 from sampan.lib.jsontext import encode, encode_indented
 from sampan.oci.digest import sha256_of
 from sampan.oci.mediatypes import OCI_INDEX, OCI_MANIFEST
 from sampan.oci.platform import host_platform
+from sampan.wire.buildkit.history import HistoryRecord
 from sampan.wire.buildkit.protobuf import Message
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.wire.buildkit.history import HistoryRecord
-
-    Document = dict[str, Any]
 
 RECORD_TYPE = "application/vnd.buildkit.historyrecord.v0"
 REFERENCE = "vnd.buildkit.history.reference"
 
 
-def run_buildx_history_export(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_history_export(context: Context, flags: Flags, names: list[str]) -> None:
     check_builder(context, flags)
     if flags.on("all") and names:
         raise Exit(1, "ERROR: cannot specify refs when using --all")
@@ -59,7 +52,6 @@ def run_buildx_history_export(context: Context, flags: Flags, names: list[str]) 
             file.write(data)
     else:
         sys.stdout.buffer.write(data)
-    return 0
 
 
 class _Layout:
@@ -151,5 +143,4 @@ EXPORT = Command(
         Flag("finalize", "", "bool", "No effect: records are whole", hidden=True),
         Flag("output", "o", "string", "Output file path"),
     ),
-    most=None,
 )

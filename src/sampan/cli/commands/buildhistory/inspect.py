@@ -7,18 +7,14 @@ from sampan.cli.commands.buildhistory.attachments import find_attachment, read_b
 from sampan.cli.commands.buildhistory.document import describe, drop_empty
 from sampan.cli.commands.buildhistory.records import find_record, format_duration
 from sampan.cli.commands.buildx.common import COMMON, check_builder
-from sampan.cli.flags import Flag
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.wire.buildkit.history import HistoryRecord
-
-    Document = dict[str, Any]
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Document, Iterator, Sequence
+from sampan.client.buildkit.calls import CONTROL, ask_for_each
+from sampan.wire.buildkit.common import Status
+from sampan.wire.buildkit.control import StatusRequest, StatusResponse
+from sampan.wire.buildkit.history import HistoryRecord
+from sampan.wire.buildkit.protobuf import decode
 
 _TAB = 8
 _FACTS = {
@@ -57,7 +53,7 @@ _CONFIG = {
 }
 
 
-def run_buildx_history_inspect(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_history_inspect(context: Context, flags: Flags, names: list[str]) -> None:
     check_builder(context, flags)
     record = find_record(context, *names)
     found = describe(context, record)
@@ -74,7 +70,6 @@ def run_buildx_history_inspect(context: Context, flags: Flags, names: list[str])
         shown = {**found, "Ref": ""} if names else found
         context.out("".join(_format_record(shown)) + _format_failure(context, record))
         context.out(f"Print build logs: {PROGRAM} buildx history logs {record.Ref}\n")
-    return 0
 
 
 def _tabulate(rows: Sequence[tuple[str, ...]]) -> str:
@@ -150,10 +145,6 @@ def _format_failure(context: Context, record: HistoryRecord) -> str:
         return ""
     from sampan.cli.building.summary import render_failure
     from sampan.cli.building.trace import Trace
-    from sampan.client.buildkit.calls import CONTROL, ask_for_each
-    from sampan.wire.buildkit.common import Status
-    from sampan.wire.buildkit.control import StatusRequest, StatusResponse
-    from sampan.wire.buildkit.protobuf import decode
 
     status = decode(Status, read_blob(context, record.externalError.digest))
     trace = Trace()
@@ -164,7 +155,7 @@ def _format_failure(context: Context, record: HistoryRecord) -> str:
 
 def run_buildx_history_inspect_attachment(
     context: Context, flags: Flags, arguments: list[str]
-) -> int:
+) -> None:
     check_builder(context, flags)
     kind = flags.text("type")
     if len(arguments) < 2 and not kind:
@@ -172,7 +163,6 @@ def run_buildx_history_inspect_attachment(
     record = find_record(context, *arguments[:1])
     digest = arguments[1] if len(arguments) > 1 else find_attachment(record, kind).digest
     context.out(read_blob(context, digest).decode("utf-8", "replace"))
-    return 0
 
 
 INSPECT = Command(
@@ -182,11 +172,9 @@ INSPECT = Command(
         *COMMON,
         Flag("format", "", "string", "Format output: pretty, json, or a Go template"),
     ),
-    most=1,
 )
 ATTACHMENT = Command(
     run_buildx_history_inspect_attachment,
     "[OPTIONS] [REF [DIGEST]]",
     flags=(*COMMON, Flag("type", "", "string", "Type of attachment: provenance, sbom or its URL")),
-    most=2,
 )

@@ -14,21 +14,21 @@ import operator
 import re
 
 from sampan.cli.command import Exit
+from sampan.cli.context import Context
+from sampan.cli.hints import Callable
 from sampan.client.buildkit.calls import CONTROL, ask
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.go.gotime import NANOS, now_ns, parse_ns
-from sampan.wire.buildkit.common import Code
-from sampan.wire.buildkit.history import HistoryEvent, HistoryEventType, HistoryRequest
+from sampan.wire.buildkit.common import Code, Timestamp
+from sampan.wire.buildkit.history import (
+    HistoryEvent,
+    HistoryEventType,
+    HistoryRecord,
+    HistoryRequest,
+)
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
+Test = Callable[[HistoryRecord], bool]
 
-    from sampan.cli.context import Context
-    from sampan.wire.buildkit.common import Timestamp
-    from sampan.wire.buildkit.history import HistoryRecord
-
-    Test = Callable[[HistoryRecord], bool]
 
 _FILTER = re.compile(r"(\w+)(!=|<=|>=|=|<|>)(.*)", re.DOTALL)
 _ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}

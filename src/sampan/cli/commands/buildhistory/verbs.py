@@ -17,25 +17,24 @@ from sampan.cli.commands.buildhistory.records import (
     to_nanoseconds,
 )
 from sampan.cli.commands.buildx.common import COMMON, check_builder
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import format_age
 from sampan.cli.output import Listing
+from sampan.client.buildkit.calls import CONTROL, ask, ask_for_each
 from sampan.lib.go.gotime import NANOS, format_ns
 from sampan.lib.jsontext import encode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.wire.buildkit.history import HistoryRecord
+from sampan.rpc.calls import CallFailed
+from sampan.wire.buildkit.common import Empty
+from sampan.wire.buildkit.control import StatusRequest, StatusResponse
+from sampan.wire.buildkit.history import HistoryRecord, HistoryUpdate
 
 _NAME_WIDTH = 36
 _STATUSES = {"running": "Running", "completed": "Completed"}
 
 
-def run_buildx_history_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_buildx_history_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     check_builder(context, flags)
     tests = [read_filter(text) for text in flags.items("filter")]
     if flags.on("local"):
@@ -48,11 +47,10 @@ def run_buildx_history_ls(context: Context, flags: Flags, _arguments: list[str])
         context.out(
             "".join(f"{encode(_describe_record(context, one), sort_keys=True)}\n" for one in found)
         )
-        return 0
+        return
     is_table = format_text in {"", "table"} or format_text.startswith("table ")
     listing = _make_listing(context, whole=flags.on("no-trunc") or not is_table)
     context.out(listing.text(found, format_text))
-    return 0
 
 
 def _name_record(context: Context, record: HistoryRecord) -> str:
@@ -118,11 +116,6 @@ def _find_repository() -> str:
 
 
 def run_buildx_history_rm(context: Context, flags: Flags, names: list[str]) -> int:
-    from sampan.client.buildkit.calls import CONTROL, ask
-    from sampan.rpc.calls import CallFailed
-    from sampan.wire.buildkit.common import Empty
-    from sampan.wire.buildkit.history import HistoryUpdate
-
     check_builder(context, flags)
     if bool(names) == flags.on("all"):
         raise Exit(1, "ERROR: rm requires either --all or at least one argument")
@@ -140,11 +133,9 @@ def run_buildx_history_rm(context: Context, flags: Flags, names: list[str]) -> i
     return status
 
 
-def run_buildx_history_logs(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_history_logs(context: Context, flags: Flags, names: list[str]) -> None:
     from sampan.cli.building.run import choose_mode, make_display
     from sampan.cli.building.trace import Trace
-    from sampan.client.buildkit.calls import CONTROL, ask_for_each
-    from sampan.wire.buildkit.control import StatusRequest, StatusResponse
 
     check_builder(context, flags)
     record = find_record(context, *names)
@@ -158,7 +149,6 @@ def run_buildx_history_logs(context: Context, flags: Flags, names: list[str]) ->
         context.client, f"{CONTROL}Status", StatusRequest(record.Ref), StatusResponse, take
     )
     display.finish()
-    return 0
 
 
 LS = Command(
@@ -176,7 +166,6 @@ RM = Command(
     run_buildx_history_rm,
     "[OPTIONS] [REF...]",
     flags=(*COMMON, Flag("all", "", "bool", "Remove all build records")),
-    most=None,
 )
 LOGS = Command(
     run_buildx_history_logs,
@@ -185,5 +174,4 @@ LOGS = Command(
         *COMMON,
         Flag("progress", "", "string", "Display: plain, tty or rawjson", default="plain"),
     ),
-    most=1,
 )

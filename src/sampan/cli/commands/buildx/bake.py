@@ -26,19 +26,13 @@ from sampan.cli.bake.targets import (
 from sampan.cli.building.sources import REMOTE
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON, check_builder
-from sampan.cli.flags import Flag, parse
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags, parse
+from sampan.cli.hints import Any, Mapping
 from sampan.errors import Unsupported
 from sampan.lib.jsontext import decode, encode_indented
 from sampan.lib.textfile import NotText, decode_text
 from sampan.oci.platform import host_platform
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 COMPOSE_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 BAKE_FILES = (
@@ -136,7 +130,7 @@ def _check_privileges(
             raise Exit(1, f"ERROR: {text}")
 
 
-def run_buildx_bake(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_bake(context: Context, flags: Flags, names: list[str]) -> None:
     if names and names[0].startswith(REMOTE):
         raise Unsupported("bake of a remote definition is not supported: clone it first")
     file = _read_files(context, flags)
@@ -144,14 +138,14 @@ def run_buildx_bake(context: Context, flags: Flags, names: list[str]) -> int:
     targets = file.list_targets(overrides)
     if flags.given("list"):
         context.out("".join(f"{name}\n" for name in [*sorted(file.groups), *sorted(targets)]))
-        return 0
+        return
     for text in sorted(file.warnings):
         context.err(f"WARN: {text}\n")
     names = _expand_patterns(names or ["default"], [*file.groups, *targets])
     chosen, groups = file.list_chosen(names, targets)
     if flags.on("print"):
         context.out(_format_definition(names, groups, chosen, targets))
-        return 0
+        return
     check_builder(context, flags)
     built = {name: targets[name] for name in order_targets(chosen, targets)}
     _check_privileges(context, flags, built, overrides)
@@ -163,7 +157,6 @@ def run_buildx_bake(context: Context, flags: Flags, names: list[str]) -> int:
         )
     if path := flags.text("metadata-file"):
         Path(path).write_text(encode_indented(told, "  ") + "\n", encoding="utf-8")
-    return 0
 
 
 def _build(
@@ -244,5 +237,4 @@ BAKE = Command(
         Flag("set", "", "list", "Override a target's value (target.key=value)"),
         Flag("var", "", "list", "Set a variable's value (name=value)"),
     ),
-    most=None,
 )

@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-from sampan.cli.flags import Flag, parse
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags, parse
+from sampan.cli.hints import Sequence
 
 DEBUG = Flag("debug", "D", "bool", "No effect: messages are whole already", hidden=True)
 BUILDER = Flag("builder", "", "string", "Name of the builder: all are the engine's own")

@@ -13,15 +13,11 @@ import os
 import re
 from pathlib import Path
 
+from sampan.cli.context import Context
+from sampan.cli.hints import Any
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.jsontext import NotJson, decode, encode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
 
 DEFAULT = "default"
 DEFAULT_DRIVER = "docker"

@@ -5,20 +5,16 @@ from __future__ import annotations
 from sampan.cli.command import Command
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT
 from sampan.cli.commands.buildx.instances import DEFAULT, DEFAULT_DRIVER, Builders
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.output import Listing
 from sampan.lib.jsontext import encode
 from sampan.wire.versions import BUILDKIT_VERSION
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
+Builder = dict[str, Any]
+Row = dict[str, str]
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-    Builder = dict[str, Any]
-    Row = dict[str, str]
 
 HEADINGS = {
     "Name": "NAME/NODE",
@@ -68,7 +64,7 @@ def _make_rows(builder: Builder, *, marked: bool) -> list[Row]:
     return [dict.fromkeys(HEADINGS, "") | own, dict.fromkeys(HEADINGS, "") | its]
 
 
-def run_buildx_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_buildx_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     builders = Builders(context)
     drivers = builders.list_all()
     names = [*(name for name in drivers if name != DEFAULT), DEFAULT]
@@ -76,17 +72,16 @@ def run_buildx_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
     format_text = flags.text("format").strip()
     if format_text.replace(" ", "") in JSON:
         context.out("".join(encode(builder) + "\n" for builder in found))
-        return 0
+        return
     marked = format_text in {"", "table"} or format_text.startswith("table ")
     rows = [row for builder in found for row in _make_rows(builder, marked=marked)]
     columns: dict[str, Any] = {
         name: (heading, lambda row, name=name: row[name]) for name, heading in HEADINGS.items()
     }
     context.out(Listing("*commands.lsContext", columns, IN_TABLE).text(rows, format_text))
-    return 0
 
 
-def run_buildx_inspect(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_inspect(context: Context, flags: Flags, names: list[str]) -> None:
     builders = Builders(context)
     name = names[0] if names else flags.text("builder") or builders.current
     builders.check(name)
@@ -103,7 +98,6 @@ def run_buildx_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     context.out("".join(f"{key + ':':<15}{value}\n" for key, value in lines.items()))
     context.out("\nNodes:\n")
     context.out("".join(f"{key + ':':<18}{value}\n" for key, value in below.items()))
-    return 0
 
 
 LS = Command(
@@ -122,5 +116,4 @@ INSPECT = Command(
         *(*COMMON, TIMEOUT),
         Flag("bootstrap", "", "bool", "No effect: the builder runs with the engine"),
     ),
-    most=1,
 )

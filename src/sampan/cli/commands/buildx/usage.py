@@ -4,25 +4,21 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT, check_builder
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import format_age
 from sampan.cli.output import Listing
 from sampan.lib.go.gotime import NANOS, format_ns, parse_ns
 from sampan.lib.units import human_size
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
+Item = dict[str, Any]
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-    Item = dict[str, Any]
 
 _PARTIAL = frozenset({"id"})  # may be given shortened
 
 
-def run_buildx_du(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_buildx_du(context: Context, flags: Flags, _arguments: list[str]) -> None:
     check_builder(context, flags)
     items = _list_filtered(context, flags) if flags.items("filter") else _list_records(context)
     if flags.on("verbose"):
@@ -33,7 +29,6 @@ def run_buildx_du(context: Context, flags: Flags, _arguments: list[str]) -> int:
         context.out(listing.text(items, flags.text("format")))
     if flags.on("verbose") or not flags.text("format"):
         context.out(_format_totals(items))
-    return 0
 
 
 def _list_records(context: Context) -> list[Item]:

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
+import os
+
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT
 from sampan.cli.commands.buildx.instances import Builders
+from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.main import VERSION as OWN
 
 BUILDX_VERSION = "v0.29.1"  # the release with these commands and flags; scripts compare it
 DRIVERS = ("docker", "docker-container")
@@ -19,14 +18,11 @@ NO_EFFECT = ("buildkitd-config", "buildkitd-flags", "driver-opt", "node", "platf
 ONE_NODE = ("append", "leave")
 
 
-def run_buildx_version(context: Context, _flags: Flags, _arguments: list[str]) -> int:
-    from sampan.cli.main import VERSION as OWN
-
+def run_buildx_version(context: Context, _flags: Flags, _arguments: list[str]) -> None:
     context.say(f"github.com/docker/buildx {BUILDX_VERSION} sampan-{OWN}")
-    return 0
 
 
-def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> int:
+def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> None:
     driver = flags.text("driver") or "docker-container"
     if driver not in DRIVERS:
         raise Exit(1, f"ERROR: driver {driver} is not supported: builds run in the engine itself")
@@ -47,18 +43,14 @@ def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> i
     if flags.on("use"):
         builders.use(name, address)
     context.say(name)
-    return 0
 
 
 def _generate_builder_name() -> str:
-    import os
-
     return f"builder-{os.urandom(4).hex()}"
 
 
-def run_buildx_use(context: Context, _flags: Flags, names: list[str]) -> int:
+def run_buildx_use(context: Context, _flags: Flags, names: list[str]) -> None:
     Builders(context).use(names[0], context.find_endpoint().address)
-    return 0
 
 
 def run_buildx_rm(context: Context, flags: Flags, names: list[str]) -> int:
@@ -97,7 +89,6 @@ CREATE = Command(
         Flag("platform", "", "list", "No effect", hidden=True),
         Flag("use", "", "bool", "Set the current builder instance"),
     ),
-    most=1,
 )
 USE = Command(
     run_buildx_use,
@@ -107,8 +98,6 @@ USE = Command(
         Flag("default", "", "bool", "No effect: there is one engine", hidden=True),
         Flag("global", "", "bool", "No effect: there is one engine", hidden=True),
     ),
-    least=1,
-    most=1,
 )
 RM = Command(
     run_buildx_rm,
@@ -120,5 +109,4 @@ RM = Command(
         Flag("keep-daemon", "", "bool", "No effect", hidden=True),
         Flag("keep-state", "", "bool", "No effect", hidden=True),
     ),
-    most=None,
 )

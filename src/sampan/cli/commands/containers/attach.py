@@ -7,15 +7,10 @@ import sys
 from sampan.cli.attachment import Detached, ExitWait, stay_attached
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.client.exchange import quote
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 
 def _check_running(inspected: dict[str, Any]) -> None:
@@ -65,6 +60,4 @@ ATTACH = Command(
         Flag("no-stdin", "", "bool", "Do not attach STDIN"),
         Flag("sig-proxy", "", "bool", "Proxy all received signals to the process", default=True),
     ),
-    least=1,
-    most=1,
 )

@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.references import split_reference
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
-
-def run_commit(context: Context, flags: Flags, words: list[str]) -> int:
+def run_commit(context: Context, flags: Flags, words: list[str]) -> None:
     query = [
         ("author", flags.text("author")),
         ("comment", flags.text("message")),
@@ -27,7 +23,6 @@ def run_commit(context: Context, flags: Flags, words: list[str]) -> int:
             raise Exit(1, "cannot use digest reference")
         query += [("repo", name), ("tag", label or "latest")]
     context.say(context.client.post("/commit", query)["Id"])
-    return 0
 
 
 COMMIT = Command(
@@ -40,6 +35,4 @@ COMMIT = Command(
         Flag("no-pause", "", "bool", "Disable pausing container during commit"),
         Flag("pause", "p", "bool", "Pause container during commit", default=True),
     ),
-    least=1,
-    most=2,
 )

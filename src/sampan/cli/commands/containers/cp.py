@@ -18,16 +18,11 @@ from sampan.cli.commands.containers.cp_paths import (
     stat_local_target,
 )
 from sampan.cli.commands.containers.lifecycle import container_path as api_path
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Iterator
 from sampan.client.errors import EngineError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.client.exchange import Response
+from sampan.client.exchange import Response
 
 
 class _Reading:

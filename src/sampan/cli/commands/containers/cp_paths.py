@@ -13,10 +13,8 @@ import stat
 
 from sampan.cli.archive import reason
 from sampan.cli.command import Exit
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.client.exchange import Response
+from sampan.client.exchange import Response
+from sampan.lib.jsontext import decode
 
 # Go's os.FileMode bits, which the engine reports paths with.
 GO_DIR = 1 << 31
@@ -132,8 +130,6 @@ class ContainerPath:
 
     def __init__(self, response: Response) -> None:
         import binascii
-
-        from sampan.lib.jsontext import decode
 
         text = response.headers.get("x-docker-container-path-stat", "")
         found = decode(binascii.a2b_base64(text.encode()))

@@ -6,13 +6,9 @@ import sys
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.runflags.checks import parse_env as check_env
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 
 def _read_environment(flags: Flags) -> list[str] | None:
@@ -100,7 +96,5 @@ EXEC = Command(
         Flag("user", "u", "string", "Username or UID (format: <name|uid>[:<group|gid>])"),
         Flag("workdir", "w", "string", "Working directory inside the container"),
     ),
-    least=2,
-    most=None,
     interspersed=False,
 )

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
+from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 NAMES = "[OPTIONS] CONTAINER [CONTAINER...]"
 
@@ -120,8 +116,8 @@ KILL = Command(
     least=1,
     most=None,
 )
-PAUSE = Command(run_pause, "CONTAINER [CONTAINER...]", least=1, most=None)
-UNPAUSE = Command(run_unpause, "CONTAINER [CONTAINER...]", least=1, most=None)
+PAUSE = Command(run_pause, "CONTAINER [CONTAINER...]")
+UNPAUSE = Command(run_unpause, "CONTAINER [CONTAINER...]")
 RM = Command(
     run_rm,
     NAMES,
@@ -133,5 +129,5 @@ RM = Command(
     least=1,
     most=None,
 )
-RENAME = Command(run_rename, "CONTAINER NEW_NAME", least=2, most=2)
-WAIT = Command(run_wait, "CONTAINER [CONTAINER...]", least=1, most=None)
+RENAME = Command(run_rename, "CONTAINER NEW_NAME")
+WAIT = Command(run_wait, "CONTAINER [CONTAINER...]")

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import (
     format_age,
     format_labels,
@@ -18,14 +20,8 @@ from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.lib.jsontext import encode
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
+Item = dict[str, Any]
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-    Item = dict[str, Any]
 
 TYPE_NAME = "*formatter.ContainerContext"
 COMMAND_WIDTH = 20

@@ -4,17 +4,13 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.commands.containers.lifecycle import container_path
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.streams import copy_output
 from sampan.errors import InvalidArgument
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
-
-def run_logs(context: Context, flags: Flags, names: list[str]) -> int:
+def run_logs(context: Context, flags: Flags, names: list[str]) -> None:
     inspected = context.client.get(container_path(names[0], "/json"))
     query = [(name, "1") for name in ("details", "follow", "timestamps") if flags.on(name)]
     query += [("stderr", "1"), ("stdout", "1"), ("tail", flags.text("tail"))]
@@ -23,7 +19,6 @@ def run_logs(context: Context, flags: Flags, names: list[str]) -> int:
     ]
     response = context.client.call("GET", container_path(inspected["Id"], "/logs"), query=query)
     copy_output(response.chunks(), framed=not inspected["Config"]["Tty"])
-    return 0
 
 
 def _read_time_flag(flags: Flags, name: str) -> str:
@@ -52,6 +47,4 @@ LOGS = Command(
         Flag("timestamps", "t", "bool", "Show timestamps"),
         Flag("until", "", "string", "Show logs before a timestamp or a duration ago (42m)"),
     ),
-    least=1,
-    most=1,
 )

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+from sampan.cli.context import Context
+from sampan.cli.flags import Flags
 
 
 def _format_address(binding: dict[str, str]) -> str:
@@ -22,7 +19,7 @@ def _make_sort_key(port: str) -> tuple[int, str]:
     return int(number), kind
 
 
-def run_port(context: Context, _flags: Flags, words: list[str]) -> int:
+def run_port(context: Context, _flags: Flags, words: list[str]) -> None:
     inspected = context.client.get(container_path(words[0], "/json"))
     ports = inspected["NetworkSettings"].get("Ports") or {}
     if len(words) > 1:
@@ -34,11 +31,10 @@ def run_port(context: Context, _flags: Flags, words: list[str]) -> int:
             raise Exit(1, f"Error: No public port '{words[1]}' published for {words[0]}")
         for binding in ports[wanted]:
             context.out(_format_address(binding) + "\n")
-        return 0
+        return
     for port in sorted(ports, key=_make_sort_key):
         for binding in ports[port] or ():
             context.out(f"{port} -> {_format_address(binding)}\n")
-    return 0
 
 
-PORT = Command(run_port, "CONTAINER [PRIVATE_PORT[/PROTO]]", least=1, most=2)
+PORT = Command(run_port, "CONTAINER [PRIVATE_PORT[/PROTO]]")

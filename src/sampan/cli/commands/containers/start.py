@@ -7,13 +7,9 @@ import sys
 from sampan.cli.attachment import Detached, stay_attached
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
 from sampan.errors import SampanError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 
 def _start_all(context: Context, names: list[str]) -> int:
@@ -72,6 +68,4 @@ START = Command(
         Flag("interactive", "i", "bool", "Attach container's STDIN"),
         Flag("sig-proxy", "", "bool", "Forward signals", default=True, hidden=True),
     ),
-    least=1,
-    most=None,
 )

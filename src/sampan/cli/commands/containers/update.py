@@ -4,14 +4,10 @@ from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
+from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.runflags.checks import parse_restart_policy
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 NUMBERS = {
     "blkio-weight": "BlkioWeight",
@@ -87,6 +83,4 @@ UPDATE = Command(
         Flag("pids-limit", "", "int", "Tune container pids limit (set -1 for unlimited)"),
         Flag("restart", "", "string", "Restart policy to apply when a container exits"),
     ),
-    least=1,
-    most=None,
 )

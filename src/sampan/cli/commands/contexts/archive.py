@@ -13,13 +13,10 @@ from pathlib import Path
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.config import DEFAULT_CONTEXT
+from sampan.cli.context import Context
 from sampan.cli.contexts import StoredContext, check_name, decode_values, read_context
+from sampan.cli.flags import Flags
 from sampan.lib.jsontext import NotJson, encode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 META = "meta.json"
 TLS = "tls/"
@@ -63,7 +60,7 @@ def _is_plain(name: str) -> bool:
     return len(parts) == 2 and not {"", ".", ".."} & set(parts)
 
 
-def run_context_export(context: Context, _flags: Flags, arguments: list[str]) -> int:
+def run_context_export(context: Context, _flags: Flags, arguments: list[str]) -> None:
     name = arguments[0]
     if name == DEFAULT_CONTEXT:
         raise Exit(1, 'context "default" is what DOCKER_HOST says: there is nothing to export')
@@ -73,7 +70,7 @@ def run_context_export(context: Context, _flags: Flags, arguments: list[str]) ->
         if sys.stdout.isatty():
             raise Exit(1, "cowardly refusing to export to a terminal, specify a file path")
         sys.stdout.buffer.write(packed)
-        return 0
+        return
     try:
         with Path(path).open("xb") as file:
             Path(path).chmod(0o600)
@@ -81,10 +78,9 @@ def run_context_export(context: Context, _flags: Flags, arguments: list[str]) ->
     except OSError as error:
         raise Exit(1, f"open {path}: {str(error.strerror).lower()}") from error
     context.err(f'Written file "{path}"\n')
-    return 0
 
 
-def run_context_import(context: Context, _flags: Flags, arguments: list[str]) -> int:
+def run_context_import(context: Context, _flags: Flags, arguments: list[str]) -> None:
     name, path = arguments
     check_name(name)
     made = StoredContext(context.directory, name)
@@ -105,8 +101,7 @@ def run_context_import(context: Context, _flags: Flags, arguments: list[str]) ->
     made.write({key.removeprefix(TLS): content for key, content in files.items()})
     context.say(name)
     context.err(f'Successfully imported context "{name}"\n')
-    return 0
 
 
-EXPORT = Command(run_context_export, "CONTEXT [FILE|-]", least=1, most=2)
-IMPORT = Command(run_context_import, "CONTEXT FILE|-", least=2, most=2)
+EXPORT = Command(run_context_export, "CONTEXT [FILE|-]")
+IMPORT = Command(run_context_import, "CONTEXT FILE|-")

@@ -5,18 +5,13 @@ from __future__ import annotations
 from sampan.cli.command import Command
 from sampan.cli.commands.contexts.verbs import DEFAULT_DESCRIPTION
 from sampan.cli.config import DEFAULT_CONTEXT
+from sampan.cli.context import Context
 from sampan.cli.contexts import list_contexts, read_context
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import make_natural_key
 from sampan.cli.output import Listing
 from sampan.errors import SampanError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 ERROR_WIDTH = 45
 
@@ -48,12 +43,12 @@ def _shorten_error(row: dict[str, Any]) -> str:
     return text if len(text) <= ERROR_WIDTH else text[: ERROR_WIDTH - 1] + "…"
 
 
-def run_context_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_context_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     rows = _list_rows(context)
     format_text = flags.text("format")
     if flags.on("quiet"):
         context.out("".join(f"{row['Name']}\n" for row in rows))
-        return 0
+        return
     columns: dict[str, Any] = {
         "Name": ("NAME", lambda row: row["Name"]),
         "Description": ("DESCRIPTION", lambda row: row["Description"]),
@@ -65,7 +60,6 @@ def run_context_ls(context: Context, flags: Flags, _arguments: list[str]) -> int
         columns |= {"Name": ("NAME", _mark_current), "Error": ("ERROR", _shorten_error)}
     fields = ("Name", "Description", "DockerEndpoint", "Error")
     context.out(Listing("*formatter.clientContextContext", columns, fields).text(rows, format_text))
-    return 0
 
 
 LS = Command(

@@ -6,16 +6,11 @@ from pathlib import Path
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.config import DEFAULT_CONTEXT
+from sampan.cli.context import Context
 from sampan.cli.contexts import ENGINE, TLS_NAMES, StoredContext, check_name, read_context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 
 DEFAULT_DESCRIPTION = "Current DOCKER_HOST based configuration"
 IN_MEMORY = "<IN MEMORY>"
@@ -95,7 +90,7 @@ def _copy(source: StoredContext, target: StoredContext) -> dict[str, bytes]:
     return source.read_tls()
 
 
-def run_context_create(context: Context, flags: Flags, names: list[str]) -> int:
+def run_context_create(context: Context, flags: Flags, names: list[str]) -> None:
     name = names[0]
     check_name(name)
     made = StoredContext(context.directory, name)
@@ -117,10 +112,9 @@ def run_context_create(context: Context, flags: Flags, names: list[str]) -> int:
     made.write(material)
     context.say(name)
     context.err(f'Successfully created context "{name}"\n')
-    return 0
 
 
-def run_context_update(context: Context, flags: Flags, names: list[str]) -> int:
+def run_context_update(context: Context, flags: Flags, names: list[str]) -> None:
     name = names[0]
     check_name(name)
     found = read_context(context.directory, name)
@@ -135,7 +129,6 @@ def run_context_update(context: Context, flags: Flags, names: list[str]) -> int:
     found.write(material)
     context.say(name)
     context.err(f'Successfully updated context "{name}"\n')
-    return 0
 
 
 def run_context_rm(context: Context, flags: Flags, names: list[str]) -> int:
@@ -166,7 +159,7 @@ def _select(context: Context, name: str) -> None:
     context.config.save()
 
 
-def run_context_use(context: Context, _flags: Flags, names: list[str]) -> int:
+def run_context_use(context: Context, _flags: Flags, names: list[str]) -> None:
     name = names[0]
     _read(context, name)
     _select(context, name)
@@ -178,12 +171,10 @@ def run_context_use(context: Context, _flags: Flags, names: list[str]) -> int:
             f'To use "{name}", either set the global --context flag, or unset DOCKER_HOST '
             "environment variable.\n"
         )
-    return 0
 
 
-def run_context_show(context: Context, _flags: Flags, _names: list[str]) -> int:
+def run_context_show(context: Context, _flags: Flags, _names: list[str]) -> None:
     context.say(context.engine_name)
-    return 0
 
 
 def run_context_inspect(context: Context, flags: Flags, names: list[str]) -> int:
@@ -211,24 +202,17 @@ CREATE = Command(
     run_context_create,
     "[OPTIONS] CONTEXT",
     flags=(_DESCRIPTION, _DOCKER, Flag("from", "", "string", "Copy the context of this name")),
-    least=1,
-    most=1,
 )
-UPDATE = Command(
-    run_context_update, "[OPTIONS] CONTEXT", flags=(_DESCRIPTION, _DOCKER), least=1, most=1
-)
+UPDATE = Command(run_context_update, "[OPTIONS] CONTEXT", flags=(_DESCRIPTION, _DOCKER))
 RM = Command(
     run_context_rm,
     "CONTEXT [CONTEXT...]",
     flags=(Flag("force", "f", "bool", "Force the removal of a context in use"),),
-    least=1,
-    most=None,
 )
-USE = Command(run_context_use, "CONTEXT", least=1, most=1)
+USE = Command(run_context_use, "CONTEXT")
 SHOW = Command(run_context_show, "")
 INSPECT = Command(
     run_context_inspect,
     "[OPTIONS] [CONTEXT] [CONTEXT...]",
     flags=(Flag("format", "f", "string", "Format output: json, or a Go template"),),
-    most=None,
 )

@@ -6,14 +6,10 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.commands.hub.hub import enter_hub
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.cli.output import Columns
+from sampan.cli.context import Context
+from sampan.cli.flags import Flags
+from sampan.cli.hints import Sequence
+from sampan.cli.output import Columns
 
 
 def show(columns: Columns, items: Sequence[object], format_text: str) -> str:

@@ -5,11 +5,8 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import Command
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+from sampan.cli.context import Context
+from sampan.cli.flags import Flags
 
 
 def enter_hub(module: str, entry: str, *given: object) -> int:

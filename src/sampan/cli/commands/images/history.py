@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
+import time
+
 from sampan.cli.command import Command
 from sampan.cli.commands.images.tags import image_path
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import format_age, format_size, shorten, shorten_id
 from sampan.cli.output import Listing
 from sampan.cli.references import make_platform_query
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 TYPE_NAME = "*image.historyContext"
 COMMAND_WIDTH = 45
@@ -22,8 +19,6 @@ FIELDS = ("ID", "CreatedSince", "CreatedBy", "Size", "Comment")
 
 
 def _format_created_at(step: dict[str, Any]) -> str:
-    import time
-
     if step["Created"] <= 0:
         return "N/A"
     text = time.strftime("%Y-%m-%dT%H:%M:%S%z", time.localtime(step["Created"]))
@@ -57,7 +52,7 @@ def make_listing(*, full: bool, human: bool) -> Listing:
     return Listing(TYPE_NAME, columns, FIELDS)
 
 
-def run_history(context: Context, flags: Flags, names: list[str]) -> int:
+def run_history(context: Context, flags: Flags, names: list[str]) -> None:
     steps = context.client.get(
         image_path(names[0], "/history"), make_platform_query(flags.text("platform"))
     )
@@ -65,9 +60,8 @@ def run_history(context: Context, flags: Flags, names: list[str]) -> int:
     if flags.on("quiet") and flags.text("format") in {"", "table"}:
         for step in steps:
             context.out((step["Id"] if full else shorten_id(step["Id"])) + "\n")
-        return 0
+        return
     context.out(make_listing(full=full, human=flags.on("human")).text(steps, flags.text("format")))
-    return 0
 
 
 HISTORY = Command(
@@ -80,6 +74,4 @@ HISTORY = Command(
         Flag("platform", "", "string", "Show the history of this platform"),
         Flag("quiet", "q", "bool", "Only show image IDs"),
     ),
-    least=1,
-    most=1,
 )

@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import format_age, format_local_time, format_size, shorten_id
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.lib.units import human_size
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
+Item = dict[str, Any]
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-    Item = dict[str, Any]
 
 TYPE_NAME = "*formatter.imageContext"
 NONE = "<none>"
@@ -143,5 +139,4 @@ LS = Command(
         Flag("quiet", "q", "bool", "Only show image IDs"),
         Flag("tree", "", "bool", "List the platforms of each image, too"),
     ),
-    most=1,
 )

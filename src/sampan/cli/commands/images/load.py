@@ -6,17 +6,13 @@ import sys
 
 from sampan.cli.archive import open_input, pieces, save_body
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.progress import show_progress
 from sampan.cli.references import make_platform_query
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
-
-def run_load(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_load(context: Context, flags: Flags, _arguments: list[str]) -> None:
     """Load images into the engine from a tar archive in a file or on stdin."""
     source = flags.text("input")
     if not source and sys.stdin.isatty():
@@ -35,20 +31,18 @@ def run_load(context: Context, flags: Flags, _arguments: list[str]) -> int:
         show_progress(context.client.objects(response), sys.stdout)
     else:
         save_body(response, "")
-    return 0
 
 
-def run_save(context: Context, flags: Flags, names: list[str]) -> int:
+def run_save(context: Context, flags: Flags, names: list[str]) -> None:
     """Write the named images as a tar archive to a file or to stdout."""
     target = flags.text("output")
     if not target and sys.stdout.isatty():
         raise Exit(1, "cowardly refusing to save to a terminal. Use the -o flag or redirect")
     query = [("names", name) for name in names] + make_platform_query(flags.text("platform"))
     save_body(context.client.call("GET", "/images/get", query=query), target)
-    return 0
 
 
-def run_import(context: Context, flags: Flags, words: list[str]) -> int:
+def run_import(context: Context, flags: Flags, words: list[str]) -> None:
     """Create an image from a file system tarball in a file, at a URL or on stdin."""
     source = words[0]
     query = [("changes", change) for change in flags.items("change")]
@@ -72,7 +66,6 @@ def run_import(context: Context, flags: Flags, words: list[str]) -> int:
                 body=pieces(file),
             )
     show_progress(context.client.objects(response), sys.stdout)
-    return 0
 
 
 LOAD = Command(
@@ -91,8 +84,6 @@ SAVE = Command(
         Flag("output", "o", "string", "Write to a file, instead of STDOUT"),
         Flag("platform", "", "string", "Save only this platform (os[/arch[/variant]])"),
     ),
-    least=1,
-    most=None,
 )
 IMPORT = Command(
     run_import,
@@ -102,6 +93,4 @@ IMPORT = Command(
         Flag("message", "m", "string", "Set commit message for imported image"),
         Flag("platform", "", "string", "Platform of the image, such as linux/amd64"),
     ),
-    least=1,
-    most=2,
 )

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
-from sampan.cli.references import encode_platform
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.references import BadReference, encode_platform, split_reference
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 
 def image_path(name: str, act: str = "") -> str:
@@ -19,9 +15,7 @@ def image_path(name: str, act: str = "") -> str:
     return f"/images/{quote(name, '/:@')}{act}"
 
 
-def run_tag(context: Context, _flags: Flags, names: list[str]) -> int:
-    from sampan.cli.references import BadReference, split_reference
-
+def run_tag(context: Context, _flags: Flags, names: list[str]) -> None:
     source, target = names
     try:
         repository, label = split_reference(target)
@@ -32,7 +26,6 @@ def run_tag(context: Context, _flags: Flags, names: list[str]) -> int:
     context.client.post(
         image_path(source, "/tag"), [("repo", repository), ("tag", label or "latest")]
     )
-    return 0
 
 
 def run_rmi(context: Context, flags: Flags, names: list[str]) -> int:
@@ -57,7 +50,7 @@ def run_rmi(context: Context, flags: Flags, names: list[str]) -> int:
     return status
 
 
-TAG = Command(run_tag, "SOURCE_IMAGE[:TAG] TARGET_IMAGE[:TAG]", least=2, most=2)
+TAG = Command(run_tag, "SOURCE_IMAGE[:TAG] TARGET_IMAGE[:TAG]")
 RM = Command(
     run_rmi,
     "[OPTIONS] IMAGE [IMAGE...]",
@@ -66,6 +59,4 @@ RM = Command(
         Flag("no-prune", "", "bool", "Do not delete untagged parents"),
         Flag("platform", "", "strings", "Remove only this platform (os[/arch[/variant]])"),
     ),
-    least=1,
-    most=None,
 )

@@ -5,25 +5,19 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import Command, Exit
+from sampan.cli.context import Context
 from sampan.cli.credentials import make_auth_header
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.progress import show_progress
 from sampan.cli.references import join_reference, make_platform_query, split_reference
-from sampan.client.exchange import quote
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.client.exchange import Response
+from sampan.client.exchange import Response, quote
 
 
-def run_pull(context: Context, flags: Flags, names: list[str]) -> int:
+def run_pull(context: Context, flags: Flags, names: list[str]) -> None:
     name, label = read_name(context, flags, names[0])
     response = request_pull(context, name, label, flags.text("platform"))
     show_progress(context.client.objects(response), None if flags.on("quiet") else sys.stdout)
     context.say(join_reference(name, label))
-    return 0
 
 
 PULL = Command(
@@ -35,8 +29,6 @@ PULL = Command(
         Flag("platform", "", "string", "Platform of the image, such as linux/amd64"),
         Flag("quiet", "q", "bool", "Suppress verbose output"),
     ),
-    least=1,
-    most=1,
 )
 
 
@@ -70,14 +62,13 @@ def request_push(context: Context, name: str, label: str, platform: str = "") ->
     return context.client.call("POST", path, query=query, headers=headers)
 
 
-def run_push(context: Context, flags: Flags, names: list[str]) -> int:
+def run_push(context: Context, flags: Flags, names: list[str]) -> None:
     name, label = read_name(context, flags, names[0])
     quiet = flags.on("quiet")
     response = request_push(context, name, label, flags.text("platform"))
     show_progress(context.client.objects(response), None if quiet else sys.stdout)
     if quiet:
         context.say(join_reference(name, label))
-    return 0
 
 
 PUSH = Command(
@@ -89,6 +80,4 @@ PUSH = Command(
         Flag("platform", "", "string", "Push only this platform of the image"),
         Flag("quiet", "q", "bool", "Suppress verbose output"),
     ),
-    least=1,
-    most=1,
 )

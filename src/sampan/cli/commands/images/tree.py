@@ -14,18 +14,14 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import Exit
+from sampan.cli.flags import Flags
+from sampan.cli.hints import Any, Iterator, Mapping
 from sampan.cli.human import format_size, shorten_id
 from sampan.cli.terminal import get_size
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-    from typing import Any
+Item = dict[str, Any]
+Row = tuple[str, ...]  # the name, then none or all of the other columns
 
-    from sampan.cli.flags import Flags
-
-    Item = dict[str, Any]
-    Row = tuple[str, ...]  # the name, then none or all of the other columns
 
 UNTAGGED = "<untagged>"
 LEGEND = "i Info →  U  In Use"

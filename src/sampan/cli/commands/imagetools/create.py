@@ -150,5 +150,4 @@ CREATE = Command(
         Flag("progress", "", "string", "No effect: each copy is one line", hidden=True),
         Flag("tag", "t", "list", "Name of the new image"),
     ),
-    most=None,
 )

@@ -50,7 +50,7 @@ _IMAGE = (  # of a configuration; older ones have more
 _MAPS = frozenset({"annotations", "Labels", "ExposedPorts", "Volumes"})
 
 
-def run_buildx_imagetools_inspect(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_imagetools_inspect(context: Context, flags: Flags, names: list[str]) -> None:
     format_text = flags.text("format")
     if format_text and flags.on("raw"):
         raise Exit(1, "ERROR: format and raw cannot be used together")
@@ -58,7 +58,6 @@ def run_buildx_imagetools_inspect(context: Context, flags: Flags, names: list[st
     context.out(
         asyncio.run(_describe_reference(context, reference, format_text, raw=flags.on("raw")))
     )
-    return 0
 
 
 async def _describe_reference(
@@ -226,6 +225,4 @@ INSPECT = Command(
         Flag("format", "", "string", 'Format output by a Go template (default "{{.Manifest}}")'),
         Flag("raw", "", "bool", "Show the original manifest"),
     ),
-    least=1,
-    most=1,
 )

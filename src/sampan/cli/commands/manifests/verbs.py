@@ -87,7 +87,7 @@ def run_manifest_create(context: Context, flags: Flags, names: list[str]) -> int
     return 0
 
 
-def run_manifest_annotate(context: Context, flags: Flags, names: list[str]) -> int:
+def run_manifest_annotate(context: Context, flags: Flags, names: list[str]) -> None:
     lists = _open_lists(context)
     chosen, image = map(_parse_name, names)
     manifest = lists.find(chosen, image)
@@ -106,10 +106,9 @@ def run_manifest_annotate(context: Context, flags: Flags, names: list[str]) -> i
     check_platform(platform)
     described = msgspec.structs.replace(manifest.Descriptor, platform=platform)
     lists.put(chosen, image, msgspec.structs.replace(manifest, Descriptor=described))
-    return 0
 
 
-def run_manifest_inspect(context: Context, flags: Flags, names: list[str]) -> int:
+def run_manifest_inspect(context: Context, flags: Flags, names: list[str]) -> None:
     lists, verbose = _open_lists(context), flags.on("verbose")
     if len(names) > 1:
         chosen, image = map(_parse_name, names)
@@ -117,16 +116,15 @@ def run_manifest_inspect(context: Context, flags: Flags, names: list[str]) -> in
         if manifest is None:
             raise NoSuchManifest(image)
         _show_image(context, manifest, verbose=verbose)
-        return 0
+        return
     reference = _parse_name(names[0])
     images = lists.images(reference)
     if images:
         whole = encode_list(one.Descriptor for one in images)[1]
         _show_list(context, whole, images, verbose=verbose)
-        return 0
+        return
 
     asyncio.run(_show_remote(context, flags, reference))
-    return 0
 
 
 async def _show_remote(context: Context, flags: Flags, reference: Reference) -> None:
@@ -163,7 +161,7 @@ def _format_json(value: Any) -> str:
     return json.dumps(value, indent="\t", ensure_ascii=False)
 
 
-def run_manifest_push(context: Context, flags: Flags, names: list[str]) -> int:
+def run_manifest_push(context: Context, flags: Flags, names: list[str]) -> None:
     lists, chosen = _open_lists(context), _parse_name(names[0])
     images = [(_parse_name(one.Ref), one) for one in lists.images(chosen)]
     if not images:
@@ -187,10 +185,9 @@ def run_manifest_push(context: Context, flags: Flags, names: list[str]) -> int:
     asyncio.run(send())
     if flags.on("purge"):
         lists.remove(chosen)
-    return 0
 
 
-def run_manifest_rm(context: Context, flags: Flags, names: list[str]) -> int:
+def run_manifest_rm(context: Context, flags: Flags, names: list[str]) -> None:
     del flags
     lists, failures = _open_lists(context), []
     for name in names:
@@ -200,7 +197,6 @@ def run_manifest_rm(context: Context, flags: Flags, names: list[str]) -> int:
             failures.append(error.message)
     if failures:
         raise Exit(1, "\n".join(failures))
-    return 0
 
 
 CREATE = Command(
@@ -210,8 +206,6 @@ CREATE = Command(
         Flag("amend", "a", "bool", "Amend an existing manifest list"),
         Flag("insecure", "", "bool", _INSECURE),
     ),
-    least=2,
-    most=None,
 )
 ANNOTATE = Command(
     run_manifest_annotate,
@@ -223,8 +217,6 @@ ANNOTATE = Command(
         Flag("os-version", "", "string", "Set operating system version"),
         Flag("variant", "", "string", "Set architecture variant"),
     ),
-    least=2,
-    most=2,
 )
 INSPECT = Command(
     run_manifest_inspect,
@@ -233,8 +225,6 @@ INSPECT = Command(
         Flag("insecure", "", "bool", _INSECURE),
         Flag("verbose", "v", "bool", "Output additional info including layers and platform"),
     ),
-    least=1,
-    most=2,
 )
 PUSH = Command(
     run_manifest_push,
@@ -243,12 +233,5 @@ PUSH = Command(
         Flag("insecure", "", "bool", "Allow push to an insecure registry"),
         Flag("purge", "p", "bool", "Remove the local manifest list after push"),
     ),
-    least=1,
-    most=1,
 )
-RM = Command(
-    run_manifest_rm,
-    "MANIFEST_LIST [MANIFEST_LIST...]",
-    least=1,
-    most=None,
-)
+RM = Command(run_manifest_rm, "MANIFEST_LIST [MANIFEST_LIST...]")

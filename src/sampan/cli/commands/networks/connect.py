@@ -4,15 +4,11 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.commands.networks.listing import network_path
-from sampan.cli.flags import Flag
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
 
 
-def run_network_connect(context: Context, flags: Flags, words: list[str]) -> int:
+def run_network_connect(context: Context, flags: Flags, words: list[str]) -> None:
     network, container = words
     ipam = {
         "IPv4Address": flags.text("ip"),
@@ -29,16 +25,14 @@ def run_network_connect(context: Context, flags: Flags, words: list[str]) -> int
     context.client.post(
         network_path(network, "/connect"), body={"Container": container, "EndpointConfig": endpoint}
     )
-    return 0
 
 
-def run_network_disconnect(context: Context, flags: Flags, words: list[str]) -> int:
+def run_network_disconnect(context: Context, flags: Flags, words: list[str]) -> None:
     network, container = words
     context.client.post(
         network_path(network, "/disconnect"),
         body={"Container": container, "Force": flags.on("force")},
     )
-    return 0
 
 
 CONNECT = Command(
@@ -53,13 +47,9 @@ CONNECT = Command(
         Flag("link", "", "list", "Add link to another container"),
         Flag("link-local-ip", "", "strings", "Add a link-local address for the container"),
     ),
-    least=2,
-    most=2,
 )
 DISCONNECT = Command(
     run_network_disconnect,
     "[OPTIONS] NETWORK CONTAINER",
     flags=(Flag("force", "f", "bool", "Disconnect even a stopped or broken container"),),
-    least=2,
-    most=2,
 )

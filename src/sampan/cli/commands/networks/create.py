@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.runflags.checks import parse_label
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 
 def _contains(subnet: str, address: str) -> bool:
@@ -67,7 +63,7 @@ def _place(found: dict[str, dict[str, object]], addresses: list[str], key: str, 
         found[subnet][key] = address
 
 
-def run_network_create(context: Context, flags: Flags, names: list[str]) -> int:
+def run_network_create(context: Context, flags: Flags, names: list[str]) -> None:
     source = {"Network": flags.text("config-from")} if flags.given("config-from") else None
     body: dict[str, object] = {
         "Driver": flags.text("driver"),
@@ -95,7 +91,6 @@ def run_network_create(context: Context, flags: Flags, names: list[str]) -> int:
     if warning := answer.get("Warning"):
         context.err(f"WARNING: {warning}\n")
     context.out(f"{answer['Id']}\n")
-    return 0
 
 
 CREATE = Command(
@@ -120,6 +115,4 @@ CREATE = Command(
         Flag("scope", "", "string", "Control the network's scope"),
         Flag("subnet", "", "strings", "Subnet in CIDR format that represents a network segment"),
     ),
-    least=1,
-    most=1,
 )

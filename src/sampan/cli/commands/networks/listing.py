@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
+from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import (
     format_labels,
     make_label_getter,
@@ -16,13 +18,6 @@ from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 TYPE_NAME = "*network.networkContext"
 FIELDS = ("ID", "Name", "Driver", "Scope")
@@ -60,7 +55,7 @@ def make_listing(*, full: bool) -> Listing:
     return Listing(TYPE_NAME, columns, FIELDS)
 
 
-def run_network_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_network_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     query = encode_filters(flags.filters())
     networks = sorted(
         context.client.get("/networks", query),
@@ -70,10 +65,9 @@ def run_network_ls(context: Context, flags: Flags, _arguments: list[str]) -> int
     if flags.on("quiet") and format_text in {"", "table"}:
         for network in networks:
             context.out((network["Id"] if full else shorten_id(network["Id"])) + "\n")
-        return 0
+        return
     format_text = format_text or context.config.text("networksFormat")
     context.out(make_listing(full=full).text(networks, format_text))
-    return 0
 
 
 def run_network_rm(context: Context, flags: Flags, names: list[str]) -> int:
@@ -102,6 +96,4 @@ RM = Command(
     run_network_rm,
     "NETWORK [NETWORK...]",
     flags=(Flag("force", "f", "bool", "Do not error if the network does not exist"),),
-    least=1,
-    most=None,
 )

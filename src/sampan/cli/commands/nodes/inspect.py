@@ -5,14 +5,9 @@ from __future__ import annotations
 from sampan.cli.command import Command
 from sampan.cli.commands.inspect import show_or_describe
 from sampan.cli.commands.nodes.verbs import node_path, resolve_self
-from sampan.cli.flags import Flag
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 
 
 def run_node_inspect(context: Context, flags: Flags, names: list[str]) -> int:
@@ -97,6 +92,4 @@ INSPECT = Command(
         Flag("format", "f", "string", "Format output: json, or a Go template"),
         Flag("pretty", "", "bool", "Print the information in a human friendly format"),
     ),
-    least=1,
-    most=None,
 )

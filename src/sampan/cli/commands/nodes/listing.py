@@ -3,17 +3,12 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import make_natural_key
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 TYPE_NAME = "*node.nodeContext"
 FIELDS = ("Marked", "Hostname", "Status", "Availability", "ManagerStatus", "EngineVersion")
@@ -57,12 +52,12 @@ def make_listing(self_id: str, root: str, *, marks: bool) -> Listing:
     return Listing(TYPE_NAME, columns, FIELDS)
 
 
-def run_node_ls(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_node_ls(context: Context, flags: Flags, _words: list[str]) -> None:
     query = encode_filters(flags.filters())
     nodes = context.client.get("/nodes", query)
     if flags.on("quiet"):
         context.out("".join(node["ID"] + "\n" for node in nodes))
-        return 0
+        return
     nodes.sort(key=lambda node: make_natural_key(node["Description"].get("Hostname", "")))
     swarm = context.client.get("/info").get("Swarm") or {} if nodes else {}
     cluster = swarm.get("Cluster") or {}
@@ -70,7 +65,6 @@ def run_node_ls(context: Context, flags: Flags, _words: list[str]) -> int:
     format_text = flags.text("format") or context.config.text("nodesFormat")
     table = make_listing(swarm.get("NodeID", ""), root, marks=format_text in {"", "table"})
     context.out(table.text(nodes, format_text))
-    return 0
 
 
 LS = Command(

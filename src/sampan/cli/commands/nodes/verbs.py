@@ -3,19 +3,13 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
+from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any, Callable
 from sampan.cli.runflags.checks import parse_label
+from sampan.client.api import Client
 from sampan.client.exchange import quote
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.client.api import Client
 
 
 def node_path(name: str, act: str = "") -> str:
@@ -73,7 +67,7 @@ def run_node_demote(context: Context, _flags: Flags, names: list[str]) -> int:
     return for_each(context, names, act)
 
 
-def run_node_update(context: Context, flags: Flags, names: list[str]) -> int:
+def run_node_update(context: Context, flags: Flags, names: list[str]) -> None:
     def change(spec: dict[str, Any]) -> bool:
         for name, key in (("role", "Role"), ("availability", "Availability")):
             if flags.given(name):
@@ -87,7 +81,6 @@ def run_node_update(context: Context, flags: Flags, names: list[str]) -> int:
 
     _change(context.client, names[0], change)
     context.say(names[0])
-    return 0
 
 
 def run_node_rm(context: Context, flags: Flags, names: list[str]) -> int:
@@ -97,8 +90,8 @@ def run_node_rm(context: Context, flags: Flags, names: list[str]) -> int:
     )
 
 
-PROMOTE = Command(run_node_promote, "NODE [NODE...]", least=1, most=None)
-DEMOTE = Command(run_node_demote, "NODE [NODE...]", least=1, most=None)
+PROMOTE = Command(run_node_promote, "NODE [NODE...]")
+DEMOTE = Command(run_node_demote, "NODE [NODE...]")
 UPDATE = Command(
     run_node_update,
     "[OPTIONS] NODE",
@@ -110,13 +103,9 @@ UPDATE = Command(
         Flag("label-rm", "", "list", "Remove a node label if exists"),
         Flag("role", "", "string", 'Role of the node ("worker", "manager")'),
     ),
-    least=1,
-    most=1,
 )
 RM = Command(
     run_node_rm,
     "[OPTIONS] NODE [NODE...]",
     flags=(Flag("force", "f", "bool", "Force remove a node from the swarm"),),
-    least=1,
-    most=None,
 )

@@ -5,15 +5,11 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import Command, Exit
+from sampan.cli.context import Context
 from sampan.cli.credentials import auth_of, erase, store
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.references import INDEX_KEY
 from sampan.client.errors import EngineError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 HUB_NAMES = frozenset({"", "docker.io", "index.docker.io", "registry-1.docker.io"})
 
@@ -53,13 +49,13 @@ def _ask(flags: Flags, password: str) -> tuple[str, str]:
     return user, password
 
 
-def run_login(context: Context, flags: Flags, servers: list[str]) -> int:
+def run_login(context: Context, flags: Flags, servers: list[str]) -> None:
     key = _make_auth_key(servers[0] if servers else "")
     if flags.given("password") and not flags.on("password-stdin"):
         context.err("WARNING! Using --password via the CLI is insecure. Use --password-stdin.\n")
     password = _read_password(flags)
     if not flags.text("username") and not password and _try_stored_login(context, key):
-        return 0
+        return
     user, password = _ask(flags, password)
     answer = _authenticate(context, {"username": user, "password": password, "serveraddress": key})
     is_safe = store(context.config, key, user, password, answer.get("IdentityToken") or "")
@@ -69,7 +65,6 @@ def run_login(context: Context, flags: Flags, servers: list[str]) -> int:
             "Configure a credential helper to remove this warning.\n\n"
         )
     context.say(answer.get("Status") or "Login Succeeded")
-    return 0
 
 
 def _try_stored_login(context: Context, key: str) -> bool:
@@ -93,12 +88,11 @@ def _authenticate(context: Context, auth: dict[str, str]) -> dict[str, str]:
     return answer if isinstance(answer, dict) else {}
 
 
-def run_logout(context: Context, _flags: Flags, servers: list[str]) -> int:
+def run_logout(context: Context, _flags: Flags, servers: list[str]) -> None:
     key = _make_auth_key(servers[0] if servers else "")
     known = [name for name in context.config.section("auths") if _make_auth_key(name) == key]
     context.say(f"Removing login credentials for {key}")
     erase(context.config, key, known)
-    return 0
 
 
 LOGIN = Command(
@@ -109,6 +103,5 @@ LOGIN = Command(
         Flag("password-stdin", "", "bool", "Take the password from stdin"),
         Flag("username", "u", "string", "Username"),
     ),
-    most=1,
 )
-LOGOUT = Command(run_logout, "[SERVER]", most=1)
+LOGOUT = Command(run_logout, "[SERVER]")

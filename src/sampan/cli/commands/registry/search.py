@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
+from sampan.cli.context import Context
 from sampan.cli.credentials import make_auth_header
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.lib.jsontext import decode
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
+Item = dict[str, Any]
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-    Item = dict[str, Any]
 
 TYPE_NAME = "*formatter.SearchContext"
 DESCRIPTION_MOST = 45
@@ -46,7 +42,7 @@ def make_listing(*, full: bool) -> Listing:
     return Listing(TYPE_NAME, columns, ("Name", "Description", "StarCount", "IsOfficial"))
 
 
-def run_search(context: Context, flags: Flags, arguments: list[str]) -> int:
+def run_search(context: Context, flags: Flags, arguments: list[str]) -> None:
     term = arguments[0]
     query = [("term", term)]
     if flags.given("limit"):
@@ -58,7 +54,6 @@ def run_search(context: Context, flags: Flags, arguments: list[str]) -> int:
     )
     found.sort(key=lambda item: -item.get("star_count", 0))
     context.out(make_listing(full=flags.on("no-trunc")).text(found, flags.text("format")))
-    return 0
 
 
 SEARCH = Command(
@@ -70,6 +65,4 @@ SEARCH = Command(
         Flag("limit", "", "int", "Max number of search results"),
         Flag("no-trunc", "", "bool", "Don't truncate output"),
     ),
-    least=1,
-    most=1,
 )

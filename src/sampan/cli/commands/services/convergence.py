@@ -16,15 +16,9 @@ import sys
 import time
 
 from sampan.cli.command import PROGRAM, Exit
+from sampan.cli.context import Context
+from sampan.cli.hints import Any, Document, TextIO
 from sampan.client.api import encode_filters
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any, TextIO
-
-    from sampan.cli.context import Context
-
-    Document = dict[str, Any]
 
 PAUSE_S = 0.2
 MONITOR_S = 5.0

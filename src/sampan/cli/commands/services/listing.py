@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import SHORT_ID, make_natural_key
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
+Service = dict[str, Any]
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-    Service = dict[str, Any]
 
 TYPE_NAME = "*service.serviceContext"
 FIELDS = ("ID", "Name", "Mode", "Replicas", "Image", "Ports")

@@ -9,19 +9,13 @@ import sys
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.ps import IdResolver, name_task
 from sampan.cli.commands.services.verbs import service_path
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any, Iterable, Iterator
 from sampan.cli.human import SHORT_ID
 from sampan.cli.streams import HEADER_SIZE, STDERR, SYSTEM_ERROR
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 LABEL = "com.docker.swarm"
 
@@ -104,7 +98,7 @@ def _find_target(context: Context, name: str) -> tuple[str, dict[str, Any]]:
     raise Exit(1, f"no such task or service: {name}")
 
 
-def run_service_logs(context: Context, flags: Flags, words: list[str]) -> int:
+def run_service_logs(context: Context, flags: Flags, words: list[str]) -> None:
     from sampan.cli.commands.system.events import parse_time_flag
 
     target, container = _find_target(context, words[0])
@@ -123,14 +117,13 @@ def run_service_logs(context: Context, flags: Flags, words: list[str]) -> int:
     if container.get("TTY"):
         for chunk in chunks:
             _write_and_flush(sys.stdout, chunk)
-        return 0
+        return
     names = TaskPrefixes(context, flags)
     for stream, record in read_frames(chunks):
         if stream == SYSTEM_ERROR:
             raise Exit(1, record.decode("utf-8", "replace").strip())
         line = record if is_raw else _format_line(record, names, flags)
         _write_and_flush(sys.stderr if stream == STDERR else sys.stdout, line)
-    return 0
 
 
 def _write_and_flush(out: Any, data: bytes) -> None:
@@ -152,6 +145,4 @@ LOGS = Command(
         Flag("tail", "n", "string", "Lines to show from the end of the logs", default="all"),
         Flag("timestamps", "t", "bool", "Show timestamps"),
     ),
-    least=1,
-    most=1,
 )

@@ -5,22 +5,16 @@ from __future__ import annotations
 from sampan.cli.command import Command
 from sampan.cli.commands.inspect import show_or_describe
 from sampan.cli.commands.services.verbs import service_path
-from sampan.cli.flags import Flag
-from sampan.cli.human import parse_seconds
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any, Document
+from sampan.cli.human import format_age, parse_seconds
+from sampan.client.api import Client
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.errors import SampanError
 from sampan.lib.go.goduration import format_duration
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.client.api import Client
-
-    Document = dict[str, Any]
+from sampan.lib.units import binary_size
 
 MODES = {"Replicated": "Replicated", "Global": "Global", "ReplicatedJob": "ReplicatedJob",
          "GlobalJob": "GlobalJob"}  # fmt: skip
@@ -72,8 +66,6 @@ def _format_scaling(scaling: Document) -> str:
 
 def describe_scaling(scaling: Document) -> str:
     """Return the autoscaler's last change of a service, with its time and reason."""
-    from sampan.cli.human import format_age
-
     moment = format_age(parse_seconds(scaling["ChangedAt"])).lower()
     return f"{scaling['Before']} -> {scaling['After']} {moment}: {scaling['Reason']}"
 
@@ -89,8 +81,6 @@ def _format_schedule(job: Document) -> str:
 def _format_update_status(status: Document) -> str:
     if not status.get("State"):
         return ""
-    from sampan.cli.human import format_age
-
     text = f"UpdateStatus:\n State:\t\t{status['State']}\n"
     if status.get("StartedAt"):
         text += f" Started:\t{format_age(parse_seconds(status['StartedAt'])).lower()}\n"
@@ -166,8 +156,6 @@ def _format_log_driver(driver: Document | None) -> str:
 
 
 def _format_resources(resources: Document) -> str:
-    from sampan.lib.units import binary_size
-
     text = ""
     for key in ("Reservations", "Limits"):
         part = resources.get(key) or {}
@@ -242,6 +230,4 @@ INSPECT = Command(
         Flag("format", "f", "string", "Format output: json, or a Go template"),
         Flag("pretty", "", "bool", "Print the information in a human friendly format"),
     ),
-    least=1,
-    most=None,
 )

@@ -5,24 +5,18 @@ from __future__ import annotations
 import time
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any, Iterable
 from sampan.cli.human import SHORT_ID, make_natural_key, parse_seconds, shorten
 from sampan.cli.output import Listing
-from sampan.client.api import encode_filters
+from sampan.client.api import Client, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.lib.units import human_duration
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from typing import Any
+Task = dict[str, Any]
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.client.api import Client
-
-    Task = dict[str, Any]
 
 TYPE_NAME = "*task.taskContext"
 FIELDS = ("ID", "Name", "Image", "Node", "DesiredState", "CurrentState", "Error", "Ports")
@@ -233,5 +227,5 @@ TASK_FLAGS = (
     Flag("no-trunc", "", "bool", "Do not truncate output"),
     Flag("quiet", "q", "bool", "Only display task IDs"),
 )
-PS = Command(run_service_ps, "[OPTIONS] SERVICE [SERVICE...]", flags=TASK_FLAGS, least=1, most=None)
-NODE_PS = Command(run_node_ps, "[OPTIONS] [NODE...]", flags=TASK_FLAGS, most=None)
+PS = Command(run_service_ps, "[OPTIONS] SERVICE [SERVICE...]", flags=TASK_FLAGS)
+NODE_PS = Command(run_node_ps, "[OPTIONS] [NODE...]", flags=TASK_FLAGS)

@@ -3,23 +3,16 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
+from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Document
 from sampan.cli.serviceflags.table import CREATE as CREATE_FLAGS
 from sampan.cli.serviceflags.table import UPDATE as UPDATE_FLAGS
 from sampan.client.api import encode_body
 from sampan.client.exchange import quote
 from sampan.errors import SampanError
 from sampan.lib.jsontext import decode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-    Document = dict[str, Any]
 
 JSON_HEADERS = {"Content-Type": "application/json"}
 
@@ -66,7 +59,7 @@ def wait_for(context: Context, flags: Flags, service_id: str) -> None:
     wait_until_converged(context, service_id, quiet=flags.on("quiet"))
 
 
-def run_service_create(context: Context, flags: Flags, words: list[str]) -> int:
+def run_service_create(context: Context, flags: Flags, words: list[str]) -> None:
     from sampan.cli.serviceflags.creation import make_service_spec
     from sampan.cli.serviceflags.references import make_auth_headers, pin_image
 
@@ -77,10 +70,9 @@ def run_service_create(context: Context, flags: Flags, words: list[str]) -> int:
     context.err(note)
     context.say(created["ID"])
     wait_for(context, flags, created["ID"])
-    return 0
 
 
-def run_service_update(context: Context, flags: Flags, words: list[str]) -> int:
+def run_service_update(context: Context, flags: Flags, words: list[str]) -> None:
     service = get_service(context, words[0])
     spec = service["Spec"]
     query = [("version", str(service["Version"]["Index"]))]
@@ -105,16 +97,14 @@ def run_service_update(context: Context, flags: Flags, words: list[str]) -> int:
     context.err(note)
     context.say(words[0])
     wait_for(context, flags, service["ID"])
-    return 0
 
 
-def run_service_rollback(context: Context, flags: Flags, words: list[str]) -> int:
+def run_service_rollback(context: Context, flags: Flags, words: list[str]) -> None:
     service = get_service(context, words[0])
     query = [("version", str(service["Version"]["Index"])), ("rollback", "previous")]
     post_spec(context, service_path(service["ID"], "/update"), service["Spec"], query=query)
     context.say(words[0])
     wait_for(context, flags, service["ID"])
-    return 0
 
 
 def run_service_scale(context: Context, flags: Flags, words: list[str]) -> int:
@@ -181,33 +171,18 @@ _DETACH = Flag(
 )
 
 CREATE = Command(
-    run_service_create,
-    "[OPTIONS] IMAGE [COMMAND] [ARG...]",
-    flags=CREATE_FLAGS,
-    least=1,
-    most=None,
-    interspersed=False,
+    run_service_create, "[OPTIONS] IMAGE [COMMAND] [ARG...]", flags=CREATE_FLAGS, interspersed=False
 )
-UPDATE = Command(run_service_update, "[OPTIONS] SERVICE", flags=UPDATE_FLAGS, least=1, most=1)
+UPDATE = Command(run_service_update, "[OPTIONS] SERVICE", flags=UPDATE_FLAGS)
 ROLLBACK = Command(
     run_service_rollback,
     "[OPTIONS] SERVICE",
     flags=(_DETACH, Flag("quiet", "q", "bool", "Suppress progress output")),
-    least=1,
-    most=1,
 )
 REBALANCE = Command(
     run_service_rebalance,
     "[OPTIONS] SERVICE [SERVICE...]",
     flags=(_DETACH, Flag("quiet", "q", "bool", "Suppress progress output")),
-    least=1,
-    most=None,
 )
-SCALE = Command(
-    run_service_scale,
-    "SERVICE=REPLICAS [SERVICE=REPLICAS...]",
-    flags=(_DETACH,),
-    least=1,
-    most=None,
-)
-RM = Command(run_service_rm, "SERVICE [SERVICE...]", least=1, most=None)
+SCALE = Command(run_service_scale, "SERVICE=REPLICAS [SERVICE=REPLICAS...]", flags=(_DETACH,))
+RM = Command(run_service_rm, "SERVICE [SERVICE...]")

@@ -16,19 +16,12 @@ from sampan.cli.commands.stacks.objects import (
     pair_files,
     pair_services,
 )
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Document
 from sampan.client.exchange import quote
+from sampan.compose.model.model import ComposeNetwork, Project
 from sampan.compose.stack.container import add_stack_label
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.compose.model.model import ComposeNetwork, Project
-
-    Document = dict[str, Any]
 
 POLICIES = ("always", "changed", "never")
 
@@ -176,6 +169,4 @@ DEPLOY = Command(
         ),
         Flag("with-registry-auth", "", "bool", "Send registry authentication details to agents"),
     ),
-    least=1,
-    most=1,
 )

@@ -8,20 +8,13 @@ from sampan.cli.commands.stacks.objects import (
     pair_files,
     pair_services,
 )
+from sampan.cli.context import Context
+from sampan.cli.flags import Flags
+from sampan.cli.hints import Document, Iterator
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
+from sampan.compose.model.model import Project
 from sampan.compose.stack.differences import list_differences, must_replace_tasks
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.compose.model.model import Project
-
-    Document = dict[str, Any]
 
 CHANGES_STATUS = 2
 KEEP = "keep"

@@ -5,19 +5,15 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
 from sampan.compose.load.load import LoadOptions, load_project, load_tree
 from sampan.compose.load.text import read_yaml_text
 from sampan.compose.model.encode import to_yaml
+from sampan.compose.model.model import Project
 from sampan.compose.stack.config import render_stack
 from sampan.compose.stack.spec import find_unsupported_key
 from sampan.lib.records import replace
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.compose.model.model import Project
 
 FILES = Flag("compose-file", "c", "strings", 'Path to a Compose file, or "-" to read from stdin')
 NAME = "stack"  # a file of a stack has no name of its own
@@ -49,16 +45,15 @@ def load_stack(context: Context, flags: Flags, name: str, *, normalise: bool = T
     return project
 
 
-def run_stack_config(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_stack_config(context: Context, flags: Flags, _words: list[str]) -> None:
     if flags.on("skip-interpolation"):
         options = replace(
             make_load_options(context, flags, NAME), interpolate=False, normalise=False
         )
         context.out(to_yaml(load_tree(options).tree))
-        return 0
+        return
     project = load_stack(context, flags, NAME, normalise=False)
     context.out(to_yaml(render_stack(project, project.version)))
-    return 0
 
 
 CONFIG = Command(

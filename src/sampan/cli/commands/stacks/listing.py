@@ -6,21 +6,16 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.listing import LIST_FLAGS, show_services
 from sampan.cli.commands.services.ps import TASK_FLAGS, list_tasks, show_tasks
 from sampan.cli.commands.stacks.objects import list_stack_objects
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import make_natural_key
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.compose.stack.container import NAMESPACE
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-
-def run_stack_ls(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_stack_ls(context: Context, flags: Flags, _words: list[str]) -> None:
     query = encode_filters({"label": [NAMESPACE]})
     counts: dict[str, int] = {}
     for service in context.client.get("/services", query):
@@ -33,7 +28,6 @@ def run_stack_ls(context: Context, flags: Flags, _words: list[str]) -> int:
     }
     table = Listing("*stack.stackContext", columns, ("Name", "Services"))
     context.out(table.text(rows, flags.text("format")))
-    return 0
 
 
 def _add_stack_filter(flags: Flags, name: str) -> dict[str, list[str]]:
@@ -66,5 +60,5 @@ LS = Command(
     "[OPTIONS]",
     flags=(Flag("format", "", "string", "Format output: table, json, or a Go template"),),
 )
-PS = Command(run_stack_ps, "[OPTIONS] STACK", flags=TASK_FLAGS, least=1, most=1)
-SERVICES = Command(run_stack_services, "[OPTIONS] STACK", flags=LIST_FLAGS, least=1, most=1)
+PS = Command(run_stack_ps, "[OPTIONS] STACK", flags=TASK_FLAGS)
+SERVICES = Command(run_stack_services, "[OPTIONS] STACK", flags=LIST_FLAGS)

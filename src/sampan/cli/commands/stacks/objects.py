@@ -6,21 +6,14 @@ import base64
 from pathlib import Path
 
 from sampan.cli.command import Exit
+from sampan.cli.context import Context
+from sampan.cli.hints import Callable, Document, Iterator
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
+from sampan.compose.model.model import ComposeNetwork, FileObject, Project
 from sampan.compose.stack.container import NAMESPACE, add_stack_label, prefix_with_stack
 from sampan.compose.stack.differences import has_same_tasks
 from sampan.compose.stack.spec import IMAGE, make_service_spec
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.compose.model.model import ComposeNetwork, FileObject, Project
-
-    Document = dict[str, Any]
 
 GLOBAL_NETWORKS = frozenset({"host", "none", "bridge"})
 

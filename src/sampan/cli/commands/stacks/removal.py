@@ -6,18 +6,13 @@ import time
 
 from sampan.cli.command import Command
 from sampan.cli.commands.stacks.objects import list_stack_objects
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
 from sampan.compose.stack.container import NAMESPACE
 from sampan.errors import SampanError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 KINDS = ("services", "secrets", "configs", "networks")
 TRIES, PAUSE_S = 25, 0.2
@@ -81,6 +76,4 @@ RM = Command(
             shown="true",
         ),
     ),
-    least=1,
-    most=None,
 )

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
+import sys
+
 from sampan.cli.command import PROGRAM, Command, Exit
 from sampan.cli.commands.swarm.settings_flags import SETTINGS, apply_settings
 from sampan.cli.commands.swarm.tokens import format_join_command, format_unlock_notice
-from sampan.cli.flags import Flag
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 
 LISTEN = "0.0.0.0:2377"
 AVAILABILITIES = ("active", "pause", "drain")
@@ -65,7 +62,7 @@ _COMMON = (
 )
 
 
-def run_swarm_init(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_swarm_init(context: Context, flags: Flags, _words: list[str]) -> None:
     spec: dict[str, Any] = {
         "Labels": None,
         "Orchestration": {},
@@ -98,10 +95,9 @@ def run_swarm_init(context: Context, flags: Flags, _words: list[str]) -> int:
     )
     if flags.on("autolock"):
         context.out(format_unlock_notice(client.get("/swarm/unlockkey")["UnlockKey"]))
-    return 0
 
 
-def run_swarm_join(context: Context, flags: Flags, words: list[str]) -> int:
+def run_swarm_join(context: Context, flags: Flags, words: list[str]) -> None:
     body = {
         "ListenAddr": flags.text("listen-addr"),
         "AdvertiseAddr": flags.text("advertise-addr"),
@@ -114,18 +110,14 @@ def run_swarm_join(context: Context, flags: Flags, words: list[str]) -> int:
     swarm = context.client.get("/info").get("Swarm") or {}
     part = "manager" if swarm.get("ControlAvailable") else "worker"
     context.say(f"This node joined a swarm as a {part}.")
-    return 0
 
 
-def run_swarm_leave(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_swarm_leave(context: Context, flags: Flags, _words: list[str]) -> None:
     context.client.post("/swarm/leave", [("force", "1")] if flags.on("force") else [])
     context.say("Node left the swarm.")
-    return 0
 
 
-def run_swarm_unlock(context: Context, _flags: Flags, _words: list[str]) -> int:
-    import sys
-
+def run_swarm_unlock(context: Context, _flags: Flags, _words: list[str]) -> None:
     state = (context.client.get("/info").get("Swarm") or {}).get("LocalNodeState", "")
     if state == "inactive":
         raise Exit(1, "Error: This node is not part of a swarm")
@@ -138,7 +130,6 @@ def run_swarm_unlock(context: Context, _flags: Flags, _words: list[str]) -> int:
     else:
         key = sys.stdin.readline().strip()
     context.client.post("/swarm/unlock", body={"UnlockKey": key})
-    return 0
 
 
 INIT = Command(
@@ -164,8 +155,6 @@ JOIN = Command(
     run_swarm_join,
     "[OPTIONS] HOST:PORT",
     flags=(*_COMMON, Flag("token", "", "string", "Token for entry into the swarm")),
-    least=1,
-    most=1,
 )
 LEAVE = Command(
     run_swarm_leave,

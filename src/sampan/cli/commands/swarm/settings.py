@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
+import time
+
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.swarm.settings_flags import SETTINGS, apply_settings, parse_external_ca
 from sampan.cli.commands.swarm.tokens import format_unlock_notice
-from sampan.cli.flags import Flag
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.client.api import Client
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
+from sampan.client.api import Client
 
 PAUSE_S = 0.2
 KEEP = [(f"rotate{name}", "false") for name in ("WorkerToken", "ManagerToken", "ManagerUnlockKey")]
@@ -23,7 +20,7 @@ def _post_swarm_update(client: Client, swarm: dict[str, Any], spec: dict[str, An
     client.post("/swarm/update", [("version", str(swarm["Version"]["Index"])), *KEEP], spec)
 
 
-def run_swarm_update(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_swarm_update(context: Context, flags: Flags, _words: list[str]) -> None:
     if not any(flags.given(flag.name) for flag in UPDATE.flags):
         raise Exit(1, "you must provide one or more flags when using this command")
     client = context.client
@@ -35,10 +32,9 @@ def run_swarm_update(context: Context, flags: Flags, _words: list[str]) -> int:
     context.say("Swarm updated.")
     if flags.on("autolock") and not locked:
         context.out(format_unlock_notice(client.get("/swarm/unlockkey")["UnlockKey"]))
-    return 0
 
 
-def run_swarm_ca(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_swarm_ca(context: Context, flags: Flags, _words: list[str]) -> None:
     client = context.client
     swarm = client.get("/swarm")
     if not flags.on("rotate"):
@@ -49,7 +45,7 @@ def run_swarm_ca(context: Context, flags: Flags, _words: list[str]) -> int:
         if not root:
             raise Exit(1, "No CA information available")
         context.out(root)
-        return 0
+        return
     if flags.given("ca-key") and not flags.given("ca-cert"):
         raise Exit(1, "the --ca-key flag requires the --ca-cert flag")
     spec = swarm["Spec"]
@@ -60,15 +56,12 @@ def run_swarm_ca(context: Context, flags: Flags, _words: list[str]) -> int:
     config["SigningCAKey"] = flags.text("ca-key")
     _post_swarm_update(client, swarm, spec)
     if flags.on("detach"):
-        return 0
+        return
     context.out(_wait_for_rotation(client))
-    return 0
 
 
 def _wait_for_rotation(client: Client) -> str:
     """Wait until all nodes have certificates of the new root, and return that root."""
-    import time
-
     while True:
         swarm = client.get("/swarm")
         if not swarm.get("RootRotationInProgress"):

@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-from sampan.cli.flags import Flag
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.flags import Flags
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 
 _FORM = "invalid field '{}' must be a key=value pair"
 

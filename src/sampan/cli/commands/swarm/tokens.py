@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 from sampan.cli.command import PROGRAM, Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.client.api import Client
 from sampan.client.exchange import quote
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.client.api import Client
 
 ROLES = ("worker", "manager")
 
@@ -52,7 +48,7 @@ def rotate(
     client.post("/swarm/update", query, swarm["Spec"])
 
 
-def run_swarm_join_token(context: Context, flags: Flags, words: list[str]) -> int:
+def run_swarm_join_token(context: Context, flags: Flags, words: list[str]) -> None:
     role, client = words[0], context.client
     if role not in ROLES:
         raise Exit(1, f"unknown role {role}")
@@ -63,13 +59,12 @@ def run_swarm_join_token(context: Context, flags: Flags, words: list[str]) -> in
     if flags.on("quiet"):
         tokens = client.get("/swarm")["JoinTokens"]
         context.say(tokens["Manager" if role == "manager" else "Worker"])
-        return 0
+        return
     node = client.get("/info")["Swarm"]["NodeID"]
     context.out(format_join_command(client, node, role))
-    return 0
 
 
-def run_swarm_unlock_key(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_swarm_unlock_key(context: Context, flags: Flags, _words: list[str]) -> None:
     client = context.client
     if flags.on("rotate"):
         if not client.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
@@ -81,7 +76,6 @@ def run_swarm_unlock_key(context: Context, flags: Flags, _words: list[str]) -> i
     if not key:
         raise Exit(1, "no unlock key is set")
     context.out(key + "\n" if flags.on("quiet") else format_unlock_notice(key))
-    return 0
 
 
 _QUIET = Flag("quiet", "q", "bool", "Only display token")
@@ -89,8 +83,6 @@ JOIN_TOKEN = Command(
     run_swarm_join_token,
     "[OPTIONS] (worker|manager)",
     flags=(_QUIET, Flag("rotate", "", "bool", "Rotate join token")),
-    least=1,
-    most=1,
 )
 UNLOCK_KEY = Command(
     run_swarm_unlock_key,

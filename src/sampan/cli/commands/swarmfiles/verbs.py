@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import sys
+
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.inspect import show_or_describe
+from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import (
     format_age,
     format_labels,
@@ -20,16 +24,8 @@ from sampan.cli.runflags.checks import parse_label
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
 
 def _read_content(path: str) -> bytes:
-    import sys
     from pathlib import Path
 
     if path == "-":
@@ -190,22 +186,14 @@ SECRET_CREATE = Command(
     _SECRET.create,
     "[OPTIONS] SECRET [file|-]",
     flags=(Flag("driver", "d", "string", "Secret driver"), _LABEL, _TEMPLATE),
-    least=1,
-    most=2,
 )
-SECRET_INSPECT = Command(
-    _SECRET.inspect, "[OPTIONS] SECRET [SECRET...]", flags=_INSPECT, least=1, most=None
-)
+SECRET_INSPECT = Command(_SECRET.inspect, "[OPTIONS] SECRET [SECRET...]", flags=_INSPECT)
 SECRET_LS = Command(_SECRET.show_all, "[OPTIONS]", flags=_LIST)
-SECRET_RM = Command(_SECRET.remove, "SECRET [SECRET...]", least=1, most=None)
-CONFIG_CREATE = Command(
-    _CONFIG.create, "[OPTIONS] CONFIG file|-", flags=(_LABEL, _TEMPLATE), least=2, most=2
-)
-CONFIG_INSPECT = Command(
-    _CONFIG.inspect, "[OPTIONS] CONFIG [CONFIG...]", flags=_INSPECT, least=1, most=None
-)
+SECRET_RM = Command(_SECRET.remove, "SECRET [SECRET...]")
+CONFIG_CREATE = Command(_CONFIG.create, "[OPTIONS] CONFIG file|-", flags=(_LABEL, _TEMPLATE))
+CONFIG_INSPECT = Command(_CONFIG.inspect, "[OPTIONS] CONFIG [CONFIG...]", flags=_INSPECT)
 CONFIG_LS = Command(_CONFIG.show_all, "[OPTIONS]", flags=_LIST)
-CONFIG_RM = Command(_CONFIG.remove, "CONFIG [CONFIG...]", least=1, most=None)
+CONFIG_RM = Command(_CONFIG.remove, "CONFIG [CONFIG...]")
 _UPDATE, _ROLLBACK = "[OPTIONS] {} file|-", "[OPTIONS] {}"
 SECRET_UPDATE = Command(_SECRET.update, _UPDATE.format("SECRET"), flags=_THEN, least=2, most=2)
 SECRET_ROLLBACK = Command(

@@ -6,20 +6,16 @@ from sampan.cli.command import Command
 from sampan.cli.commands.containers import listing as containers
 from sampan.cli.commands.images import listing as images
 from sampan.cli.commands.volumes import listing as volumes
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import format_age, parse_seconds
 from sampan.cli.output import Listing, parse_template, render, unescape
 from sampan.lib.jsontext import encode
 from sampan.lib.units import human_size
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
+Usage = dict[str, Any]
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-    Usage = dict[str, Any]
 
 RUNNING = frozenset({"running", "paused", "restarting"})
 SUMMARY_TYPE = "*formatter.diskUsageImagesContext"
@@ -198,14 +194,14 @@ def _format_verbose_json(listings: dict[str, Listing], items: dict[str, list[Any
     return "{" + ",".join(parts) + "}"
 
 
-def run_system_df(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_system_df(context: Context, flags: Flags, _arguments: list[str]) -> None:
     usage = context.client.get("/system/df")
     format_text = flags.text("format")
     if flags.on("verbose"):
         context.out(
             _render_verbose(usage, format_text) if format_text else _format_verbose_text(usage)
         )
-        return 0
+        return
     rows = [
         _make_images_row(usage),
         _make_containers_row(usage),
@@ -216,7 +212,6 @@ def run_system_df(context: Context, flags: Flags, _arguments: list[str]) -> int:
         total = sum(item["Size"] for item in trash)
         rows.append(_make_row("Trash", len(trash), 0, total, _format_reclaimable(total, total)))
     context.out(_make_summary_listing().text(rows, format_text))
-    return 0
 
 
 DF = Command(

@@ -10,13 +10,13 @@ import _thread
 import os
 
 from sampan.cli.command import Command
+from sampan.cli.context import Context
+from sampan.cli.flags import Flags
 from sampan.cli.streams import write_all
 from sampan.client.transport import dial
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
     from sampan.client.transport import Stream
 
 CHUNK = 65536

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import sys
+import time
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.output import TEMPLATE_STATUS, render, unescape
 from sampan.client.api import encode_filters
 from sampan.errors import InvalidArgument
@@ -13,10 +16,6 @@ from sampan.lib.jsontext import encode
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
     from sampan.lib.gotemplate.template import Template
 
 # Go's field names of an event beside those of its JSON.
@@ -55,8 +54,6 @@ def parse_time_flag(text: str) -> str:
 
 
 def _format_local_time(event: dict[str, Any]) -> str:
-    import time
-
     nanos = event.get("timeNano") or event.get("time", 0) * 10**9
     seconds, fraction = divmod(nanos, 10**9)
     local = time.localtime(seconds)
@@ -94,7 +91,7 @@ def _to_go_struct(event: dict[str, Any]) -> object:
     return GoStruct(members, {**_ABSENT, **spelled})
 
 
-def run_events(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_events(context: Context, flags: Flags, _arguments: list[str]) -> None:
     query = [
         (name, parse_time_flag(flags.text(name))) for name in ("since", "until") if flags.text(name)
     ]
@@ -110,7 +107,6 @@ def run_events(context: Context, flags: Flags, _arguments: list[str]) -> int:
         else:
             context.out(_format_line(event) + "\n")
         sys.stdout.flush()
-    return 0
 
 
 EVENTS = Command(

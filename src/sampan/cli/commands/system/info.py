@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
+from sampan.cli.main import get_version
 from sampan.cli.output import render_document
 from sampan.lib.jsontext import encode
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
+Info = dict[str, Any]
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-    Info = dict[str, Any]
 
 PLUGIN_KINDS = ("Volume", "Network", "Authorization", "Log")
 
@@ -226,8 +223,6 @@ def format_server(info: Info) -> str:
 
 
 def _describe_client(context: Context) -> dict[str, Any]:
-    from sampan.cli.main import get_version
-
     return {
         "Version": get_version(),
         "Context": context.engine_name,
@@ -236,16 +231,16 @@ def _describe_client(context: Context) -> dict[str, Any]:
     }
 
 
-def run_info(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_info(context: Context, flags: Flags, _arguments: list[str]) -> None:
     info = context.client.get("/info")
     client = _describe_client(context)
     format_text = flags.text("format")
     if format_text == "json":
         context.out(encode({**info, "ClientInfo": client}) + "\n")
-        return 0
+        return
     if format_text:
         context.out(render_document({**info, "ClientInfo": client}, format_text) + "\n")
-        return 0
+        return
     context.out(
         "Client: Sampan\n"
         + _format_line("Version", f"   {client['Version']}")
@@ -257,7 +252,6 @@ def run_info(context: Context, flags: Flags, _arguments: list[str]) -> int:
     )
     for warning in info.get("Warnings") or ():
         context.err(warning + "\n")
-    return 0
 
 
 INFO = Command(

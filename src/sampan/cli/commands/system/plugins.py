@@ -3,20 +3,15 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import shorten_id
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-
-
-def run_plugin_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_plugin_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     query = encode_filters(flags.filters())
     plugins = context.client.get("/plugins", query) or []
     columns: dict[str, Any] = {
@@ -29,7 +24,6 @@ def run_plugin_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
     context.out(
         Listing("*plugin.pluginContext", columns, tuple(columns)).text(plugins, format_text)
     )
-    return 0
 
 
 LS = Command(

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
+import os
+
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
+from sampan.cli.main import get_version
 from sampan.cli.output import render_document
 from sampan.client.api import API_VERSION
 from sampan.errors import SampanError
 from sampan.lib.jsontext import encode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 LABEL_WIDTH = 18
 
@@ -24,10 +22,8 @@ def _parse_version(version: str) -> tuple[int, ...]:
 
 
 def _describe_client(context: Context, server: dict[str, Any] | None) -> dict[str, Any]:
-    import os
     import platform
 
-    from sampan.cli.main import get_version
     from sampan.lib import provenance
 
     used = context.client.version or API_VERSION
@@ -117,7 +113,7 @@ def _format_server(server: dict[str, Any]) -> str:
     return text
 
 
-def run_version(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_version(context: Context, flags: Flags, _arguments: list[str]) -> None:
     server: dict[str, Any] | None = None
     failure = ""
     try:
@@ -135,7 +131,6 @@ def run_version(context: Context, flags: Flags, _arguments: list[str]) -> int:
         context.out(_format_client(client) + (_format_server(server) if server else ""))
     if failure:
         raise Exit(1, failure)
-    return 0
 
 
 VERSION = Command(

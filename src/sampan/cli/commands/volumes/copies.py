@@ -6,20 +6,14 @@ import sys
 
 from sampan.cli.archive import open_input, pieces, save_body
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any, Iterator
 from sampan.cli.human import format_age, parse_seconds
 from sampan.cli.output import align
 from sampan.cli.progress import show_progress
 from sampan.client.exchange import quote
 from sampan.lib.units import human_size
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 
 def _make_query(flags: Flags, **values: str) -> list[tuple[str, str]]:
@@ -73,26 +67,23 @@ def run_clone(context: Context, flags: Flags, words: list[str]) -> int:
     return _copy(context, words[0], "clone", query)
 
 
-def run_rename(context: Context, _flags: Flags, words: list[str]) -> int:
+def run_rename(context: Context, _flags: Flags, words: list[str]) -> None:
     context.client.post(f"/volumes/{quote(words[0])}/rename", [("to", words[1])])
-    return 0
 
 
-def run_export(context: Context, flags: Flags, words: list[str]) -> int:
+def run_export(context: Context, flags: Flags, words: list[str]) -> None:
     target = flags.text("output")
     if not target and sys.stdout.isatty():
         raise Exit(1, "cowardly refusing to save to a terminal. Use the -o flag or redirect")
     path = f"/volumes/{quote(words[0])}/export"
     save_body(context.client.post_raw(path, _make_query(flags)), target)
-    return 0
 
 
-def run_import(context: Context, _flags: Flags, words: list[str]) -> int:
+def run_import(context: Context, _flags: Flags, words: list[str]) -> None:
     path, headers = f"/volumes/{quote(words[0])}/import", {"Content-Type": "application/x-tar"}
     with open_input(words[1]) as file:
         context.client.call("POST", path, headers=headers, body=pieces(file)).read()
     context.say(words[0])
-    return 0
 
 
 _PAUSE = Flag("pause", "", "bool", "Pause the containers that write to the volume meanwhile")
@@ -105,23 +96,17 @@ SNAPSHOT = Command(
         _PAUSE,
         Flag("rm", "", "bool", "Delete the snapshot"),
     ),
-    least=1,
-    most=2,
 )
-ROLLBACK = Command(run_rollback, "VOLUME [SNAPSHOT]", least=1, most=2)
+ROLLBACK = Command(run_rollback, "VOLUME [SNAPSHOT]")
 CLONE = Command(
     run_clone,
     "[OPTIONS] VOLUME NEW_VOLUME",
     flags=(_PAUSE, Flag("snapshot", "", "string", "Copy this snapshot of the volume")),
-    least=2,
-    most=2,
 )
-RENAME = Command(run_rename, "VOLUME NEW_NAME", least=2, most=2)
+RENAME = Command(run_rename, "VOLUME NEW_NAME")
 EXPORT = Command(
     run_export,
     "[OPTIONS] VOLUME",
     flags=(Flag("output", "o", "string", "Write to a file, instead of STDOUT"), _PAUSE),
-    least=1,
-    most=1,
 )
-IMPORT = Command(run_import, "VOLUME file|-", least=2, most=2)
+IMPORT = Command(run_import, "VOLUME file|-")

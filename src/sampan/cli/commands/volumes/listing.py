@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import format_labels, make_label_getter, make_label_heading
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+from sampan.lib.units import human_size
 
 TYPE_NAME = "*formatter.volumeContext"
 
@@ -25,8 +21,6 @@ def _format_links(item: dict[str, Any]) -> str:
 
 
 def _format_size(item: dict[str, Any]) -> str:
-    from sampan.lib.units import human_size
-
     usage = item.get("UsageData")
     return human_size(usage["Size"]) if usage else "N/A"
 
@@ -49,7 +43,7 @@ def make_listing(fields: tuple[str, ...] = ("Driver", "Name")) -> Listing:
     return Listing(TYPE_NAME, columns, fields)
 
 
-def run_volume_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_volume_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     query = encode_filters(flags.filters())
     volumes = context.client.get("/volumes", query).get("Volumes") or []
     volumes.sort(key=lambda volume: volume["Name"])
@@ -57,9 +51,8 @@ def run_volume_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
     if flags.on("quiet") and format_text in {"", "table"}:
         for volume in volumes:
             context.out(volume["Name"] + "\n")
-        return 0
+        return
     context.out(make_listing().text(volumes, format_text or context.config.text("volumesFormat")))
-    return 0
 
 
 LS = Command(

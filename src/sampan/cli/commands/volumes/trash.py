@@ -3,18 +3,13 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.cli.human import format_age, parse_seconds
 from sampan.cli.output import Listing
 from sampan.errors import SampanError
 from sampan.lib.units import human_size
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
 
 def ask_engine(context: Context, path: str, query: list[tuple[str, str]] | None = None) -> Any:
@@ -47,7 +42,7 @@ def run_trash_restore(context: Context, flags: Flags, names: list[str]) -> int:
     return _print_restored(context, ask_engine(context, "/trash/restore", query))
 
 
-def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     columns: dict[str, Any] = {
         "ID": ("ID", lambda item: item["Id"][:12]),
         "Type": ("TYPE", lambda item: item["Type"]),
@@ -58,15 +53,13 @@ def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
     format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
     listing = Listing("*formatter.trashContext", columns, tuple(columns))
     context.out(listing.text(ask_engine(context, "/trash"), format_text))
-    return 0
 
 
-def run_trash_empty(context: Context, flags: Flags, names: list[str]) -> int:
+def run_trash_empty(context: Context, flags: Flags, names: list[str]) -> None:
     what = ", ".join(names) or "everything in the trash"
     if flags.on("force") or context.confirm(f"WARNING! This will delete {what} for good."):
         items = ask_engine(context, "/trash/empty", [("name", name) for name in names])
         context.out(f"Total reclaimed space: {human_size(sum(one['Size'] for one in items))}\n")
-    return 0
 
 
 UNDO = Command(run_undo, "")
@@ -82,12 +75,9 @@ RESTORE = Command(
     run_trash_restore,
     "[OPTIONS] NAME|ID [NAME|ID...]",
     flags=(Flag("as", "", "string", "Restore under this name"),),
-    least=1,
-    most=None,
 )
 EMPTY = Command(
     run_trash_empty,
     "[OPTIONS] [NAME|ID...]",
     flags=(Flag("force", "f", "bool", "Do not prompt for confirmation"),),
-    most=None,
 )

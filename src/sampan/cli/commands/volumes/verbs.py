@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
+from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.runflags.checks import parse_label
 from sampan.client.exchange import quote
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
 
-
-def run_volume_create(context: Context, flags: Flags, names: list[str]) -> int:
+def run_volume_create(context: Context, flags: Flags, names: list[str]) -> None:
     body: dict[str, object] = {
         "Driver": flags.text("driver"),
         "DriverOpts": flags.mapping("opt"),
@@ -23,7 +19,6 @@ def run_volume_create(context: Context, flags: Flags, names: list[str]) -> int:
     if names:
         body["Name"] = names[0]
     context.out(context.client.post("/volumes/create", body=body)["Name"] + "\n")
-    return 0
 
 
 def run_volume_rm(context: Context, flags: Flags, names: list[str]) -> int:
@@ -33,12 +28,11 @@ def run_volume_rm(context: Context, flags: Flags, names: list[str]) -> int:
     )
 
 
-def run_volume_send(context: Context, _flags: Flags, names: list[str]) -> int:
+def run_volume_send(context: Context, _flags: Flags, names: list[str]) -> None:
     """Copy a volume to another node of the swarm."""
     volume, node = names
     sent = context.client.post(f"/volumes/{quote(volume)}/send", [("node", node)])
     context.out(f"{volume} copied to {sent['Node']}\n")
-    return 0
 
 
 CREATE = Command(
@@ -49,13 +43,10 @@ CREATE = Command(
         Flag("label", "", "list", "Set metadata for a volume", check=parse_label),
         Flag("opt", "o", "map", "Set driver specific options"),
     ),
-    most=1,
 )
 RM = Command(
     run_volume_rm,
     "[OPTIONS] VOLUME [VOLUME...]",
     flags=(Flag("force", "f", "bool", "Force the removal of one or more volumes"),),
-    least=1,
-    most=None,
 )
-SEND = Command(run_volume_send, "VOLUME NODE", least=2, most=2)
+SEND = Command(run_volume_send, "VOLUME NODE")

@@ -1,0 +1,23 @@
+"""Names for annotations, without `typing` and `collections`, which are slow to load."""
+
+from _collections_abc import Callable, Iterable, Iterator, Mapping, Sequence
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, BinaryIO, TextIO
+else:
+    Any = BinaryIO = TextIO = object
+
+Document = dict[str, Any]  # a JSON object
+
+__all__ = [
+    "Any",
+    "BinaryIO",
+    "Callable",
+    "Document",
+    "Iterable",
+    "Iterator",
+    "Mapping",
+    "Sequence",
+    "TextIO",
+]
