@@ -23,6 +23,7 @@ from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.tag import Tagger
 from sampan.engine.images.tar import Importer, Loader, Saver
 from sampan.engine.trash.sweeper import TrashSweeper
+from sampan.lib.user_places import find_base_folder
 from sampan.lib.web.proxies import read_proxies
 from sampan.registry.client import Registries
 from sampan.registry.resolver import ManifestResolver
@@ -36,13 +37,20 @@ from sampan.store.layout.save import ImageSaver
 CERTIFICATES = Path("/etc/docker/certs.d")  # where users of registries keep them already
 
 
+def _find_certificates(config: DaemonConfig, environment: dict[str, str]) -> Path:
+    """Return the folder of registries' certificates; a rootless engine has the account's own."""
+    if config.rootless:
+        return Path(find_base_folder("CONFIG", environment), "docker/certs.d")
+    return CERTIFICATES
+
+
 def make_registry_settings(config: DaemonConfig, environment: dict[str, str]) -> RegistrySettings:
     return RegistrySettings(
         insecure=config.insecure_registries,
         mirrors=config.registry_mirrors,
         mirrors_of=config.registries,
         default=config.default_registry,
-        certs_dir=CERTIFICATES,
+        certs_dir=_find_certificates(config, environment),
         max_downloads=config.max_concurrent_downloads,
         max_uploads=config.max_concurrent_uploads,
         max_attempts=config.max_download_attempts,

@@ -301,6 +301,8 @@ def find_own_procs_file(layout: CgroupLayout) -> Path | None:
     """Return `cgroup.procs` of a group that this process is in; None if none is visible."""
     for row in Path("/proc/self/cgroup").read_text().splitlines():
         _, names, group = row.split(":", 2)
+        if names and layout.version is CgroupVersion.V2:  # a covered hierarchy
+            continue
         for controller in names.split(","):
             folder = layout.folder(group.removeprefix(layout.top), controller.removeprefix("name="))
             if folder is not None and (folder / "cgroup.procs").exists():

@@ -37,6 +37,10 @@ class IdMap:
         """Translate a uid and gid of the machine to the namespace's."""
         return _translate(uid, _map_inward(self.uids)), _translate(gid, _map_inward(self.gids))
 
+    def has(self, uid: int, gid: int) -> bool:
+        """Return whether the namespace has this user and this group."""
+        return self.inside(*self.outside(uid, gid)) == (uid, gid)
+
     @property
     def last_gid(self) -> int:
         """The highest gid up to which all groups from 0 are mapped."""

@@ -116,6 +116,8 @@ class KeptPorts(PortReservations):
         while not self._closed.is_set():
             with suppress(OSError):
                 with self._lock:
+                    if self._closed.is_set():
+                        return
                     self._connect()
                 self._connected.set()
                 ending = select.poll()

@@ -6,6 +6,7 @@ linux/privileges.py says what the kernel forbids there.
 from collections.abc import Iterable
 from typing import Any
 
+from sampan.errors import InvalidArgument
 from sampan.linux.privileges import Privileges
 from sampan.runtime.spec.devices import Device
 
@@ -14,11 +15,21 @@ _OWNED = {"sysfs": ("network", "net"), "proc": ("pid", "pid"), "mqueue": ("ipc",
 
 
 def confine(spec: dict[str, Any], privileges: Privileges, devices: Iterable[Device]) -> None:
-    """Change `spec` so that it asks for nothing that the engine's user namespace lacks."""
-    linux = spec["linux"]
-    del linux["resources"]["devices"]  # the nodes' own permissions decide
+    """Change `spec` so that it asks for nothing that the engine's user namespace lacks.
+
+    Raises InvalidArgument for a user or group that it lacks.
+    """
+    linux, user = spec["linux"], spec["process"]["user"]
+    for gid in (user["gid"], *user["additionalGids"]):
+        if privileges.ids and not privileges.ids.has(user["uid"], gid):
+            raise InvalidArgument(
+                f"the user {user['uid']}:{gid} is beyond the ids of the engine's user namespace"
+            )
+    if name := linux.get("sysctl", {}).pop("kernel.domainname", ""):  # for the machine's root alone
+        spec["domainname"] = name
+    linux["resources"]["devices"] = []  # the nodes' own permissions decide
     if not privileges.has_cgroups:
-        del linux["resources"], linux["cgroupsPath"]
+        del linux["cgroupsPath"]
     own = {namespace["type"] for namespace in linux["namespaces"]}
     for fstype, (kind, name) in _OWNED.items():
         if kind not in own and name in privileges.foreign:

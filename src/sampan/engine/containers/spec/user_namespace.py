@@ -12,6 +12,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.linux import idmap
 from sampan.linux.idmap import IdMap
+from sampan.linux.privileges import read_privileges
 from sampan.linux.userns import UserNamespace
 from sampan.runtime.spec import security_options
 from sampan.wire.containers import HostSettings
@@ -39,7 +40,7 @@ class Remapping:
 
     def ids(self, container: Container) -> IdMap | None:
         """Return the id map of the container's present run, or else of its next one."""
-        if container.state.pid:
+        if container.state.pid and not read_privileges().ids:  # else it has the engine's own
             try:
                 return idmap.read(container.state.pid)
             except OSError:  # it ended just now
