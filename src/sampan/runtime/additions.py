@@ -2,12 +2,11 @@
 
 import os
 from collections.abc import Container
-from functools import cache
-from pathlib import Path
 from typing import Any
 
 from sampan.errors import Unsupported
 from sampan.lib.dataclass import dataclass, field
+from sampan.linux.privileges import read_privileges
 from sampan.runtime.runtimes import Runtimes, read_features
 from sampan.wire.containers import HostSettings
 
@@ -24,7 +23,7 @@ class SpecAdditions:
     def apply(self, spec: dict[str, Any], host: HostSettings, taken: Container[str]) -> None:
         """Change `spec` in place; `taken` has the destinations of the container's own mounts."""
         linux = spec["linux"]
-        is_confined = "uidMappings" in linux or _is_in_user_namespace()
+        is_confined = "uidMappings" in linux or read_privileges().ids is not None
         is_wanted = self.time_namespaces and not is_confined
         if is_wanted and "time" in self._get_features(host).get("namespaces", ()):
             linux["namespaces"].append({"type": "time"})
@@ -34,6 +33,8 @@ class SpecAdditions:
 
         found = requests.collect_edits(host.DeviceRequests, files.read_catalogue(self.cdi_folders))
         edits.apply_edits(spec, found, taken=taken, binds_nodes=is_confined)
+        if read_privileges().ids:  # it can't set rules for devices
+            linux["resources"]["devices"].clear()
         if "netDevices" in linux and "netDevices" not in self._get_features(host):
             raise Unsupported(
                 "the container's runtime can't move the network interface of a CDI device",
@@ -55,8 +56,3 @@ class SpecAdditions:
         if path not in self._features:
             self._features[path] = read_features(path)
         return self._features[path]
-
-
-@cache
-def _is_in_user_namespace() -> bool:
-    return Path("/proc/self/uid_map").read_text().split() != ["0", "0", "4294967295"]

@@ -77,10 +77,20 @@ def test_device_nodes_of_images_are_left_out_and_unmapped_owners_are_named(machi
     assert "its owner 70000:0 is beyond the ids" in refused.stderr
 
 
+def test_copies_keep_owners_that_exist_and_give_the_others_to_root(machine):
+    machine.sampan("run", "-d", "--name=copied", *WEB)
+    for uid, seen in ((7, "7"), (1234567, "0")):
+        machine.sampan("cp", "-", "copied:/", stdin=make_archive(uid=uid))
+        assert machine.sampan("exec", "copied", "stat", "-c%u", "/member").stdout.strip() == seen
+
+
 def test_containers_get_the_usual_sysctls_devices_and_limits_of_files(machine):
     script = "cat /proc/sys/net/ipv4/ip_unprivileged_port_start; head -c3 /dev/other | wc -c"
     options = ("--device", "/dev/zero:/dev/other", "--ulimit", "nofile=-1", "--oom-score-adj=-9")
     assert run(machine, *options, script=script).split() == ["0", "3"]
+    assert run(machine, "--domainname=a.b", script="cat /proc/sys/kernel/domainname") == "a.b\n"
+    refused = machine.sampan("run", "--rm", "-u", "70000", BUSYBOX, check=False)
+    assert "the user 70000:0 is beyond the ids" in refused.stderr
 
 
 def test_a_privileged_container_may_share_all_namespaces_of_the_host(machine):
@@ -147,6 +157,27 @@ def test_the_client_finds_the_rootless_engine_which_says_what_it_is(rootless):
 )
 def test_what_needs_root_is_refused_with_the_reason(rootless, command, reason):
     assert reason in rootless.sampan(*command.split(), check=False).stderr
+
+
+def test_the_account_has_cdi_devices_of_its_own(rootless):
+    node = {"path": "/dev/made-up", "hostPath": "/dev/zero"}
+    device = {"name": "one", "containerEdits": {"deviceNodes": [node]}}
+    described = {"cdiVersion": "0.6.0", "kind": "example.org/thing", "devices": [device]}
+    (rootless.runtime / "cdi").mkdir()
+    (rootless.runtime / "cdi/thing.json").write_text(json.dumps(described))
+    script = "head -c3 /dev/made-up | wc -c"
+    assert run(rootless, "--device", "example.org/thing=one", script=script) == "3\n"
+
+
+def test_a_backup_of_subordinate_files_is_restored(rootless):
+    run(
+        rootless, "-v", "saved:/v", script="echo kept > /v/file; chown 7 /v/file; chmod 600 /v/file"
+    )
+    rootless.sampan("backup", "--to", rootless.home / "backups")
+    rootless.sampan("restore", "--as", "restored", "saved")
+    assert (
+        run(rootless, "-v", "restored:/v", script="cat /v/file; stat -c%u /v/file") == "kept\n7\n"
+    )
 
 
 def test_containers_reach_the_host_but_not_its_loopback(rootless):

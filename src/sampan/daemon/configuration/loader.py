@@ -64,8 +64,10 @@ def load(arguments: list[str]) -> DaemonConfig:
 def _list_rootless_defaults() -> dict[str, Any]:
     """Return the account's own places, by field of Config."""
     runtime = user_places.find_runtime_folder(os.environ)
+    own = user_places.find_base_folder("CONFIG", os.environ)
     return {
-        "config_file": f"{user_places.find_base_folder('CONFIG', os.environ)}/sampan/daemon.json",
+        "cdi_spec_dirs": (*DaemonConfig().cdi_spec_dirs, f"{own}/cdi", f"{runtime}/cdi"),
+        "config_file": f"{own}/sampan/daemon.json",
         "data_root": f"{user_places.find_base_folder('DATA', os.environ)}/sampan",
         "exec_root": f"{runtime}/sampan",
         "pidfile": f"{runtime}/sampan.pid",

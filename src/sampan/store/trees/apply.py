@@ -16,9 +16,10 @@ from sampan.lib.tar.reader import Bytes, Readable, TarReader
 from sampan.linux.beneath import resolve_beneath
 from sampan.linux.file_owner import act_as
 from sampan.linux.idmap import IdMap
+from sampan.linux.privileges import read_privileges
 from sampan.oci.digest import PREFIX, Digest
 from sampan.store.trees.decompress import Compression, open_decompressed
-from sampan.store.trees.entry_owners import to_machine
+from sampan.store.trees.entry_owners import to_machine, unmapped_to_root
 from sampan.store.trees.extractor import Extractor
 
 Ahead = Callable[[Readable], AbstractContextManager[Readable]]
@@ -91,7 +92,8 @@ def plain_extract(
     are those of the user namespace that has the tree; archive and `owner` say its own numbers.
     `write_back` is for a tree that is synced next: see TarReader.
     """
-    change = to_machine(ids) if ids else None
+    own = read_privileges().ids
+    change = to_machine(ids) if ids else own and unmapped_to_root(own)
     parts = resolve_beneath(root, into).relative_to(root).parts
     _, plain = open_decompressed(source)
     reader = TarReader(plain, write_back=write_back)

@@ -56,6 +56,14 @@ def to_machine(ids: IdMap) -> Change:
     return outward(ids).entry
 
 
+def unmapped_to_root(ids: IdMap) -> Change:
+    """Return a change that gives root the entries whose owner the engine's namespace lacks."""
+    return OwnerTranslation(
+        lambda uid, gid: (uid if ids.has(uid, 0) else 0, gid if ids.has(0, gid) else 0),
+        lambda _, value: value,
+    ).entry
+
+
 def _drop_root_uid(name: str, value: bytes) -> bytes:
     """Drop the root uid from a file capability's xattr (version 3 to 2); keep other xattrs."""
     if name != CAPABILITY or len(value) != _BYTES_2 + _ROOT.size:

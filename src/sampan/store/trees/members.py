@@ -59,7 +59,7 @@ def is_full(error: OSError) -> bool:
 def explain_error(error: OSError, name: str, owner: tuple[int, int] = (0, 0)) -> Exception:
     """Turn an OSError of extracting a member into BadEntry or NoSpace, where it is one."""
     ids = read_privileges().ids
-    if error.errno == errno.EINVAL and ids and ids.inside(*ids.outside(*owner)) != owner:
+    if error.errno == errno.EINVAL and ids and not ids.has(*owner):
         why = "its owner {}:{} is beyond the ids of the engine's user namespace (/etc/subuid)"
         return BadEntry("lchown", name, why.format(*owner))
     if error.errno in _BAD_NAMES | _BAD_FACTS:
