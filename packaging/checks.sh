@@ -96,9 +96,18 @@ check_file() {
     stop_engine
 }
 
+check_rootless() { # the file, for an account that has never seen it
+    local ann=(setpriv --reuid ann --regid ann --clear-groups --reset-env env XDG_RUNTIME_DIR=/run/ann /dist/sampan)
+    useradd -m ann
+    install -d -m 700 -o ann /run/ann
+    "${ann[@]}" daemon --rootless --detach >/dev/null
+    "${ann[@]}" import "$("${ann[@]}" --folder)/share/busybox.tar" busybox >/dev/null
+    [ "$("${ann[@]}" run --rm --init busybox echo hello)" = hello ]
+}
+
 download() { # systemd is installed, and the package's dependencies wait in apt's cache
     apt-get update -qq -o Acquire::Languages=none -o Acquire::Check-Valid-Until=false
-    apt-get install -y -qq --no-install-recommends systemd >/dev/null 2>&1
+    apt-get install -y -qq --no-install-recommends systemd uidmap passt >/dev/null 2>&1
     apt-get install -y -qq --no-install-recommends --download-only /dist/sampan_*.deb >/dev/null
 }
 
@@ -115,7 +124,9 @@ check_deb() {
     systemctl is-enabled --quiet sampan.service
     test -s /usr/share/bash-completion/completions/sampan
     sampan setup >/tmp/setup || { cat /tmp/setup && false; }
-    serve_page "$(/dist/sampan --folder)/share/busybox.tar"
+    [[ $(sampan setup --service --yes) != *wrote* ]] # the package's units are the right ones
+    check_rootless
+    serve_page /home/ann/.local/lib/sampan/*/share/busybox.tar
     check_hub
 
     engine=$(cat /run/sampan.pid)

@@ -67,3 +67,12 @@ def test_documents_name_every_package():
     for of_family in ("apt", "dnf", "apk"):
         for name in list_packages(NEEDS, of_family):
             assert re.search(rf"\b{re.escape(name)}\b", guide), f"{of_family}: {name}"
+
+
+def test_a_program_that_the_file_brings_comes_before_the_machines(tmp_path, monkeypatch):
+    monkeypatch.setattr("sys.prefix", str(tmp_path))
+    brought = tmp_path / "libexec/sampan/git"
+    brought.parent.mkdir(parents=True)
+    assert needs.GIT.find() not in {"", str(brought)}
+    brought.touch(0o755)
+    assert needs.GIT.find() == str(brought)
