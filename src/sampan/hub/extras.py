@@ -42,11 +42,7 @@ class HubExtras:
         self.guard.log_ins.start(tasks)
         services = self.faces.services
         recount = partial(services.database.read, services.census.recount)
-        tasks.create_task(
-            repeat(
-                recount, every_s=RECOUNT_EVERY_S, first_after_s=10, complaint="storage not counted"
-            )
-        )
+        tasks.create_task(repeat(recount, every_s=RECOUNT_EVERY_S, complaint="storage not counted"))
 
     def start_jobs(self, tasks: TaskGroup) -> None:
         """Start the background work that one of several hubs does for all."""

@@ -87,7 +87,7 @@ class Browser:
                 return message["result"]
 
     async def _next(self) -> dict:
-        message = json.loads((await self._socket.receive(timeout=20)).data)
+        message = json.loads((await self._socket.receive(timeout=120)).data)
         if "method" in message:
             self._events.append(message)
         return message
@@ -105,7 +105,9 @@ class Browser:
         self._loop.run_until_complete(wait())
 
     def evaluate(self, expression: str) -> object:
-        result = self.send("Runtime.evaluate", expression=expression, returnByValue=True)
+        result = self.send(
+            "Runtime.evaluate", expression=expression, returnByValue=True, awaitPromise=True
+        )
         assert "exceptionDetails" not in result, result
         return result["result"].get("value")
 
@@ -134,7 +136,8 @@ class Browser:
             mobile=width < 600,
         )
         scheme = {"name": "prefers-color-scheme", "value": "dark" if dark else "light"}
-        self.send("Emulation.setEmulatedMedia", features=[scheme])
+        still = {"name": "prefers-reduced-motion", "value": "reduce"}  # no colours under way
+        self.send("Emulation.setEmulatedMedia", features=[scheme, still])
 
     def picture(self, *, whole: bool = False) -> bytes:
         """A PNG."""

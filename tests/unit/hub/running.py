@@ -6,11 +6,12 @@ import http.client
 import json
 import threading
 import time
+from collections import defaultdict
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from aiohttp import web
-from sqlalchemy import update
+from sqlalchemy import insert, update
 
 from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.db import schema
@@ -249,3 +250,22 @@ class Interrupted(FilesystemDriver):
         self.before()
         super().put(digest, staged)
         self.after()
+
+
+class Rows:
+    """Collects rows, with empty values for the other required columns."""
+
+    def __init__(self):
+        self._rows, self._empty = defaultdict(list), {}
+        self.now = time.time_ns()
+
+    def add(self, table, **values):
+        if table not in self._empty:
+            needed = [c for c in table.c if not (c.nullable or c.primary_key or c.server_default)]
+            self._empty[table] = {column.name: column.type.python_type() for column in needed}
+        self._rows[table].append(self._empty[table] | values)
+
+    def write(self, connection):
+        for table in schema.metadata.sorted_tables:
+            if rows := self._rows.pop(table, None):
+                connection.execute(insert(table), rows)

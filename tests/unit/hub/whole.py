@@ -3,21 +3,24 @@
 import base64
 import json
 import re
+from contextlib import AsyncExitStack
 from http.cookies import SimpleCookie
 from pathlib import Path
+from unittest.mock import patch
 from urllib.parse import urlencode
 
 from argon2 import PasswordHasher
 
 from sampan.hub.accounts import users
-from sampan.hub.accounts.passwords import Passwords
 from sampan.hub.config import HubConfig
+from sampan.hub.web.pages import Pages
 from sampan.hub.wiring import Hub
 from unit.hub.running import CONFIG, LAYER, MANIFEST, Answer, HubThread, descriptor, digest_of
 
 PASSWORD = "ahoy-ahoy-7"
 # what a password costs is for the tests of passwords alone
 CHEAP = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1)
+PAGES = Pages()  # templates are compiled once for all hubs
 
 
 def basic(name: str, secret: str = PASSWORD) -> str:
@@ -41,11 +44,14 @@ class WholeHub(HubThread):
         return self
 
     async def _serve(self) -> None:
-        async with Hub(self._config) as hub:
-            await hub.complete()
+        async with AsyncExitStack() as stack:
+            with (
+                patch("sampan.hub.accounts.passwords.PasswordHasher", lambda: CHEAP),
+                patch("sampan.hub.web.routes.Pages", lambda: PAGES),
+            ):
+                hub = await stack.enter_async_context(Hub(self._config))
+                await hub.complete()
             self.faces = hub.faces
-            if hub.faces:
-                Passwords.__init__(self.services.passwords, CHEAP)
             await self._listen(hub.application)
 
     @property

@@ -27,17 +27,6 @@ class DefaultQuotas:
     organisation_bytes: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Holdings:
-    """A namespace's use and its limits; None is unlimited."""
-
-    name: str
-    used_bytes: int
-    quota_bytes: int | None
-    private: int
-    private_most: int | None
-
-
 class StorageFull(Denied):
     """A quota would be exceeded; the registry answers DENIED."""
 
@@ -116,19 +105,6 @@ def check_private(connection: Connection, name: str, plan: DefaultQuotas) -> Non
     held = count_private(connection, namespace_id) if namespace_id is not None else 0
     if held >= plan.private_repositories:
         raise PrivateFull(name, plan.private_repositories)
-
-
-def read_holdings(
-    connection: Connection, name: str, namespace_id: int, plan: DefaultQuotas
-) -> Holdings:
-    """Return a namespace's used storage and private repositories, with their quotas."""
-    return Holdings(
-        name,
-        count_used_bytes(connection, name),
-        find_quota(connection, name, plan),
-        count_private(connection, namespace_id),
-        plan.private_repositories,
-    )
 
 
 def set_quota(connection: Connection, namespace_id: int, quota_bytes: int | None) -> None:

@@ -1,14 +1,13 @@
 """List an image's packages, and find the images that have a package and that a caller may see."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Protocol
+from typing import Any, Protocol
 
-from sqlalchemy import ColumnElement, Connection, Subquery, and_, or_, select, union_all
+from sqlalchemy import ColumnElement, Connection, Row, Subquery, and_, func, or_, select, union_all
 
 from sampan.hub.accounts.repository_access import match_visible
 from sampan.hub.accounts.users import Principal
 from sampan.hub.contents.schema import packages, scans
-from sampan.hub.db.rows import count_rows
 from sampan.hub.db.schema import (
     MANIFEST,
     manifest_references,
@@ -143,47 +142,41 @@ def find_images(
     if wanted is None:
         return (), 0
     leads = _select_tagged_images()
-    query = (
+    order = (namespaces.c.name, repositories.c.name, leads.c.pushed_ns.desc(), leads.c.tag)
+    # one pass finds the page and the count; manifests are read for the page alone
+    page = (
         select(
             namespaces.c.name.label("namespace"),
             repositories.c.name.label("repository"),
-            leads.c.tag,
-            leads.c.digest,
-            manifests.c.os,
-            manifests.c.architecture,
-            manifests.c.variant,
-            packages.c.kind,
-            packages.c.name,
-            packages.c.version,
+            leads,
+            packages.c.number,
+            func.count().over().label("total"),
         )
-        .join(leads, leads.c.digest == packages.c.digest)
+        .join_from(packages, leads, leads.c.digest == packages.c.digest)
         .join(repositories, repositories.c.id == leads.c.repository_id)
-        .join(namespaces, namespaces.c.id == repositories.c.namespace_id)
-        .join(
-            manifests,
-            and_(
-                manifests.c.repository_id == leads.c.repository_id,
-                manifests.c.digest == leads.c.digest,
-            ),
-        )
+        .join(namespaces)
         .where(wanted, match_visible(caller), ~repositories.c.is_pending)
+        .order_by(*order, packages.c.digest, packages.c.number)
+        .limit(limit)
+        .offset(offset)
     )
-    count = count_rows(connection, query)
-    order = (namespaces.c.name, repositories.c.name, leads.c.pushed_ns.desc(), leads.c.tag)
-    rows = connection.execute(
-        query.order_by(*order, packages.c.digest, packages.c.number).limit(limit).offset(offset)
+    rows = connection.execute(page).all()
+    return [_read_hit(connection, row) for row in rows], rows[0].total if rows else 0
+
+
+def _read_hit(connection: Connection, row: Row[Any]) -> Hit:
+    details = select(
+        manifests.c["os", "architecture", "variant"], packages.c["kind", "name", "version"]
     )
-    return [
-        Hit(
-            row.namespace,
-            row.repository,
-            row.tag,
-            row.digest,
-            "/".join(filter(None, (row.os, row.architecture, row.variant))),
-            *(row.kind, row.name, row.version),
+    *platform, kind, name, version = connection.execute(
+        details.join(packages, packages.c.digest == manifests.c.digest).where(
+            manifests.c.repository_id == row.repository_id,
+            manifests.c.digest == row.digest,
+            packages.c.number == row.number,
         )
-        for row in rows
-    ], count
+    ).one()
+    shown = "/".join(filter(None, platform))
+    return Hit(row.namespace, row.repository, row.tag, row.digest, shown, kind, name, version)
 
 
 def _match(words: str) -> ColumnElement[bool] | None:

@@ -6,8 +6,16 @@ Nothing here checks rights.
 import time
 from datetime import date
 
-from sqlalchemy import Connection, func, select
+from sqlalchemy import ColumnElement, Connection, Select, func, select, true
 
+from sampan.hub.accounts.organisations import Organisation
+from sampan.hub.accounts.quota_settings import (
+    DefaultQuotas,
+    count_private,
+    count_used_bytes,
+    find_quota,
+)
+from sampan.hub.accounts.users import Account
 from sampan.hub.db.schema import blobs, namespaces, repositories, repository_blobs
 from sampan.hub.v2.pulls import DAYS, get_today, pull_days
 from sampan.lib.dataclass import dataclass
@@ -19,27 +27,71 @@ RECOUNT_EVERY_S = 600.0
 
 @dataclass(frozen=True, slots=True)
 class StorageShares:
-    """The largest owners and repositories with their bytes, as they were at `counted_ns`."""
+    """The largest owners and repositories with their bytes, as they were at `counted_ns`.
+
+    `used` has the bytes that count against the quota, for each owner with many blobs.
+    """
 
     owners: list[tuple[str, int]]
     repositories: list[tuple[str, int]]
+    used: dict[str, int]
     counted_ns: int
 
 
+@dataclass(frozen=True, slots=True)
+class Holdings:
+    """An owner's use and its limits, where None is unlimited.
+
+    A large owner's `used_bytes` are those of `counted_ns`, and None before the first count.
+    """
+
+    name: str
+    used_bytes: int | None
+    counted_ns: int | None
+    quota_bytes: int | None
+    private: int
+    private_most: int | None
+
+
 class StorageCensus:
-    """Adds up the storage: on request in a small hub; a large one shows the last `recount`."""
+    """Adds up the storage: few blobs on request, many in `recount`, which no page waits for."""
 
     def __init__(self) -> None:
         self._last: StorageShares | None = None
 
-    def read(self, connection: Connection) -> StorageShares:
-        links = connection.scalars(select(func.count()).select_from(repository_blobs)).one()
-        return self._last if self._last and links > FEW_LINKS else self.recount(connection)
+    def read(self, connection: Connection) -> StorageShares | None:
+        """Return the shares; None in a large hub before its first count."""
+        return self._last if _has_many_links(connection, true()) else self.recount(connection)
+
+    def read_holdings(
+        self, connection: Connection, owner: Account | Organisation, plan: DefaultQuotas
+    ) -> Holdings:
+        name, used, counted_ns = owner.name, None, None
+        if not _has_many_links(connection, namespaces.c.name == name):
+            used = count_used_bytes(connection, name)
+        elif self._last:
+            used, counted_ns = self._last.used.get(name), self._last.counted_ns
+        quota, private = find_quota(connection, name, plan), count_private(connection, owner.id)
+        return Holdings(name, used, counted_ns, quota, private, plan.private_repositories)
 
     def recount(self, connection: Connection) -> StorageShares:
-        owners = _list_largest_owners(connection)
-        self._last = StorageShares(owners, _list_largest_repositories(connection), time.time_ns())
+        large = _select_links().group_by(namespaces.c.name).having(func.count() > FEW_LINKS)
+        self._last = StorageShares(
+            _list_largest_owners(connection),
+            _list_largest_repositories(connection),
+            {name: count_used_bytes(connection, name) for name in connection.scalars(large).all()},
+            time.time_ns(),
+        )
         return self._last
+
+
+def _select_links() -> Select[tuple[str]]:
+    """Select the owner's name for each link from a repository to a blob."""
+    return select(namespaces.c.name).join(repositories).join(repository_blobs)
+
+
+def _has_many_links(connection: Connection, wanted: ColumnElement[bool]) -> bool:
+    return bool(connection.scalar(_select_links().where(wanted).offset(FEW_LINKS).limit(1)))
 
 
 def list_pulls(connection: Connection, repository_id: int | None = None) -> list[tuple[date, int]]:

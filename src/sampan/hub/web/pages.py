@@ -53,6 +53,8 @@ _TAGS = {
     *("tr", "ul"),
 }
 _ATTRIBUTES = {"a": {"href", "title"}, "img": {"src", "alt", "title"}, "ol": {"start"}}
+# the largest templates, and those of every page: compiling them would double a first request
+_COMPILED_AHEAD = ("base.html", "_parts.html", "_charts.html", "_repository.html", "tags.html")
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
 _STEPS = (
     (_MINUTE, 1, "second"),
@@ -91,6 +93,8 @@ class Pages:
             "style_version": _hash_style(),
             "query_with": change_query,
         }
+        for name in _COMPILED_AHEAD:
+            self._environment.get_template(name)
 
     def render(self, template: str, values: Mapping[str, Any], *, note: str = "") -> str:
         """Render a template, with the message that `note` names in NOTES, if any."""

@@ -5,14 +5,19 @@ import zipfile
 from unittest.mock import Mock
 
 import pytest
+from sqlalchemy import select
 
 from sampan.errors import Unavailable
 from sampan.hub.contents import scanner as scanning
 from sampan.hub.contents.osv_index import KnownFaults
 from sampan.hub.contents.scanner import Scanner
+from sampan.hub.contents.schema import scans
 from sampan.hub.contents.search import InstalledPackage, ScanResult
+from sampan.hub.db.schema import manifests
+from sampan.hub.v2.repositories import get_id
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.contents.test_layers import STATUS, dpkg, make_layer
+from unit.hub.running import Rows
 from unit.hub.whole import Tool, Visitor, WholeHub
 
 
@@ -181,3 +186,22 @@ def test_an_image_is_read_again_once_the_storage_is_back(hub, monkeypatch):
     scan(hub)
     found = Tool(hub).call("GET", "/v2/repositories/alice/late/tags/1/packages").json
     assert [each["name"] for each in found["packages"]] == ["fine"]
+
+
+def test_scans_of_removed_images_are_forgotten_without_comparing_each_with_each(hub):
+    count, steps = 500, []
+
+    def work(connection):
+        rows, mine = Rows(), get_id(connection, "alice/app")
+        for number in range(count):
+            rows.add(manifests, repository_id=mine, digest=f"many:{number}")
+            rows.add(scans, digest=f"many:{number + 1}")
+        rows.write(connection)
+        sqlite = connection.connection.driver_connection
+        sqlite.set_progress_handler(lambda: steps.append(1), count)
+        scanning._forget_removed(connection)
+        sqlite.set_progress_handler(None, 0)
+        return connection.scalars(select(scans.c.digest).where(scans.c.digest.like("many:%"))).all()
+
+    assert set(hub.database.write_now(work)) == {f"many:{each}" for each in range(1, count)}
+    assert len(steps) < 50, "steps of SQLite for each image"

@@ -114,6 +114,21 @@ def test_an_owner_s_shared_layers_count_once(harbour, monkeypatch):
     assert read(census.read).repositories[0][0] == "bob/three"
 
 
+def test_no_page_waits_for_the_count_of_a_large_hub(harbour, alice, monkeypatch):
+    harbour.push("yard/large", "1", who="alice", layer=b"z" * 70_000)
+    admin, census = Visitor(harbour, "root-admin"), harbour.services.census
+    alice.open("/u/yard/settings")
+    exact = re.search(r"Images of yard</dt><dd>([^<]+)", alice.page)[1]
+    monkeypatch.setattr(figures, "FEW_LINKS", 1)
+    monkeypatch.setattr(census, "_last", None)
+    for visitor, path in ((alice, "/u/yard/settings"), (admin, "/admin")):
+        visitor.open(path)
+        assert "being counted" in visitor.page
+    harbour.database.read_now(census.recount)
+    alice.open("/u/yard/settings")
+    assert f'{exact} <span class="soft">(counted ' in alice.page
+
+
 def add_failures(connection):
     now, mine = time.time_ns(), {"repository_id": get_id(connection, "yard/broken")}
 

@@ -7,7 +7,6 @@ from sampan.errors import InvalidArgument
 from sampan.hub.accounts import links, users
 from sampan.hub.accounts.logins import LoginAttempt, WrongCredentials
 from sampan.hub.accounts.names import check_password
-from sampan.hub.accounts.quota_settings import read_holdings
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.users import Account
 from sampan.hub.web.views.entry import ask_to_confirm
@@ -21,7 +20,7 @@ async def show(
     account, plan = visit.account(), visit.services.plan
     held, confirmed = await visit.read(
         lambda connection: (
-            read_holdings(connection, account.name, account.id, plan),
+            visit.services.census.read_holdings(connection, account, plan),
             links.is_confirmed(connection, account),
         )
     )

@@ -12,8 +12,8 @@ from sampan.hub.accounts import invitations, organisations, teams, users
 from sampan.hub.accounts.names import OFFICIAL
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import OrgRole
-from sampan.hub.accounts.quota_settings import Holdings, read_holdings
 from sampan.hub.automation.handover import Answer, WouldStop, change_member, change_rights
+from sampan.hub.repositories.figures import Holdings
 from sampan.hub.web.visit import TOKEN_FIELD, Visit
 
 ROLES = {
@@ -147,7 +147,7 @@ async def show_settings(visit: Visit, *, status: int = 200, wrong: str = "") -> 
 
     def work(connection: Connection) -> tuple[Organisation, Holdings]:
         found, _ = enter(connection, visit, as_owner=True)
-        return found, read_holdings(connection, found.name, found.id, plan)
+        return found, visit.services.census.read_holdings(connection, found, plan)
 
     found, held = await visit.read(work)
     return visit.render(
