@@ -1,6 +1,6 @@
 """Make the parts that check credentials and rights, which the registry's first request needs.
 
-The pages and the HTTP API (frontends.py), which are loaded a moment later, use the same parts.
+The pages and the HTTP API (extras.py), which are loaded a moment later, use the same parts.
 """
 
 from functools import partial

@@ -1,8 +1,17 @@
-"""The base that calls of the HTTP API and visits of pages share: caller, paging, error statuses."""
+"""The base that calls of the HTTP API and visits of pages share: caller, paging, error statuses.
 
+A handler of either has one of two forms:
+
+    def handler(request, connection)    runs in one transaction, which writes unless it is for GET
+                                        or HEAD; it may run more than once (db/engine.py)
+    async def handler(request)          waits for something else, and runs its own transactions
+"""
+
+import inspect
 import itertools
 from collections.abc import Callable, Sequence
-from typing import TypeVar
+from functools import partial
+from typing import Any, TypedDict, TypeVar
 
 from aiohttp import web
 from sqlalchemy import Connection
@@ -18,11 +27,17 @@ from sampan.errors import (
     Unavailable,
     Unsupported,
 )
+from sampan.hub.accounts import organisations, users
+from sampan.hub.accounts.names import check_password
+from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import Right
 from sampan.hub.accounts.repository_access import Seen, require_readable, require_right
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.users import Account, Principal
+from sampan.hub.automation.builds import queue
+from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
 from sampan.hub.services import HubServices
+from sampan.hub.tidying.rules import check_governs
 from sampan.lib.dataclass import dataclass
 
 Result = TypeVar("Result")
@@ -40,6 +55,11 @@ _STATUS: tuple[tuple[type[SampanError], int, str], ...] = (
 )
 
 
+class Window(TypedDict):
+    limit: int
+    offset: int
+
+
 @dataclass(frozen=True, slots=True)
 class Paging:
     """One page of a list of `count` items; pages are numbered from 1."""
@@ -51,6 +71,14 @@ class Paging:
     @property
     def offset(self) -> int:
         return (self.page - 1) * self.size
+
+    @property
+    def window(self) -> Window:
+        """The arguments with which a function that lists rows returns this page."""
+        return {"limit": self.size, "offset": self.offset}
+
+    def counted(self, count: int) -> "Paging":
+        return Paging(self.page, self.size, count)
 
     def cut(self, items: Sequence[Result]) -> Sequence[Result]:
         """Return this page's part of a whole list."""
@@ -78,6 +106,7 @@ class HubRequest:
         self.request = request
         self.services = services
         self.caller = caller
+        self.after_commit: Callable[[], None] | None = None  # called on the event loop
 
     def text(self, name: str) -> str:
         """Return a variable of the route; a slash in a repository's name is written ~ there."""
@@ -86,6 +115,14 @@ class HubRequest:
     def query(self, name: str, default: str = "") -> str:
         """Return the value of the URL's query parameter `name`, or `default`."""
         return self.request.query.get(name, default)
+
+    @property
+    def address(self) -> str:
+        return self.request.remote or ""
+
+    @property
+    def base_url(self) -> str:
+        return self.services.base_url(self.request)
 
     @property
     def repository(self) -> tuple[str, str]:
@@ -98,6 +135,13 @@ class HubRequest:
             raise Unauthenticated("authentication credentials were not provided")
         return self.caller.account
 
+    def administrator(self) -> Account:
+        """Return the account of an administrator. Raises Unauthenticated, Denied."""
+        account = self.account()
+        if not self.caller.is_admin:
+            raise Denied("only administrators of the hub may do that")
+        return account
+
     def see(self, connection: Connection) -> Seen:
         """Return the path's repository if the caller may read it. Raises RepositoryNotFound."""
         return require_readable(connection, self.caller, *self.repository)
@@ -109,6 +153,65 @@ class HubRequest:
         """
         self.account()
         return require_right(connection, self.caller, *self.repository, right)
+
+    def enter(self, connection: Connection, *, as_owner: bool = False) -> tuple[Organisation, bool]:
+        """Return the path's organisation if the caller is a member, and whether they own it."""
+        self.account()
+        return organisations.enter(
+            connection, self.caller, self.text("org_name"), as_owner=as_owner
+        )
+
+    def own(self, connection: Connection) -> Organisation:
+        """Return the path's organisation if the caller owns it."""
+        return self.enter(connection, as_owner=True)[0]
+
+    def govern(self, connection: Connection, variable: str) -> str:
+        """Return the account's or organisation's name in the path if the caller owns it."""
+        self.account()
+        check_governs(connection, self.caller, self.text(variable))
+        return self.text(variable)
+
+    async def hash_password(self, password: str, name: str) -> str:
+        """Check and hash a new password for the account `name`. Raises BadName."""
+        check_password(password, name=name)
+        return await self.services.workers.run(self.services.passwords.hash, password)
+
+    async def set_password(self, name: str, password: str) -> Account:
+        """Set an account's password, and return the account with its new stamp."""
+        hashed = await self.hash_password(password, name)
+
+        def work(connection: Connection) -> Account:
+            users.set_password(connection, users.get(connection, name).id, hashed)
+            return users.get(connection, name)
+
+        return await self.write(work)
+
+    def deliver(self, email: str, secret: str, organisation: str, inviter: str) -> str:
+        """Mail an invitation and return ""; if the hub sends no mail, return its link."""
+        post = self.services.post
+        if not post.is_on:
+            return f"{self.base_url}/invitation/{secret}"
+        post.send(post.writer.invitation(email, secret, organisation=organisation, inviter=inviter))
+        return ""
+
+    def cancel_build(self, connection: Connection, build: AutomatedBuild) -> None:
+        queue.request_cancel(connection, build)
+        if build.state == BuildStatus.RUNNING:
+            self.after_commit = partial(self.services.automation.cancel_running, build.id)
+
+    def wake_automation(self) -> None:
+        """Have the queued builds and deliveries taken up once the transaction is committed."""
+        self.after_commit = self.services.automation.wake
+
+    async def run(self, handler: Callable[..., Any], *given: object, writes: bool) -> Any:
+        """Run a handler of either form, and return its result."""
+        if inspect.iscoroutinefunction(handler):
+            return await handler(self, *given)
+        transact = self.write if writes else self.read
+        result = await transact(lambda connection: handler(self, connection, *given))
+        if self.after_commit is not None:
+            self.after_commit()
+        return result
 
     async def read(self, work: Callable[[Connection], Result]) -> Result:
         return await self.services.database.read(work)

@@ -10,54 +10,87 @@ from functools import partial
 from aiohttp import web
 
 from sampan.hub.access_setup import Guard
-from sampan.hub.automation.service import Automation
+from sampan.hub.accounts.signup import SignUps
+from sampan.hub.accounts.two_factor import Codes, SecondStep
+from sampan.hub.api.calls import answer, authenticate
+from sampan.hub.api.openapi import describe
+from sampan.hub.api.routes import ENDPOINTS, HubApi
 from sampan.hub.automation_setup import make_automation, make_copies
 from sampan.hub.config import HubConfig
 from sampan.hub.contents.scanner import Watch
-from sampan.hub.copying.runner import Runner
-from sampan.hub.frontends import Faces
 from sampan.hub.repositories.figures import RECOUNT_EVERY_S
 from sampan.hub.resources import Ground
+from sampan.hub.services import HubServices
+from sampan.hub.web.routes import Site
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
-from sampan.lib.dataclass import dataclass
+
+API_VERSION = "2.0"
 
 
-@dataclass(frozen=True, slots=True)
 class HubExtras:
     """The parts of a hub besides the registry. Its methods belong to the event loop."""
 
-    faces: Faces
-    automation: Automation
-    watch: Watch
-    copies: Runner
-    guard: Guard
+    def __init__(
+        self, config: HubConfig, ground: Ground, guard: Guard, collect: Callable[[], Awaitable[str]]
+    ) -> None:
+        """Blocks. Raises InvalidArgument for settings that can't be used."""
+        log_ins, database = guard.log_ins, ground.database
+        self._log_ins = log_ins
+        self._watch = Watch(
+            database, ground.storage, known_faults=config.known_faults, root=config.root
+        )
+        self._copies = make_copies(config, database, guard.signer)
+        codes = Codes(log_ins.sealer)
+        self.services = HubServices(
+            database=database,
+            workers=guard.workers,
+            logins=guard.logins,
+            passwords=guard.passwords,
+            signer=guard.signer,
+            storage=ground.storage,
+            automation=make_automation(config, database, ground.workers, guard.signer),
+            collect_garbage=collect,
+            drop_uploads=ground.uploads.drop,
+            room=ground.room,
+            public_url=config.public_url.rstrip("/"),
+            root_path=str(config.root),
+            sign_ups=SignUps(config.sign_up, per_hour=config.sign_ups_per_hour),
+            plan=config.plan,
+            second_step=SecondStep(
+                database=database, codes=codes, signer=guard.signer, throttle=guard.throttle
+            ),
+            post=log_ins.post,
+            company=log_ins.company,
+            faults=self._watch.faults,
+        )
+        self._site = Site(self.services, log_ins.make_views())
+
+    async def may_look(self, request: web.Request) -> bool:
+        """Return whether the caller may read /metrics: an administrator, with any token."""
+        caller = await authenticate(request, self.services)
+        return caller.account is not None and caller.account.is_admin
 
     def add_to(self, router: web.UrlDispatcher) -> None:
-        router.add_routes(self.automation.routes())
-        self.faces.add_to(router)
+        """Add the routes, after all others: the last is the page for unknown paths."""
+        router.add_routes(self.services.automation.routes())
+        router.add_get("/api/openapi.json", self._describe)
+        router.add_routes([*HubApi(self.services).routes(), *self._site.routes()])
+        router.add_get("/{path:(?!v[12](?:/|$)).*}", self._site.not_found)
+
+    async def _describe(self, request: web.Request) -> web.Response:
+        server = self.services.base_url(request)
+        return answer(describe(ENDPOINTS, version=API_VERSION, server=server))
 
     def start(self, tasks: TaskGroup) -> None:
         """Start the background work that every hub does for itself."""
-        tasks.create_task(self.watch.read_reports())
-        self.guard.log_ins.start(tasks)
-        services = self.faces.services
-        recount = partial(services.database.read, services.census.recount)
+        tasks.create_task(self._watch.read_reports())
+        self._log_ins.start(tasks)
+        recount = partial(self.services.database.read, self.services.census.recount)
         tasks.create_task(repeat(recount, every_s=RECOUNT_EVERY_S, complaint="storage not counted"))
 
     def start_jobs(self, tasks: TaskGroup) -> None:
         """Start the background work that one of several hubs does for all."""
-        tasks.create_task(self.watch.scan())
-        tasks.create_task(self.copies.run())
-        self.guard.log_ins.start_jobs(tasks)
-        self.automation.start(tasks)
-
-
-def make_rest(
-    config: HubConfig, ground: Ground, guard: Guard, collect: Callable[[], Awaitable[str]]
-) -> HubExtras:
-    """Blocks. Raises InvalidArgument for settings that can't be used."""
-    database, storage = ground.database, ground.storage
-    watch = Watch(database, storage, known_faults=config.known_faults, root=config.root)
-    automation = make_automation(config, database, ground.workers, guard.signer)
-    faces = Faces(config, ground, guard, automation, collect_garbage=collect, faults=watch.faults)
-    return HubExtras(faces, automation, watch, make_copies(config, database, guard.signer), guard)
+        tasks.create_task(self._watch.scan())
+        tasks.create_task(self._copies.run())
+        self._log_ins.start_jobs(tasks)
+        self.services.automation.start(tasks)

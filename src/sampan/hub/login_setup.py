@@ -24,7 +24,7 @@ from sampan.lib.concurrency.workers import Workers
 
 if TYPE_CHECKING:
     from sampan.hub.company.oidc_refresh import Renewer  # it loads aiohttp's client
-    from sampan.hub.web.routes import SiteRoute  # it loads all pages
+    from sampan.hub.web.visit import SiteRoute  # it loads the templates
 
 HOUR_S = 3600.0
 ISSUER_MOST = 255

@@ -11,6 +11,7 @@ from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.accounts.signing import Signer
 from sampan.hub.accounts.signup import SignUps
 from sampan.hub.accounts.two_factor import SecondStep
+from sampan.hub.automation.service import Automation
 from sampan.hub.contents.search import FaultFinder
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.mail.letters import Post
@@ -35,6 +36,7 @@ class HubServices:
     passwords: Passwords
     signer: Signer
     storage: StorageDriver
+    automation: Automation
     collect_garbage: Callable[[], Awaitable[str]]
     drop_uploads: Callable[[Sequence[str]], Awaitable[None]]
     sign_ups: SignUps

@@ -49,7 +49,6 @@ from sampan.linux.heap import give_back_memory
 
 if TYPE_CHECKING:
     from sampan.hub.extras import HubExtras
-    from sampan.hub.frontends import Faces
     from sampan.hub.mirror.serving import Mirror
 
 log = logging.getLogger(__name__)
@@ -89,7 +88,7 @@ class Hub:
         if config.path:
             middlewares.append(path_prefix.make_middleware(config.path))
         self.application = web.Application(middlewares=[*middlewares, proxies.note_address])
-        self.faces: Faces | None = None  # of a hub with accounts, once it is complete
+        self.extras: HubExtras | None = None  # of a hub with accounts, once it is complete
 
     async def __aenter__(self) -> Self:
         async with AsyncExitStack() as undo:
@@ -152,12 +151,10 @@ class Hub:
         router, rest = self._later.routes, None
         if self._guard is not None:
             rest = await self._ground.workers.run(self._make_rest, self._guard)
-            rest.add_to(router)
-            self.faces = rest.faces
-            self._metrics.may_look = rest.faces.may_look
+            self.extras, self._metrics.may_look = rest, rest.may_look
         self._metrics.add_to(router)
         if rest is not None:
-            rest.faces.add_last(router)
+            rest.add_to(router)
             rest.start(self._tasks)
         self._start_jobs(rest)
         self._later.open()
@@ -169,13 +166,13 @@ class Hub:
 
     def _make_rest(self, guard: Guard) -> "HubExtras":
         """Build the parts besides the registry: pages, HTTP API, webhooks, builds and scans."""
-        from sampan.hub.extras import make_rest  # half of the modules, as that says
+        from sampan.hub.extras import HubExtras  # half of the modules, as that says
 
         async def collect() -> str:
             found = await self._ground.workers.run(self._tidy, self._ground)
             return f"Removed {found.blobs} blobs ({found.size_bytes} bytes)."
 
-        return make_rest(self._config, self._ground, guard, collect)
+        return HubExtras(self._config, self._ground, guard, collect)
 
     def _start_jobs(self, rest: "HubExtras | None") -> None:
         """Start the background jobs; of several hubs on one database only one runs them."""

@@ -121,7 +121,7 @@ def _add_automation(rows, number):
             **times,
             started_ns=began,
             trigger="push",
-            source_type="Branch",
+            source_type="branch",
             source_ref="main",
             commit=digest_of(bytes([age]))[-40:],
             tag="latest",
@@ -133,4 +133,10 @@ def _add_automation(rows, number):
         if age <= 20:
             sent = {"state": "failed" if fails else "delivered", "tag": "latest", "payload": "{}"}
             key = {"id": f"{number}-{age}", "webhook_id": number, "event": "push"}
-            rows.add(automation.webhook_deliveries, **key, **sent, **times)
+            rows.add(automation.webhook_deliveries, **key, **sent, **times, attempts=1)
+            tried = {
+                "started_ns": began,
+                "latency_ns": age * 10**7,
+                "status": 502 if fails else 200,
+            }
+            rows.add(automation.webhook_attempts, delivery_id=key["id"], number=1, **tried)

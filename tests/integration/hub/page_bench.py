@@ -86,7 +86,7 @@ def look_at(browser, visitor, paths, given):
             if given.pictures:
                 who = "in" if "sampan_session" in visitor.cookies else "out"
                 name = f"{view}-{who}{path.replace('/', '_')}.png"
-                (given.pictures / name).write_bytes(browser.picture())
+                (given.pictures / name).write_bytes(browser.picture(whole=True))
             if given.axe:
                 for each in browser.evaluate("axe.run().then(found => found.violations)"):
                     targets = json.dumps([node["target"] for node in each["nodes"][:3]])
@@ -95,7 +95,9 @@ def look_at(browser, visitor, paths, given):
 
 def run(home, given):
     prepare(home)
-    with running_hub(home, "--known-faults", home / "report.json", "--gc-interval", "0") as hub:
+    options = ["--known-faults", home / "report.json", "--gc-interval", "0"]
+    options += ["--public-url", "http://hub.example.org", "--builder", f"unix://{home}/unused"]
+    with running_hub(home, *options) as hub:
         stranger, mei = Visitor(hub), Visitor(hub, "mei")
         mei.open(f"{API}/builds")
         mei.send(f"{API}/builds/source", url="https://git.example.org/crew/api.git")

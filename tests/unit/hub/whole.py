@@ -51,12 +51,8 @@ class WholeHub(HubThread):
             ):
                 hub = await stack.enter_async_context(Hub(self._config))
                 await hub.complete()
-            self.faces = hub.faces
+            self.services = hub.extras and hub.extras.services
             await self._listen(hub.application)
-
-    @property
-    def services(self):
-        return self.faces.services
 
     @property
     def database(self):

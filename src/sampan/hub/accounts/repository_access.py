@@ -40,7 +40,7 @@ from sampan.hub.accounts.schema import (
     team_roles,
 )
 from sampan.hub.accounts.users import Account, Principal
-from sampan.hub.db.rows import make_record
+from sampan.hub.db.rows import find_record, make_record
 from sampan.hub.db.schema import namespaces, repositories
 from sampan.hub.v2.repositories import find_id
 from sampan.lib.dataclass import dataclass
@@ -64,6 +64,11 @@ class HubRepository:
     @property
     def path(self) -> str:
         return f"{self.namespace}/{self.name}"
+
+    @property
+    def pull_name(self) -> str:
+        """The name as `docker pull` takes it: without `library/`."""
+        return self.path.removeprefix(f"{OFFICIAL}/")
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +112,15 @@ def find_repository(connection: Connection, namespace: str, name: str) -> HubRep
     found = find_id(connection, f"{namespace}/{name}")
     row = connection.execute(select_repositories().where(repositories.c.id == found)).first()
     return make_record(HubRepository, row) if row else None
+
+
+def get_repository(connection: Connection, repository_id: int) -> HubRepository:
+    """Raises RepositoryNotFound."""
+    query = select_repositories().where(repositories.c.id == repository_id)
+    found = find_record(connection, HubRepository, query)
+    if found is None:
+        raise RepositoryNotFound(str(repository_id))
+    return found
 
 
 def read_standing(

@@ -2,14 +2,15 @@
 
 import msgspec
 from aiohttp import web
+from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
-from sampan.hub.accounts import access_tokens, organisations, users
+from sampan.hub.accounts import access_tokens, organisations, two_factor, users
 from sampan.hub.accounts.logins import LoginAttempt
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.two_factor import WrongCode
 from sampan.hub.api import shapes
-from sampan.hub.api.calls import ApiCall, answer, answer_empty, parse_time_ns
+from sampan.hub.api.calls import ApiCall, Json, answer, parse_time_ns
 
 
 class _Login(msgspec.Struct, frozen=True):
@@ -25,6 +26,10 @@ class _Secret(msgspec.Struct, frozen=True):
 class _Code(msgspec.Struct, frozen=True):
     login_2fa_token: str = ""
     code: str = ""
+
+
+class _Password(msgspec.Struct, frozen=True):
+    password: str = ""
 
 
 class _NewToken(msgspec.Struct, frozen=True):
@@ -43,10 +48,9 @@ class _OldToken(msgspec.Struct, frozen=True):
     description: str = ""
 
 
-async def log_in(call: ApiCall, given: _Login) -> web.Response:
+async def log_in(call: ApiCall, given: _Login) -> Json | web.Response:
     """Answer with an API token; an account with two-factor codes gets a ticket instead."""
-    services = call.services
-    attempt = LoginAttempt(given.username, given.password, call.request.remote or "")
+    services, attempt = call.services, LoginAttempt(given.username, given.password, call.address)
     caller = await services.workers.run(services.logins.check_first, attempt)
     if caller.account and caller.account.has_codes and caller.scope is None:
         return _ask_for_code(services.second_step.ticket(caller.account))
@@ -59,123 +63,108 @@ def _ask_for_code(ticket: str, text: str = "") -> web.Response:
     return answer({"detail": text, "message": text, "login_2fa_token": ticket}, 401)
 
 
-async def log_in_with_code(call: ApiCall, given: _Code) -> web.Response:
+async def log_in_with_code(call: ApiCall, given: _Code) -> Json | web.Response:
     """Answer with an API token for a ticket and a two-factor code."""
-    services = call.services
-    step, address = services.second_step, call.request.remote or ""
+    check, ticket = call.services.second_step.check, given.login_2fa_token
     try:
-        account = await services.workers.run(step.check, given.login_2fa_token, given.code, address)
+        account = await call.services.workers.run(check, ticket, given.code, call.address)
     except WrongCode as error:
-        return _ask_for_code(given.login_2fa_token, error.message)
+        return _ask_for_code(ticket, error.message)
     return await _finish_login(call, users.Principal(account))
 
 
-async def _finish_login(call: ApiCall, caller: users.Principal) -> web.Response:
+async def _finish_login(call: ApiCall, caller: users.Principal) -> Json:
     """Note the login, and answer with an API token and, if asked, a refresh token."""
     logins = call.services.logins
     await call.services.workers.run(logins.note_login, caller)
     shape = {"token": logins.api_token(caller)}
     if call.query("refresh_token") == "true":
         shape["refresh_token"] = logins.refresh_token(caller)
-    return answer(shape)
+    return shape
 
 
-async def issue_api_token(call: ApiCall, given: _Secret) -> web.Response:
-    services = call.services
-    attempt = LoginAttempt(given.identifier, given.secret, call.request.remote or "")
-    caller = await services.workers.run(services.logins.check, attempt)
-    await services.workers.run(services.logins.note_login, caller)
-    return answer({"access_token": services.logins.api_token(caller)})
+async def issue_api_token(call: ApiCall, given: _Secret) -> Json:
+    attempt = LoginAttempt(given.identifier, given.secret, call.address)
+    caller = await call.services.workers.run(call.services.logins.check, attempt)
+    return {"access_token": (await _finish_login(call, caller))["token"]}
 
 
-async def log_out(call: ApiCall) -> web.Response:
+async def log_out(call: ApiCall) -> Json:
     """Only confirm: the hub stores no API tokens, so the client forgets its own."""
-    return answer({"detail": "logged out"})
+    return {"detail": "logged out"}
 
 
-async def get_own_account(call: ApiCall) -> web.Response:
-    return answer(shapes.describe_account(call.account(), own=True))
+async def get_own_account(call: ApiCall) -> Json:
+    return shapes.describe_account(call.account(), own=True)
 
 
-async def list_own_organisations(call: ApiCall) -> web.Response:
-    account, part = call.account(), call.part()
-    found = await call.read(
-        lambda connection: organisations.list_for_account(connection, account.id)
-    )
-    chosen = part.cut(found)
-    return call.page(part, len(found), [shapes.describe_organisation(each) for each, _ in chosen])
+def list_own_organisations(call: ApiCall, connection: Connection) -> Json:
+    found = organisations.list_for_account(connection, call.account().id)
+    return call.cut_page([each for each, _ in found], shapes.describe_organisation)
 
 
-async def get_profile(call: ApiCall) -> web.Response:
-    name = call.text("username")
-    account = await call.read(lambda connection: users.get(connection, name))
-    own = call.caller.id == account.id or call.caller.is_admin
-    return answer(shapes.describe_account(account, own=own))
+def get_profile(call: ApiCall, connection: Connection) -> Json:
+    found = users.get(connection, call.text("username"))
+    return shapes.describe_account(found, own=call.caller.id == found.id or call.caller.is_admin)
 
 
-async def list_tokens(call: ApiCall) -> web.Response:
+async def set_password(call: ApiCall, given: _Password) -> None:
+    call.administrator()
+    await call.set_password(call.text("username"), given.password)
+
+
+def turn_codes_off(call: ApiCall, connection: Connection) -> None:
+    call.administrator()
+    two_factor.turn_off(connection, users.get(connection, call.text("username")))
+
+
+def list_tokens(call: ApiCall, connection: Connection) -> Json:
     account, part = call.account(least=TokenScope.ADMIN), call.part()
-    found, count, active = await call.read(
-        lambda connection: access_tokens.list_tokens(
-            connection, account.id, limit=part.size, offset=part.offset
-        )
-    )
+    found, count, active = access_tokens.list_tokens(connection, account.id, **part.window)
     rows = [shapes.describe_access_token(token, account) for token in found]
     return call.page(part, count, rows, active_count=active)
 
 
-async def create_token(call: ApiCall, given: _NewToken) -> web.Response:
-    return await _create(call, given, _parse_scopes(given.scopes))
-
-
-async def create_token_old(call: ApiCall, given: _OldToken) -> web.Response:
-    """Create a token with all rights, from a request of the API before scopes."""
-    return await _create(call, _NewToken(token_label=given.description), TokenScope.ADMIN)
-
-
-async def _create(call: ApiCall, given: _NewToken, scope: TokenScope) -> web.Response:
-    """Create an access token for the caller, and answer with it and its secret."""
+def create_token(call: ApiCall, connection: Connection, given: _NewToken) -> Json:
+    """Create an access token for the caller, and describe it with its secret."""
     account = call.account(least=TokenScope.ADMIN)
-    expires_ns = parse_time_ns(given.expires_at or "", "expires_at") or None
-    token, value = await call.write(
-        lambda connection: access_tokens.create(
-            connection,
-            account.id,
-            label=given.token_label,
-            scope=scope,
-            expires_ns=expires_ns,
-            ceiling=call.caller.token_id,
-            repositories=given.repositories,
-        )
+    token, value = access_tokens.create(
+        connection,
+        account.id,
+        label=given.token_label,
+        scope=_parse_scopes(given.scopes),
+        expires_ns=parse_time_ns(given.expires_at or "", "expires_at") or None,
+        ceiling=call.caller.token_id,
+        repositories=given.repositories,
     )
-    return answer(shapes.describe_access_token(token, account, value=value), 201)
+    return shapes.describe_access_token(token, account, value=value)
 
 
-async def get_token(call: ApiCall) -> web.Response:
-    account, token_id = call.account(least=TokenScope.ADMIN), call.text("uuid")
-    token = await call.read(lambda connection: access_tokens.get(connection, account.id, token_id))
-    return answer(shapes.describe_access_token(token, account))
+def create_token_old(call: ApiCall, connection: Connection, given: _OldToken) -> Json:
+    """Create a token with all rights, from a request of the API before scopes."""
+    return create_token(call, connection, _NewToken(given.description, [TokenScope.ADMIN]))
 
 
-async def edit_token(call: ApiCall, given: _TokenChange) -> web.Response:
-    account, token_id = call.account(least=TokenScope.ADMIN), call.text("uuid")
-    token = await call.write(
-        lambda connection: access_tokens.edit(
-            connection,
-            account.id,
-            token_id,
-            label=given.token_label,
-            is_active=given.is_active,
-            ceiling=call.caller.token_id,
-        )
+def get_token(call: ApiCall, connection: Connection) -> Json:
+    account = call.account(least=TokenScope.ADMIN)
+    token = access_tokens.get(connection, account.id, call.text("uuid"))
+    return shapes.describe_access_token(token, account)
+
+
+def edit_token(call: ApiCall, connection: Connection, given: _TokenChange) -> Json:
+    access_tokens.edit(
+        connection,
+        call.account(least=TokenScope.ADMIN).id,
+        call.text("uuid"),
+        label=given.token_label,
+        is_active=given.is_active,
+        ceiling=call.caller.token_id,
     )
-    return answer(shapes.describe_access_token(token, account))
+    return get_token(call, connection)
 
 
-async def remove_token(call: ApiCall) -> web.Response:
-    account, token_id = call.account(least=TokenScope.ADMIN), call.text("uuid")
-    await call.write(lambda connection: access_tokens.remove(connection, account.id, token_id))
-    return answer_empty()
+def remove_token(call: ApiCall, connection: Connection) -> None:
+    access_tokens.remove(connection, call.account(least=TokenScope.ADMIN).id, call.text("uuid"))
 
 
 def _parse_scopes(given: list[str]) -> TokenScope:

@@ -1,39 +1,28 @@
 """The audit log of an account or organisation, for its owners, as Docker Hub has it."""
 
-from typing import Any
-
-from aiohttp import web
 from sqlalchemy import Connection
 
-from sampan.hub.api.calls import ApiCall, answer, parse_time_ns
+from sampan.hub.api.calls import ApiCall, Json, parse_time_ns
 from sampan.hub.audit.entries import AuditEntry, AuditFilter, group_actions, list_entries
-from sampan.hub.tidying.rules import check_governs
 
 PAGE_SIZE = 25
 _GROUPS = {"repo": "Repository", "org": "Organization", "user": "Account", "token": "Access token"}
 
 
-async def list_logs(call: ApiCall) -> web.Response:
-    """Answer with a filtered page of an account's or organisation's audit log."""
-    call.account()
-    name, part = call.text("account"), call.part(PAGE_SIZE)
+def list_logs(call: ApiCall, connection: Connection) -> Json:
     wanted = AuditFilter(
-        namespace=name,
+        namespace=call.govern(connection, "account"),
         action=call.query("action"),
         name=call.query("name"),
         actor=call.query("actor"),
         from_ns=parse_time_ns(call.query("from"), "from"),
         to_ns=parse_time_ns(call.query("to"), "to"),
     )
-
-    def work(connection: Connection) -> list[AuditEntry]:
-        check_governs(connection, call.caller, name)
-        return list_entries(connection, wanted, limit=part.size, offset=part.offset)[0]
-
-    return answer({"logs": [_describe_entry(each) for each in await call.read(work)]})
+    found, _ = list_entries(connection, wanted, **call.part(PAGE_SIZE).window)
+    return {"logs": [_describe_entry(each) for each in found]}
 
 
-def _describe_entry(entry: AuditEntry) -> dict[str, Any]:
+def _describe_entry(entry: AuditEntry) -> Json:
     asked_from = {"address": entry.address, "token": entry.token}
     return {
         "account": entry.namespace,
@@ -46,11 +35,9 @@ def _describe_entry(entry: AuditEntry) -> dict[str, Any]:
     }
 
 
-async def list_actions(call: ApiCall) -> web.Response:
+def list_actions(call: ApiCall, connection: Connection) -> Json:
     """Answer with the kinds of action that the audit log records, by group."""
-    name = call.text("account")
-    call.account()
-    await call.read(lambda connection: check_governs(connection, call.caller, name))
+    call.govern(connection, "account")
     found = {
         group: {
             "label": _GROUPS[group],
@@ -61,4 +48,4 @@ async def list_actions(call: ApiCall) -> web.Response:
         }
         for group, actions in group_actions()
     }
-    return answer({"actions": found})
+    return {"actions": found}

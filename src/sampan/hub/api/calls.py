@@ -8,7 +8,7 @@ password or an access token. An invalid token is an error, never an anonymous ca
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
 from typing import Any, TypeVar
 from urllib.parse import parse_qsl
@@ -33,6 +33,7 @@ PAGE_SIZE, PAGE_SIZE_MOST = 10, 100
 LAST_NS = 2**63 - 1  # that a database holds
 
 Shape = TypeVar("Shape")
+Json = dict[str, Any]
 
 _DIGITS = re.compile(r"[0-9]{1,9}")
 
@@ -78,35 +79,33 @@ class ApiCall(HubRequest):
             raise InvalidArgument("page and page_size are numbers from 1")
         return Paging(int(given[0]), min(int(given[1]), PAGE_SIZE_MOST))
 
-    def page(self, part: Paging, count: int, results: Sequence[Any], **more: Any) -> web.Response:
-        """Answer with one page of `count` results. Raises NoSuchPage past the end."""
+    def page(self, part: Paging, count: int, results: Iterable[Any], **more: Any) -> Json:
+        """Describe one page of `count` results. Raises NoSuchPage past the end."""
         if part.page > 1 and part.offset >= count:
             raise NoSuchPage
         last = part.offset + part.size >= count
-        return answer(
-            {
-                "count": count,
-                "next": None if last else self._make_page_url(part, part.page + 1),
-                "previous": None if part.page == 1 else self._make_page_url(part, part.page - 1),
-                "results": list(results),
-                **more,
-            }
-        )
+        return {
+            "count": count,
+            "next": None if last else self._make_page_url(part, part.page + 1),
+            "previous": None if part.page == 1 else self._make_page_url(part, part.page - 1),
+            "results": list(results),
+            **more,
+        }
+
+    def cut_page(self, items: Sequence[Shape], describe: Callable[[Shape], Json]) -> Json:
+        """Describe the page of a whole list that the query asks for."""
+        part = self.part()
+        return self.page(part, len(items), map(describe, part.cut(items)))
 
     def _make_page_url(self, part: Paging, number: int) -> str:
         query = {**self.request.query, "page": str(number), "page_size": str(part.size)}
-        base = self.services.base_url(self.request)
-        return base + str(self.request.rel_url.with_query(query))
+        return self.base_url + str(self.request.rel_url.with_query(query))
 
 
 def answer(body: Any, status: int = 200) -> web.Response:
     return web.Response(
         status=status, body=msgspec.json.encode(body), content_type="application/json"
     )
-
-
-def answer_empty(status: int = 204) -> web.Response:
-    return web.Response(status=status)
 
 
 def answer_error(error: SampanError) -> web.Response:

@@ -1,24 +1,18 @@
-"""Invitations as on Docker Hub; and what administrators do for people who can't sign in.
+"""Invitations as on Docker Hub.
 
 Where the hub sends no mail, an invitation carries its link in `invite_url`, to be handed over.
 """
-
-from functools import partial
-from typing import Any
 
 import msgspec
 from aiohttp import web
 from sqlalchemy import Connection
 
-from sampan.errors import Denied, InvalidArgument
-from sampan.hub.accounts import invitations, organisations, two_factor, users
+from sampan.errors import InvalidArgument
+from sampan.hub.accounts import invitations, organisations, users
 from sampan.hub.accounts.invitations import Invited
-from sampan.hub.accounts.names import check_password
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.api import shapes
-from sampan.hub.api.calls import ApiCall, answer, answer_empty
-from sampan.hub.api.organisation_endpoints import change, read_answer
-from sampan.hub.automation.handover import change_rights
+from sampan.hub.api.calls import ApiCall, Json, answer
 
 INVITEES_MOST = 50
 
@@ -31,15 +25,7 @@ class _Invitations(msgspec.Struct, frozen=True):
     dry_run: bool = False
 
 
-class _Password(msgspec.Struct, frozen=True):
-    password: str = ""
-
-
-class _Organisation(msgspec.Struct, frozen=True):
-    two_factor_required: bool
-
-
-def _describe(found: Invited) -> dict[str, Any]:
+def _describe(found: Invited) -> Json:
     return {
         "id": found.link.id,
         "inviter_username": found.link.inviter,
@@ -51,18 +37,13 @@ def _describe(found: Invited) -> dict[str, Any]:
     }
 
 
-def _send(call: ApiCall, found: Invited, secret: str) -> dict[str, Any]:
+def _send(call: ApiCall, found: Invited, secret: str) -> Json:
     """Mail the invitation and return its description, which has the link if there is no mail."""
-    post, link = call.services.post, found.link
-    if not post.is_on:
-        base = call.services.base_url(call.request)
-        return {**_describe(found), "invite_url": f"{base}/invitation/{secret}"}
-    names = {"organisation": found.organisation, "inviter": link.inviter}
-    post.send(post.writer.invitation(link.email, secret, **names))
-    return _describe(found)
+    url = call.deliver(found.link.email, secret, found.organisation, found.link.inviter)
+    return _describe(found) | ({"invite_url": url} if url else {})
 
 
-async def invite(call: ApiCall, given: _Invitations) -> web.Response:
+async def invite(call: ApiCall, given: _Invitations) -> Json:
     account = call.account()
     if len(given.invitees) > INVITEES_MOST:
         raise InvalidArgument(f"at most {INVITEES_MOST} invitees at once")
@@ -83,7 +64,7 @@ async def invite(call: ApiCall, given: _Invitations) -> web.Response:
     for invitee, status, made, secret in await call.write(work):
         invite = {"invite": _send(call, made, secret)} if made else {}
         shown.append({"invitee": invitee, "status": status, **invite})
-    return answer({"invitees": shown}, 202)
+    return {"invitees": shown}
 
 
 def _invite_one(
@@ -104,12 +85,10 @@ def _invite_one(
         return "invalid_email_or_docker_id", ""
 
 
-async def list_invitations(call: ApiCall) -> web.Response:
-    def work(connection: Connection, found: Organisation) -> list[dict[str, Any]]:
-        pending = invitations.list_invitations(connection, found)
-        return [_describe(Invited(link, found.name)) for link in pending]
-
-    return answer({"data": await change(call, work)})
+def list_invitations(call: ApiCall, connection: Connection) -> Json:
+    found = call.own(connection)
+    pending = invitations.list_invitations(connection, found)
+    return {"data": [_describe(Invited(link, found.name)) for link in pending]}
 
 
 def _get_own(connection: Connection, call: ApiCall) -> tuple[Invited, Organisation | None]:
@@ -124,19 +103,12 @@ def _get_own(connection: Connection, call: ApiCall) -> tuple[Invited, Organisati
     return found, None
 
 
-async def withdraw(call: ApiCall) -> web.Response:
-    """Withdraw the pending invitation that the request names."""
-    call.account()
-
-    def work(connection: Connection) -> None:
-        found, organisation = _get_own(connection, call)
-        invitations.withdraw(connection, found.link.id, organisation)
-
-    await call.write(work)
-    return answer_empty()
+def withdraw(call: ApiCall, connection: Connection) -> None:
+    found, organisation = _get_own(connection, call)
+    invitations.withdraw(connection, found.link.id, organisation)
 
 
-async def resend(call: ApiCall) -> web.Response:
+async def resend(call: ApiCall) -> web.Response | None:
     """Send the invitation again with a new link, which replaces the old one."""
     call.services.post.count_caused(call.account().name)
 
@@ -146,45 +118,4 @@ async def resend(call: ApiCall) -> web.Response:
 
     found, secret = await call.write(work)
     shape = _send(call, found, secret)
-    return answer(shape) if "invite_url" in shape else answer_empty()
-
-
-def _demand_administrator(call: ApiCall) -> None:
-    call.account()
-    if not call.caller.is_admin:
-        raise Denied("only administrators of the hub may do that")
-
-
-async def set_password(call: ApiCall, given: _Password) -> web.Response:
-    """Set the named user's password; only administrators may do so."""
-    _demand_administrator(call)
-    name = call.text("username")
-    services = call.services
-    hashed = await services.workers.run(
-        services.passwords.hash, check_password(given.password, name=name)
-    )
-    await call.write(lambda c: users.set_password(c, users.get(c, name).id, hashed))
-    return answer_empty()
-
-
-async def turn_codes_off(call: ApiCall) -> web.Response:
-    """Turn off the named user's two-factor codes; only administrators may do so."""
-    _demand_administrator(call)
-    name = call.text("username")
-    await call.write(
-        lambda connection: two_factor.turn_off(connection, users.get(connection, name))
-    )
-    return answer_empty()
-
-
-async def edit_organisation(call: ApiCall, given: _Organisation) -> web.Response:
-    """Set whether the organisation requires two-factor codes of its members."""
-    account = call.account()
-
-    def work(connection: Connection, found: Organisation) -> Organisation:
-        needed = given.two_factor_required
-        change = partial(organisations.require_codes, connection, found, needed, by=account)
-        change_rights(connection, change, read_answer(call), namespace_id=found.id)
-        return organisations.get(connection, found.name)
-
-    return answer(shapes.describe_organisation(await change(call, work)))
+    return answer(shape) if "invite_url" in shape else None

@@ -1,17 +1,14 @@
 """Access tokens of an organisation, as Docker Hub has them; for its owners."""
 
-from typing import Any
-
 import msgspec
-from aiohttp import web
+from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import organisation_tokens as tokens
 from sampan.hub.accounts.limits import RepositoryLimit, make_limits
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.api import shapes
-from sampan.hub.api.calls import ApiCall, answer, answer_empty, parse_time_ns
-from sampan.hub.api.organisation_endpoints import change
+from sampan.hub.api.calls import ApiCall, Json, parse_time_ns
 
 PULL, PUSH = "scope-image-pull", "scope-image-push"
 EVERY_PUBLIC = "*/*/public"  # readable by every token
@@ -50,57 +47,37 @@ def _make_limits(resources: list[_Resource]) -> list[RepositoryLimit]:
     return found
 
 
-async def list_tokens(call: ApiCall) -> web.Response:
-    """Answer with a page of the organisation's access tokens."""
+def list_tokens(call: ApiCall, connection: Connection) -> Json:
     part = call.part()
-    found, count = await change(
-        call,
-        lambda connection, org: tokens.list_tokens(
-            connection, org, limit=part.size, offset=part.offset
-        ),
+    found, count = tokens.list_tokens(connection, call.own(connection), **part.window)
+    return call.page(part, count, map(shapes.describe_organisation_token, found), total=count)
+
+
+def create_token(call: ApiCall, connection: Connection, given: _New) -> Json:
+    """Create an access token of the organisation, and describe it with its secret value."""
+    token, value = tokens.create(
+        connection,
+        call.own(connection),
+        label=given.label,
+        given=_make_limits(given.resources),
+        description=given.description,
+        expires_ns=parse_time_ns(given.expires_at or "", "expires_at") or None,
     )
-    return call.page(part, count, list(map(shapes.describe_organisation_token, found)), total=count)
+    return shapes.describe_organisation_token(token, value=value)
 
 
-async def create_token(call: ApiCall, given: _New) -> web.Response:
-    """Create an access token of the organisation, and answer with it and its secret value."""
-    expires_ns = parse_time_ns(given.expires_at or "", "expires_at") or None
-    token, value = await change(
-        call,
-        lambda connection, org: tokens.create(
-            connection,
-            org,
-            label=given.label,
-            given=_make_limits(given.resources),
-            description=given.description,
-            expires_ns=expires_ns,
-        ),
-    )
-    return answer(shapes.describe_organisation_token(token, value=value), 201)
+def get_token(call: ApiCall, connection: Connection) -> Json:
+    found = tokens.get(connection, call.own(connection), call.text("uuid"))
+    return shapes.describe_organisation_token(found)
 
 
-async def get_token(call: ApiCall) -> web.Response:
-    """Answer with one access token of the organisation, without its secret value."""
-    found = await change(
-        call, lambda connection, org: tokens.get(connection, org, call.text("uuid"))
-    )
-    return answer(shapes.describe_organisation_token(found))
+def edit_token(call: ApiCall, connection: Connection, given: _Change) -> Json:
+    changes = {key: each for key, each in msgspec.structs.asdict(given).items() if each is not None}
+    if "resources" in changes:
+        changes["limits"] = _make_limits(changes.pop("resources"))
+    found = tokens.edit(connection, call.own(connection), call.text("uuid"), **changes)
+    return shapes.describe_organisation_token(found)
 
 
-async def edit_token(call: ApiCall, given: _Change) -> web.Response:
-    changes: dict[str, Any] = {
-        name: getattr(given, name)
-        for name in ("label", "description", "is_active")
-        if getattr(given, name) is not None
-    }
-    if given.resources is not None:
-        changes["limits"] = _make_limits(given.resources)
-    found = await change(
-        call, lambda connection, org: tokens.edit(connection, org, call.text("uuid"), **changes)
-    )
-    return answer(shapes.describe_organisation_token(found))
-
-
-async def remove_token(call: ApiCall) -> web.Response:
-    await change(call, lambda connection, org: tokens.remove(connection, org, call.text("uuid")))
-    return answer_empty()
+def remove_token(call: ApiCall, connection: Connection) -> None:
+    tokens.remove(connection, call.own(connection), call.text("uuid"))

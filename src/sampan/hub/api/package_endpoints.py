@@ -1,18 +1,15 @@
 """Packages of images for programs: those of one tag, and the images that have one."""
 
-from typing import Any
-
-import msgspec
-from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, NotFound
-from sampan.hub.api.calls import ApiCall, answer
+from sampan.hub.api.calls import ApiCall, Json
 from sampan.hub.contents.search import ScanResult, check_nothing, find_images, find_inventory
 from sampan.hub.repositories import tags
+from sampan.lib.dataclass import asdict
 
 
-async def list_packages(call: ApiCall) -> web.Response:
+async def list_packages(call: ApiCall) -> Json:
     """List a tag's packages and vulnerabilities; `?digest=` chooses the platform."""
 
     def work(connection: Connection) -> tuple[str, ScanResult | None]:
@@ -30,33 +27,21 @@ async def list_packages(call: ApiCall) -> web.Response:
     finder = call.services.faults
     find = finder.find if finder else check_nothing
     found = await call.services.workers.run(find, inventory)
-    return answer(
-        {
-            "digest": digest,
-            "distribution": inventory.distribution,
-            "release": inventory.release,
-            "problem": inventory.problem,
-            "unchecked": found.unchecked,
-            "packages": [
-                {
-                    **msgspec.to_builtins(each),
-                    "faults": [msgspec.to_builtins(fault) for fault in found.faults.get(each, ())],
-                }
-                for each in inventory.packages
-            ],
-        }
-    )
+    return {
+        "digest": digest,
+        "distribution": inventory.distribution,
+        "release": inventory.release,
+        "problem": inventory.problem,
+        "unchecked": found.unchecked,
+        "packages": [
+            asdict(each) | {"faults": found.faults.get(each, ())} for each in inventory.packages
+        ],
+    }
 
 
-async def search_packages(call: ApiCall) -> web.Response:
-    """Answer with a page of the images that contain the package named in the query `q`."""
+def search_packages(call: ApiCall, connection: Connection) -> Json:
     words, part = call.query("q"), call.part()
     if not words.strip():
         raise InvalidArgument("q is the name of a package, and a version if wanted")
-    found, count = await call.read(
-        lambda connection: find_images(
-            connection, call.caller, words, limit=part.size, offset=part.offset
-        )
-    )
-    rows: list[dict[str, Any]] = [msgspec.to_builtins(each) for each in found]
-    return call.page(part, count, rows)
+    found, count = find_images(connection, call.caller, words, **part.window)
+    return call.page(part, count, found)

@@ -7,8 +7,9 @@ reserved names (accounts/names.py).
 """
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from functools import partial
+from inspect import iscoroutinefunction
 
 from aiohttp import web
 
@@ -17,25 +18,29 @@ from sampan.hub.accounts.names import RESERVED
 from sampan.hub.accounts.users import NOBODY
 from sampan.hub.api import account_endpoints as account
 from sampan.hub.api import audit_endpoints as audit
+from sampan.hub.api import build_endpoints as build
 from sampan.hub.api import invitation_endpoints as invitation
 from sampan.hub.api import organisation_endpoints as organisation
 from sampan.hub.api import organisation_token_endpoints as org_token
 from sampan.hub.api import package_endpoints as package
-from sampan.hub.api import repository_endpoints as repository
+from sampan.hub.api import repository_endpoints as repo
 from sampan.hub.api import rule_endpoints as rule
-from sampan.hub.api.calls import ApiCall, answer_error, authenticate
+from sampan.hub.api import webhook_endpoints as webhook
+from sampan.hub.api.calls import ApiCall, answer, answer_error, authenticate
 from sampan.hub.audit.senders import identify
 from sampan.hub.services import HubServices
 from sampan.lib.dataclass import dataclass
 
 log = logging.getLogger(__name__)
 
-Handler = Callable[..., Awaitable[web.StreamResponse]]  # takes a Call, and perhaps `given`
+Handler = Callable[..., object]  # see exchange.py; returns a response, or its body (None: empty)
 
 
 @dataclass(frozen=True, slots=True)
 class ApiRoute:
-    """One route. An `open` one ignores credentials, so a stale token can't prevent a login."""
+    """One route. An `open` one ignores credentials, so a stale token can't prevent a login; one
+    that `looks` only reads, although its method is POST.
+    """
 
     method: str
     path: str
@@ -43,6 +48,7 @@ class ApiRoute:
     summary: str
     success: int = 200
     open: bool = False
+    looks: bool = False
 
     @property
     def body(self) -> type | None:
@@ -80,8 +86,29 @@ def _spell_both(methods: str, tail: str, handler: Handler, summary: str) -> list
 _RULED = _NAMESPACED + "/{repository}"
 _RETENTION = "/v2/namespaces/{namespace}/retention"
 _ORG_TOKENS = _ORG + "/access-tokens"
+_MEMBER = _GROUP + "/members/{username}"
+_PIPELINE = _REPOSITORY + "/webhook_pipeline"
+_DELIVERY = _PIPELINE + "/{name}/deliveries/{delivery}"
+_SOURCE = _REPOSITORY + "/autobuild"
+_BUILDS = _REPOSITORY + "/builds"
 
 ENDPOINTS = [
+    ApiRoute("GET", _REPOSITORY + "/webhooks", webhook.list_all, "List webhooks"),
+    ApiRoute("GET", _PIPELINE, webhook.list_all, "List webhooks"),
+    ApiRoute("POST", _PIPELINE, webhook.create, "Make a webhook", 201),
+    ApiRoute("DELETE", _PIPELINE + "/{name}", webhook.remove, "Remove a webhook", 204),
+    ApiRoute("POST", _PIPELINE + "/{name}/test", webhook.send_test, "Send a test", 202),
+    ApiRoute("GET", _PIPELINE + "/{name}/deliveries", webhook.list_deliveries, "List deliveries"),
+    ApiRoute("GET", _DELIVERY, webhook.get_delivery, "One delivery with its attempts"),
+    ApiRoute("POST", _DELIVERY + "/replay", webhook.replay, "Send the payload again", 202),
+    ApiRoute("GET", _SOURCE, build.get_source, "The source that the image is built from"),
+    ApiRoute("PUT", _SOURCE, build.set_source, "Link a source, or change it"),
+    ApiRoute("DELETE", _SOURCE, build.unlink, "Unlink the source", 204),
+    ApiRoute("GET", _BUILDS, build.list_all, "List builds"),
+    ApiRoute("POST", _BUILDS, build.start, "Start builds of a branch or tag", 202),
+    ApiRoute("GET", _BUILDS + "/{id}", build.get, "One build"),
+    ApiRoute("GET", _BUILDS + "/{id}/log", build.get_log, "A build's log, as text"),
+    ApiRoute("POST", _BUILDS + "/{id}/cancel", build.cancel, "Cancel a build", 202),
     ApiRoute("POST", "/v2/users/login", account.log_in, "Log in; returns a token", open=True),
     ApiRoute("POST", "/v2/users/2fa-login", account.log_in_with_code, "Send a 2FA code", open=True),
     ApiRoute(
@@ -98,31 +125,35 @@ ENDPOINTS = [
     ApiRoute("DELETE", _TOKENS + "/{uuid}", account.remove_token, "Revoke a token", 204),
     ApiRoute("GET", "/v2/api_tokens", account.list_tokens, "List access tokens (old name)"),
     ApiRoute("POST", "/v2/api_tokens", account.create_token_old, "Make a token (old name)", 201),
-    ApiRoute("GET", "/v1/search", repository.search_index, "Search, as `docker search` does"),
-    ApiRoute(
-        "GET", "/v2/search/repositories", repository.search_repositories, "Search repositories"
-    ),
-    ApiRoute("POST", "/v2/repositories", repository.create_repository, "Create a repository", 201),
-    ApiRoute(
-        "GET", "/v2/repositories/{namespace}", repository.list_repositories, "List repositories"
-    ),
-    ApiRoute("GET", _NAMESPACED, repository.list_repositories, "List repositories"),
-    ApiRoute("POST", _NAMESPACED, repository.create_repository, "Create a repository", 201),
-    *_spell_both("GET HEAD", "", repository.get_repository, "One repository"),
-    *_spell_both("PATCH", "", repository.edit_repository, "Change a repository"),
-    ApiRoute("DELETE", _REPOSITORY, repository.remove_repository, "Remove a repository", 202),
-    ApiRoute("PATCH", _REPOSITORY + "/privacy", repository.set_privacy, "Public or private"),
-    ApiRoute("POST", _REPOSITORY + "/stars", repository.set_star, "Star a repository", 204),
-    ApiRoute("DELETE", _REPOSITORY + "/stars", repository.set_star, "Take the star away", 204),
-    *_spell_both("GET HEAD", "/tags", repository.list_tags, "List tags"),
-    *_spell_both("GET HEAD", "/tags/{tag}", repository.get_tag, "One tag with its platforms"),
-    ApiRoute("DELETE", _REPOSITORY + "/tags/{tag}", repository.remove_tag, "Remove a tag", 204),
+    ApiRoute("GET", "/v1/search", repo.search_index, "Search, as `docker search` does"),
+    ApiRoute("GET", "/v2/search/repositories", repo.search_repositories, "Search repositories"),
+    ApiRoute("POST", "/v2/repositories", repo.create_repository, "Create a repository", 201),
+    ApiRoute("GET", "/v2/repositories/{namespace}", repo.list_repositories, "List repositories"),
+    ApiRoute("GET", _NAMESPACED, repo.list_repositories, "List repositories"),
+    ApiRoute("POST", _NAMESPACED, repo.create_repository, "Create a repository", 201),
+    *_spell_both("GET HEAD", "", repo.get_repository, "One repository"),
+    *_spell_both("PATCH", "", repo.edit_repository, "Change a repository"),
+    ApiRoute("DELETE", _REPOSITORY, repo.remove_repository, "Remove a repository", 202),
+    ApiRoute("PATCH", _REPOSITORY + "/privacy", repo.set_privacy, "Public or private"),
+    ApiRoute("POST", _REPOSITORY + "/stars", repo.set_star, "Star a repository", 204),
+    ApiRoute("DELETE", _REPOSITORY + "/stars", repo.set_star, "Take the star away", 204),
+    *_spell_both("GET HEAD", "/tags", repo.list_tags, "List tags"),
+    *_spell_both("GET HEAD", "/tags/{tag}", repo.get_tag, "One tag with its platforms"),
+    ApiRoute("DELETE", _REPOSITORY + "/tags/{tag}", repo.remove_tag, "Remove a tag", 204),
     ApiRoute("PATCH", _RULED + "/immutabletags", rule.set_immutable, "Set immutable tags"),
-    ApiRoute("POST", _RULED + "/immutabletags/verify", rule.verify_immutable, "Tags of a pattern"),
+    ApiRoute(
+        "POST",
+        _RULED + "/immutabletags/verify",
+        rule.verify_immutable,
+        "Tags of a pattern",
+        looks=True,
+    ),
     ApiRoute("GET", _RULED + "/retention", rule.get_retention, "Get the retention rule"),
     ApiRoute("PUT", _RULED + "/retention", rule.set_retention, "Set the retention rule"),
     ApiRoute("DELETE", _RULED + "/retention", rule.set_retention, "Remove the rule", 204),
-    ApiRoute("POST", _RULED + "/retention/preview", rule.preview_retention, "Preview a rule"),
+    ApiRoute(
+        "POST", _RULED + "/retention/preview", rule.preview_retention, "Preview a rule", looks=True
+    ),
     ApiRoute("GET", _RETENTION, rule.get_namespace_retention, "Get the default rule"),
     ApiRoute("PUT", _RETENTION, rule.set_namespace_retention, "Set the default rule"),
     ApiRoute("DELETE", _RETENTION, rule.set_namespace_retention, "Remove the default rule", 204),
@@ -139,9 +170,9 @@ ENDPOINTS = [
     ApiRoute("GET", _ORG + "/invites", invitation.list_invitations, "Get open invitations"),
     ApiRoute("DELETE", "/v2/invites/{id}", invitation.withdraw, "Withdraw an invitation", 204),
     ApiRoute("PATCH", "/v2/invites/{id}/resend", invitation.resend, "Resend an invitation", 204),
-    ApiRoute("PUT", "/v2/users/{username}/password", invitation.set_password, "New password", 204),
-    ApiRoute("DELETE", "/v2/users/{username}/2fa", invitation.turn_codes_off, "Turn 2FA off", 204),
-    ApiRoute("PATCH", _ORG, invitation.edit_organisation, "Require two-factor codes, or don't"),
+    ApiRoute("PUT", "/v2/users/{username}/password", account.set_password, "New password", 204),
+    ApiRoute("DELETE", "/v2/users/{username}/2fa", account.turn_codes_off, "Turn 2FA off", 204),
+    ApiRoute("PATCH", _ORG, organisation.edit_organisation, "Require two-factor codes, or don't"),
     ApiRoute("GET", "/v2/search/packages", package.search_packages, "Images that have a package"),
     ApiRoute("GET", _REPOSITORY + "/tags/{tag}/packages", package.list_packages, "Get packages"),
     ApiRoute("GET", _ORG, organisation.get_organisation, "An organisation's profile"),
@@ -157,13 +188,7 @@ ENDPOINTS = [
     ApiRoute("DELETE", _GROUP, organisation.remove_team, "Remove a team", 204),
     ApiRoute("GET", _GROUP + "/members", organisation.list_team_members, "Team members"),
     ApiRoute("POST", _GROUP + "/members", organisation.add_team_member, "Add to a team"),
-    ApiRoute(
-        "DELETE",
-        _GROUP + "/members/{username}",
-        organisation.remove_team_member,
-        "Remove from a team",
-        204,
-    ),
+    ApiRoute("DELETE", _MEMBER, organisation.remove_team_member, "Remove from a team", 204),
 ]
 
 UNBUILT = (
@@ -173,18 +198,17 @@ UNBUILT = (
 
 
 class HubApi:
-    """Serves the HTTP API. The endpoints in `more` are matched before the general ones."""
+    """Serves the HTTP API."""
 
-    def __init__(self, services: HubServices, more: tuple[ApiRoute, ...] = ()) -> None:
+    def __init__(self, services: HubServices) -> None:
         self._services = services
-        self.endpoints = (*more, *ENDPOINTS)
 
     def routes(self) -> list[web.RouteDef]:
         found = [
             web.route("*", path, partial(self._run, ApiRoute("*", path, refuse_unbuilt, "")))
             for path in UNBUILT
         ]
-        for each in self.endpoints:
+        for each in ENDPOINTS:
             handler = partial(self._run, each)
             more = {"allow_head": False} if each.method == "GET" else {}
             found.append(web.route(each.method, each.path + "{slash:/?}", handler, **more))
@@ -201,7 +225,13 @@ class HubApi:
             identify(caller.name, caller.token_id)
             call = ApiCall(request, services, caller)
             given: list[object] = [await call.body(endpoint.body)] if endpoint.body else []
-            return await endpoint.handler(call, *given)
+            writes = request.method not in {"GET", "HEAD"} and not endpoint.looks
+            if writes and not iscoroutinefunction(endpoint.handler):
+                call.account()  # strangers don't queue for the write lock
+            result = await call.run(endpoint.handler, *given, writes=writes)
+            if result is None:
+                return web.Response(status=endpoint.success)
+            return result if isinstance(result, web.Response) else answer(result, endpoint.success)
         except SampanError as error:
             return answer_error(error)
         except web.HTTPException:

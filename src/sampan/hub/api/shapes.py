@@ -6,15 +6,15 @@ find what they expect.
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import Any
 
 from sampan.hub.accounts.access_tokens import AccessToken
 from sampan.hub.accounts.organisation_tokens import OrganisationToken
 from sampan.hub.accounts.organisations import Organisation, OrganisationMember
-from sampan.hub.accounts.permissions import Level, TokenScope
-from sampan.hub.accounts.repository_access import HubRepository, Seen
+from sampan.hub.accounts.permissions import TokenScope
+from sampan.hub.accounts.repository_access import HubRepository
 from sampan.hub.accounts.teams import Team
 from sampan.hub.accounts.users import Account
+from sampan.hub.api.calls import Json
 from sampan.hub.repositories.attachments import Attached
 from sampan.hub.repositories.kinds import IMAGE
 from sampan.hub.repositories.tags import Tag, TagPlatform
@@ -29,7 +29,7 @@ def format_time(time_ns: int | None) -> str | None:
     return f"{moment:%Y-%m-%dT%H:%M:%S}.{rest // 1000:06d}Z"
 
 
-def describe_listed_repository(repository: HubRepository, *, storage_size: int) -> dict[str, Any]:
+def describe_listed_repository(repository: HubRepository, *, storage_size: int) -> Json:
     """Describe a repository as an entry of a list."""
     return {
         "name": repository.name,
@@ -51,40 +51,10 @@ def describe_listed_repository(repository: HubRepository, *, storage_size: int) 
     }
 
 
-def describe_repository(
-    seen: Seen,
-    *,
-    collaborators: int,
-    starred: bool,
-    storage_size: int,
-    automated: bool,
-    immutable: Sequence[str],
-) -> dict[str, Any]:
-    """Return the API's full object for a repository, with the caller's permissions."""
-    repository, level = seen.repository, seen.level
-    return {
-        **describe_listed_repository(repository, storage_size=storage_size),
-        "user": repository.namespace,
-        "full_description": repository.full_description or None,
-        "is_automated": automated,
-        "can_edit": level >= Level.ADMIN,
-        "collaborator_count": collaborators,
-        "affiliation": "owner" if level is Level.OWNER else None,
-        "hub_user": repository.namespace,
-        "has_starred": starred,
-        "permissions": {
-            "read": level >= Level.READ,
-            "write": level >= Level.WRITE,
-            "admin": level >= Level.ADMIN,
-        },
-        "immutable_tags_settings": {"enabled": bool(immutable), "rules": list(immutable)},
-    }
-
-
-def describe_search_result(repository: HubRepository, *, automated: bool) -> dict[str, Any]:
+def describe_search_result(repository: HubRepository, *, automated: bool) -> Json:
     """Describe a repository as an entry of /v2/search/repositories."""
     return {
-        "repo_name": format_pull_name(repository),
+        "repo_name": repository.pull_name,
         "short_description": repository.description,
         "star_count": repository.star_count,
         "pull_count": repository.pull_count,
@@ -94,10 +64,10 @@ def describe_search_result(repository: HubRepository, *, automated: bool) -> dic
     }
 
 
-def describe_v1_search_result(repository: HubRepository, *, automated: bool) -> dict[str, Any]:
+def describe_v1_search_result(repository: HubRepository, *, automated: bool) -> Json:
     """Describe a repository as an entry of /v1/search."""
     return {
-        "name": format_pull_name(repository),
+        "name": repository.pull_name,
         "description": repository.description,
         "is_official": repository.namespace == "library",
         "is_automated": automated,
@@ -106,14 +76,7 @@ def describe_v1_search_result(repository: HubRepository, *, automated: bool) -> 
     }
 
 
-def format_pull_name(repository: HubRepository) -> str:
-    """Return the repository's name as `docker pull` takes it: without `library/`."""
-    return repository.name if repository.namespace == "library" else repository.path
-
-
-def describe_tag(
-    repository: HubRepository, tag: Tag, attached: Sequence[Attached]
-) -> dict[str, Any]:
+def describe_tag(repository: HubRepository, tag: Tag, attached: Sequence[Attached]) -> Json:
     return {
         "creator": 0,
         "id": 0,
@@ -137,7 +100,7 @@ def describe_tag(
     }
 
 
-def _describe_attached(found: Attached) -> dict[str, Any]:
+def _describe_attached(found: Attached) -> Json:
     """Return the API's object for an artifact attached to an image, such as a signature."""
     return {
         "content_type": found.kind.name,
@@ -150,7 +113,7 @@ def _describe_attached(found: Attached) -> dict[str, Any]:
     }
 
 
-def _describe_image(platform: TagPlatform, tag: Tag) -> dict[str, Any]:
+def _describe_image(platform: TagPlatform, tag: Tag) -> Json:
     return {
         "architecture": platform.architecture or "unknown",
         "features": "",
@@ -166,9 +129,9 @@ def _describe_image(platform: TagPlatform, tag: Tag) -> dict[str, Any]:
     }
 
 
-def describe_account(account: Account, *, own: bool = False) -> dict[str, Any]:
+def describe_account(account: Account, *, own: bool = False) -> Json:
     """Describe an account; `own` adds the fields that only it and administrators see."""
-    shape: dict[str, Any] = {
+    shape: Json = {
         "id": str(account.id),
         "uuid": str(account.id),
         "username": account.name,
@@ -185,13 +148,11 @@ def describe_account(account: Account, *, own: bool = False) -> dict[str, Any]:
     return shape
 
 
-def describe_access_token(
-    token: AccessToken, account: Account, *, value: str = "", client: str = ""
-) -> dict[str, Any]:
+def describe_access_token(token: AccessToken, account: Account, *, value: str = "") -> Json:
     """Describe an access token; `value` is given only when it was just created."""
     return {
         "uuid": token.id,
-        "client_id": client,
+        "client_id": "",
         "creator_ip": "",
         "creator_ua": "",
         "created_at": format_time(token.created_ns),
@@ -207,7 +168,7 @@ def describe_access_token(
     }
 
 
-def describe_organisation_token(token: OrganisationToken, *, value: str = "") -> dict[str, Any]:
+def describe_organisation_token(token: OrganisationToken, *, value: str = "") -> Json:
     """Describe an organisation's token; `value` is given only when it was just created."""
     shape = {
         "id": token.id,
@@ -231,7 +192,7 @@ def describe_organisation_token(token: OrganisationToken, *, value: str = "") ->
     return shape | ({"token": value} if value else {})
 
 
-def describe_organisation(found: Organisation) -> dict[str, Any]:
+def describe_organisation(found: Organisation) -> Json:
     return {
         "id": str(found.id),
         "uuid": str(found.id),
@@ -249,7 +210,7 @@ def describe_organisation(found: Organisation) -> dict[str, Any]:
     }
 
 
-def describe_member(found: OrganisationMember) -> dict[str, Any]:
+def describe_member(found: OrganisationMember) -> Json:
     return {
         "id": str(found.account_id),
         "username": found.name,
@@ -262,7 +223,7 @@ def describe_member(found: OrganisationMember) -> dict[str, Any]:
     }
 
 
-def describe_team(found: Team) -> dict[str, Any]:
+def describe_team(found: Team) -> Json:
     return {
         "id": found.id,
         "uuid": str(found.id),

@@ -20,6 +20,7 @@ from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.schema import accounts, organisation_members, organisation_tokens
+from sampan.hub.accounts.users import Account
 from sampan.hub.audit.entries import note_repository
 from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import build_sources, webhooks
@@ -213,3 +214,16 @@ def change_member(
     if role is not None:
         change = partial(organisations.set_member, connection, organisation, account, role)
     return change_rights(connection, change, answer, namespace_id=organisation.id, holder=name)
+
+
+def change_codes(
+    connection: Connection,
+    organisation: Organisation,
+    needed: bool,
+    answer: Answer,
+    *,
+    by: Account | None = None,
+) -> list[Automated]:
+    """Set whether the organisation's members need two-factor codes; see `change_rights`."""
+    change = partial(organisations.require_codes, connection, organisation, needed, by=by)
+    return change_rights(connection, change, answer, namespace_id=organisation.id)

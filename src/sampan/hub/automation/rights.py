@@ -20,12 +20,11 @@ from sampan.hub.accounts.repository_access import (
     HubRepository,
     RepositoryNotFound,
     Seen,
+    get_repository,
     read_standing,
-    select_repositories,
 )
 from sampan.hub.accounts.users import Principal
-from sampan.hub.db.rows import make_record
-from sampan.hub.db.schema import ORGANISATION, repositories
+from sampan.hub.db.schema import ORGANISATION
 
 
 class LostRight(InvalidArgument):
@@ -58,12 +57,7 @@ def get_actor(
 
     Raises LostRight; RepositoryNotFound for a repository that has just been removed.
     """
-    row = connection.execute(
-        select_repositories().where(repositories.c.id == repository_id)
-    ).first()
-    if row is None:
-        raise RepositoryNotFound(str(repository_id))
-    repository = make_record(HubRepository, row)
+    repository = get_repository(connection, repository_id)
     if who == repository.namespace and (owner := find_itself(connection, who)):
         return owner, repository
     caller = Principal(users.find(connection, who))

@@ -15,6 +15,8 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unauthenticated
+from sampan.hub.accounts.repository_access import Seen
+from sampan.hub.accounts.users import Principal
 from sampan.hub.automation.addresses import AddressGuard, Network
 from sampan.hub.automation.builds import sources
 from sampan.hub.automation.builds.checkout import Checkout
@@ -22,12 +24,13 @@ from sampan.hub.automation.builds.engine import Engine
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.polling import Poller, enqueue_matching
 from sampan.hub.automation.builds.queue import Trigger
+from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.runner import BuildRunner
 from sampan.hub.automation.builds.sources import GitBuildSource
 from sampan.hub.automation.builds.triggers import NotProven, PushedRef, read_trigger
 from sampan.hub.automation.builds.work import BuildSettings, BuildTokenIssuer, BuildWork
 from sampan.hub.automation.outgoing import Poster
-from sampan.hub.automation.rights import LostRight, get_actor
+from sampan.hub.automation.rights import LostRight, get_actor, name_source_holder
 from sampan.hub.automation.sealing import SecretSealer, load_sealer
 from sampan.hub.automation.webhooks.dispatch import WebhookDispatcher
 from sampan.hub.db.engine import HubDatabase
@@ -145,6 +148,14 @@ class Automation:
             scratch=self._scratch,
             parallel=settings.parallel,
         )
+
+    def link(self, connection: Connection, seen: Seen, caller: Principal, url: str) -> None:
+        """Link the repository to a git source, in the caller's or its organisation's name."""
+        remote, who = parse_remote(url, self.settings.git_folders), name_source_holder(seen, caller)
+        sources.link(connection, seen.repository.id, remote, who=who, sealer=self.sealer)
+
+    async def read_log(self, build_id: int, offset: int = 0, size: int = 8 << 20) -> bytes:
+        return await self.workers.run(self.logs.read, build_id, offset, size)
 
     def wake(self) -> None:
         """Make the dispatcher and the runner look for new work now."""

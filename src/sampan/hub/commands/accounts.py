@@ -26,7 +26,13 @@ from sampan.hub.accounts.limits import make_limits
 from sampan.hub.accounts.names import check_password
 from sampan.hub.accounts.passwords import Passwords
 from sampan.hub.accounts.permissions import OrgRole, TokenScope
-from sampan.hub.automation.handover import Answer, Automated, change_member, change_rights
+from sampan.hub.automation.handover import (
+    Answer,
+    Automated,
+    change_codes,
+    change_member,
+    change_rights,
+)
 from sampan.hub.commands.verbs import (
     Action,
     Columns,
@@ -299,8 +305,7 @@ def _remove_organisation(connection: Connection, given: argparse.Namespace) -> N
 def _require_codes(connection: Connection, given: argparse.Namespace) -> None:
     """Set whether the organisation's members need two-factor codes."""
     found = organisations.get(connection, given.name)
-    change = partial(organisations.require_codes, connection, found, given.needed == NEEDED)
-    _print_stopped(change_rights(connection, change, given.automation, namespace_id=found.id))
+    _print_stopped(change_codes(connection, found, given.needed == NEEDED, given.automation))
 
 
 def _set_member(given: argparse.Namespace, database: HubDatabase) -> None:

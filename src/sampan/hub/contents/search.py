@@ -165,9 +165,7 @@ def find_images(
 
 
 def _read_hit(connection: Connection, row: Row[Any]) -> Hit:
-    details = select(
-        manifests.c["os", "architecture", "variant"], packages.c["kind", "name", "version"]
-    )
+    details = select(*manifests.c["os", "architecture", "variant"], *_COLUMNS[:3])
     *platform, kind, name, version = connection.execute(
         details.join(packages, packages.c.digest == manifests.c.digest).where(
             manifests.c.repository_id == row.repository_id,

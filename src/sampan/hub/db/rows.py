@@ -20,6 +20,19 @@ def make_record(kind: type[Record], row: Row[*tuple[Any, ...]], **values: object
     return kind(**{name: facts[name] for name in kind.__slots__})
 
 
+def find_record(connection: Connection, kind: type[Record], query: Select[Any]) -> Record | None:
+    row = connection.execute(query).first()
+    return None if row is None else make_record(kind, row)
+
+
+def list_records(connection: Connection, kind: type[Record], query: Select[Any]) -> list[Record]:
+    return [make_record(kind, row) for row in connection.execute(query)]
+
+
+def has_rows(connection: Connection, query: Select[Any]) -> bool:
+    return bool(connection.scalar(select(query.exists())))
+
+
 def count_rows(connection: Connection, query: Select[Any]) -> int:
     counted = query.with_only_columns(func.count(), maintain_column_froms=True).order_by(None)
     return int(connection.scalars(counted).one())
@@ -29,8 +42,8 @@ def list_page(
     connection: Connection, kind: type[Record], query: Select[Any], limit: int, offset: int
 ) -> tuple[list[Record], int]:
     """Return one page of the query as records, and the number of all its rows."""
-    rows = connection.execute(query.limit(limit).offset(offset))
-    return [make_record(kind, row) for row in rows], count_rows(connection, query)
+    found = list_records(connection, kind, query.limit(limit).offset(offset))
+    return found, count_rows(connection, query)
 
 
 def get_namespace_name(connection: Connection, namespace_id: int) -> str:

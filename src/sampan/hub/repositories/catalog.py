@@ -32,12 +32,7 @@ ORDERINGS: dict[str, tuple[ColumnElement[Any], ...]] = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class RepositoryPage:
-    """One page of repositories, and the number of all."""
-
-    repositories: Sequence[HubRepository]
-    count: int
+RepositoryPage = tuple[list[HubRepository], int]  # one page, and the number of all
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,15 +49,15 @@ def list_in_namespace(
     caller: Principal,
     namespace: str,
     *,
-    name: str = "",
+    words: str = "",
     ordering: str = "updated",
     limit: int = PAGE,
     offset: int = 0,
 ) -> RepositoryPage:
     wanted = namespaces.c.name == namespace
-    if name:
-        wanted &= _NAME.contains(name, autoescape=True)
-    return _list_visible(connection, caller, wanted, _make_order(ordering, name), (limit, offset))
+    if words:
+        wanted &= _NAME.contains(words, autoescape=True)
+    return _list_visible(connection, caller, wanted, _make_order(ordering, words), (limit, offset))
 
 
 def search(
@@ -95,7 +90,7 @@ def list_for_account(
 ) -> RepositoryPage:
     """List the caller's own repositories and those that they have a role in."""
     if caller.account is None:
-        return RepositoryPage((), 0)
+        return [], 0
     wanted = or_(repositories.c.namespace_id == caller.id, match_involved(caller.account))
     if words:
         wanted &= _PATH.contains(words.lower(), autoescape=True)
@@ -104,7 +99,7 @@ def list_for_account(
 
 def list_starred(connection: Connection, caller: Principal, *, limit: int = PAGE) -> RepositoryPage:
     if caller.id is None:
-        return RepositoryPage((), 0)
+        return [], 0
     mine = select(stars.c.repository_id).where(stars.c.account_id == caller.id)
     wanted = repositories.c.id.in_(mine)
     return _list_visible(connection, caller, wanted, ORDERINGS["updated"], (limit, 0))
@@ -137,7 +132,7 @@ def _list_visible(
     """Return the `part` (limit, offset) of the wanted repositories that the caller may read."""
     query = select_repositories().where(wanted, match_visible(caller))
     query = query.order_by(*order, repositories.c.id)
-    return RepositoryPage(*list_page(connection, HubRepository, query, *part))
+    return list_page(connection, HubRepository, query, *part)
 
 
 def find_last_pushes(connection: Connection, found: Iterable[HubRepository]) -> dict[int, LastPush]:

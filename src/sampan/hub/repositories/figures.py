@@ -85,7 +85,7 @@ class StorageCensus:
         return self._last
 
 
-def _select_links() -> Select[tuple[str]]:
+def _select_links() -> Select[str]:
     """Select the owner's name for each link from a repository to a blob."""
     return select(namespaces.c.name).join(repositories).join(repository_blobs)
 

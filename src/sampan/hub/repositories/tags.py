@@ -88,6 +88,11 @@ class Tag:
         """The size of the first platform, as Docker Hub reports it."""
         return self.platforms[0].size if self.platforms else 0
 
+    def choose_platform(self, digest: str) -> TagPlatform | None:
+        """Return the platform with this digest, or else the first."""
+        first = self.platforms[0] if self.platforms else None
+        return next((each for each in self.platforms if each.digest == digest), first)
+
     def fetch(self, where: str, *, short: bool = False) -> str:
         """Return the command that pulls the tag from `where`; `short` leaves out `latest`."""
         name = "" if short and self.name == "latest" and self.kind is kinds.IMAGE else self.name

@@ -84,6 +84,7 @@ class Pages:
             "ago": format_age,
             "moment": format_moment,
             "count": count_text,
+            "grouped": "{:,}".format,
             "digest": shorten_digest,
             "markdown": self.markdown,
             "page": make_repository_path,

@@ -14,7 +14,7 @@ from sampan.errors import (
     NotFound,
     SampanError,
 )
-from sampan.hub.accounts.throttle import TooManyAttempts
+from sampan.hub.automation.handover import WouldStop
 from sampan.hub.exchange import find_status
 from sampan.hub.path_prefix import strip
 from sampan.hub.services import HubServices
@@ -23,6 +23,8 @@ from sampan.hub.web.views import (
     account,
     admin,
     audit,
+    build_settings,
+    builds,
     codes,
     contents,
     copies,
@@ -30,7 +32,6 @@ from sampan.hub.web.views import (
     front,
     invitations,
     letters,
-    organisation_tokens,
     organisations,
     repository,
     repository_settings,
@@ -38,17 +39,18 @@ from sampan.hub.web.views import (
     sharing,
     teams,
     tokens,
+    webhooks,
 )
-from sampan.hub.web.visit import SignInNeeded, Visit, open_visit
+from sampan.hub.web.visit import Page, Reply, SignInNeeded, SiteRoute, View, Visit, open_visit
 from sampan.lib.dataclass import dataclass, field
 
 log = logging.getLogger(__name__)
 
-View = Callable[[Visit], Awaitable[web.StreamResponse]]
-SiteRoute = tuple[str, str, View]
-
 
 VIEWS: tuple[SiteRoute, ...] = (
+    *webhooks.ROUTES,
+    *build_settings.ROUTES,
+    *builds.ROUTES,
     *front.ROUTES,
     *entry.ROUTES,
     *account.ROUTES,
@@ -62,13 +64,13 @@ VIEWS: tuple[SiteRoute, ...] = (
     *rules.ROUTES,
     *organisations.ROUTES,
     *invitations.ROUTES,
-    *organisation_tokens.ROUTES,
     *teams.ROUTES,
     *admin.ROUTES,
     *audit.ROUTES,
     *copies.ROUTES,
 )
 KEEP_S = 1.0
+_SIGNED_ELSEWHERE = "/logout/company"  # posted by the OpenID provider, which signs it
 
 
 @dataclass(slots=True)
@@ -125,7 +127,7 @@ def _copy(response: web.Response) -> web.Response:
 
 
 class Site:
-    """Serves all pages; `more` are the routes of webhooks, builds and single sign-on."""
+    """Serves all pages; `more` are the routes of single sign-on."""
 
     def __init__(self, services: HubServices, more: tuple[SiteRoute, ...] = ()) -> None:
         self._services = services
@@ -147,8 +149,10 @@ class Site:
         visit = await open_visit(request, self._services, self._pages)
         try:
             if request.method == "POST":
-                return await self._once.send(visit.form_token, request, partial(view, visit))
-            return await view(visit)
+                return await self._once.send(
+                    visit.form_token, request, partial(_submit, visit, view)
+                )
+            return _finish(await visit.show(view))
         except SignInNeeded:
             note = "" if request.method == "GET" else "sign-in"
             return visit.redirect(
@@ -166,6 +170,26 @@ class Site:
             return _render_error(visit, Internal("something went wrong here; the log knows more"))
 
 
+async def _submit(visit: Visit, view: View) -> web.StreamResponse:
+    """Check the form and run its view; ask first if that would stop webhooks or builds."""
+    if visit.request.path != _SIGNED_ELSEWHERE:
+        await visit.read_form()
+    try:
+        return _finish(await visit.run(view, writes=True))
+    except WouldStop as error:
+        return _finish(visit.render("handover.html", error=error))
+
+
+def _finish(reply: Reply) -> web.StreamResponse:
+    return reply.visit.finish(reply) if isinstance(reply, Page) else reply
+
+
+def _render_error(visit: Visit, error: SampanError) -> web.StreamResponse:
+    status, title = find_status(error)
+    visit.refuse(error, status=status)
+    return _finish(visit.render("error.html", title=title, error=error))
+
+
 async def _refuse_unknown(_visit: Visit) -> web.StreamResponse:
     """Raise NotFound for a path that has no page."""
     raise NotFound("there is no such page")
@@ -180,11 +204,3 @@ def _find_return_path(request: web.Request, below: str) -> str:
         return ((strip(below, found) if below else None) or found).raw_path_qs
     except ValueError:
         return "/"
-
-
-def _render_error(visit: Visit, error: SampanError) -> web.Response:
-    status, title = find_status(error)
-    response = visit.render("error.html", status=status, title=title, error=error)
-    if isinstance(error, TooManyAttempts):
-        response.headers["Retry-After"] = str(error.wait_s)
-    return response

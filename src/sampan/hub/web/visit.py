@@ -4,28 +4,37 @@
     sampan_visit     a random id for everybody else: forms before signing in need a secret, too
     sampan_theme     light or dark, when the visitor chose
 
-Every form carries a token that derives from the first two; a POST without the right one is
-refused before its handler runs. Answers forbid frames, scripts in the page itself, and content
-from elsewhere.
+A view has one of the two forms of exchange.py. It returns a redirect or a Page, which is rendered
+after the transaction.
+
+Every form carries a token that derives from the first two cookies; a POST without the right one is
+refused before its view runs. Answers forbid frames, scripts in the page itself, and content from
+elsewhere.
 """
 
 import re
 import secrets
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 from urllib.parse import urlencode
 
 from aiohttp import web
 from sqlalchemy import Connection
 
-from sampan.errors import Denied, Unauthenticated
+from sampan.errors import Denied, SampanError, Unauthenticated
 from sampan.hub.accounts import sessions
+from sampan.hub.accounts.repository_access import HubRepository
 from sampan.hub.accounts.sessions import derive_form_token, is_form_token
+from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.users import NOBODY, Account, Principal
 from sampan.hub.audit.senders import identify
-from sampan.hub.exchange import HubRequest, Paging
+from sampan.hub.automation.handover import Answer, WouldStop
+from sampan.hub.exchange import HubRequest, Paging, describe_error
 from sampan.hub.path_prefix import put_below
 from sampan.hub.services import HubServices
-from sampan.hub.web.pages import Pages
+from sampan.hub.web.pages import Pages, make_repository_path
+from sampan.lib.dataclass import dataclass
 
 SESSION, VISIT, THEME = "sampan_session", "sampan_visit", "sampan_theme"
 THEMES = ("light", "dark")
@@ -61,6 +70,25 @@ class StaleForm(Denied):
         super().__init__("this form is out of date", hint="go back, reload the page, try again")
 
 
+class FormFields(dict[str, str]):
+    """The fields of a form; a missing one is empty."""
+
+    def __missing__(self, name: str) -> str:
+        return ""
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    visit: "Visit"
+    template: str
+    values: dict[str, Any]
+
+
+Reply = Page | web.StreamResponse
+View = Callable[..., Reply | Awaitable[Reply]]
+SiteRoute = tuple[str, str, View]
+
+
 class Visit(HubRequest):
     """One request of a browser, made by `open_visit`; `done` adds cookies and headers to its
     answer.
@@ -70,6 +98,9 @@ class Visit(HubRequest):
         self, request: web.Request, services: HubServices, pages: Pages, *, account: Account | None
     ) -> None:
         super().__init__(request, services, Principal(account) if account else NOBODY)
+        self.form = FormFields()
+        self.question = ""  # the title of the page that asks about webhooks and builds
+        self._refusal: tuple[SampanError, str, int] | None = None  # with its field and status
         self._pages = pages
         self._session_id = request.cookies.get(SESSION, "") if account else ""
         self._visit_id = request.cookies.get(VISIT, "")
@@ -115,48 +146,60 @@ class Visit(HubRequest):
             raise SignInNeeded
         return self.caller.account
 
-    def administrator(self) -> Account:
-        """Raises SignInNeeded, Denied."""
-        account = self.account()
-        if not account.is_admin:
-            raise Denied("this page is for administrators")
-        return account
-
-    async def form(self) -> dict[str, str]:
-        """Check the form's token and return its fields, stripped of blanks except for passwords.
+    async def read_form(self) -> None:
+        """Check the form's token and keep its fields, stripped of blanks except for passwords.
 
         Raises StaleForm, SignInNeeded.
         """
         path = self.request.path
-        is_for_all = path in _FORMS_FOR_ALL or path.startswith(_LINKS_FOR_ALL)
-        if self.caller.account is None and not is_for_all:
-            raise SignInNeeded  # perhaps the session ended while the page was open
-        given = await self.request.post()
-        fields = {
-            name: value if "password" in name else value.strip()
-            for name, value in given.items()
-            if isinstance(value, str)
-        }
-        if not is_form_token(self._session_id or self._visit_id, fields.get(TOKEN_FIELD, "")):
+        if path not in _FORMS_FOR_ALL and not path.startswith(_LINKS_FOR_ALL):
+            self.account()  # perhaps the session ended while the page was open
+        for name, value in (await self.request.post()).items():
+            if isinstance(value, str):
+                self.form[name] = value if "password" in name else value.strip()
+        if not is_form_token(self._session_id or self._visit_id, self.form[TOKEN_FIELD]):
             raise StaleForm
-        return fields
 
-    def render(self, template: str, *, status: int = 200, **values: Any) -> web.Response:
-        html = self._pages.render(
-            template,
-            {
-                "visit": self,
-                "user": self.caller.account,
-                "host": self.services.registry_host(self.request),
-                "sign_up_open": self.services.sign_ups.is_open,
-                "has_mail": self.services.post.is_on,
-                "company": self.services.company,
-                **values,
-            },
-            note=self.query("note"),
-        )
+    def read_answer(self, question: str) -> Answer:
+        """Return the form's choice for the webhooks and builds that a change would stop.
+
+        Without one, WouldStop leads to a page with this question.
+        """
+        self.question, given = question, self.form["automation"]
+        return Answer(given) if given in set(Answer) else Answer.ASK
+
+    async def show(self, view: View, **values: Any) -> Reply:
+        """Run a view that only reads, as a part of another one."""
+        reply: Reply = await self.run(partial(view, **values), writes=False)
+        return reply
+
+    def refuse(self, error: SampanError, *, field: str = "", status: int = 400) -> None:
+        """Have the page show the error as `wrong` at `field_name`, and the form as `given`."""
+        self._refusal = error, field or getattr(error, "field", "name"), status
+
+    def render(self, template: str, **values: Any) -> Page:
+        return Page(self, template, values)
+
+    def finish(self, page: Page) -> web.Response:
+        """Render the page into a response."""
+        error, field, status = self._refusal or (None, "", 200)
+        values = {
+            "visit": self,
+            "user": self.caller.account,
+            "host": self.services.registry_host(self.request),
+            "sign_up_open": self.services.sign_ups.is_open,
+            "has_mail": self.services.post.is_on,
+            "company": self.services.company,
+            "wrong": describe_error(error) if error else "",
+            "field_name": field,
+            "given": self.form if error else FormFields(),
+        }
+        html = self._pages.render(page.template, values | page.values, note=self.query("note"))
         html = put_below(self.services.path, html)
-        return self.done(web.Response(status=status, text=html, content_type="text/html"))
+        response = web.Response(status=status, text=html, content_type="text/html")
+        if isinstance(error, TooManyAttempts):
+            response.headers["Retry-After"] = str(error.wait_s)
+        return self.done(response)
 
     def redirect(self, path: str, *, note: str = "") -> web.Response:
         """Redirect to a page of the hub, which shows the message `note` (a key of pages.NOTES)."""
@@ -164,6 +207,12 @@ class Visit(HubRequest):
             path += f"{'&' if '?' in path else '?'}{urlencode({'note': note})}"
         where = self.services.path + path
         return self.done(web.Response(status=303, headers={"Location": where}))
+
+    def redirect_to(
+        self, repository: HubRepository, tail: str, note: str = "saved"
+    ) -> web.Response:
+        """Redirect to a page of the repository."""
+        return self.redirect(make_repository_path(repository, tail), note=note)
 
     async def open_session(self, account: Account, company_session: str = "") -> None:
         """Sign the account in, from this request's answer on."""
@@ -186,19 +235,13 @@ class Visit(HubRequest):
             return self.done(web.Response(status=303, headers={"Location": url}))
         return self.done(web.Response(headers={"Refresh": f"0; url={url}"}))
 
-    def sign_out(self) -> None:
-        self._cookies[SESSION] = ("", 0)
-
-    def choose_theme(self, theme: str) -> None:
-        self._cookies[THEME] = (theme, YEAR_S) if theme in THEMES else ("", 0)
-
     @property
     def session_id(self) -> str:
         return self._session_id
 
     def done(self, response: web.Response) -> web.Response:
         """Add the cookies and security headers to a response, and return it."""
-        secure = self.services.base_url(self.request).startswith("https://")
+        secure = self.base_url.startswith("https://")
         for name, (value, life_s) in self._cookies.items():
             response.set_cookie(
                 name,
@@ -212,6 +255,27 @@ class Visit(HubRequest):
         response.headers.update(SECURITY_HEADERS)
         response.headers["Cache-Control"] = "no-store"
         return response
+
+
+def refilling(
+    page: View, *errors: type[SampanError], field: str = "", status: int = 400
+) -> Callable[[View], View]:
+    """Make a form's view answer these errors with `page`, which shows the error and the input."""
+
+    def wrap(view: View) -> View:
+        async def run(visit: Visit) -> Reply:
+            try:
+                reply: Reply = await visit.run(view, writes=True)
+            except WouldStop:
+                raise
+            except errors as error:
+                visit.refuse(error, field=field, status=status)
+                return await visit.show(page)
+            return reply
+
+        return run
+
+    return wrap
 
 
 async def open_visit(request: web.Request, services: HubServices, pages: Pages) -> Visit:

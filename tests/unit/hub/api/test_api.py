@@ -269,8 +269,7 @@ def test_openapi_describes_every_path(harbour):
     operations = {
         (method.upper(), path) for path, item in described["paths"].items() for method in item
     }
-    served = {(endpoint.method, endpoint.path) for endpoint in harbour.faces._api.endpoints}
-    assert operations == served > {(endpoint.method, endpoint.path) for endpoint in ENDPOINTS}
+    assert operations == {(endpoint.method, endpoint.path) for endpoint in ENDPOINTS}
     identifiers = [
         operation["operationId"]
         for item in described["paths"].values()

@@ -82,7 +82,7 @@ def test_an_image_shows_its_packages_and_their_faults(hub):
     assert visitor.open("/r/alice/app/tags/1").status == 200
     assert "/r/alice/app/tags/1/packages" in visitor.page
     assert visitor.open("/r/alice/app/tags/1/packages").status == 200
-    assert "2 packages on Debian 12, 1 known fault" in visitor.page
+    assert "2 packages on Debian 12, 1 known vulnerability" in visitor.page
     assert "openssl &lt;b&gt;leaks" in visitor.page
     assert "Mended in 3.0.12-1" in visitor.page
     visitor.open("/r/alice/app/tags/1/packages?faults=1")
@@ -157,7 +157,7 @@ def test_changed_reports_are_read_again(hub, reports):
 def test_packages_that_no_report_is_about_are_not_checked(hub):
     visitor = Visitor(hub)
     visitor.open("/r/alice/strange/tags/1/packages")
-    assert "2 packages, 1 known fault, apk not checked for faults" in visitor.page
+    assert "2 packages, 1 known vulnerability, apk not checked" in visitor.page
     answer = Tool(hub).call("GET", "/v2/repositories/alice/strange/tags/1/packages").json
     assert answer["unchecked"] == ["apk"]
     assert [len(each["faults"]) for each in answer["packages"]] == [0, 1]

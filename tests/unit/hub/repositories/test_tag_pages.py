@@ -115,7 +115,5 @@ def test_the_api_says_what_is_built_automatically_and_its_size(hub):
     sizes = {each["name"]: each["storage_size"] for each in listed}
     assert sizes["plain"] == sizes["built"] > 1000
     caller = Principal(hub.database.read_now(lambda c: users.get(c, "alice")))
-    found = hub.database.read_now(lambda c: catalog.list_for_account(c, caller))
-    assert (
-        hub.database.read_now(lambda c: len(catalog.filter_automated(c, found.repositories))) == 1
-    )
+    found, _ = hub.database.read_now(lambda c: catalog.list_for_account(c, caller))
+    assert hub.database.read_now(lambda c: len(catalog.filter_automated(c, found))) == 1

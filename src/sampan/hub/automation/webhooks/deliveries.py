@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 from sqlalchemy import Connection, delete, func, insert, select, update
 
 from sampan.errors import NotFound
-from sampan.hub.accounts.repository_access import HubRepository, select_repositories
+from sampan.hub.accounts.repository_access import get_repository
 from sampan.hub.automation.outgoing import PostOutcome
 from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import (
@@ -32,7 +32,7 @@ from sampan.hub.automation.schema import (
 from sampan.hub.automation.webhooks.fairness import AT_ONCE, PER_HOST, DueDelivery, RetrySchedule
 from sampan.hub.automation.webhooks.hooks import Webhook, list_active
 from sampan.hub.automation.webhooks.payload import PUSH, TEST, Push, make_payload
-from sampan.hub.db.rows import list_page, make_record
+from sampan.hub.db.rows import has_rows, list_page, make_record
 from sampan.hub.db.schema import push_events, repositories
 from sampan.lib.dataclass import dataclass
 
@@ -132,13 +132,9 @@ def collect(connection: Connection, base_url: str, now_ns: int) -> int:
 def build_push_payload(
     connection: Connection, repository_id: int, push: Push, base_url: str
 ) -> str:
-    row = connection.execute(select_repositories().where(repositories.c.id == repository_id)).one()
-    automated = connection.execute(
-        select(build_sources.c.repository_id).where(build_sources.c.repository_id == repository_id)
-    ).first()
-    return make_payload(
-        make_record(HubRepository, row), push, base_url=base_url, automated=automated is not None
-    )
+    automated = has_rows(connection, select(build_sources).filter_by(repository_id=repository_id))
+    repository = get_repository(connection, repository_id)
+    return make_payload(repository, push, base_url=base_url, automated=automated)
 
 
 def add(connection: Connection, webhook_id: int, message: WebhookMessage, now_ns: int) -> str:

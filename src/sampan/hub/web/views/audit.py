@@ -8,12 +8,9 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
-from sampan.hub.accounts import organisations, users
-from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.audit.entries import ACTIONS, AuditFilter, list_after, list_entries
-from sampan.hub.exchange import Paging
-from sampan.hub.tidying.rules import check_governs
-from sampan.hub.web.visit import Visit
+from sampan.hub.web.frames import frame_owner
+from sampan.hub.web.visit import Reply, Visit
 
 PER_PAGE = 50
 _DAY_NS = 86400 * 10**9
@@ -42,49 +39,23 @@ def _read_filter(visit: Visit, namespace: str | None) -> AuditFilter:
     )
 
 
-async def _render_entries(
-    visit: Visit, template: str, wanted: AuditFilter, values: dict[str, Any]
-) -> web.Response:
-    asked = visit.part(PER_PAGE)
-    found, count = await visit.read(
-        lambda connection: list_entries(connection, wanted, limit=asked.size, offset=asked.offset)
-    )
-    return visit.render(
-        template,
-        entries=found,
-        wanted=wanted,
-        actions={name: label for name, (label, _) in ACTIONS.items()},
-        part=Paging(asked.page, asked.size, count),
-        **values,
-    )
+def _list(visit: Visit, connection: Connection, namespace: str | None) -> dict[str, Any]:
+    """Return the template's values for one page of the log."""
+    asked, wanted = visit.part(PER_PAGE), _read_filter(visit, namespace)
+    found, count = list_entries(connection, wanted, **asked.window)
+    actions = {name: label for name, (label, _) in ACTIONS.items()}
+    return {"entries": found, "wanted": wanted, "actions": actions, "part": asked.counted(count)}
 
 
-async def show_all(visit: Visit) -> web.StreamResponse:
-    """Render the whole hub's audit log, for administrators."""
+def show_all(visit: Visit, connection: Connection) -> Reply:
     visit.administrator()
-    return await _render_entries(
-        visit, "admin_audit.html", _read_filter(visit, None), {"tab": "audit log"}
-    )
+    return visit.render("admin_audit.html", tab="audit log", **_list(visit, connection, None))
 
 
-async def show_namespace(visit: Visit) -> web.StreamResponse:
-    """Render the audit log of an account or organisation, for its owners."""
-    name = visit.text("name")
-    visit.account()
-
-    def work(connection: Connection) -> dict[str, Any]:
-        check_governs(connection, visit.caller, name)
-        organisation = organisations.find(connection, name)
-        return {
-            "organisation": organisation,
-            "owner": organisation or users.get(connection, name),
-            "role": OrgRole.OWNER if organisation else None,
-            "owns": True,
-            "tab": "activity",
-        }
-
-    values = await visit.read(work)
-    return await _render_entries(visit, "activity.html", _read_filter(visit, name), values)
+def show_namespace(visit: Visit, connection: Connection) -> Reply:
+    name = visit.govern(connection, "name")
+    render = frame_owner(visit, connection, name, "activity")
+    return render("activity.html", **_list(visit, connection, name))
 
 
 async def download(visit: Visit) -> web.StreamResponse:

@@ -1,22 +1,17 @@
 """How a repository is built: its source's address and key, rules, arguments, what triggers it."""
 
 from collections.abc import Mapping
-from typing import Any
 
-from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
+from sampan.hub.accounts.repository_access import HubRepository
 from sampan.hub.automation.builds import sources
 from sampan.hub.automation.builds.rules import BRANCH, TAG, BuildRule
 from sampan.hub.automation.builds.sources import POLL_CHOICES_S
-from sampan.hub.automation.service import Automation
-from sampan.hub.web.pages import make_repository_path
-from sampan.hub.web.routes import SiteRoute
-from sampan.hub.web.views.repository import make_frame
-from sampan.hub.web.visit import Visit
+from sampan.hub.web.frames import REPOSITORY, frame_repository
+from sampan.hub.web.visit import Reply, Visit, refilling
 
-_BASE = "/r/{namespace}/{repository}/builds/settings"
 POLLS = dict(
     zip(
         POLL_CHOICES_S,
@@ -25,6 +20,7 @@ POLLS = dict(
     )
 )
 EMPTY_ROWS = 2
+_TAIL = "/builds/settings"
 
 
 def read_rules(form: Mapping[str, str]) -> list[BuildRule]:
@@ -48,127 +44,71 @@ def read_rules(form: Mapping[str, str]) -> list[BuildRule]:
     return found
 
 
-class BuildSettingsPages:
-    def __init__(self, automation: Automation) -> None:
-        self._automation = automation
+def show(visit: Visit, connection: Connection) -> Reply:
+    """Render the build settings; a refused form keeps its rules or arguments."""
+    seen, sealer = visit.demand(connection), visit.services.automation.sealer
+    source, rules = sources.get(connection, seen.repository.id), read_rules(visit.form)
+    if "source-0" not in visit.form:
+        rules = sources.list_rules(connection, seen.repository.id)
+    held = sources.read_arguments(source, sealer)
+    return frame_repository(visit, connection, seen, "/builds")(
+        "build_settings.html",
+        source=source,
+        arguments=visit.form.get("arguments", "".join(f"{key}={held[key]}\n" for key in held)),
+        rows=[*rules, *[BuildRule(BRANCH, "", "", "", "/")] * EMPTY_ROWS],
+        kinds=(BRANCH, TAG),
+        polls=POLLS,
+        trigger_url=f"{visit.base_url}/hooks/{source.trigger_id}",
+        trigger_secret=sealer.open(source.trigger_secret),
+    )
 
-    def routes(self) -> tuple[SiteRoute, ...]:
-        return (
-            ("GET", _BASE, self.show),
-            ("POST", _BASE + "/rules", self.set_rules),
-            ("POST", _BASE + "/arguments", self.set_arguments),
-            ("POST", _BASE + "/poll", self.set_poll),
-            ("POST", _BASE + "/trigger", self.renew_trigger),
-            ("POST", _BASE + "/unlink", self.unlink),
-        )
 
-    async def show(
-        self,
-        visit: Visit,
-        *,
-        status: int = 200,
-        wrong: str = "",
-        rules: list[BuildRule] | None = None,
-        arguments: str | None = None,
-    ) -> web.Response:
-        """Render the build settings; `rules` and `arguments` refill a form refused as `wrong`."""
-        automation = self._automation
+def _get_linked(visit: Visit, connection: Connection) -> HubRepository:
+    """Return the path's repository. Raises NoSource."""
+    found = visit.demand(connection).repository
+    sources.get(connection, found.id)
+    return found
 
-        def work(connection: Connection) -> dict[str, Any]:
-            seen = visit.demand(connection)
-            source = sources.get(connection, seen.repository.id)
-            held = sources.read_arguments(source, automation.sealer)
-            return {
-                **make_frame(connection, visit, seen, "builds"),
-                "source": source,
-                "rules": sources.list_rules(connection, seen.repository.id),
-                "arguments": "".join(f"{name}={value}\n" for name, value in held.items()),
-            }
 
-        values = await visit.read(work)
-        if rules is not None:
-            values["rules"] = rules
-        if arguments is not None:
-            values["arguments"] = arguments
-        source = values["source"]
-        base = visit.services.base_url(visit.request)
-        return visit.render(
-            "build_settings.html",
-            status=status,
-            wrong=wrong,
-            rows=[*values["rules"], *[BuildRule(BRANCH, "", "", "", "/")] * EMPTY_ROWS],
-            kinds=(BRANCH, TAG),
-            polls=POLLS,
-            trigger_url=f"{base}/hooks/{source.trigger_id}",
-            trigger_secret=automation.sealer.open(source.trigger_secret),
-            **values,
-        )
+@refilling(show, InvalidArgument)
+def set_rules(visit: Visit, connection: Connection) -> Reply:
+    found = _get_linked(visit, connection)
+    sources.set_rules(connection, found.id, read_rules(visit.form))
+    return visit.redirect_to(found, _TAIL)
 
-    async def set_rules(self, visit: Visit) -> web.StreamResponse:
-        rules = read_rules(await visit.form())
 
-        def work(connection: Connection) -> str:
-            seen = visit.demand(connection)
-            sources.get(connection, seen.repository.id)
-            sources.set_rules(connection, seen.repository.id, rules)
-            return make_repository_path(seen.repository, "/builds/settings")
+@refilling(show, InvalidArgument)
+def set_arguments(visit: Visit, connection: Connection) -> Reply:
+    found, sealer = _get_linked(visit, connection), visit.services.automation.sealer
+    arguments = sources.parse_arguments(visit.form["arguments"])
+    sources.set_arguments(connection, found.id, arguments, sealer)
+    return visit.redirect_to(found, _TAIL)
 
-        try:
-            path = await visit.write(work)
-        except InvalidArgument as error:
-            return await self.show(visit, status=400, wrong=error.message, rules=rules)
-        return visit.redirect(path, note="saved")
 
-    async def set_arguments(self, visit: Visit) -> web.StreamResponse:
-        text = (await visit.form()).get("arguments", "")
+def set_poll(visit: Visit, connection: Connection) -> Reply:
+    found, given = _get_linked(visit, connection), visit.form["poll"]
+    sources.set_poll(connection, found.id, int(given) if given.isdecimal() else -1)
+    return visit.redirect_to(found, _TAIL)
 
-        def work(connection: Connection) -> str:
-            seen = visit.demand(connection)
-            sources.get(connection, seen.repository.id)
-            arguments = sources.parse_arguments(text)
-            sources.set_arguments(
-                connection, seen.repository.id, arguments, self._automation.sealer
-            )
-            return make_repository_path(seen.repository, "/builds/settings")
 
-        try:
-            path = await visit.write(work)
-        except InvalidArgument as error:
-            return await self.show(visit, status=400, wrong=error.message, arguments=text)
-        return visit.redirect(path, note="saved")
+def renew_trigger(visit: Visit, connection: Connection) -> Reply:
+    found = _get_linked(visit, connection)
+    sources.renew_trigger(connection, found.id, visit.services.automation.sealer)
+    return visit.redirect_to(found, _TAIL)
 
-    async def set_poll(self, visit: Visit) -> web.StreamResponse:
-        """Save how often the repository's git source is polled for changes."""
-        given = (await visit.form()).get("poll", "")
 
-        def work(connection: Connection) -> str:
-            seen = visit.demand(connection)
-            sources.get(connection, seen.repository.id)
-            sources.set_poll(
-                connection, seen.repository.id, int(given) if given.isdecimal() else -1
-            )
-            return make_repository_path(seen.repository, "/builds/settings")
+def unlink(visit: Visit, connection: Connection) -> Reply:
+    found = visit.demand(connection).repository
+    sources.unlink(connection, found.id)
+    return visit.redirect_to(found, "/builds", "removed")
 
-        return visit.redirect(await visit.write(work), note="saved")
 
-    async def renew_trigger(self, visit: Visit) -> web.StreamResponse:
-        """Replace the secret with which git servers trigger the repository's builds."""
-        await visit.form()
-
-        def work(connection: Connection) -> str:
-            seen = visit.demand(connection)
-            sources.renew_trigger(connection, seen.repository.id, self._automation.sealer)
-            return make_repository_path(seen.repository, "/builds/settings")
-
-        return visit.redirect(await visit.write(work), note="saved")
-
-    async def unlink(self, visit: Visit) -> web.StreamResponse:
-        """Disconnect the repository from its git source."""
-        await visit.form()
-
-        def work(connection: Connection) -> str:
-            seen = visit.demand(connection)
-            sources.unlink(connection, seen.repository.id)
-            return make_repository_path(seen.repository, "/builds")
-
-        return visit.redirect(await visit.write(work), note="removed")
+_BASE = REPOSITORY + _TAIL
+ROUTES = (
+    ("GET", _BASE, show),
+    ("POST", _BASE + "/rules", set_rules),
+    ("POST", _BASE + "/arguments", set_arguments),
+    ("POST", _BASE + "/poll", set_poll),
+    ("POST", _BASE + "/trigger", renew_trigger),
+    ("POST", _BASE + "/unlink", unlink),
+)

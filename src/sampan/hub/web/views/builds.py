@@ -3,30 +3,24 @@
 For whoever may change the repository's settings: logs may tell what the source's owner hides.
 """
 
-from typing import Any
+from functools import partial
 
 from aiohttp import web
-from markupsafe import Markup, escape
+from markupsafe import Markup
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
-from sampan.hub.accounts.repository_access import HubRepository, MissingRight, RepositoryNotFound
+from sampan.hub.accounts.repository_access import MissingRight, RepositoryNotFound, Seen
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.manual import start_again, start_builds
 from sampan.hub.automation.builds.queue import AutomatedBuild, BuildNotFound, BuildStatus
-from sampan.hub.automation.builds.remotes import parse_remote
-from sampan.hub.automation.rights import find_lost_right, name_source_holder
-from sampan.hub.automation.service import Automation
-from sampan.hub.exchange import Paging
-from sampan.hub.web.pages import make_repository_path
-from sampan.hub.web.routes import SiteRoute
+from sampan.hub.automation.rights import find_lost_right
+from sampan.hub.web.frames import REPOSITORY, frame_repository
 from sampan.hub.web.views.live import Gone, stream_log
-from sampan.hub.web.views.repository import make_frame
-from sampan.hub.web.visit import SignInNeeded, Visit
+from sampan.hub.web.visit import Page, Reply, SignInNeeded, Visit, refilling
 
 BUILDS_PER_PAGE = 20
 SECOND_NS = 10**9
-_BASE = "/r/{namespace}/{repository}/builds"
 
 
 def format_duration(build: AutomatedBuild) -> str:
@@ -38,190 +32,102 @@ def format_duration(build: AutomatedBuild) -> str:
     return f"{minutes} min {rest} s" if minutes else f"{rest} s"
 
 
-def _make_path(repository: HubRepository, tail: str = "") -> str:
-    """Return the URL path of the repository's builds page, followed by `tail`."""
-    return make_repository_path(repository, f"/builds{tail}")
+def show_all(visit: Visit, connection: Connection) -> Reply:
+    asked, seen = visit.part(BUILDS_PER_PAGE), visit.demand(connection)
+    repository_id = seen.repository.id
+    listed, count = queue.list_builds(connection, repository_id, **asked.window)
+    source = sources.find(connection, repository_id)
+    return frame_repository(visit, connection, seen, "/builds")(
+        "builds.html",
+        source=source,
+        lost=source and find_lost_right(connection, source.linked_by, repository_id),
+        rules=sources.list_rules(connection, repository_id),
+        listed=listed,
+        part=asked.counted(count),
+        took=format_duration,
+        ready=visit.services.automation.builds,
+    )
 
 
-def _get_build(connection: Connection, visit: Visit, repository_id: int) -> AutomatedBuild:
-    text = visit.text("id")
-    if not (text.isascii() and text.isdecimal() and len(text) < 18):
-        raise BuildNotFound
-    return queue.get(connection, int(text), repository_id)
+@refilling(show_all, InvalidArgument)
+def link(visit: Visit, connection: Connection) -> Reply:
+    seen = visit.demand(connection)
+    visit.services.automation.link(connection, seen, visit.caller, visit.form["url"])
+    return visit.redirect_to(seen.repository, "/builds/settings", "linked")
 
 
-class BuildPages:
-    def __init__(self, automation: Automation) -> None:
-        self._automation = automation
+@refilling(show_all, InvalidArgument)
+def start(visit: Visit, connection: Connection) -> Reply:
+    """Queue builds for the form's branch or tag."""
+    found, form = visit.demand(connection).repository, visit.form
+    made = start_builds(connection, found.id, form["kind"], form["ref"], who=visit.caller.name)
+    visit.wake_automation()
+    return visit.redirect_to(found, f"/builds/{made[0]}" if len(made) == 1 else "/builds", "queued")
 
-    def routes(self) -> tuple[SiteRoute, ...]:
-        return (
-            ("GET", _BASE, self.show_all),
-            ("POST", _BASE + "/source", self.link),
-            ("POST", _BASE + "/start", self.start),
-            ("GET", _BASE + "/{id:[0-9]+}", self.show),
-            ("GET", _BASE + "/{id:[0-9]+}/log", self.show_log),
-            ("POST", _BASE + "/{id:[0-9]+}/cancel", self.cancel),
-            ("POST", _BASE + "/{id:[0-9]+}/again", self.again),
-        )
 
-    async def show_all(
-        self, visit: Visit, *, status: int = 200, wrong: str = "", url: str = "", ref: str = ""
-    ) -> web.Response:
-        """Render the repository's builds; `url` and `ref` refill a form refused as `wrong`."""
-        asked = visit.part(BUILDS_PER_PAGE)
+def _get_build(visit: Visit, connection: Connection) -> tuple[Seen, AutomatedBuild]:
+    seen = visit.demand(connection)
+    return seen, queue.get(connection, int(visit.text("id")), seen.repository.id)
 
-        def work(connection: Connection) -> dict[str, Any]:
-            seen = visit.demand(connection)
-            repository_id = seen.repository.id
-            listed, count = queue.list_builds(
-                connection, repository_id, limit=asked.size, offset=asked.offset
-            )
-            source = sources.find(connection, repository_id)
-            return {
-                **make_frame(connection, visit, seen, "builds"),
-                "source": source,
-                "lost": source and find_lost_right(connection, source.linked_by, repository_id),
-                "rules": sources.list_rules(connection, repository_id),
-                "listed": listed,
-                "part": Paging(asked.page, asked.size, count),
-            }
 
-        values = await visit.read(work)
-        return visit.render(
-            "builds.html",
-            status=status,
-            wrong=wrong,
-            url=url,
-            ref=ref,
-            took=format_duration,
-            ready=self._automation.builds,
-            **values,
-        )
+async def show(visit: Visit) -> Reply:
+    """Render one build's page, and stream its log until the build ends."""
 
-    async def link(self, visit: Visit) -> web.StreamResponse:
-        """Connect the repository to the form's git URL as the source of its builds."""
-        url = (await visit.form()).get("url", "")
+    def work(connection: Connection) -> tuple[partial[Page], AutomatedBuild]:
+        seen, build = _get_build(visit, connection)
+        return frame_repository(visit, connection, seen, "/builds"), build
 
-        def work(connection: Connection) -> str:
-            seen = visit.demand(connection)
-            remote = parse_remote(url, self._automation.settings.git_folders)
-            sources.link(
-                connection,
-                seen.repository.id,
-                remote,
-                who=name_source_holder(seen, visit.caller),
-                sealer=self._automation.sealer,
-            )
-            return _make_path(seen.repository, "/settings")
+    render, build = await visit.read(work)
+    read = partial(visit.services.automation.read_log, build.id)
+    text = "" if build.is_open else (await read()).decode("utf-8", "replace")
+    page = render("build.html", build=build, log=text, took=format_duration)
+    if not build.is_open:
+        return page
+    return await stream_log(visit.request, visit.finish(page), read, partial(_describe_end, visit))
 
-        try:
-            path = await visit.write(work)
-        except InvalidArgument as error:
-            return await self.show_all(visit, status=400, wrong=error.message, url=url)
-        return visit.redirect(path, note="linked")
 
-    async def start(self, visit: Visit) -> web.StreamResponse:
-        """Queue builds for the form's branch or tag."""
-        form, who = await visit.form(), visit.account().name
-        kind, ref = form.get("kind", ""), form.get("ref", "")
+async def _describe_end(visit: Visit) -> str:
+    """Return the HTML note about the build's end, or "". Raises Gone if the right is lost."""
+    try:
+        _, build = await visit.read(lambda c: _get_build(visit.again(c), c))
+    except (SignInNeeded, RepositoryNotFound, MissingRight, BuildNotFound) as error:
+        raise Gone from error
+    if build.is_open:
+        return ""
+    kind, took = "good" if build.state == BuildStatus.SUCCESS else "bad", format_duration(build)
+    note = Markup(
+        '<div class="note {} ended" role="status">{}. <a href="">Reload the page</a></div>'
+    )
+    return note.format(kind, f"Build {build.state}" + (f" after {took}" if took else ""))
 
-        def work(connection: Connection) -> str:
-            seen = visit.demand(connection)
-            made = start_builds(connection, seen.repository.id, kind, ref, who=who)
-            return _make_path(seen.repository, f"/{made[0]}" if len(made) == 1 else "")
 
-        try:
-            path = await visit.write(work)
-        except InvalidArgument as error:
-            return await self.show_all(visit, status=400, wrong=error.message, ref=ref)
-        self._automation.wake()
-        return visit.redirect(path, note="queued")
+async def show_log(visit: Visit) -> Reply:
+    _, build = await visit.read(partial(_get_build, visit))
+    text = (await visit.services.automation.read_log(build.id)).decode("utf-8", "replace")
+    return visit.done(web.Response(text=text, content_type="text/plain", charset="utf-8"))
 
-    async def show(self, visit: Visit) -> web.StreamResponse:
-        """Render one build's page, and stream its log until the build ends."""
 
-        def work(connection: Connection) -> dict[str, Any]:
-            seen = visit.demand(connection)
-            build = _get_build(connection, visit, seen.repository.id)
-            return {**make_frame(connection, visit, seen, "builds"), "build": build}
+def cancel(visit: Visit, connection: Connection) -> Reply:
+    seen, build = _get_build(visit, connection)
+    visit.cancel_build(connection, build)
+    return visit.redirect_to(seen.repository, f"/builds/{build.id}", note="")
 
-        values = await visit.read(work)
-        build = values["build"]
-        assert isinstance(build, AutomatedBuild)
-        text = "" if build.is_open else (await self._read(build.id)).decode("utf-8", "replace")
-        page = visit.render("build.html", log=text, took=format_duration, **values)
-        if not build.is_open:
-            return page
-        return await stream_log(
-            visit.request,
-            page,
-            lambda offset, size: self._read(build.id, offset, size),
-            lambda: self._describe_end(visit, build.id),
-        )
 
-    async def _read(self, build_id: int, offset: int = 0, size: int = 8 << 20) -> bytes:
-        """Read up to `size` bytes of the build's log from `offset`."""
-        automation = self._automation
-        return await automation.workers.run(automation.logs.read, build_id, offset, size)
+def repeat(visit: Visit, connection: Connection) -> Reply:
+    seen, build = _get_build(visit, connection)
+    made = start_again(connection, build, who=visit.caller.name)
+    visit.wake_automation()
+    return visit.redirect_to(seen.repository, f"/builds/{made}", "queued")
 
-    async def _describe_end(self, visit: Visit, build_id: int) -> str:
-        """Return the HTML note about a build's end, "" while it runs. Raises Gone if the right is
-        lost.
-        """
 
-        def work(connection: Connection) -> AutomatedBuild:
-            now = visit.again(connection)
-            return queue.get(connection, build_id, now.demand(connection).repository.id)
-
-        try:
-            build = await visit.read(work)
-        except (SignInNeeded, RepositoryNotFound, MissingRight, BuildNotFound) as error:
-            raise Gone from error
-        if build.is_open:
-            return ""
-        kind = "good" if build.state == BuildStatus.SUCCESS else "bad"
-        said = f"Build {build.state}" + (
-            f" after {format_duration(build)}" if format_duration(build) else ""
-        )
-        reload = Markup('<a href="">Reload the page</a>')
-        return Markup('<div class="note {} ended" role="status">{}. {}</div>').format(
-            kind, escape(said), reload
-        )
-
-    async def show_log(self, visit: Visit) -> web.StreamResponse:
-        """Send the build's log as plain text."""
-
-        def work(connection: Connection) -> int:
-            return _get_build(connection, visit, visit.demand(connection).repository.id).id
-
-        text = (await self._read(await visit.read(work))).decode("utf-8", "replace")
-        return visit.done(web.Response(text=text, content_type="text/plain", charset="utf-8"))
-
-    async def cancel(self, visit: Visit) -> web.StreamResponse:
-        await visit.form()
-
-        def work(connection: Connection) -> tuple[str, AutomatedBuild]:
-            seen = visit.demand(connection)
-            build = _get_build(connection, visit, seen.repository.id)
-            queue.request_cancel(connection, build)
-            return _make_path(seen.repository, f"/{build.id}"), build
-
-        path, build = await visit.write(work)
-        if build.state == BuildStatus.RUNNING:
-            self._automation.cancel_running(build.id)
-        return visit.redirect(path)
-
-    async def again(self, visit: Visit) -> web.StreamResponse:
-        """Queue a repetition of the build, and redirect to the new build."""
-        await visit.form()
-        who = visit.account().name
-
-        def work(connection: Connection) -> str:
-            seen = visit.demand(connection)
-            build = _get_build(connection, visit, seen.repository.id)
-            return _make_path(seen.repository, f"/{start_again(connection, build, who=who)}")
-
-        path = await visit.write(work)
-        self._automation.wake()
-        return visit.redirect(path, note="queued")
+_BASE = REPOSITORY + "/builds"
+_ONE = _BASE + "/{id:[0-9]{1,17}}"
+ROUTES = (
+    ("GET", _BASE, show_all),
+    ("POST", _BASE + "/source", link),
+    ("POST", _BASE + "/start", start),
+    ("GET", _ONE, show),
+    ("GET", _ONE + "/log", show_log),
+    ("POST", _ONE + "/cancel", cancel),
+    ("POST", _ONE + "/again", repeat),
+)

@@ -1,49 +1,15 @@
 """Two-factor codes of one's own account: turning them on and off, recovery codes."""
 
+from collections.abc import Sequence
 from urllib.parse import quote
 
-from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.hub.accounts import two_factor, users
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.two_factor import DIGITS, STEP_S, WrongCode
 from sampan.hub.accounts.users import Account
-from sampan.hub.web.visit import Visit
-
-
-async def show(
-    visit: Visit, *, status: int = 200, wrong: str = "", made: tuple[str, ...] = ()
-) -> web.Response:
-    """Render the user's two-factor settings, with the new recovery codes in `made`."""
-    account = visit.account()
-    left = await visit.read(lambda c: two_factor.count_recovery_codes(c, account.id))
-    return visit.render(
-        "codes.html", status=status, tab="codes", left=left, wrong=wrong, made=made, secret=""
-    )
-
-
-async def begin(visit: Visit) -> web.StreamResponse:
-    """Start setting up two-factor codes, and show the secret with its QR code."""
-    await visit.form()
-    return await _show_setup(visit)
-
-
-async def _show_setup(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
-    """Begin the two-factor setup, and render its secret, QR code and the error `wrong`."""
-    account, known = visit.account(), visit.services.second_step.codes
-    secret = await visit.write(lambda connection: known.begin(connection, account))
-    host = visit.services.registry_host(visit.request)
-    return visit.render(
-        "codes.html",
-        status=status,
-        tab="codes",
-        left=0,
-        wrong=wrong,
-        made=(),
-        secret=secret,
-        picture=draw_code(secret, name=account.name, host=host),
-    )
+from sampan.hub.web.visit import Reply, Visit, refilling
 
 
 def draw_code(secret: str, *, name: str, host: str) -> str:
@@ -56,44 +22,48 @@ def draw_code(secret: str, *, name: str, host: str) -> str:
     return str(found.svg_data_uri(scale=5, light="#fff", border=3))
 
 
-async def turn_on(visit: Visit) -> web.StreamResponse:
+def show(visit: Visit, connection: Connection, made: Sequence[str] = ()) -> Reply:
+    """Render the settings, with the new recovery codes in `made`."""
+    left = two_factor.count_recovery_codes(connection, visit.account().id)
+    return visit.render("codes.html", tab="codes", left=left, made=made, secret="")
+
+
+async def begin(visit: Visit) -> Reply:
+    """Start setting up two-factor codes, and show the secret with its QR code."""
+    account, known = visit.account(), visit.services.second_step.codes
+    secret = await visit.write(lambda connection: known.begin(connection, account))
+    picture = draw_code(secret, name=account.name, host=visit.services.registry_host(visit.request))
+    return visit.render("codes.html", tab="codes", left=0, made=(), secret=secret, picture=picture)
+
+
+@refilling(begin, WrongCode)
+async def turn_on(visit: Visit) -> Reply:
     """Turn on two-factor codes if the form's code is right, and show the recovery codes."""
-    form, account = await visit.form(), visit.account()
-    services, known = visit.services, visit.services.second_step.codes
+    account, services = visit.account(), visit.services
 
     def work(connection: Connection) -> tuple[list[str], Account]:
-        made = known.turn_on(connection, account, form.get("code", ""))
+        made = services.second_step.codes.turn_on(connection, account, visit.form["code"])
         return made, users.get(connection, account.name)
 
-    try:
-        made, changed = await visit.write(work)
-    except WrongCode as error:
-        return await _show_setup(visit, status=400, wrong=error.message)
+    made, changed = await visit.write(work)
     session_id = await services.workers.run(services.logins.open_session, changed)
-    return await show(visit.go_on(changed, session_id), made=tuple(made))
+    return await visit.go_on(changed, session_id).show(show, made=made)
 
 
-async def change(visit: Visit) -> web.StreamResponse:
+@refilling(show, WrongCode, TooManyAttempts)
+async def change(visit: Visit) -> Reply:
     """Renew the recovery codes or turn codes off; both need a current code."""
-    form, account = await visit.form(), visit.account()
-    services, known = visit.services, visit.services.second_step.codes
-    address = visit.request.remote or ""
-    try:
-        await services.workers.run(
-            services.second_step.check_code, account, form.get("code", ""), address
-        )
-    except (WrongCode, TooManyAttempts) as error:
-        return await show(visit, status=400, wrong=error.message)
-    if form.get("action") != "off":
-        made = await visit.write(lambda c: known.renew_recovery_codes(c, account))
-        return await show(visit, made=tuple(made))
+    account, step = visit.account(), visit.services.second_step
+    await visit.services.workers.run(step.check_code, account, visit.form["code"], visit.address)
+    if visit.form["action"] != "off":
+        made = await visit.write(lambda c: step.codes.renew_recovery_codes(c, account))
+        return await visit.show(show, made=made)
 
     def work(connection: Connection) -> Account:
         two_factor.turn_off(connection, account)
         return users.get(connection, account.name)
 
-    changed = await visit.write(work)
-    await visit.open_session(changed)
+    await visit.open_session(await visit.write(work))
     return visit.redirect("/settings/codes", note="codes-off")
 
 

@@ -19,9 +19,8 @@ from sampan.hub.company import people
 from sampan.hub.company.oidc import Arrival, Journey, NotSignedIn, OidcProvider
 from sampan.hub.company.oidc_refresh import keep_refresh_token
 from sampan.hub.company.people import AdmissionRules, NoNameHere, TakenByAnother
-from sampan.hub.web.routes import SiteRoute
 from sampan.hub.web.views.entry import refuse
-from sampan.hub.web.visit import Visit, keep_local_path
+from sampan.hub.web.visit import Reply, SiteRoute, Visit, keep_local_path
 
 NAME_MOST = 100
 COOKIE, LIFE_S = "sampan_company", 600
@@ -44,27 +43,26 @@ class CompanyPages:
             ("POST", "/logout/company", self.end_sessions),
         )
 
-    async def begin(self, visit: Visit) -> web.StreamResponse:
+    async def begin(self, visit: Visit) -> Reply:
         """Send the browser to the company's OpenID Connect sign-in page."""
         return await self._send_there(visit, after=keep_local_path(visit.query("next", "/")))
 
-    async def begin_named(self, visit: Visit) -> web.StreamResponse:
+    async def begin_named(self, visit: Visit) -> Reply:
         """Begin a sign-in for somebody who has chosen the name of their new account."""
-        form = await visit.form()
-        after = keep_local_path(form.get("next", "/"))
-        return await self._send_there(visit, after=after, name=form.get("account", "")[:NAME_MOST])
+        after, name = keep_local_path(visit.form["next"]), visit.form["account"][:NAME_MOST]
+        return await self._send_there(visit, after=after, name=name)
 
     async def _send_there(
         self, visit: Visit, *, after: str, account_id: int = 0, name: str = ""
-    ) -> web.StreamResponse:
+    ) -> Reply:
         """Send the browser to the OIDC provider, keeping the sign-in's state in a cookie."""
-        back = visit.services.base_url(visit.request) + BACK
+        back = visit.base_url + BACK
         try:
             url, journey = await self._provider.begin(
                 back, after=after, account_id=account_id, name=name
             )
         except SampanError as error:
-            return refuse(visit, "login.html", error, name="", next=after)
+            return refuse(visit, "login.html", error, next=after)
         sealed = self._sealer.seal(msgspec.json.encode(journey).decode())
         visit.keep(COOKIE, sealed, LIFE_S)
         return visit.leave(url)
@@ -82,9 +80,9 @@ class CompanyPages:
             raise NotSignedIn("the answer belongs to another sign-in")
         return journey
 
-    async def finish(self, visit: Visit) -> web.StreamResponse:
+    async def finish(self, visit: Visit) -> Reply:
         """Handle the return from the OIDC provider: sign the person in, or link the account."""
-        back = visit.services.base_url(visit.request) + BACK
+        back = visit.base_url + BACK
         after = "/"
         visit.keep(COOKIE, "", 0)
         try:
@@ -98,11 +96,11 @@ class CompanyPages:
                 return await self._link(visit, journey, arrival)
             account = await visit.write(lambda c: self._admit(c, arrival, journey.name))
         except (TakenByAnother, NoNameHere) as error:
-            return refuse(visit, "login.html", error, name="", next=after, asks_name="yes")
+            return refuse(visit, "login.html", error, next=after, asks_name="yes")
         except SampanError as error:
             if visit.caller.account is not None:
                 raise  # to the page for what went wrong: no login is needed
-            return refuse(visit, "login.html", error, name="", next=after)
+            return refuse(visit, "login.html", error, next=after)
         await visit.open_session(account, arrival.session)
         return visit.redirect(after)
 
@@ -118,7 +116,7 @@ class CompanyPages:
             sealed = self._sealer.seal(arrival.refresh_token)
             keep_refresh_token(connection, self._rules, account, sealed)
 
-    async def _link(self, visit: Visit, journey: Journey, arrival: Arrival) -> web.StreamResponse:
+    async def _link(self, visit: Visit, journey: Journey, arrival: Arrival) -> Reply:
         """Link the signed-in account to the company's identity, and update its teams."""
         account = visit.account()
         if account.id != journey.account_id:
@@ -132,10 +130,10 @@ class CompanyPages:
         await visit.write(work)
         return visit.redirect("/settings/codes", note="linked-company")
 
-    async def change_link(self, visit: Visit) -> web.StreamResponse:
+    async def change_link(self, visit: Visit) -> Reply:
         """Unlink the account from the provider, or send the browser there to link it."""
-        form, account = await visit.form(), visit.account()
-        if form.get("action") != "unlink":
+        account = visit.account()
+        if visit.form["action"] != "unlink":
             return await self._send_there(visit, after="/settings/codes", account_id=account.id)
 
         def work(connection: Connection) -> None:
@@ -147,17 +145,17 @@ class CompanyPages:
         await visit.write(work)
         return visit.redirect("/settings/codes", note="saved")
 
-    async def leave(self, visit: Visit) -> web.StreamResponse:
+    async def leave(self, visit: Visit) -> Reply:
         """Offer to sign out at the provider too, after signing out here."""
         try:
-            url = await self._provider.leave(visit.services.base_url(visit.request) + "/")
+            url = await self._provider.leave(visit.base_url + "/")
         except SampanError:
             url = ""
         if not url:
             return visit.redirect("/", note="signed-out")
         return visit.render("signed_out.html", url=url)
 
-    async def end_sessions(self, visit: Visit) -> web.StreamResponse:
+    async def end_sessions(self, visit: Visit) -> Reply:
         """End the sessions that the provider's back-channel logout token names."""
         given = await visit.request.post()
         try:

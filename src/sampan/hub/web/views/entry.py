@@ -1,6 +1,5 @@
 """Signing up, in and out."""
 
-from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import (
@@ -11,107 +10,89 @@ from sampan.errors import (
     Unavailable,
 )
 from sampan.hub.accounts import invitations, links, sessions
-from sampan.hub.accounts.invitations import Invited
 from sampan.hub.accounts.logins import LoginAttempt
 from sampan.hub.accounts.names import check_email, check_namespace, check_password
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.two_factor import TicketOver, WrongCode
 from sampan.hub.accounts.users import Account
-from sampan.hub.web.visit import Visit, keep_local_path
+from sampan.hub.web.visit import SESSION, Reply, Visit, keep_local_path
 
 
-async def show_login(visit: Visit) -> web.StreamResponse:
-    if visit.caller.account is not None:
-        return visit.redirect(keep_local_path(visit.query("next", "/")))
-    return visit.render(
-        "login.html", name="", next=keep_local_path(visit.query("next", "/")), wrong=""
-    )
+async def ask_to_confirm(visit: Visit, account: Account) -> None:
+    """E-mail the account a link that confirms its address, if the hub sends mail."""
+    post = visit.services.post
+    if post.is_on:
+        post.count_caused(account.name)
+        secret = await visit.write(lambda c: links.create_for(c, links.CONFIRM, account))
+        post.send(post.writer.confirmation(account, secret))
 
 
-async def log_in(visit: Visit) -> web.StreamResponse:
-    form = await visit.form()
-    name, after = form.get("name", ""), keep_local_path(form.get("next", "/"))
-    attempt = LoginAttempt(name, form.get("password", ""), visit.request.remote or "")
-    services = visit.services
+async def show_login(visit: Visit) -> Reply:
+    after = keep_local_path(visit.query("next"))
+    return visit.redirect(after) if visit.caller.account else visit.render("login.html", next=after)
+
+
+async def log_in(visit: Visit) -> Reply:
+    form, services, after = visit.form, visit.services, keep_local_path(visit.form["next"])
+    attempt = LoginAttempt(form["name"], form["password"], visit.address)
     try:
         account = await services.workers.run(services.logins.check_password, attempt)
     except (Unauthenticated, Unavailable, TooManyAttempts) as error:
-        return refuse(visit, "login.html", error, name=name, next=after)
+        return refuse(visit, "login.html", error, next=after)
     if account.has_codes:
-        ticket = services.second_step.ticket(account)
-        return visit.render("code.html", ticket=ticket, next=after, wrong="")
+        return visit.render("code.html", ticket=services.second_step.ticket(account), next=after)
     await visit.open_session(account)
     return visit.redirect(after)
 
 
-def refuse(visit: Visit, page: str, error: SampanError, **values: str) -> web.Response:
-    """Show the form again with the error, and with the status that fits it."""
+def refuse(visit: Visit, page: str, error: SampanError, **values: str) -> Reply:
+    """Show a form for signing in again, with the error and the status that fits it."""
     status = 503 if isinstance(error, Unavailable) else 401
-    status = 429 if isinstance(error, TooManyAttempts) else status
-    wrong = f"{error.message}: {error.hint}" if error.hint else error.message
-    response = visit.render(page, status=status, wrong=wrong, **values)
-    if isinstance(error, TooManyAttempts):
-        response.headers["Retry-After"] = str(error.wait_s)
-    return response
+    visit.refuse(error, status=429 if isinstance(error, TooManyAttempts) else status)
+    return visit.render(page, **values)
 
 
-async def give_code(visit: Visit) -> web.StreamResponse:
+async def give_code(visit: Visit) -> Reply:
     """Finish a sign-in with a two-factor code."""
-    form, services = await visit.form(), visit.services
-    ticket, after = form.get("ticket", ""), keep_local_path(form.get("next", "/"))
-    code, address = form.get("code", ""), visit.request.remote or ""
+    ticket, after = visit.form["ticket"], keep_local_path(visit.form["next"])
+    check = visit.services.second_step.check
     try:
-        account = await services.workers.run(services.second_step.check, ticket, code, address)
+        account = await visit.services.workers.run(check, ticket, visit.form["code"], visit.address)
     except TicketOver as error:
-        return refuse(visit, "login.html", error, name="", next=after)
+        return refuse(visit, "login.html", error, next=after)
     except (WrongCode, TooManyAttempts) as error:
         return refuse(visit, "code.html", error, ticket=ticket, next=after)
     await visit.open_session(account)
     return visit.redirect(after)
 
 
-async def log_out(visit: Visit) -> web.StreamResponse:
-    await visit.form()
-    session_id = visit.session_id
-    if session_id:
-        await visit.write(lambda connection: sessions.close_session(connection, session_id))
-    visit.sign_out()
-    account = visit.caller.account
-    if visit.services.company and account is not None and account.by_oidc:
+def log_out(visit: Visit, connection: Connection) -> Reply:
+    sessions.close_session(connection, visit.session_id)
+    visit.keep(SESSION, "", 0)
+    if visit.services.company and visit.account().by_oidc:
         return visit.redirect("/logout/company")
     return visit.redirect("/", note="signed-out")
 
 
-async def show_sign_up(visit: Visit) -> web.StreamResponse:
+async def show_sign_up(visit: Visit) -> Reply:
     if visit.caller.account is not None:
         return visit.redirect("/")
-    invited = await _read_invitation(visit, visit.query("invitation"))
-    email = invited.link.email if invited else ""
-    return _render_sign_up(visit, name="", email=email, invitation=visit.query("invitation"))
+    secret = visit.query("invitation")
+    return visit.render("signup.html", email=await _check_way_in(visit, secret), invitation=secret)
 
 
-async def _read_invitation(visit: Visit, secret: str) -> Invited | None:
-    """Return the invitation with this secret, if given. Raises SignUpClosed, LinkOver."""
+async def _check_way_in(visit: Visit, secret: str) -> str:
+    """Return the invited address, or "" without an invitation. Raises SignUpClosed, LinkOver."""
     if not secret:
         visit.services.sign_ups.check_open()
-        return None
-    return await visit.read(lambda connection: invitations.find(connection, secret))
+        return ""
+    return (await visit.read(lambda connection: invitations.find(connection, secret))).link.email
 
 
-def _render_sign_up(visit: Visit, *, status: int = 200, **values: str) -> web.Response:
-    return visit.render("signup.html", status=status, **{"field_name": "", "wrong": "", **values})
-
-
-async def sign_up(visit: Visit) -> web.StreamResponse:
-    form = await visit.form()
-    services, sign_ups = visit.services, visit.services.sign_ups
-    name, email, secret = (
-        form.get("name", "").lower(),
-        form.get("email", ""),
-        form.get("invitation", ""),
-    )
-    await _read_invitation(visit, secret)
-    password = form.get("password", "")
+async def sign_up(visit: Visit) -> Reply:
+    form, services, sign_ups = visit.form, visit.services, visit.services.sign_ups
+    name, email, secret = form["name"].lower(), form["email"], form["invitation"]
+    await _check_way_in(visit, secret)
 
     def work(connection: Connection) -> Account:
         account = sign_ups.create(
@@ -124,29 +105,19 @@ async def sign_up(visit: Visit) -> web.StreamResponse:
     try:
         check_namespace(name)
         check_email(email)
-        check_password(password, name=name)
-        sign_ups.count(visit.request.remote or "")
-        hashed = await services.workers.run(services.passwords.hash, password)
+        check_password(form["password"], name=name)
+        sign_ups.count(visit.address)
+        hashed = await services.workers.run(services.passwords.hash, form["password"])
         account = await visit.write(work)
     except (InvalidArgument, AlreadyExists) as error:
-        field = getattr(error, "field", "name")
-        given = {"name": name, "email": email, "invitation": secret}
-        return _render_sign_up(visit, status=400, field_name=field, wrong=error.message, **given)
+        visit.refuse(error)
+        return visit.render("signup.html", email=email, invitation=secret)
     if not account.is_active:
         return visit.redirect("/login", note="approval")
     await visit.open_session(account)
     if account.email:
         await ask_to_confirm(visit, account)
     return visit.redirect("/", note="captain" if account.is_admin else "welcome")
-
-
-async def ask_to_confirm(visit: Visit, account: Account) -> None:
-    """E-mail the account a link that confirms its address, if the hub sends mail."""
-    post = visit.services.post
-    if post.is_on:
-        post.count_caused(account.name)
-        secret = await visit.write(lambda c: links.create_for(c, links.CONFIRM, account))
-        post.send(post.writer.confirmation(account, secret))
 
 
 ROUTES = (

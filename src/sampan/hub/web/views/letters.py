@@ -3,31 +3,27 @@
 Opening a link changes nothing, since mail programs open links by themselves: its page has a button.
 """
 
-from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.hub.accounts import links, users
-from sampan.hub.accounts.names import check_password
 from sampan.hub.accounts.users import Account
 from sampan.hub.mail.letters import Letter, LetterWriter
-from sampan.hub.web.visit import Visit
+from sampan.hub.web.visit import Reply, Visit, refilling
 
 MOST_AT_ONCE = 5  # accounts of one address
 
 
-async def show_forgot(visit: Visit) -> web.StreamResponse:
-    """Render the form that asks for a link to reset a forgotten password."""
+async def show_forgot(visit: Visit) -> Reply:
     return visit.render("forgot.html", sent=False, name=visit.query("name"))
 
 
-async def send_reset_link(visit: Visit) -> web.StreamResponse:
+async def send_reset_link(visit: Visit) -> Reply:
     """E-mail a link for a new password; the answer doesn't reveal whether the account exists."""
-    form, post = await visit.form(), visit.services.post
+    post, given = visit.services.post, visit.form["name"].lower()
     if not post.is_on:
         raise Unsupported("this hub sends no mail: an administrator can set a new password")
-    post.count_request(visit.request.remote or "")
-    given = form.get("name", "").lower()
+    post.count_request(visit.address)
     letters = await visit.write(lambda connection: _write_letters(connection, post.writer, given))
     for letter in letters:
         post.send(letter)
@@ -58,41 +54,27 @@ def _write_letter(connection: Connection, writer: LetterWriter, account: Account
     return writer.new_password(account, secret)
 
 
-async def show_password(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
-    """Render the form for a new password that a reset link leads to."""
+def show_password(visit: Visit, connection: Connection) -> Reply:
+    account = links.find_account(connection, links.PASSWORD, visit.text("secret"))
+    return visit.render("new_password.html", secret=visit.text("secret"), account=account)
+
+
+@refilling(show_password, InvalidArgument)
+async def set_password(visit: Visit) -> Reply:
     secret = visit.text("secret")
     account = await visit.read(lambda c: links.find_account(c, links.PASSWORD, secret))
-    return visit.render(
-        "new_password.html", status=status, secret=secret, account=account, wrong=wrong
-    )
-
-
-async def set_password(visit: Visit) -> web.StreamResponse:
-    """Set a new password for the account that the reset link's secret belongs to."""
-    form, services, secret = await visit.form(), visit.services, visit.text("secret")
-    wanted = form.get("new_password", "")
-    account = await visit.read(lambda c: links.find_account(c, links.PASSWORD, secret))
-    try:
-        check_password(wanted, name=account.name)
-    except InvalidArgument as error:
-        return await show_password(visit, status=400, wrong=error.message)
-    hashed = await services.workers.run(services.passwords.hash, wanted)
+    hashed = await visit.hash_password(visit.form["new_password"], account.name)
     await visit.write(lambda connection: links.set_new_password(connection, secret, hashed))
     return visit.redirect("/login", note="new-password")
 
 
-async def show_confirm(visit: Visit) -> web.StreamResponse:
-    """Render the page that asks to confirm an e-mail address."""
-    secret = visit.text("secret")
-    account = await visit.read(lambda c: links.find_account(c, links.CONFIRM, secret))
-    return visit.render("confirm.html", secret=secret, account=account)
+def show_confirm(visit: Visit, connection: Connection) -> Reply:
+    account = links.find_account(connection, links.CONFIRM, visit.text("secret"))
+    return visit.render("confirm.html", secret=visit.text("secret"), account=account)
 
 
-async def confirm(visit: Visit) -> web.StreamResponse:
-    """Confirm the e-mail address that the link's secret belongs to."""
-    await visit.form()
-    secret = visit.text("secret")
-    await visit.write(lambda connection: links.confirm_address(connection, secret))
+def confirm(visit: Visit, connection: Connection) -> Reply:
+    links.confirm_address(connection, visit.text("secret"))
     return visit.redirect("/settings" if visit.caller.account else "/login", note="confirmed")
 
 

@@ -1,8 +1,5 @@
 """Making repositories, changing their settings, removing them and their tags."""
 
-from typing import Any
-
-from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import AlreadyExists, Denied, InvalidArgument, NotFound
@@ -10,254 +7,126 @@ from sampan.hub.accounts import organisations
 from sampan.hub.accounts.names import BadName
 from sampan.hub.accounts.permissions import OrgRole, Right
 from sampan.hub.accounts.quota_settings import PrivateFull
-from sampan.hub.accounts.repository_access import HubRepository, Seen
 from sampan.hub.repositories import edits, moves
-from sampan.hub.web.pages import change_query, make_repository_path
-from sampan.hub.web.views.repository import make_frame
-from sampan.hub.web.visit import Visit
+from sampan.hub.v2 import releases
+from sampan.hub.web.frames import REPOSITORY, frame_repository
+from sampan.hub.web.pages import change_query
+from sampan.hub.web.visit import Reply, Visit, refilling
 
 
-async def show_new(visit: Visit) -> web.StreamResponse:
-    """Render the form for a new repository."""
-    private = visit.account().private_by_default
-    values = {"namespace": visit.query("namespace"), "private": private}
-    return await _render_new(visit, values)
-
-
-async def _render_new(
-    visit: Visit, values: dict[str, Any], *, status: int = 200, wrong: str = "", field: str = ""
-) -> web.Response:
-    """Render the form for a new repository with `values`, and the error `wrong` at `field`."""
+def show_new(visit: Visit, connection: Connection) -> Reply:
     account = visit.account()
-    mine = await visit.read(
-        lambda connection: organisations.list_for_account(connection, account.id)
-    )
-    owners = [account.name] + [
-        each.name for each, role in mine if role in (OrgRole.OWNER, OrgRole.EDITOR)
-    ]
-    shown = {"name": "", "description": "", **values}
+    mine = organisations.list_for_account(connection, account.id)
+    others = [each.name for each, role in mine if role in (OrgRole.OWNER, OrgRole.EDITOR)]
     return visit.render(
-        "new.html", status=status, owners=owners, wrong=wrong, field_name=field, values=shown
+        "new.html",
+        owners=[account.name, *others],
+        namespace=visit.form["namespace"] or visit.query("namespace"),
+        private=visit.form["visibility"] == "private" if visit.form else account.private_by_default,
     )
 
 
-async def create(visit: Visit) -> web.StreamResponse:
-    """Create a repository from the form, and redirect to its page."""
-    form, account = await visit.form(), visit.account()
-    values = {
-        "namespace": form.get("namespace") or account.name,
-        "name": form.get("name", ""),
-        "description": form.get("description", ""),
-    }
-    private = form.get("visibility") == "private"
-    try:
-        made = await visit.write(
-            lambda connection: edits.create(
-                connection,
-                visit.caller,
-                is_private=private,
-                plan=visit.services.plan,
-                **values,
-            )
-        )
-    except (InvalidArgument, AlreadyExists, Denied, NotFound) as error:
-        shown = {**values, "private": private}
-        field = getattr(error, "field", "name")
-        return await _render_new(visit, shown, status=400, wrong=error.message, field=field)
-    return visit.redirect(make_repository_path(made), note="created")
+@refilling(show_new, InvalidArgument, AlreadyExists, Denied, NotFound)
+def create(visit: Visit, connection: Connection) -> Reply:
+    made = edits.create(
+        connection,
+        visit.caller,
+        visit.form["namespace"] or visit.caller.name,
+        visit.form["name"],
+        description=visit.form["description"],
+        is_private=visit.form["visibility"] == "private",
+        plan=visit.services.plan,
+    )
+    return visit.redirect_to(made, "", "created")
 
 
-async def show_settings(visit: Visit) -> web.StreamResponse:
-    """Render the repository's settings page."""
-    return await _render_settings(visit, {})
+def show_settings(visit: Visit, connection: Connection) -> Reply:
+    render = frame_repository(visit, connection, visit.demand(connection), "/settings")
+    return render("settings.html")
 
 
-async def _render_settings(
-    visit: Visit, given: dict[str, str], *, status: int = 200, field: str = "", wrong: str = ""
-) -> web.Response:
-    """Render the repository's settings with the `given` input, and `wrong` at `field`."""
-
-    def work(connection: Connection) -> dict[str, Any]:
-        seen = visit.demand(connection)
-        found = seen.repository
-        return {
-            **make_frame(connection, visit, seen, "settings"),
-            "name": given.get("name", found.name),
-            "new_owner": given.get("owner", ""),
-            "description": given.get("description", found.description),
-            "full_description": given.get("full_description", found.full_description),
-        }
-
-    values = await visit.read(work)
-    return visit.render("settings.html", status=status, field_name=field, wrong=wrong, **values)
+@refilling(show_settings, BadName)
+def save(visit: Visit, connection: Connection) -> Reply:
+    found, plan = visit.demand(connection).repository, visit.services.plan
+    short, full = visit.form["description"], visit.form["full_description"]
+    edits.edit(connection, found, description=short, full_description=full, plan=plan)
+    return visit.redirect_to(found, "/settings")
 
 
-async def save(visit: Visit) -> web.StreamResponse:
-    """Save the repository's short and full descriptions from the form."""
-    form = await visit.form()
-
-    def work(connection: Connection) -> Seen:
-        seen = visit.demand(connection)
-        edits.edit(
-            connection,
-            visit.caller,
-            seen.repository.namespace,
-            seen.repository.name,
-            description=form.get("description", ""),
-            full_description=form.get("full_description", ""),
-            plan=visit.services.plan,
-        )
-        return seen
-
-    try:
-        seen = await visit.write(work)
-    except BadName as error:
-        return await _render_settings(
-            visit, form, status=400, field=error.field, wrong=error.message
-        )
-    return visit.redirect(make_repository_path(seen.repository, "/settings"), note="saved")
-
-
-async def set_visibility(visit: Visit) -> web.StreamResponse:
-    form = await visit.form()
-    wanted = form.get("visibility", "")
+@refilling(show_settings, PrivateFull, field="visibility", status=409)
+def set_visibility(visit: Visit, connection: Connection) -> Reply:
+    found, wanted = visit.demand(connection).repository, visit.form["visibility"]
     if wanted not in {"public", "private"}:
         raise InvalidArgument("choose public or private")
-
-    def work(connection: Connection) -> Seen:
-        seen = visit.demand(connection)
-        edits.edit(
-            connection,
-            visit.caller,
-            seen.repository.namespace,
-            seen.repository.name,
-            is_private=wanted == "private",
-            plan=visit.services.plan,
-        )
-        return seen
-
-    try:
-        seen = await visit.write(work)
-    except PrivateFull as error:
-        return await _render_settings(
-            visit, {}, status=409, field="visibility", wrong=error.message
-        )
-    return visit.redirect(make_repository_path(seen.repository, "/settings"), note="saved")
+    edits.edit(connection, found, is_private=wanted == "private", plan=visit.services.plan)
+    return visit.redirect_to(found, "/settings")
 
 
-async def rename(visit: Visit) -> web.StreamResponse:
-    """Rename the repository to the form's name."""
-    form = await visit.form()
+@refilling(show_settings, BadName, AlreadyExists)
+def rename(visit: Visit, connection: Connection) -> Reply:
+    visit.demand(connection, Right.DELETE)
+    found = moves.rename(connection, visit.caller, *visit.repository, to=visit.form["name"])
+    return visit.redirect_to(found, "/settings", "renamed")
 
-    def work(connection: Connection) -> HubRepository:
+
+@refilling(show_settings, NotFound, AlreadyExists, Denied, field="owner")
+def transfer(visit: Visit, connection: Connection) -> Reply:
+    visit.demand(connection, Right.DELETE)
+    to, plan = visit.form["owner"].lower(), visit.services.plan
+    found = moves.transfer(connection, visit.caller, *visit.repository, to=to, plan=plan)
+    return visit.redirect_to(found, "/settings", "transferred")
+
+
+@refilling(show_settings, BadName)
+async def remove(visit: Visit) -> Reply:
+    def work(connection: Connection) -> list[str]:
         found = visit.demand(connection, Right.DELETE).repository
-        path = found.namespace, found.name
-        return moves.rename(connection, visit.caller, *path, to=form.get("name", ""))
+        if visit.form["confirm"] not in {found.path, found.name}:
+            raise BadName("confirm", "type the repository's name to remove it")
+        return edits.remove(connection, visit.caller, *visit.repository)
 
-    try:
-        renamed = await visit.write(work)
-    except (BadName, AlreadyExists) as error:
-        return await _render_settings(visit, form, status=400, field="name", wrong=error.message)
-    return visit.redirect(make_repository_path(renamed, "/settings"), note="renamed")
-
-
-async def transfer(visit: Visit) -> web.StreamResponse:
-    """Give the repository to another account or organisation."""
-    form = await visit.form()
-
-    def work(connection: Connection) -> HubRepository:
-        found = visit.demand(connection, Right.DELETE).repository
-        return moves.transfer(
-            connection,
-            visit.caller,
-            found.namespace,
-            found.name,
-            to=form.get("owner", "").lower(),
-            plan=visit.services.plan,
-        )
-
-    try:
-        found = await visit.write(work)
-    except (NotFound, AlreadyExists, Denied) as error:
-        return await _render_settings(visit, form, status=400, field="owner", wrong=error.message)
-    return visit.redirect(make_repository_path(found, "/settings"), note="transferred")
-
-
-async def remove(visit: Visit) -> web.StreamResponse:
-    """Delete the repository, if its name was typed to confirm."""
-    form = await visit.form()
-    confirmed = form.get("confirm", "")
-
-    def work(connection: Connection) -> list[str] | None:
-        found = visit.demand(connection, Right.DELETE).repository
-        if confirmed not in {found.path, found.name}:
-            return None
-        return edits.remove(connection, visit.caller, found.namespace, found.name)
-
-    uploads = await visit.write(work)
-    if uploads is None:
-        wrong = "type the repository's name to remove it"
-        return await _render_settings(visit, {}, status=400, field="confirm", wrong=wrong)
-    await visit.services.drop_uploads(uploads)
+    await visit.services.drop_uploads(await visit.write(work))
     return visit.redirect("/", note="removed")
 
 
-async def remove_tags(visit: Visit) -> web.StreamResponse:
+async def remove_tags(visit: Visit) -> Reply:
     """Remove the form's tags if `sure` is set; otherwise ask first."""
-    form = await visit.form()
-    given = await visit.request.post()
-    names = [name for name in given.getall("tag", []) if isinstance(name, str)]
-    names = list(dict.fromkeys(names + form.get("all", "").split()))  # "all" names a page's tags
-    short = visit.services.room.is_short()
-
-    def work(connection: Connection) -> dict[str, Any]:
-        seen = visit.demand(connection, Right.DELETE_TAGS)
-        found = seen.repository
-        if form.get("sure") == "yes":
-            for name in names:
-                path = (found.namespace, found.name)
-                edits.remove_tag(
-                    connection,
-                    visit.caller,
-                    *path,
-                    name,
-                    plan=visit.services.plan,
-                    disk_is_short=short,
-                )
-        return make_frame(connection, visit, seen, "tags")
-
+    chosen = [
+        each for each in (await visit.request.post()).getall("tag", []) if isinstance(each, str)
+    ]
+    names = list(dict.fromkeys(chosen + visit.form["all"].split()))  # "all" names a page's tags
     if not names:
         raise InvalidArgument("choose the tags to remove")
-    values = await visit.write(work)
-    seen = values["seen"]
-    assert isinstance(seen, Seen)
-    if form.get("sure") != "yes":
-        return visit.render("remove_tags.html", names=names, **values)
-    shown = change_query(visit.request.query).rstrip("?")
-    return visit.redirect(make_repository_path(seen.repository, f"/tags{shown}"), note="removed")
+
+    def work(connection: Connection) -> Reply:
+        seen, services = visit.demand(connection, Right.DELETE_TAGS), visit.services
+        if visit.form["sure"] != "yes":
+            return frame_repository(visit, connection, seen, "/tags")(
+                "remove_tags.html", names=names
+            )
+        edits.remove_tags(connection, seen.repository, names, services.plan, services.room)
+        query = change_query(visit.request.query).rstrip("?")
+        return visit.redirect_to(seen.repository, f"/tags{query}", "removed")
+
+    return await visit.write(work)
 
 
-async def remove_untagged(visit: Visit) -> web.StreamResponse:
-    await visit.form()
-
-    def work(connection: Connection) -> HubRepository:
-        found = visit.demand(connection, Right.DELETE_TAGS).repository
-        edits.remove_untagged(connection, visit.caller, found.namespace, found.name)
-        return found
-
-    return visit.redirect(make_repository_path(await visit.write(work), "/tags"), note="removed")
+def remove_untagged(visit: Visit, connection: Connection) -> Reply:
+    """Release the images without a tag: they no longer count, and are collected after a lease."""
+    found = visit.demand(connection, Right.DELETE_TAGS).repository
+    releases.release_manifests(connection, found.id, releases.list_untagged(connection, found.id))
+    return visit.redirect_to(found, "/tags", "removed")
 
 
-_BASE = "/r/{namespace}/{repository}"
 ROUTES = (
     ("GET", "/new", show_new),
     ("POST", "/new", create),
-    ("GET", _BASE + "/settings", show_settings),
-    ("POST", _BASE + "/settings", save),
-    ("POST", _BASE + "/visibility", set_visibility),
-    ("POST", _BASE + "/tags/remove-untagged", remove_untagged),
-    ("POST", _BASE + "/rename", rename),
-    ("POST", _BASE + "/transfer", transfer),
-    ("POST", _BASE + "/remove", remove),
-    ("POST", _BASE + "/tags/remove", remove_tags),
+    ("GET", REPOSITORY + "/settings", show_settings),
+    ("POST", REPOSITORY + "/settings", save),
+    ("POST", REPOSITORY + "/visibility", set_visibility),
+    ("POST", REPOSITORY + "/tags/remove-untagged", remove_untagged),
+    ("POST", REPOSITORY + "/rename", rename),
+    ("POST", REPOSITORY + "/transfer", transfer),
+    ("POST", REPOSITORY + "/remove", remove),
+    ("POST", REPOSITORY + "/tags/remove", remove_tags),
 )

@@ -1,12 +1,16 @@
-"""Access tokens: made, shown once, switched, revoked."""
+"""Access tokens of people and of organisations: made, shown once, switched, revoked."""
 
-from aiohttp import web
+from functools import partial
+
+from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
-from sampan.hub.accounts import access_tokens
+from sampan.hub.accounts import access_tokens, organisation_tokens
+from sampan.hub.accounts.limits import make_limits
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.users import get_now_ns
-from sampan.hub.web.visit import Visit
+from sampan.hub.web.frames import ORGANISATION_PAGE, frame_organisation
+from sampan.hub.web.visit import Reply, Visit, refilling
 
 DAY_NS = 24 * 3600 * 10**9
 LIVES = {"30": "30 days", "90": "90 days", "365": "a year", "": "never"}
@@ -18,46 +22,7 @@ SCOPES = {
 }
 
 
-async def show(visit: Visit, *, status: int = 200, wrong: str = "", made: str = "") -> web.Response:
-    """Render the user's access tokens; `made` is a new token's value, shown once."""
-    account = visit.account()
-    found, _, _ = await visit.read(
-        lambda connection: access_tokens.list_tokens(connection, account.id, limit=500)
-    )
-    return visit.render(
-        "tokens.html",
-        status=status,
-        tab="tokens",
-        tokens=found,
-        now_ns=get_now_ns(),
-        scopes=SCOPES,
-        lives=LIVES,
-        wrong=wrong,
-        made=made,
-    )
-
-
-async def create(visit: Visit) -> web.StreamResponse:
-    """Create a token and show its value, which no later page does."""
-    form, account = await visit.form(), visit.account()
-    try:
-        expires_ns = end_ns(form.get("life", ""))
-        _, value = await visit.write(
-            lambda connection: access_tokens.create(
-                connection,
-                account.id,
-                label=form.get("label", ""),
-                scope=_parse_scope(form.get("scope", "")),
-                expires_ns=expires_ns,
-                repositories=form.get("repositories", "").split(),
-            )
-        )
-    except InvalidArgument as error:
-        return await show(visit, status=400, wrong=error.message)
-    return await show(visit, made=value)
-
-
-def end_ns(days: str) -> int | None:
+def _compute_end_ns(days: str) -> int | None:
     """Return when a token that lasts `days` from now expires, or None for "" (never)."""
     if days not in LIVES:
         raise InvalidArgument("choose when the token ends")
@@ -71,22 +36,73 @@ def _parse_scope(text: str) -> TokenScope:
         raise InvalidArgument("choose what the token may do") from None
 
 
-async def switch(visit: Visit) -> web.StreamResponse:
-    """Activate or deactivate one of the user's access tokens."""
-    form, account, token_id = await visit.form(), visit.account(), visit.text("id")
-    on = form.get("on") == "yes"
-    await visit.write(
-        lambda connection: access_tokens.edit(connection, account.id, token_id, is_active=on)
+def show(visit: Visit, connection: Connection, made: str = "") -> Reply:
+    """Render the user's access tokens; `made` is a new token's value, which no later page shows."""
+    found, _, _ = access_tokens.list_tokens(connection, visit.account().id, limit=500)
+    render = partial(visit.render, now_ns=get_now_ns(), scopes=SCOPES, lives=LIVES)
+    return render("tokens.html", tab="tokens", tokens=found, made=made)
+
+
+@refilling(show, InvalidArgument)
+def create(visit: Visit, connection: Connection) -> Reply:
+    _, value = access_tokens.create(
+        connection,
+        visit.account().id,
+        label=visit.form["label"],
+        expires_ns=_compute_end_ns(visit.form["life"]),
+        scope=_parse_scope(visit.form["scope"]),
+        repositories=visit.form["repositories"].split(),
     )
+    return show(visit, connection, value)
+
+
+def switch(visit: Visit, connection: Connection) -> Reply:
+    on = visit.form["on"] == "yes"
+    access_tokens.edit(connection, visit.account().id, visit.text("id"), is_active=on)
     return visit.redirect("/settings/tokens", note="saved")
 
 
-async def remove(visit: Visit) -> web.StreamResponse:
-    """Revoke one of the user's access tokens."""
-    await visit.form()
-    account, token_id = visit.account(), visit.text("id")
-    await visit.write(lambda connection: access_tokens.remove(connection, account.id, token_id))
+def remove(visit: Visit, connection: Connection) -> Reply:
+    access_tokens.remove(connection, visit.account().id, visit.text("id"))
     return visit.redirect("/settings/tokens", note="token-removed")
+
+
+def show_shared(visit: Visit, connection: Connection, made: str = "") -> Reply:
+    """Render the organisation's access tokens, as `show` does."""
+    found = visit.own(connection)
+    return frame_organisation(visit, found, "tokens")(
+        "organisation_tokens.html",
+        tokens=organisation_tokens.list_tokens(connection, found)[0],
+        now_ns=get_now_ns(),
+        scopes={scope: SCOPES[scope][0] for scope in (TokenScope.READ, TokenScope.WRITE)},
+        lives=LIVES,
+        made=made,
+    )
+
+
+@refilling(show_shared, InvalidArgument)
+def create_shared(visit: Visit, connection: Connection) -> Reply:
+    found, form = visit.own(connection), visit.form
+    given = form["repositories"].split() or ["*"]
+    paths = [each if "/" in each else f"{found.name}/{each}" for each in given]
+    scope = TokenScope.WRITE if form["scope"] == TokenScope.WRITE else TokenScope.READ
+    limits, expires_ns = make_limits(paths, scope), _compute_end_ns(form["life"])
+    _, value = organisation_tokens.create(
+        connection, found, label=form["label"], given=limits, expires_ns=expires_ns
+    )
+    return show_shared(visit, connection, value)
+
+
+def switch_shared(visit: Visit, connection: Connection) -> Reply:
+    found, on = visit.own(connection), visit.form["on"] == "yes"
+    organisation_tokens.edit(connection, found, visit.text("id"), is_active=on)
+    return visit.redirect(f"/u/{found.name}/tokens", note="saved")
+
+
+def remove_shared(visit: Visit, connection: Connection) -> Reply:
+    found = visit.own(connection)
+    organisation_tokens.remove(connection, found, visit.text("id"))
+    return visit.redirect(f"/u/{found.name}/tokens", note="token-removed")
 
 
 ROUTES = (
@@ -94,4 +110,8 @@ ROUTES = (
     ("POST", "/settings/tokens", create),
     ("POST", "/settings/tokens/{id}/switch", switch),
     ("POST", "/settings/tokens/{id}/remove", remove),
+    ("GET", ORGANISATION_PAGE + "/tokens", show_shared),
+    ("POST", ORGANISATION_PAGE + "/tokens", create_shared),
+    ("POST", ORGANISATION_PAGE + "/tokens/{id}/switch", switch_shared),
+    ("POST", ORGANISATION_PAGE + "/tokens/{id}/remove", remove_shared),
 )

@@ -4,223 +4,132 @@ For whoever may change the repository's settings. A secret is in the page that a
 making, and in no other.
 """
 
-from typing import Any
-
 import msgspec
-from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import AlreadyExists, Conflict, InvalidArgument
-from sampan.hub.accounts.repository_access import HubRepository
+from sampan.hub.accounts.repository_access import Seen
 from sampan.hub.automation.rights import can_act, name_webhook_holder
-from sampan.hub.automation.service import Automation
 from sampan.hub.automation.webhooks import deliveries, hooks
 from sampan.hub.automation.webhooks.hooks import Webhook, WebhookNotFound
-from sampan.hub.exchange import Paging
-from sampan.hub.web.pages import make_repository_path
-from sampan.hub.web.routes import SiteRoute
-from sampan.hub.web.views.repository import make_frame
-from sampan.hub.web.visit import Visit
+from sampan.hub.web.frames import REPOSITORY, frame_repository
+from sampan.hub.web.visit import Reply, Visit, refilling
 
 DELIVERIES_PER_PAGE = 20
-_BASE = "/r/{namespace}/{repository}/webhooks"
 
 
-def _make_path(repository: HubRepository, found: Webhook | None = None, tail: str = "") -> str:
-    """Return the URL path of the repository's webhooks, or of the webhook `found` plus `tail`."""
-    return make_repository_path(repository, f"/webhooks/{found.id}{tail}" if found else "/webhooks")
+def show_all(
+    visit: Visit, connection: Connection, made: Webhook | None = None, secret: str = ""
+) -> Reply:
+    """Render the repository's webhooks, with the `secret` of one that was just `made`."""
+    seen = visit.demand(connection)
+    listed = hooks.list_webhooks(connection, seen.repository.id)
+    sent = [deliveries.list_deliveries(connection, each.id, limit=1)[0] for each in listed]
+    return frame_repository(visit, connection, seen, "/webhooks")(
+        "webhooks.html",
+        hooks=listed,
+        on={each.id for each in listed if can_act(connection, each.creator, each.repository_id)},
+        last={each[0].webhook_id: each[0] for each in sent if each},
+        made=made,
+        secret=secret,
+    )
 
 
-def _read_number(visit: Visit, name: str) -> int:
-    """Return the URL's part `name` as a number, or raise WebhookNotFound."""
-    text = visit.text(name)
+@refilling(show_all, InvalidArgument, AlreadyExists, Conflict)
+def create(visit: Visit, connection: Connection) -> Reply:
+    seen = visit.demand(connection)
+    made, secret = hooks.create(
+        connection,
+        seen.repository.id,
+        name=visit.form["name"],
+        url=visit.form["url"],
+        creator=name_webhook_holder(seen, visit.caller),
+        sealer=visit.services.automation.sealer,
+        secret=visit.form["secret"],
+    )
+    return show_all(visit, connection, made, secret)
+
+
+def _get_webhook(visit: Visit, connection: Connection) -> tuple[Seen, Webhook]:
+    seen, text = visit.demand(connection), visit.text("id")
     if not (text.isascii() and text.isdecimal() and len(text) < 18):
         raise WebhookNotFound
-    return int(text)
+    return seen, hooks.get(connection, seen.repository.id, int(text))
 
 
-def _get_webhook(connection: Connection, visit: Visit) -> tuple[dict[str, Any], Webhook]:
-    """Return the template values of the page's head, and the webhook in the path."""
-    seen = visit.demand(connection)
-    found = hooks.get(connection, seen.repository.id, _read_number(visit, "id"))
-    return make_frame(connection, visit, seen, "webhooks"), found
+def show(visit: Visit, connection: Connection, secret: str = "") -> Reply:
+    """Render one webhook with a page of its deliveries, and its new `secret`, if any."""
+    asked, (seen, found) = visit.part(DELIVERIES_PER_PAGE), _get_webhook(visit, connection)
+    listed, count = deliveries.list_deliveries(connection, found.id, **asked.window)
+    attempts = deliveries.list_attempts(connection, [each.id for each in listed])
+    return frame_repository(visit, connection, seen, "/webhooks")(
+        "webhook.html",
+        hook=found,
+        is_on=found.is_active and can_act(connection, found.creator, found.repository_id),
+        listed=listed,
+        last={key: each[-1] for key, each in attempts.items() if each},
+        part=asked.counted(count),
+        secret=secret,
+    )
 
 
-class WebhookPages:
-    def __init__(self, automation: Automation) -> None:
-        self._automation = automation
+def switch(visit: Visit, connection: Connection) -> Reply:
+    seen, found = _get_webhook(visit, connection)
+    who = name_webhook_holder(seen, visit.caller)
+    hooks.switch(connection, found, on=visit.form["on"] == "yes", who=who)
+    return visit.redirect_to(seen.repository, f"/webhooks/{found.id}")
 
-    def routes(self) -> tuple[SiteRoute, ...]:
-        one = _BASE + "/{id}"
-        return (
-            ("GET", _BASE, self.show_all),
-            ("POST", _BASE, self.create),
-            ("GET", one, self.show),
-            ("POST", one + "/switch", self.switch),
-            ("POST", one + "/secret", self.renew_secret),
-            ("POST", one + "/remove", self.remove),
-            ("POST", one + "/test", self.test),
-            ("GET", one + "/deliveries/{delivery}", self.show_delivery),
-            ("POST", one + "/deliveries/{delivery}/replay", self.replay),
-        )
 
-    async def show_all(
-        self,
-        visit: Visit,
-        *,
-        status: int = 200,
-        wrong: str = "",
-        made: Webhook | None = None,
-        secret: str = "",
-        given: dict[str, str] | None = None,
-    ) -> web.Response:
-        """Render the repository's webhooks, with the `secret` of one that was just `made`."""
+def renew_secret(visit: Visit, connection: Connection) -> Reply:
+    _, found = _get_webhook(visit, connection)
+    secret = hooks.renew_secret(connection, found, visit.services.automation.sealer)
+    return show(visit, connection, secret)
 
-        def work(connection: Connection) -> dict[str, Any]:
-            seen = visit.demand(connection)
-            listed = hooks.list_webhooks(connection, seen.repository.id)
-            last = {each.id: deliveries.list_deliveries(connection, each.id, limit=1)[0]
-                    for each in listed}  # fmt: skip
-            return {
-                **make_frame(connection, visit, seen, "webhooks"),
-                "hooks": listed,
-                "on": {
-                    each.id
-                    for each in listed
-                    if can_act(connection, each.creator, each.repository_id)
-                },
-                "last": {key: found[0] for key, found in last.items() if found},
-            }
 
-        values = await visit.read(work)
-        shown = {"name": "", "url": "", **(given or {})}
-        return visit.render(
-            "webhooks.html",
-            status=status,
-            wrong=wrong,
-            made=made,
-            secret=secret,
-            given=shown,
-            **values,
-        )
+def remove(visit: Visit, connection: Connection) -> Reply:
+    seen, found = _get_webhook(visit, connection)
+    hooks.remove(connection, found)
+    return visit.redirect_to(seen.repository, "/webhooks", "removed")
 
-    async def create(self, visit: Visit) -> web.StreamResponse:
-        form = await visit.form()
-        given = {"name": form.get("name", ""), "url": form.get("url", "")}
 
-        def work(connection: Connection) -> tuple[Webhook, str]:
-            seen = visit.demand(connection)
-            return hooks.create(
-                connection,
-                seen.repository.id,
-                creator=name_webhook_holder(seen, visit.caller),
-                sealer=self._automation.sealer,
-                secret=form.get("secret", ""),
-                **given,
-            )
+def send_test(visit: Visit, connection: Connection) -> Reply:
+    seen, found = _get_webhook(visit, connection)
+    base = visit.services.automation.settings.base_url
+    made = deliveries.add_test(connection, found, visit.caller.name, base)
+    visit.wake_automation()
+    return visit.redirect_to(seen.repository, f"/webhooks/{found.id}/deliveries/{made}", "sent")
 
-        try:
-            made, secret = await visit.write(work)
-        except (InvalidArgument, AlreadyExists, Conflict) as error:
-            return await self.show_all(visit, status=400, wrong=error.message, given=given)
-        return await self.show_all(visit, made=made, secret=secret)
 
-    async def show(self, visit: Visit, *, secret: str = "") -> web.Response:
-        """Render one webhook with a page of its deliveries, and its new `secret`, if any."""
-        asked = visit.part(DELIVERIES_PER_PAGE)
+def show_delivery(visit: Visit, connection: Connection) -> Reply:
+    seen, found = _get_webhook(visit, connection)
+    delivery = deliveries.get(connection, found.id, visit.text("delivery"))
+    return frame_repository(visit, connection, seen, "/webhooks")(
+        "delivery.html",
+        hook=found,
+        delivery=delivery,
+        attempts=deliveries.list_attempts(connection, [delivery.id])[delivery.id],
+        payload=msgspec.json.format(delivery.payload, indent=2),
+    )
 
-        def work(connection: Connection) -> dict[str, Any]:
-            values, found = _get_webhook(connection, visit)
-            listed, count = deliveries.list_deliveries(
-                connection, found.id, limit=asked.size, offset=asked.offset
-            )
-            attempts = deliveries.list_attempts(connection, [each.id for each in listed])
-            last = {key: each[-1] for key, each in attempts.items() if each}
-            part = Paging(asked.page, asked.size, count)
-            return {
-                **values,
-                "hook": found,
-                "is_on": found.is_active
-                and can_act(connection, found.creator, found.repository_id),
-                "listed": listed,
-                "last": last,
-                "part": part,
-            }
 
-        return visit.render("webhook.html", secret=secret, **await visit.read(work))
+def replay(visit: Visit, connection: Connection) -> Reply:
+    seen, found = _get_webhook(visit, connection)
+    made = deliveries.replay(
+        connection, deliveries.get(connection, found.id, visit.text("delivery"))
+    )
+    visit.wake_automation()
+    return visit.redirect_to(seen.repository, f"/webhooks/{found.id}/deliveries/{made}", "sent")
 
-    async def switch(self, visit: Visit) -> web.StreamResponse:
-        """Activate or deactivate the webhook."""
-        form = await visit.form()
 
-        def work(connection: Connection) -> str:
-            values, found = _get_webhook(connection, visit)
-            who = name_webhook_holder(values["seen"], visit.caller)
-            hooks.switch(connection, found, on=form.get("on") == "yes", who=who)
-            return _make_path(values["repository"], found)
-
-        return visit.redirect(await visit.write(work), note="saved")
-
-    async def renew_secret(self, visit: Visit) -> web.StreamResponse:
-        """Replace the secret and show it, which no later page does."""
-        await visit.form()
-
-        def work(connection: Connection) -> str:
-            _, found = _get_webhook(connection, visit)
-            return hooks.renew_secret(connection, found, self._automation.sealer)
-
-        return await self.show(visit, secret=await visit.write(work))
-
-    async def remove(self, visit: Visit) -> web.StreamResponse:
-        await visit.form()
-
-        def work(connection: Connection) -> str:
-            values, found = _get_webhook(connection, visit)
-            hooks.remove(connection, found)
-            return _make_path(values["repository"])
-
-        return visit.redirect(await visit.write(work), note="removed")
-
-    async def test(self, visit: Visit) -> web.StreamResponse:
-        """Queue a test delivery to the webhook, and redirect to the delivery."""
-        await visit.form()
-        base, who = self._automation.settings.base_url, visit.account().name
-
-        def work(connection: Connection) -> str:
-            values, found = _get_webhook(connection, visit)
-            made = deliveries.add_test(connection, found, who, base)
-            return _make_path(values["repository"], found, f"/deliveries/{made}")
-
-        path = await visit.write(work)
-        self._automation.wake()
-        return visit.redirect(path, note="sent")
-
-    async def show_delivery(self, visit: Visit) -> web.StreamResponse:
-        def work(connection: Connection) -> dict[str, Any]:
-            values, found = _get_webhook(connection, visit)
-            delivery = deliveries.get(connection, found.id, visit.text("delivery"))
-            attempts = deliveries.list_attempts(connection, [delivery.id])[delivery.id]
-            payload = msgspec.json.format(delivery.payload, indent=2)
-            return {
-                **values,
-                "hook": found,
-                "delivery": delivery,
-                "attempts": attempts,
-                "payload": payload,
-            }
-
-        return visit.render("delivery.html", **await visit.read(work))
-
-    async def replay(self, visit: Visit) -> web.StreamResponse:
-        """Queue a delivery's payload again, and redirect to the new delivery."""
-        await visit.form()
-
-        def work(connection: Connection) -> str:
-            values, found = _get_webhook(connection, visit)
-            delivery = deliveries.get(connection, found.id, visit.text("delivery"))
-            made = deliveries.replay(connection, delivery)
-            return _make_path(values["repository"], found, f"/deliveries/{made}")
-
-        path = await visit.write(work)
-        self._automation.wake()
-        return visit.redirect(path, note="sent")
+_BASE = REPOSITORY + "/webhooks"
+ROUTES = (
+    ("GET", _BASE, show_all),
+    ("POST", _BASE, create),
+    ("GET", _BASE + "/{id}", show),
+    ("POST", _BASE + "/{id}/switch", switch),
+    ("POST", _BASE + "/{id}/secret", renew_secret),
+    ("POST", _BASE + "/{id}/remove", remove),
+    ("POST", _BASE + "/{id}/test", send_test),
+    ("GET", _BASE + "/{id}/deliveries/{delivery}", show_delivery),
+    ("POST", _BASE + "/{id}/deliveries/{delivery}/replay", replay),
+)

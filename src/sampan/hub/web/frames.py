@@ -1,0 +1,55 @@
+"""Render a page below the head and the tabs of a repository, an organisation or an account."""
+
+from functools import partial
+
+from sqlalchemy import Connection
+
+from sampan.hub.accounts import organisations, users
+from sampan.hub.accounts.organisations import Organisation
+from sampan.hub.accounts.permissions import Right
+from sampan.hub.accounts.repository_access import Seen
+from sampan.hub.repositories import catalog
+from sampan.hub.web.visit import Page, Visit
+
+REPOSITORY = "/r/{namespace}/{repository}"
+ORGANISATION_PAGE = "/u/{org_name}"
+# each tab's title by the end of its path; the first two are for everybody who sees the repository
+_TABS = {
+    "": "Overview",
+    "/tags": "Tags",
+    "/builds": "Builds",
+    "/webhooks": "Webhooks",
+    "/collaborators": "Collaborators",
+    "/rules": "Rules",
+    "/settings": "Settings",
+}
+
+
+def frame_repository(visit: Visit, connection: Connection, seen: Seen, tab: str) -> partial[Page]:
+    """Return `visit.render` for a page of the repository; `tab` is the end of its tab's path."""
+    return partial(
+        visit.render,
+        repository=seen.repository,
+        shown=seen.repository.pull_name,
+        tabs=list(_TABS.items())[: None if seen.may(Right.EDIT) else 2],
+        tab=tab,
+        starred=catalog.has_starred(connection, visit.caller, seen.repository.id),
+        may_push=seen.may(Right.PUSH),
+        may_delete_tags=seen.may(Right.DELETE_TAGS),
+        may_edit=seen.may(Right.EDIT),
+        may_delete=seen.may(Right.DELETE),
+    )
+
+
+def frame_organisation(
+    visit: Visit, found: Organisation, tab: str, *, owns: bool = True
+) -> partial[Page]:
+    """Return `visit.render` for a page of the organisation that only members see."""
+    return partial(visit.render, organisation=found, owner=found, role=True, owns=owns, tab=tab)
+
+
+def frame_owner(visit: Visit, connection: Connection, name: str, tab: str) -> partial[Page]:
+    """Return `visit.render` for an owner's page of an account or organisation."""
+    found = organisations.find(connection, name)
+    owner = found or users.get(connection, name)
+    return partial(visit.render, organisation=found, owner=owner, role=True, owns=True, tab=tab)
