@@ -43,21 +43,16 @@ def confine(spec: dict[str, Any], privileges: Privileges, devices: Iterable[Devi
 def _use_hosts_mount(mounts: list[dict[str, Any]], fstype: str) -> list[dict[str, Any]]:
     """Return the mounts with a bind of the host's proc or sysfs in place of a new one.
 
-    A mqueue is left out, since programs have their queues without it; the bind of /sys brings the
-    control groups along.
+    A mqueue is left out: programs have their queues without it.
     """
-    dropped = {"sysfs": "cgroup", "mqueue": "mqueue"}.get(fstype)
-    return [
-        _bind_tree(one) if one["type"] == fstype else one
-        for one in mounts
-        if one["type"] != dropped
-    ]
-
-
-def _bind_tree(mount: dict[str, Any]) -> dict[str, Any]:
-    """Return a bind of the host's tree at the mount's place; read-only covers all of it."""
-    options = ["rro" if word == "ro" else word for word in mount["options"]]
-    return _bind(mount["destination"], mount["destination"], ["rbind", *options])
+    found = []
+    for mount in mounts:
+        place = mount["destination"]
+        if mount["type"] != fstype:
+            found.append(mount)
+        elif fstype != "mqueue":
+            found.append(_bind(place, place, ["rbind", *mount["options"]]))
+    return found
 
 
 def _bind(source: str, destination: str, options: list[str]) -> dict[str, Any]:
