@@ -17,6 +17,7 @@ from pathlib import Path
 from sampan.errors import Conflict, InvalidArgument, SystemFailed, Unavailable
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
+from sampan.linux.privileges import read_privileges
 
 log = logging.getLogger(__name__)
 
@@ -125,8 +126,9 @@ def _open_unix(path: Path, group: str) -> socket.socket:
             listener.bind(str(path))
         finally:
             os.umask(before)
-        os.chown(path, 0, _find_group_id(group, path))
-        path.chmod(SOCKET_MODE)
+        if group or not read_privileges().is_rootless:  # accounts may share their own group
+            os.chown(path, 0, _find_group_id(group, path))
+            path.chmod(SOCKET_MODE)
         listener.listen(BACKLOG)
     except OSError as error:
         listener.close()

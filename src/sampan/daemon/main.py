@@ -147,6 +147,8 @@ def _settle_privileges(config: DaemonConfig, instance: Instance) -> None:
         from sampan.runtime import rootless
 
         os.environ["XDG_RUNTIME_DIR"] = find_runtime_folder(os.environ)  # for reloads, as uid 0
+        for folder in (instance.data_root, instance.exec_root):
+            folder.chmod(0o700)  # accounts may share their own group
         rootless.enter(instance.own_netns)
     elif read_privileges().ids:
         check_nesting(instance.exec_root)

@@ -215,7 +215,7 @@ class SystemInfo:
                 Log=list(facts.log_drivers),
             ),
             OomKillDisable=facts.cgroup_version == "1" and facts.cgroup_driver != "none",
-            IPv4Forwarding=_is_ipv4_forwarding_on(),
+            IPv4Forwarding=read_privileges().is_rootless or _is_ipv4_forwarding_on(),
             Debug=facts.debug,
             NFd=len(os.listdir("/proc/self/fd")),  # noqa: PTH208 - names only
             NGoroutines=len(sys._current_frames()),  # noqa: SLF001 - the documented way to count

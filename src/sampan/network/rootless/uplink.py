@@ -15,7 +15,7 @@ from pathlib import Path
 from sampan.lib import needs
 from sampan.linux.net.netlink import Netlink
 
-RETRY_S = 3.0
+RETRY_S, LONGEST_RETRY_S = 1.0, 30.0
 START_S = 10.0
 TUN = Path("/dev/net/tun")
 # The addresses are of 192.0.0.0/24, which is for single links (RFC 6890): the usual 10.0.2.0/24
@@ -43,16 +43,19 @@ class Uplink:
 
     async def keep(self) -> None:
         """Run the first program that works, and again when it ends, until cancelled."""
+        delay_s = RETRY_S
         while True:
             failed = []
             for name in filter(shutil.which, _ARGUMENTS):
                 failed.append(f"{name} failed")
                 if await self._run(name):
+                    delay_s = RETRY_S
                     break
             else:
                 self.problem = _explain(failed)
                 self.settled.set()
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(delay_s)
+            delay_s = min(delay_s * 2, LONGEST_RETRY_S)
 
     async def _run(self, name: str) -> bool:
         """Run a program to its end; return whether it has ever been the way out."""
