@@ -26,11 +26,11 @@ from sampan.backup.model import (
     write_record,
 )
 from sampan.backup.restic import Restic, ResticFailed
-from sampan.backup.saving import BackupWriter, parse_keep
+from sampan.backup.saving import BackupWriter, forget_unused, parse_keep
 from sampan.backup.session import BackupSession, select_backups
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
-from sampan.errors import InvalidArgument, NotFound, SampanError
+from sampan.errors import InvalidArgument, NotFound, SampanError, SystemFailed
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.swarm.schedules import parse_schedule
 
@@ -81,7 +81,7 @@ class BackupJob:
         except SampanError as error:
             return JobOutcome(backup=self._backup, error=error.message, hint=error.hint)
         except OSError as error:
-            return JobOutcome(backup=self._backup, error=str(error))
+            return JobOutcome(backup=self._backup, error=SystemFailed(error).message)
         return JobOutcome(backup=self._backup, error="; ".join(self._problems))
 
     def _read_settings(self) -> BackupSettings:
@@ -150,6 +150,7 @@ class BackupJob:
         if not self._problems:
             session.say(f"Backup {self._backup} passed the test")
         if "repository" not in self._request.settings:
+            forget_unused(session.restic)
             session.restic.run("prune")
 
     def _dump(self) -> None:

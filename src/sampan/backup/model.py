@@ -9,7 +9,7 @@
         work/           exists while a job runs, and until its remains are removed
 
 A backup is several restic snapshots. The last one holds the `BackupIndex`, which names the others:
-it is the commit point, and snapshots that no index names are removed by the next backup.
+it is the commit point, and snapshots that no index names are removed after the next restore test.
 """
 
 from pathlib import Path

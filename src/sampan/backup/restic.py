@@ -81,6 +81,12 @@ class Restic:
         """Run a command and return its output. Raises ResticFailed."""
         return self._call(words, watch=watch)[0]
 
+    def unlock(self) -> None:
+        """Remove the locks of dead processes, unless the repository is a folder without any."""
+        locks = Path(self._environment["RESTIC_REPOSITORY"], "locks")
+        if not locks.is_absolute() or any(locks.glob("*")):
+            self.run("unlock")
+
     def list_snapshots(self) -> list[Json]:
         """Return all snapshots, oldest first, with `facts`: the values of `name=value` tags."""
         found: list[Json] = json.loads(self.run("snapshots", "--json", "--no-lock")) or []

@@ -24,12 +24,12 @@ from sampan.client.exchange import quote
 from sampan.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from sampan.linux import libc
 from sampan.linux.beneath import open_beneath
-from sampan.linux.sync import syncfs
 from sampan.takeover import bodies
 from sampan.takeover.containers import remove_container, start_again
 from sampan.takeover.images import ensure_tags, find_image_id, load_image
 from sampan.takeover.inventory import ImageItem, has_own_folder
 from sampan.takeover.recreation import is_leftover_copy
+from sampan.volumes.folders import sync_folder
 
 _RESERVE_BYTES = 1 << 30  # of the disk, or a twentieth if that is less, stay free for the engine
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY
@@ -87,8 +87,7 @@ def restore_all(session: BackupSession, index: BackupIndex) -> None:
 
 def _fetch_durably(session: BackupSession, trees: Sequence[SavedTree]) -> list[Path]:
     places = fetch_trees(session, trees)
-    with ExitStack() as stack:
-        syncfs(_open(stack, session.work, ""))
+    sync_folder(session.work)
     return places
 
 

@@ -3,16 +3,16 @@
 All files are first read while the containers run. A group whose containers wrote meanwhile is read
 again with these paused, which takes only the changed files. Where the file system has reflinks,
 such a group is cloned instead, and runs again while restic reads the clone.
+
+Each call of restic takes half a second and more, to derive the key: none is made in vain.
 """
 
-import fcntl
 import hashlib
-import json
 import os
-import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
+from operator import attrgetter
 from pathlib import Path
 
 import msgspec
@@ -20,7 +20,7 @@ import msgspec
 from sampan.backup.dumps import DumpFailed, read_dump
 from sampan.backup.groups import find_tree, inspect_containers, is_writer, plan_index
 from sampan.backup.model import DUMP_LABEL, BackupIndex, Json, SavedGroup, SavedTree, get_label
-from sampan.backup.restic import Watch
+from sampan.backup.restic import Restic, Watch
 from sampan.backup.session import INDEX, BackupSession, select_backups
 from sampan.client.errors import EngineError
 from sampan.errors import InvalidArgument, Unavailable
@@ -30,8 +30,10 @@ from sampan.store.trees.tree_copy import TreeCopy
 from sampan.takeover.bodies import name_container
 from sampan.takeover.images import save_image
 from sampan.takeover.inventory import ImageItem
+from sampan.volumes.folders import can_clone, sign_tree
 
-_FICLONE = 0x40049409  # <linux/fs.h>
+_UNUSED_PARTS = 50  # that may gather between two restore tests
+_CHANGE = attrgetter("st_ino", "st_ctime_ns", "st_size")
 _PERIODS = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
 
 
@@ -49,18 +51,14 @@ class BackupWriter:
 
     def __init__(self, session: BackupSession, snapshots: list[Json]) -> None:
         self._session, self._client, self._restic = session, session.client, session.restic
-        self._own = [
-            one
-            for one in snapshots
-            if one["hostname"] == self._restic.host and "sampan" in one["facts"]
-        ]
+        self._own = _select_own(self._restic, snapshots)
         committed = _list_parts(select_backups(self._own))
         self._earlier = [one for one in self._own if one["short_id"] in committed]
         self._size_bytes = 0
 
     def save(self) -> str:
         """Make the backup and return its id."""
-        self._restic.run("unlock")  # removes only the locks of dead processes
+        self._restic.unlock()
         containers = inspect_containers(self._client)
         index = plan_index(self._client, containers)
         saved = [one for group in index.groups for one in group.containers]
@@ -88,7 +86,7 @@ class BackupWriter:
             f"Backup {name}: {len(index.volumes)} volumes, {len(saved)} containers, "
             f"{human_size(self._size_bytes)} of files"
         )
-        self._forget(parts)
+        self._forget()
         return name
 
     def _warn_of_unsaved(self, containers: list[Json], trees: list[SavedTree]) -> None:
@@ -137,6 +135,11 @@ class BackupWriter:
         options = [f"--parent={one}" for one in parents[-1:]]
         options += ["--ignore-inode"] if cloned else []  # clones have new ones each time
         trees = [tree for group in groups for tree in group.trees]
+        signs = {
+            one.name: _sign(one)
+            for one in groups
+            if one not in cloned and _has_writers(one, before)
+        }
         summary, complaints = self._read(trees, "files", options)
         first, self._size_bytes = summary["snapshot_id"][:8], summary["total_bytes_processed"]
         for group in groups:
@@ -144,11 +147,12 @@ class BackupWriter:
             _drop_removed(group)
             if group not in cloned and self._was_written(group, before):
                 with self._pause(group) as watch:
-                    summary, unread = self._read(
-                        group.trees, "moment", [f"--parent={first}"], watch
-                    )
-                for tree in group.trees:
-                    tree.snapshot = summary["snapshot_id"][:8]
+                    now = _sign(group)
+                    if None in now or now != signs.get(group.name):
+                        options = [f"--parent={first}"]
+                        summary, unread = self._read(group.trees, "moment", options, watch)
+                        for tree in group.trees:
+                            tree.snapshot = summary["snapshot_id"][:8]
                 _drop_removed(group)
             for tree in group.trees:
                 tree.snapshot = tree.snapshot or first
@@ -183,7 +187,7 @@ class BackupWriter:
     def _clone(self, group: SavedGroup, containers: list[Json]) -> bool:
         """Replace the trees that are written to by clones; return whether that was possible."""
         written = [one for one in group.trees if any(is_writer(each, [one]) for each in containers)]
-        if not written or not all(_can_clone(one.stored, self._session.work) for one in written):
+        if not written or not all(can_clone(one.stored, self._session.work) for one in written):
             return False
         with self._pause(group) as watch:
             for tree in (one for one in written if os.path.lexists(one.stored)):
@@ -220,19 +224,41 @@ class BackupWriter:
         if running:
             self._session.say(f"Paused {group.name} for {time.monotonic() - began:.1f} s")
 
-    def _forget(self, used: set[str]) -> None:
-        """Forget this engine's expired backups, then the snapshots that no backup needs."""
-        if not self._own or self._session.problems:  # an incomplete backup replaces none
+    def _forget(self) -> None:
+        """Forget this engine's expired backups and, if there are many, the unused snapshots."""
+        if self._session.problems:  # an incomplete backup replaces none
             return
-        which = ["--host", self._restic.host, "--tag", "sampan=index", "--group-by", "host"]
         rules = parse_keep(self._session.settings.keep)
-        answer = self._restic.run("forget", "--json", *which, *rules)
-        groups = json.loads(answer.splitlines()[0])
-        kept = {one["id"] for group in groups for one in group["keep"]}
-        used = used | _list_parts([one for one in select_backups(self._own) if one["id"] in kept])
-        parts = [one for one in self._own if one["facts"]["sampan"] != "index"]
-        if unused := [one["id"] for one in parts if one["short_id"] not in used]:
-            self._restic.run("forget", *unused)
+        last = [int(one.partition("=")[2]) for one in rules if one.startswith("--keep-last=")]
+        if len(select_backups(self._own)) >= (last or [1])[-1]:
+            which = ["--host", self._restic.host, "--tag", "sampan=index", "--group-by", "host"]
+            self._restic.run("forget", *which, *rules)
+        if len(_list_unused(self._own)) >= _UNUSED_PARTS:
+            forget_unused(self._restic)
+
+
+def forget_unused(restic: Restic) -> None:
+    """Forget this engine's snapshots that no backup needs."""
+    if unused := _list_unused(_select_own(restic, restic.list_snapshots())):
+        restic.run("forget", *unused)
+
+
+def _select_own(restic: Restic, snapshots: list[Json]) -> list[Json]:
+    return [one for one in snapshots if one["hostname"] == restic.host and "sampan" in one["facts"]]
+
+
+def _list_unused(own: list[Json]) -> list[str]:
+    used = _list_parts(select_backups(own))
+    parts = [one for one in own if one["facts"]["sampan"] != "index"]
+    return [one["id"] for one in parts if one["short_id"] not in used]
+
+
+def _has_writers(group: SavedGroup, containers: list[Json]) -> bool:
+    return any(one["State"]["Running"] and is_writer(one, group.trees) for one in containers)
+
+
+def _sign(group: SavedGroup) -> list[int | None]:
+    return [sign_tree(tree.stored, _CHANGE) for tree in group.trees]
 
 
 def _drop_removed(group: SavedGroup) -> None:
@@ -242,16 +268,6 @@ def _drop_removed(group: SavedGroup) -> None:
 
 def _list_parts(backups: list[Json]) -> set[str]:
     return {part for one in backups for part in one["facts"]["parts"].split("+")}
-
-
-def _can_clone(folder: str, work: Path) -> bool:
-    """Return whether the folder's files can be cloned into `work` by reflinks."""
-    try:
-        with tempfile.TemporaryFile(dir=folder) as source, tempfile.TemporaryFile(dir=work) as copy:
-            fcntl.ioctl(copy, _FICLONE, source.fileno())
-    except OSError:
-        return False
-    return True
 
 
 def touch_mapped_files(containers: Sequence[Json], trees: Sequence[SavedTree]) -> None:

@@ -68,7 +68,7 @@ def try_backup(session: BackupSession, index: BackupIndex) -> None:
         if not sum(map(len, session.restic.read_file(snapshot, f"{name}.dump"))):
             session.problems.append(f"the dump of {name} is empty")
     session.say("Checking the repository")
-    session.restic.run("unlock")
+    session.restic.unlock()
     session.restic.run("check", "--read-data-subset=5%")
 
 

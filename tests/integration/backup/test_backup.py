@@ -10,6 +10,7 @@ import re
 import shutil
 import signal
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -209,7 +210,7 @@ def check_reports(shop, webhook):
     assert [(one["Problems"], one["Test"]) for one in listing["Backups"]] == [(0, "passed")]
     assert (listing["Failure"], listing["Next"] > 1) == ("", True)
     assert [call["event"] for call in calls] == ["save-failed", "missed"]
-    events = shop.engine.docker(*tested, "--until", "0s").stdout.split()
+    events = shop.engine.docker(*tested, "--until", f"{time.time():.6f}").stdout.split()
     assert events == ["missed", "save", "test"]
 
 

@@ -1,0 +1,64 @@
+"""Delete, sync and compare the directories of volumes and of their copies. All functions block."""
+
+import fcntl
+import os
+import tempfile
+from collections.abc import Callable, Hashable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from sampan.linux.sync import syncfs
+from sampan.store.removal import remove_tree
+
+_FICLONE = 0x40049409  # <linux/fs.h>
+
+
+def remove_folder(path: Path) -> None:
+    """Delete a directory if it exists; of a symlink delete only the link."""
+    with suppress(FileNotFoundError):
+        if path.is_symlink():
+            path.unlink()
+        else:
+            remove_tree(path)
+
+
+def sync_folder(path: Path) -> None:
+    """Write out the whole file system that the directory is on."""
+    held = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        syncfs(held)
+    finally:
+        os.close(held)
+
+
+def can_clone(folder: str | Path, target: Path) -> bool:
+    """Return whether the folder's files can be cloned into `target` by reflinks."""
+    with (
+        suppress(OSError),
+        tempfile.TemporaryFile(dir=folder) as source,
+        tempfile.TemporaryFile(dir=target) as copy,
+    ):
+        fcntl.ioctl(copy, _FICLONE, source.fileno())
+        return True
+    return False
+
+
+def walk_tree(root: str | Path) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield the path below `root` and the status of each entry, first of `root` itself."""
+    yield "", os.lstat(root)
+    pending = [""] if Path(root).is_dir() else []
+    while pending:
+        folder = pending.pop()
+        with os.scandir(f"{root}{folder}") as entries:
+            for entry in entries:
+                yield f"{folder}/{entry.name}", entry.stat(follow_symlinks=False)
+                if entry.is_dir(follow_symlinks=False):
+                    pending.append(f"{folder}/{entry.name}")
+
+
+def sign_tree(root: str | Path, facts: Callable[[os.stat_result], Hashable]) -> int | None:
+    """Return a hash of a tree's names and their `facts`; None if it can't be read as a whole."""
+    try:
+        return sum(hash((path, facts(found))) for path, found in walk_tree(root))
+    except OSError:
+        return None
