@@ -98,6 +98,17 @@ def test_a_broken_digest_is_undone_and_not_tried_again(engine, registry):
     ]
 
 
+def test_an_update_that_a_kill_broke_off_is_made_again(engine, registry):
+    image = registry.release("cut:latest", "one")
+    run(engine, "cut", image, update="digest", **{"update.monitor": "3s"})
+    successor = inspect(engine, "cut", "{{.Id}}")[:12] + "_cut"
+    registry.release("cut:latest", "two")
+    await_word(engine, successor, "two")
+    engine.restart()
+    await_word(engine, "cut", "two")
+    eventually(lambda: inspect(engine, "cut", "{{.Image}}") == inspect(engine, image, "{{.Id}}"))
+
+
 def test_versions_are_followed_and_every_wait_has_its_reason(engine, registry):
     image = registry.release("web:1.0.0", "old")
     hour = time.localtime().tm_hour

@@ -44,6 +44,7 @@ from sampan.registry.keychain import Credentials
 from sampan.registry.resolver import ManifestMissing
 from sampan.store.images import Image, ImageStore
 from sampan.store.metadata import Documents
+from sampan.store.trees.members import NoSpace, is_full
 from sampan.wire.containers import CreateRequest, NetworkingRequest
 
 log = logging.getLogger(__name__)
@@ -294,8 +295,9 @@ class ImageUpdater(ContainerVerb):
             async with self._replacing:
                 await self._replace(watched, release, new)
         except ReplaceFailed as error:
-            history.failures[release.digest] = error.reason
-            await self._save(watched)
+            if not _is_disk_full(error):  # which is no fault of the release
+                history.failures[release.digest] = error.reason
+                await self._save(watched)
             facts = {"digest": release.digest, "reason": error.reason}
             self.publish(self.registry.find(watched.container.id), "auto_update_failed", **facts)
             raise
@@ -353,6 +355,12 @@ class ImageUpdater(ContainerVerb):
         )
         self._get_history(watched).untagged = None
         await self._save(watched)
+
+
+def _is_disk_full(error: BaseException | None) -> bool:
+    if isinstance(error, NoSpace) or (isinstance(error, OSError) and is_full(error)):
+        return True
+    return error is not None and _is_disk_full(error.__cause__)
 
 
 def _repeat_request(
