@@ -86,7 +86,7 @@ async def make_late_parts(
         *DiskUsageRouter(usage=_make_disk_usage(core, parts, containers, images, builds)).routes(),
         *LoginRouter(logins=RegistryLogins(registries=registries)).routes(),
         *VolumesRouter(volumes=parts.volumes, sending=swarm).routes(),
-        *await _start_copier(core, parts),
+        *await _start_copier(core, parts, images),
         *await _start_trash(core, parts, images, containers),
         *_make_network_routes(core, parts, containers, swarm),
         *refresh_before(
@@ -104,13 +104,14 @@ async def make_late_parts(
     return LateEngineParts(images, registries, backups, updates, routes)
 
 
-async def _start_copier(core: Core, parts: Mechanisms) -> list[EngineRoute]:
+async def _start_copier(core: Core, parts: Mechanisms, images: ImageWiring) -> list[EngineRoute]:
     """Unpause what an earlier daemon paused for a copy; return the routes that copy volumes."""
     copier = VolumeCopier(
         **core.shared,
         volumes=parts.volumes,
         pauser=Pauser(**core.shared),
         paused=core.storage.documents("paused-for-copy"),
+        sweeper=images.sweeper,
     )
     await copier.resume_paused()
     return VolumeCopiesRouter(copier=copier).routes()

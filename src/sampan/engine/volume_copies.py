@@ -6,6 +6,7 @@ daemon lets them go on if this one is killed.
 """
 
 import asyncio
+import shutil
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
@@ -16,6 +17,7 @@ from typing import Any
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.engine.volumes import Volumes
 from sampan.errors import Cancelled, Conflict, NotFound, Unsupported
 from sampan.lib.concurrency.cleanup import run_shielded
@@ -23,19 +25,19 @@ from sampan.lib.concurrency.thread_streams import stream_from_thread, stream_to_
 from sampan.lib.concurrency.workers import finish
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
+from sampan.lib.units import human_size
 from sampan.store.disk import measure_allocated, measure_files
 from sampan.store.metadata import Documents
+from sampan.store.trees.members import NoSpace
 from sampan.store.trees.tree_copy import TreeCopy
+from sampan.volumes.folders import can_clone, remove_folder, sync_folder
 from sampan.volumes.model import LocalVolume, check_name
 from sampan.volumes.snapshots import (
-    BEFORE_ROLLBACK,
     DATA,
     VolumeSnapshots,
     read_archive,
-    sync_draft,
     write_archive,
 )
-from sampan.volumes.store import remove_folder
 from sampan.wire.progress import Progress
 from sampan.wire.volumes import VolumeSnapshotView
 
@@ -78,6 +80,7 @@ class VolumeCopier(ContainerVerb):
     volumes: Volumes
     pauser: Pauser
     paused: Documents
+    sweeper: TrashSweeper
     _busy: set[str] = field(default_factory=set, init=False)
 
     async def resume_paused(self) -> None:
@@ -109,24 +112,19 @@ class VolumeCopier(ContainerVerb):
         return chosen
 
     async def remove_snapshot(self, name: str, asked: str) -> None:
-        async with self._using(name) as volume, self._drafting() as scratch:
-            snapshots = VolumeSnapshots(volume)
-            found = await self.workers.run(snapshots.get, asked)
-            await self.workers.run(snapshots.remove, found.name, scratch)
+        async with self._using(name) as volume:
+            scratch = self.volumes.store.name_scratch()
+            await self.workers.run(VolumeSnapshots(volume).remove, asked, scratch)
 
     async def rollback(self, name: str, asked: str, progress: CopyState) -> str:
         """Give a volume a snapshot's content, and keep its own as `before-rollback`."""
-        async with self._using(name) as volume, self._drafting() as draft, self._drafting() as old:
+        async with self._using(name) as volume, self._drafting() as draft:
             snapshots = VolumeSnapshots(volume)
             found = await self.workers.run(snapshots.get, asked)
             self._check_stopped(name)
-            await self.workers.run(_copy_tree, found.folder / DATA, draft, progress)
-            await self.workers.run(sync_draft, draft)
-            progress.count(0)
+            await self._copy(found.folder / DATA, draft, progress)
             self._check_stopped(name)
-            await self.workers.run(snapshots.exchange, draft)
-            await self.workers.run(snapshots.remove, BEFORE_ROLLBACK, old)
-            await self.workers.run(snapshots.add, BEFORE_ROLLBACK, draft)
+            await self.workers.run(snapshots.roll_back, found.name, draft)
         self.events.publish("volume", "rollback", name, {"snapshot": found.name})
         return found.name
 
@@ -139,8 +137,7 @@ class VolumeCopier(ContainerVerb):
         async with self._using(name) as volume, self._drafting() as draft:
             if snapshot:
                 found = await self.workers.run(VolumeSnapshots(volume).get, snapshot)
-                await self.workers.run(_copy_tree, found.folder / DATA, draft, progress)
-                await self.workers.run(sync_draft, draft)
+                await self._copy(found.folder / DATA, draft, progress)
             else:
                 await self._copy_volume(volume, draft, progress, pause=pause)
             await self._create(new, draft)
@@ -166,7 +163,7 @@ class VolumeCopier(ContainerVerb):
                 volume = await held.enter_async_context(self._using(name))
                 await self._check_fillable(volume)
             await stream_to_thread(archive, partial(read_archive, draft))
-            await self.workers.run(sync_draft, draft)
+            await self.workers.run(sync_folder, draft)
             if volume is None:
                 await self._create(name, draft)
             else:
@@ -232,16 +229,33 @@ class VolumeCopier(ContainerVerb):
             progress.warnings.append(
                 f"{_join_names(writers)} could write during the copy; --pause prevents that"
             )
+        await self._copy(volume.mountpoint, draft, progress, writers if pause else ())
+
+    async def _copy(
+        self, source: Path, draft: Path, progress: CopyState, writers: Sequence[Container] = ()
+    ) -> None:
+        """Copy a tree into a draft while `writers` are paused, and sync that. Raises NoSpace."""
+        progress.total_bytes = await self.workers.run(self._check_room, source, draft)
         async with AsyncExitStack() as held:
-            for writer in writers if pause else ():
+            for writer in writers:
                 await self.workers.run(self.paused.put, writer.id, b"")
                 undo = partial(self._unpause, writer.id)
                 held.push_async_callback(run_shielded, undo, what="unpause after a copy")
                 with suppress(Conflict, NotFound):  # it has ended meanwhile
                     await self.pauser.pause(writer.id)
-            await self.workers.run(_copy_tree, volume.mountpoint, draft, progress)
-        await self.workers.run(sync_draft, draft)
+            await self.sweeper.run_with_room(_copy_tree, source, draft, progress)
+        await self.workers.run(sync_folder, draft)
         progress.count(0)
+
+    def _check_room(self, source: Path, draft: Path) -> int:
+        """Return a tree's size. Refuse a copy that would only fill the disk and empty the trash."""
+        size_bytes, free_bytes = measure_files(source)[0], shutil.disk_usage(draft).free
+        if size_bytes > free_bytes and not can_clone(draft, draft):
+            trash = self.sweeper.trash
+            free_bytes += sum(trash.measure(trash.list_entries()).values())
+            if (needed_bytes := measure_allocated(source)) > free_bytes:
+                raise NoSpace(f"a copy of {human_size(needed_bytes)}")
+        return size_bytes
 
     async def _unpause(self, identifier: str) -> None:
         with suppress(Conflict, NotFound):
@@ -259,5 +273,5 @@ def _is_elsewhere(volume: LocalVolume) -> bool:
 
 
 def _copy_tree(source: Path, draft: Path, progress: CopyState) -> None:
-    progress.total_bytes = measure_files(source)[0]
+    progress.done_bytes = 0
     TreeCopy(source, draft / DATA, progress.count).run()

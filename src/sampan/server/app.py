@@ -46,6 +46,12 @@ BASE_HEADERS: Mapping[str, str] = {
     "Server": f"Docker/{REPORTED_VERSION} (linux)",
 }
 
+# The last segments of the routes whose POST or PUT needs room on the disk.
+_FILLING = frozenset(
+    {"create", "start", "restart", "run", "containers", "replace", "archive", "commit", "load"}
+    | {"build", "grpc", "rollback", "clone", "import", "save", "restore", "test"}
+)
+
 _Answer = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 _DOUBLE_SLASH = re.compile(r"/{2,}")
 
@@ -110,6 +116,7 @@ class ApiServer:
         self._server = _ConnectionServer(self._handle)
         self._listeners: list[asyncio.Server] = []
         self._is_closing = False
+        self.ensure_room: Callable[[], Awaitable[None]] | None = None
 
     def add(self, routes: Iterable[EngineRoute]) -> None:
         """Add the remaining routes, and release the requests that waited for them."""
@@ -188,6 +195,9 @@ class ApiServer:
         if request.headers.get("Expect", "").lower() == "100-continue":
             _invite_body(request)
         route, params = found
+        is_filling = route.method in {"POST", "PUT"} and path.rpartition("/")[2] in _FILLING
+        if is_filling and self.ensure_room and not path.startswith(("/trash/", "/exec/")):
+            await self.ensure_room()
         call = EngineCall(request, version, params, self._headers)
         if self._observe is None:
             return await route.handler(call)

@@ -12,17 +12,16 @@ beginning of the next for as long as nobody has changed the volume.
 All methods block. Callers keep two from working on one name at once.
 """
 
-import os
 from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 
-from sampan.lib.atomicfile import fsync_dir, write_atomic
+from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
 from sampan.lib.go import gotime
-from sampan.linux.sync import syncfs
 from sampan.store.removal import remove_tree
+from sampan.volumes.folders import sync_folder, walk_tree
 from sampan.volumes.store import VolumeStore
 from sampan.volumes.tree_stream import TreeSender, read_tree
 
@@ -80,7 +79,8 @@ class Copies:
         if not found.placed_ns:
             return found.mark if (self._folder(name) / found.mark).is_dir() else ""
         data = self._volumes.mountpoint(name)
-        return found.mark if data.is_dir() and not _has_changed_since(data, found.placed_ns) else ""
+        changes = (facts.st_ctime_ns > found.placed_ns for _, facts in walk_tree(data))
+        return found.mark if data.is_dir() and not any(changes) else ""
 
     def receive(self, name: str, mark: str, base: str, source: BlockingSource) -> None:
         """Receive the copy `mark`, sharing unchanged files with the copy `base`.
@@ -98,7 +98,7 @@ class Copies:
         tree.mkdir(mode=0o700)
         try:
             read_tree(source, tree, before)
-            _make_durable(tree)
+            sync_folder(tree)
         except BaseException:
             remove_tree(tree)
             raise
@@ -166,26 +166,3 @@ class Copies:
         for path in list(self._folder(name).iterdir()):
             if path.is_dir() and (kept is None or path.name != kept.mark):
                 remove_tree(path)
-
-
-def _make_durable(tree: Path) -> None:
-    held = os.open(tree, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        syncfs(held)
-    finally:
-        os.close(held)
-    fsync_dir(tree.parent)
-
-
-def _has_changed_since(tree: Path, moment_ns: int) -> bool:
-    if tree.lstat().st_ctime_ns > moment_ns:
-        return True
-    pending = [str(tree)]
-    while pending:
-        with os.scandir(pending.pop()) as entries:
-            for entry in entries:
-                if entry.stat(follow_symlinks=False).st_ctime_ns > moment_ns:
-                    return True
-                if entry.is_dir(follow_symlinks=False):
-                    pending.append(entry.path)
-    return False

@@ -1,6 +1,7 @@
 """Copies of a volume's content: snapshots, clones and imports.
 
     <volumes>/<name>/_snapshots/<snapshot>/_data   the time of <snapshot> is when it was taken
+    .../before-rollback/for-<snapshot>             names the rollback that replaced this content
 
 Every copy is made as a draft beside the volumes, synced, and then renamed into its place: that is
 the commit point. The next start deletes drafts. Snapshots lie in their volume's directory, so they
@@ -12,6 +13,7 @@ All methods block. Callers keep two from changing one volume at once.
 import os
 import re
 from contextlib import suppress
+from operator import attrgetter
 from pathlib import Path
 
 from sampan.errors import Conflict, InvalidArgument, NotFound
@@ -21,16 +23,17 @@ from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.lib.tar.reader import TarReader
 from sampan.linux import libc
-from sampan.linux.sync import syncfs
 from sampan.store.trees.decompress import open_decompressed
 from sampan.store.trees.diff import write_path
 from sampan.store.trees.extractor import Extractor, clean_parts
+from sampan.volumes.folders import remove_folder, sign_tree
 from sampan.volumes.model import LocalVolume
 
 BEFORE_ROLLBACK = "before-rollback"
 DATA = "_data"
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}")
+_COPIED = attrgetter("st_mode", "st_uid", "st_gid", "st_mtime_ns")
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,24 +87,38 @@ class VolumeSnapshots:
         fsync_dir(self._root)
 
     def remove(self, name: str, scratch: Path) -> None:
-        """Move a snapshot, if it exists, into a draft, with which it is deleted."""
-        with suppress(FileNotFoundError):
-            (self._root / name).rename(scratch / name)
-            fsync_dir(self._root)
+        """Delete a snapshot by way of the free path `scratch`; this needs no room on the disk."""
+        folder = self.get(name).folder
+        scratch.parent.mkdir(exist_ok=True, mode=0o700)
+        folder.rename(scratch)
+        fsync_dir(self._root)
+        remove_folder(scratch)
+
+    def roll_back(self, name: str, draft: Path) -> None:
+        """Give the volume the content of a synced draft, which is a copy of the snapshot `name`.
+
+        The present content becomes `before-rollback`, unless this very rollback put it there: a
+        command that is repeated after a kill mustn't cost the data that it saved at first.
+        """
+        kept, data = self._root / BEFORE_ROLLBACK, self._volume.mountpoint
+        is_repeated = (kept / f"for-{name}").exists()
+        if is_repeated and sign_tree(data, _COPIED) == sign_tree(draft / DATA, _COPIED):
+            self.exchange(draft)
+            return
+        (draft / f"for-{name}").touch()
+        if kept.exists():
+            libc.exchange(libc.AT_FDCWD, str(draft), libc.AT_FDCWD, str(kept))
+        else:
+            draft.rename(kept)
+        fsync_dir(self._root)
+        self.exchange(kept)  # the commit point: the replaced content never lies in a draft
+        os.utime(kept, ns=(gotime.now_ns(),) * 2)
 
     def exchange(self, draft: Path) -> None:
         """Swap the volume's content with that of a synced draft, in one step."""
         self._volume.mountpoint.mkdir(exist_ok=True)
         libc.exchange(libc.AT_FDCWD, str(draft / DATA), libc.AT_FDCWD, str(self._volume.mountpoint))
         fsync_dir(self._volume.mountpoint.parent)
-
-
-def sync_draft(draft: Path) -> None:
-    held = os.open(draft, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        syncfs(held)
-    finally:
-        os.close(held)
 
 
 def write_archive(folder: Path, out: BlockingSink) -> None:

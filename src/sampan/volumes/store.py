@@ -52,6 +52,7 @@ from sampan.volumes.drivers import (
     is_host_bind,
     parse_mount_options,
 )
+from sampan.volumes.folders import remove_folder
 from sampan.volumes.model import (
     ANONYMOUS_LABEL,
     DriverMismatch,
@@ -209,9 +210,13 @@ class VolumeStore:
                 raise
             fsync_dir(self._root)
 
+    def name_scratch(self) -> Path:
+        """Return a free path beside the drafts; the next start deletes what is put there."""
+        return self._root / _REMOVED / f".{random_id()}"
+
     def make_draft(self) -> Path:
         """Make a directory with an empty `_data` beside the volumes; the next start deletes it."""
-        draft = self._root / _REMOVED / f".{random_id()}"
+        draft = self.name_scratch()
         draft.parent.mkdir(exist_ok=True, mode=0o700)
         (draft / "_data").mkdir(parents=True)
         return draft
@@ -424,15 +429,6 @@ class VolumeStore:
     def _unmount(self, volume: LocalVolume) -> None:
         if volume.options and self._is_mounted(volume):
             unmount(volume.mountpoint, lazy=True)
-
-
-def remove_folder(path: Path) -> None:
-    """Delete a directory if it exists; of a symlink delete only the link."""
-    with suppress(FileNotFoundError):
-        if path.is_symlink():
-            path.unlink()
-        else:
-            remove_tree(path)
 
 
 def _mount_device(wanted: KernelMount, target: Path) -> None:

@@ -33,7 +33,8 @@ from sampan.lib.log import fields
 from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
 from sampan.store.snapshots import Snapshotter
-from sampan.volumes.store import VolumeStore, remove_folder
+from sampan.volumes.folders import remove_folder
+from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
 

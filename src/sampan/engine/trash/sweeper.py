@@ -1,12 +1,16 @@
 """Keeping the trash within its limits, and out of the way of whatever needs the disk.
 
 The kernel doesn't tell when a container is about to fill the disk. So the free space is polled
-while the trash holds anything: the more often, the less there is.
+while the trash holds anything: the more often, the less there is. One large allocation outruns
+that, so the engine also looks before it begins what needs room (`ensure_room`).
 """
 
 import asyncio
 import logging
+import time
+from collections.abc import Callable
 from contextlib import suppress
+from math import inf
 
 from sampan.engine.trash import rules
 from sampan.engine.trash.store import Trash
@@ -17,6 +21,7 @@ from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.store.gc import GarbageCollector
 from sampan.store.images import ImageStore
+from sampan.store.trees.members import is_full
 
 log = logging.getLogger(__name__)
 
@@ -31,13 +36,15 @@ class TrashSweeper:
     images: ImageStore
     garbage: GarbageCollector
     workers: Workers
-    _filled: asyncio.Event = field(default_factory=asyncio.Event, init=False)
+    _changed: asyncio.Event = field(default_factory=asyncio.Event, init=False)
+    _looking: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
+    _looked_s: float = field(default=0.0, init=False)
 
     async def keep_limits(self) -> None:
         """Delete entries as they get too old or too many, until cancelled."""
         while True:
             self.trash.grown.clear()
-            self._filled.set()
+            self._changed.set()
             await asyncio.sleep(_CALM_S)
             try:
                 await self.workers.run(self.delete_surplus)
@@ -65,17 +72,42 @@ class TrashSweeper:
     async def keep_room(self) -> None:
         """Delete entries whenever the disk gets full, until cancelled."""
         while True:
-            if not self.trash.claimed():
-                self._filled.clear()
-                with suppress(TimeoutError):  # `keep_limits` may be busy measuring
-                    async with asyncio.timeout(_LONGEST_PAUSE_S):
-                        await self._filled.wait()
-            pause_s = _LONGEST_PAUSE_S
+            self._changed.clear()
+            pause_s = min(await self._look() / _FASTEST_BYTES_PER_S, _LONGEST_PAUSE_S)
+            await asyncio.sleep(_SHORTEST_PAUSE_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_s - _SHORTEST_PAUSE_S):
+                    await self._changed.wait()
+
+    async def ensure_room(self) -> None:
+        """Delete entries if the disk is full, unless it had room a moment ago."""
+        is_known = time.monotonic() - self._looked_s < _SHORTEST_PAUSE_S
+        if not is_known and (self.trash.claimed() or self._looking.locked()):
+            await self._look()
+            self._changed.set()  # the pause of the polling may be too long now
+
+    async def run_with_room(self, work: Callable[..., None], *arguments: object) -> None:
+        """Run blocking work; while it finds the disk full, delete entries and run it again."""
+        while True:
+            entries = self.trash.claimed()
             try:
-                pause_s = await self.workers.run(self.make_room) / _FASTEST_BYTES_PER_S
+                return await self.workers.run(work, *arguments)
+            except OSError as error:
+                if is_full(error):
+                    await self._look()
+                if not is_full(error) or entries <= self.trash.claimed():
+                    raise
+
+    async def _look(self) -> float:
+        """Make room, or wait for whoever does; return the room, or `inf` for an empty trash."""
+        async with self._looking:
+            try:
+                room_bytes = await self.workers.run(self.make_room) if self.trash.claimed() else inf
             except (SampanError, OSError) as error:
                 log.warning(fields("trash.not_swept", why=error))
-            await asyncio.sleep(min(max(pause_s, _SHORTEST_PAUSE_S), _LONGEST_PAUSE_S))
+                return inf
+            self._looked_s = time.monotonic() if 0 < room_bytes < inf else 0.0
+            return room_bytes
 
     def make_room(self) -> int:
         """Delete oversized entries, then the oldest, until the disk has room; return the room."""
