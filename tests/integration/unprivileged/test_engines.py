@@ -143,7 +143,8 @@ def test_the_client_finds_the_rootless_engine_which_says_what_it_is(rootless):
     info = json.loads(rootless.run("sampan", "info", "--format", "json").stdout)
     assert "name=rootless" in info["SecurityOptions"]
     assert (info["CgroupDriver"], info["MemoryLimit"]) == ("none", False)
-    assert (rootless.socket.stat().st_uid, rootless.socket.stat().st_gid) == (UID, UID)
+    for path in (rootless.socket, rootless.log.parent, rootless.runtime / "sampan"):
+        assert (path.stat().st_uid, path.stat().st_mode & 0o077) == (UID, 0)
 
 
 @pytest.mark.parametrize(

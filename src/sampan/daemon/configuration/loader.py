@@ -72,7 +72,6 @@ def _list_rootless_defaults() -> dict[str, Any]:
         "exec_root": f"{runtime}/sampan",
         "pidfile": f"{runtime}/sampan.pid",
         "hosts": (f"unix://{user_places.find_user_socket(os.environ)}",),
-        "group": "0",  # the account's own
     }
 
 
