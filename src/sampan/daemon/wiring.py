@@ -157,6 +157,7 @@ class Daemon:
         self._rest.reconfigure(self._config)  # it may have been reloaded meanwhile
         await self._rest.backups.start(self.server.listen)
         await self._swarm.start()
+        self.server.ensure_room = self._rest.images.sweeper.ensure_room
         self.server.add(self._rest.routes)
 
     async def _stop_containers(self) -> None:

@@ -151,6 +151,39 @@ def test_daemon_restarts_on_a_full_disk(small_engine: Engine, disk: SmallDisk):
     small_engine.docker("rm", "-f", "idle")
 
 
+def test_a_copy_that_cannot_fit_is_refused_at_once(small_engine: Engine, disk: SmallDisk):
+    def volume(*words: str):
+        return small_engine.sampan("volume", *words, check=False)
+
+    volume("create", "db")
+    (small_engine.home / "data/volumes/db/_data/rows").write_bytes(bytes(3 * MIB))
+    volume("snapshot", "db", "one")
+    for verb in ("snapshot", "rollback"):
+        assert f"a copy of 3.146MB: {FULL}" in volume(verb, "db").stderr
+    disk.leave(0)
+    volume("snapshot", "--rm", "db", "one")
+    assert volume("snapshot", "--list", "db").stdout.split() == ["SNAPSHOT", "CREATED", "SIZE"]
+    volume("rm", "db")
+
+
+def test_an_update_that_fills_the_disk_is_undone(small_engine: Engine, disk: SmallDisk, tmp_path):
+    def bring_up(script: str):
+        service = {"image": BUSYBOX, "command": ["sh", "-c", script], "volumes": ["/v"]}
+        service |= {"stop_signal": "KILL", "x-sampan": {"update": {"monitor": "60s"}}}
+        (tmp_path / "compose.yaml").write_text(
+            json.dumps({"name": "p", "services": {"a": service}})
+        )
+        return small_engine.sampan(
+            "compose", "-f", tmp_path / "compose.yaml", "up", "-d", check=False
+        )
+
+    bring_up("sleep 600")
+    assert "was undone" in bring_up("cat /dev/zero > /big").stderr
+    shown = small_engine.docker("ps", "-a", "--no-trunc", "--format", "{{.State}} {{.Command}}")
+    assert shown.stdout == "running \"sh -c 'sleep 600'\"\n"
+    small_engine.sampan("rm", "-fv", "p-a-1")
+
+
 LITTLE_ROOM = (0, MIB // 64, MIB // 16, MIB // 4, MIB)
 
 

@@ -1,7 +1,9 @@
 """The trash: `docker` removes things, `sampan` brings them back."""
 
 import json
+import shutil
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -159,6 +161,22 @@ def test_the_trash_keeps_its_size_and_gives_way_on_a_full_disk():
         subprocess.run(["fallocate", "-l", "30M", engine.home / "data/ballast"], check=True)
         wait_until(lambda: not has_file_of_size(engine, 20 * MIB), "no room is made")
         assert list_trash(engine) == ["volume second"]
+
+
+def test_the_trash_gives_way_to_the_engine_after_one_large_allocation():
+    with engine_on_small_disk(size_mib=200_000) as engine:  # so the disk is seldom looked at
+        root = engine.home / "data"
+        make_volume(engine, "db", MIB)
+        for words in (("run", "--rm", BUSYBOX, "true"), ("volume", "snapshot", "db")):
+            subprocess.run(["mount", "-o", "remount,size=200g", root], check=True)
+            make_volume(engine, "junk", 4 * MIB)
+            engine.sampan("volume", "rm", "junk")
+            assert list_trash(engine) == ["volume junk"]
+            time.sleep(0.3)  # the engine trusts its last look for a tenth of a second
+            used = shutil.disk_usage(root).used
+            subprocess.run(["mount", "-o", f"remount,size={used}", root], check=True)
+            engine.sampan(*words)
+            assert list_trash(engine) == []
 
 
 def has_file_of_size(engine: Engine, size_bytes: int, times: int = 1) -> bool:

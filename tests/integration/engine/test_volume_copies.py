@@ -41,8 +41,9 @@ def test_a_rollback_takes_the_last_snapshot_and_can_be_taken_back(engine: Engine
     saved, name = describe_tree(data), engine.sampan("volume", "snapshot", "data").stdout
     (data / "hard").write_text("spoilt")
     spoilt = describe_tree(data)
-    assert engine.sampan("volume", "rollback", "data").stdout == name
-    assert describe_tree(data) == saved
+    for _ in range(2):  # as after a kill: the first one's `before-rollback` must stay
+        assert engine.sampan("volume", "rollback", "data").stdout == name
+        assert describe_tree(data) == saved
     engine.sampan("volume", "rollback", "data", "before-rollback")
     assert describe_tree(data) == spoilt
     assert engine.sampan("volume", "rollback", "data").stdout == name

@@ -246,9 +246,9 @@ def _copy_data(held: int, made: int, size: int, progress: Progress) -> None:
             data = os.pread(held, min(_CHUNK, position - start), start)
             if not data:
                 break
-            os.pwrite(made, data, start)
-            start += len(data)
-            progress(len(data))
+            written = os.pwrite(made, data, start)  # a part only, if the disk gets full
+            start += written
+            progress(written)
     os.ftruncate(made, size)
 
 

@@ -131,3 +131,11 @@ def test_owners_change_between_an_engine_that_shifts_them_and_one_that_does_not(
     assert found == [(33, 34), (5, 5)]
     assert (back / "file").stat().st_uid == 100033
     assert translate_owners(ids, ids) is translate_owners(None, None)
+
+
+def test_a_write_that_a_full_disk_cut_short_is_completed(trees, monkeypatch):
+    (trees[0] / "file").write_text("0123456789")
+    whole = os.pwrite
+    monkeypatch.setattr(os, "pwrite", lambda file, data, at: whole(file, data[:3], at))
+    mirror(trees)
+    assert (trees[1] / "file").read_text() == "0123456789"
