@@ -1,6 +1,8 @@
 """`compose up --rolling`, `history` and `rollback` against a real engine."""
 
 import json
+import subprocess
+import sys
 import time
 from contextlib import closing
 
@@ -8,6 +10,11 @@ import pytest
 
 from integration.reliability.outcome import eventually
 from integration.updates.rounds import Site, connect, fetch, kill_during_updates, update_under_load
+
+DYING = """import os, runpy, sampan.compose.api
+sampan.compose.api.EngineApi.{} = lambda *_: os._exit(9)
+runpy.run_module("sampan.cli", run_name="__main__")
+"""
 
 
 @pytest.fixture
@@ -137,8 +144,14 @@ def test_rollback_with_data_restores_the_snapshot_from_before_the_change(make_si
     site.engine.sampan("rm", "-f", "xy")
     assert read_runs() == ["one", "two", "three"]
 
+    for step in ("note_change", "start_container"):  # the client dies there, and is run again
+        python = [sys.executable, "-c", DYING.format(step)]
+        words = ["-H", site.engine.host, *site.words, "rollback", "--with-data"]
+        assert subprocess.run([*python, *words], check=False).returncode == 9
     site.compose("rollback", "--with-data")
     assert eventually(lambda: read_runs() == ["one", "two", "two"], 30)
+    replaced = site.engine.home / "data/volumes/site_data/_snapshots/before-rollback/_data/runs"
+    assert replaced.read_text().split() == ["one", "two", "three"]
 
 
 def test_a_stop_that_a_kill_broke_off_ends_with_the_old_container_running(make_site):

@@ -16,6 +16,8 @@ from sampan.compose.plan.observe import list_containers
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.flags import Flags
     from sampan.compose.api import Json
@@ -85,15 +87,26 @@ def _make_request(former: Json, container: ObservedContainer, present: Json) -> 
     return {"Config": {**config, **changes}, "ImageId": former["Images"][0]}
 
 
+def _list_replaced_before_kill(
+    changes: list[Json], present: Sequence[ObservedContainer]
+) -> set[str]:
+    """Return the containers that the last change replaced, if it is an unfinished rollback."""
+    if len(changes) < 2 or changes[-1]["Command"] != "rollback":
+        return set()
+    names = {one["Name"] for one in changes[-1]["Replaced"]}
+    return names if any(one.name in names and one.state == "created" for one in present) else set()
+
+
 def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     api, name, project = context.api, context.project_name(), context.project_if_any()
-    versions = _choose_versions(api.list_changes(name), names)
-    present = list_containers(api, name)
+    changes, present = api.list_changes(name), list_containers(api, name)
+    done = _list_replaced_before_kill(changes, present) if flags.on("with-data") else set()
+    versions = _choose_versions(changes[:-1] if done else changes, names)
     chosen = [one for service in versions for one in present if one.service == service]
     if missing := sorted(versions.keys() - {one.service for one in chosen}):
         raise Exit(1, f"nothing to roll back: service {missing[0]} has no container")
     snapshots = {}
-    if flags.on("with-data"):
+    if flags.on("with-data") and not done:
         snapshots = choose_snapshots(api, {one.id: versions[one.service]["Time"] for one in chosen})
     if context.dry_run:
         for volume, snapshot in snapshots.items():
@@ -103,20 +116,25 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
         return CHANGES_STATUS
     if snapshots:
         roll_volumes_back(api, snapshots, [one.id for one in chosen if one.alive])
+    starts = []
     with (
         context.display("Rolling back") as display,
-        record_change(api, name, "rollback", [one.id for one in chosen]),
+        record_change(api, name, "rollback", [one.id for one in chosen if one.name not in done]),
     ):
         for one in chosen:
             service = project and project.all_services().get(one.service)
             pauses = plan_pauses(api, project, service) if project and service else {}
-            host = api.inspect_container(one.id)["HostConfig"]
-            request = _make_request(versions[one.service], one, host)
-            new = replace_container(api, display, one.name, request, pauses)
+            new = one.id
+            if one.name not in done:
+                host = api.inspect_container(one.id)["HostConfig"]
+                request = _make_request(versions[one.service], one, host)
+                new = replace_container(api, display, one.name, request, pauses)
             if snapshots or not one.alive:  # it may be the very version that didn't stay up
-                api.start_container(new)
-                if "started" in pauses:
-                    pauses["started"](new)
+                starts.append((new, pauses.get("started")))
+        for new, on_started in starts:  # last, so that a killed rollback can be told by them
+            api.start_container(new)
+            if on_started:
+                on_started(new)
     return 0
 
 
