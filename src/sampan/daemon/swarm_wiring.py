@@ -65,6 +65,7 @@ class SwarmWiring:
                 core.workers,
             ),
             network=parts.network,
+            connections=containers.connections,
             events=core.events,
             files=PayloadFiles(instance.exec_root / "payloads", userns.ids if userns else None),
             moving=self.moving,

@@ -22,6 +22,7 @@ from sampan.daemon.tasks.payloads import Payload, PayloadFiles, render_payloads
 from sampan.daemon.tasks.volumes import MovingVolumes
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
 from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
+from sampan.engine.containers.run.connect import Connections
 from sampan.engine.events import EngineEvent, EventLog
 from sampan.engine.images.remote.pull import Puller
 from sampan.errors import Internal, InvalidArgument, NotFound, NotModified, SampanError
@@ -56,6 +57,7 @@ class TaskEngine:
     puller: Puller
     shared: SharedImages
     network: NodeNetworking
+    connections: Connections
     events: EventLog
     files: PayloadFiles
     moving: MovingVolumes

@@ -19,12 +19,13 @@ from sampan.daemon.tasks.executor import EngineExecutor, describe_engine, sweep
 from sampan.daemon.tasks.overlay_feed import OverlayFeed
 from sampan.engine.events import EventLog
 from sampan.engine.info import SystemInfo
-from sampan.errors import Unavailable
+from sampan.errors import SampanError, Unavailable
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.clock import SystemClock
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
+from sampan.lib.log import fields
 from sampan.swarm.agent.agent import Agent
 from sampan.swarm.agent.link import ManagerLink
 from sampan.swarm.agent.peer_link import LocalLink, PeerManagers
@@ -100,12 +101,25 @@ class SwarmWork:
         ended.
         """
         await sweep(self._engine, frozenset())
+        await self._disconnect_containers()
         self._engine.network.attacher = None
         self._engine.shared.managers = None
         await self._engine.moving.leave()
         await self._feed.leave()
         await self._engine.workers.run(partial(shutil.rmtree, self._folder, ignore_errors=True))
         await self._engine.workers.run(self._engine.files.close)
+
+    async def _disconnect_containers(self) -> None:
+        """Take the plain containers out of the swarm's networks; they go on running."""
+        for network in await self._engine.network.list():
+            if network.scope != "swarm":
+                continue
+            for container in self._engine.containers.list():
+                if container.state.pid and network.name in container.networks:
+                    try:
+                        await self._engine.connections.disconnect(network.id, container.id)
+                    except SampanError as error:
+                        log.warning(fields("overlay.not_left", id=container.id, why=error.message))
 
     # --- the duties -------------------------------------------------------------------------------
 

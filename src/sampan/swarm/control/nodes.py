@@ -6,6 +6,7 @@ on its own. What would leave the swarm without a quorum is refused here.
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -26,6 +27,7 @@ FILTERS = ("id", "label", "membership", "name", "node.label", "role")
 ROLES = frozenset({"worker", "manager"})
 AVAILABILITIES = frozenset({"active", "pause", "drain"})
 MEMBERSHIPS = frozenset({"accepted", "pending"})
+DEMOTION_S = 20.0  # etcd refuses to remove a member for some seconds after another has joined
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,10 +100,14 @@ class Nodes:
 
     async def remove(self, text: str, *, force: bool = False) -> None:
         """Remove a node. Raises FailedPrecondition for managers and, unless forced, nodes that are
-        up.
+        up. A demotion that is under way is waited for.
         """
         node = find(self._store.tables, Node, text)
-        if node.manager is not None or node.role == "manager":
+        with suppress(TimeoutError), self._store.watch() as commits:
+            async with asyncio.timeout(DEMOTION_S):
+                while node.spec.Role == "worker" and _manages(node) and await anext(commits, None):
+                    node = find(self._store.tables, Node, node.id)
+        if _manages(node):
             raise FailedPrecondition(
                 f"node {node.id} is a cluster manager and is a member of the raft cluster. "
                 "It must be demoted to worker before removal"
@@ -127,6 +133,10 @@ class Nodes:
             raise FailedPrecondition(
                 "can't remove member from the raft: this would result in a loss of quorum"
             )
+
+
+def _manages(node: Node) -> bool:
+    return node.manager is not None or node.role == "manager"
 
 
 def _get_state(node: Node, states: Mapping[str, ManagerState]) -> ManagerState:

@@ -379,9 +379,9 @@ class SwarmNode:
         self._identity = self._member = self._error = None
 
 
-async def wait_until(condition: Callable[[], bool], limit_s: float = WAIT_S) -> None:
-    """Poll `condition` until it holds; return without an error after `limit_s`."""
+async def wait_until(condition: Callable[[], bool], limit_s: float | None = None) -> None:
+    """Poll `condition` until it holds; return without an error after `limit_s` or WAIT_S."""
     with suppress(TimeoutError):
-        async with asyncio.timeout(limit_s):
+        async with asyncio.timeout(WAIT_S if limit_s is None else limit_s):
             while not condition():  # noqa: ASYNC110 - made of several parts' states
                 await asyncio.sleep(PERIOD_S)

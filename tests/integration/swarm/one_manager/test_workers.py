@@ -2,7 +2,8 @@
 
 import pytest
 
-from integration.swarm.faults import PORT, call, until
+from integration.harness import BUSYBOX
+from integration.swarm.faults import NETWORK, PORT, call, until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(150)]
 
@@ -88,7 +89,11 @@ def test_a_worker_that_leaves_takes_no_task_along(swarm):
     """The last: the node is gone afterwards."""
     manager, _, worker = swarm.nodes
     scale(swarm, 6)
+    worker.docker("run", "-d", "--name", "plain", "--network", NETWORK, BUSYBOX, "sleep", "1000")
     worker.docker("swarm", "leave")
+    plain = swarm.get(worker, "/containers/plain/json")
+    assert (plain["State"]["Running"], plain["NetworkSettings"]["Networks"]) == (True, {})
+    assert "overlay" not in worker.docker("network", "ls").stdout
     assert swarm.statuses(manager)[worker.name] == "down", "it said so itself"
     until(lambda: shares(swarm)[2] == 0 and swarm.as_wanted(manager, "web", 6))
     manager.docker("node", "rm", worker.name)

@@ -1,11 +1,15 @@
 """Nodes, as managers change and show them."""
 
+import asyncio
+
 import pytest
+from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, SampanError
 from sampan.swarm.control.nodes import ManagerState
 from sampan.swarm.model import Manager, Node, NodeDescription, NodeStatus
 from sampan.swarm.states import NodeState
+from sampan.swarm.store.interface import update_node
 from sampan.wire.filters import Filters
 from sampan.wire.swarm import NodeSpec
 from unit.swarm.control.conftest import shown
@@ -84,6 +88,19 @@ def test_a_node_leaves_the_list_when_it_is_gone_or_forced(manager):
     manager.do(nodes.remove("n2", force=True))
     manager.do(nodes.remove("n3"))
     assert [each.ID for each in nodes.list(Filters())] == ["n1"]
+
+
+def test_the_removal_of_a_node_waits_for_its_demotion(manager):
+    manager.put(Node(id="n1", spec=NodeSpec(Role="worker"), role="manager"))
+
+    async def both():
+        removal = asyncio.create_task(manager.control.nodes.remove("n1", force=True))
+        await asyncio.sleep(0)
+        await update_node(manager.store, "n1", lambda node: replace(node, role="worker"))
+        await removal
+
+    manager.do(both())
+    assert manager.store.tables.all(Node) == []
 
 
 def test_wrong_values_of_node_filters_are_told(manager):
