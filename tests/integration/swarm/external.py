@@ -6,13 +6,7 @@ import subprocess
 import time
 from contextlib import asynccontextmanager, contextmanager, suppress
 
-from integration.swarm.membership import Lab, parts
-from sampan.lib.concurrency.workers import Workers
-from sampan.swarm.etcd.external import ExternalEtcd
 from sampan.swarm.etcd.process import find_free_port
-from sampan.swarm.membership.addresses import Interface
-from sampan.swarm.membership.files import NodeFiles
-from sampan.swarm.node.node import SwarmNode
 
 
 def listens(endpoint):
@@ -52,27 +46,23 @@ def plain_etcd(folder, host="127.0.0.1", port=0, *, netns=None, scheme="", optio
         process.wait()
 
 
-class ExternalLab(Lab):
-    """Nodes that are given `etcd`; None: as a daemon without the setting."""
-
-    def __init__(self, folder, etcd):
-        super().__init__(folder)
-        self.etcd = etcd
-
-    @classmethod
-    def at(cls, folder, endpoint, prefix):
-        return cls(folder, ExternalEtcd((endpoint,), prefix))
-
-    def new(self, name):
-        super().new(name)  # its port
-        home = self.folder / name
-        self.nodes[name] = SwarmNode(
-            NodeFiles(home / "data", home / "run"),
-            parts(self.etcd),
-            Workers(),
-            lambda: [Interface("lo", ("127.0.0.1",), loopback=True)],
+def etcdctl(endpoint, *lines, user="", stdin=""):
+    for line in lines:
+        subprocess.run(
+            ["etcdctl", "--endpoints", endpoint, f"--user={user}", *line.split()],
+            input=stdin.encode(),
+            env={"ETCDCTL_API": "3", "PATH": "/usr/bin:/bin"},
+            check=True,
+            capture_output=True,
+            timeout=20,
         )
-        return self.nodes[name]
+
+
+def ask_for_passwords(endpoint, prefix):
+    """Switch authentication on: root:r may do everything, sampan:ahoy write below the prefix."""
+    etcdctl(endpoint, "user add root:r", "user grant-role root root", "role add sampan")
+    etcdctl(endpoint, f"role grant-permission sampan --prefix=true readwrite {prefix}")
+    etcdctl(endpoint, "user add sampan:ahoy", "user grant-role sampan sampan", "auth enable")
 
 
 class Way:

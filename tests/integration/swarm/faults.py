@@ -149,6 +149,10 @@ class Swarm:
         words = ("ps", "-q", "--no-trunc", "-f", f"label=com.docker.swarm.service.name={name}")
         return sorted(node.docker(*words).stdout.split())
 
+    def set_heartbeat(self, period: str) -> None:
+        """Nodes learn of it with their next beat."""
+        self.nodes[0].docker("swarm", "update", "--dispatcher-heartbeat", period)
+
     # --- services
 
     def serve(self, at: LabNode, name: str, replicas: int, *words: str) -> None:

@@ -36,6 +36,7 @@ _LOOPBACK = 1
 _ANSWER_S = 60
 
 Result = TypeVar("Result")
+Done = subprocess.CompletedProcess[str]
 
 
 class Wires:
@@ -181,15 +182,20 @@ class LabNode:
     def heal(self) -> None:
         self._wires.plug(self._number, connected=True)
 
-    def docker(self, *words: str, check: bool = True) -> subprocess.CompletedProcess[str]:
-        return self._run(program("docker"), "-H", self.host, *words, check=check)
+    def docker(self, *words: str, check: bool = True, stdin: str | None = None) -> Done:
+        return self._run(program("docker"), "-H", self.host, *words, check=check, stdin=stdin)
 
-    def run(self, *words: str, check: bool = True) -> subprocess.CompletedProcess[str]:
+    def sampan(self, *words: str, stdin: str | None = None) -> Done:
+        return self._run(str(SAMPAN), "-H", self.host, *words, check=True, stdin=stdin)
+
+    def run(self, *words: str, check: bool = True) -> Done:
         """A program in the node's network namespace."""
         return self._run("nsenter", f"--net={self.netns}", "--", *words, check=check)
 
-    def _run(self, *words: str, check: bool) -> subprocess.CompletedProcess[str]:
-        found = subprocess.run(words, capture_output=True, text=True, check=False, timeout=120)
+    def _run(self, *words: str, check: bool, stdin: str | None = None) -> Done:
+        found = subprocess.run(
+            words, input=stdin, capture_output=True, text=True, check=False, timeout=120
+        )
         if check and found.returncode:
             raise RuntimeError(f"{self.name}: {' '.join(words)}: {found.stdout}{found.stderr}")
         return found

@@ -7,37 +7,23 @@ import time
 from contextlib import asynccontextmanager, suppress
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.lib.concurrency.workers import Workers
+from sampan.swarm.control.cluster import Rotations
+from sampan.swarm.leader import Routine
 from sampan.swarm.membership.addresses import Interface
 from sampan.swarm.membership.files import NodeFiles
+from sampan.swarm.model import Config, generate_id
 from sampan.swarm.node import join as swarm_joining
 from sampan.swarm.node import member as swarm_member
 from sampan.swarm.node.duties import Duties, ManagerSide
 from sampan.swarm.node.identity import PEER_PORT_OFFSET
 from sampan.swarm.node.node import SwarmNode
+from sampan.swarm.store.interface import Create, NoQuorum, update_node
 from sampan.swarm.tokens import JoinToken, compute_ca_digest
-from sampan.wire.swarm import SwarmSpec
+from sampan.wire.swarm import ConfigSpec
 from sampan.wire.swarm_views import InitRequest, JoinRequest
-
-
-class Idle:
-    async def run(self):
-        await asyncio.get_running_loop().create_future()
-
-
-async def nothing():
-    return
-
-
-def parts(external=None):
-    return Duties(
-        manager=lambda context: ManagerSide(),
-        leader=lambda context: [],
-        agent=lambda context: Idle(),
-        leave=nothing,
-        external=external,
-    )
 
 
 def port():
@@ -58,46 +44,55 @@ class Lab:
 
     def __init__(self, folder):
         self.folder = folder
+        self.etcd = None  # an external one, for the nodes that are made from now on
         self.ports = {}
         self.nodes = {}
 
-    def new(self, name):
+    def new(self, name, files=None):
         self.ports.setdefault(name, port())
         home = self.folder / name
-        self.nodes[name] = SwarmNode(
-            NodeFiles(home / "data", home / "run"),
-            parts(),
-            Workers(),
-            lambda: [Interface("lo", ("127.0.0.1",), loopback=True)],
+        duties = Duties(
+            manager=lambda context: ManagerSide(),
+            leader=lambda context: [],
+            agent=lambda context: Routine("idle", asyncio.Event().wait),
+            leave=lambda: asyncio.sleep(0),
+            external=self.etcd,
         )
+        loopback = [Interface("lo", ("127.0.0.1",), loopback=True)]
+        files = files or NodeFiles(home / "data", home / "run")
+        self.nodes[name] = SwarmNode(files, duties, Workers(), lambda: loopback)
         return self.nodes[name]
 
     def address(self, name):
         return f"127.0.0.1:{self.ports[name]}"
 
-    async def init(self, name, **options):
-        node = self.new(name)
-        where = {"ListenAddr": self.address(name), "AdvertiseAddr": "127.0.0.1"}
-        request = InitRequest(**where, **{"Spec": SwarmSpec(), **options})
-        await node.init(request)
+    def where(self, name):
+        return {"ListenAddr": self.address(name), "AdvertiseAddr": "127.0.0.1"}
+
+    async def init(self, name, files=None, **options):
+        node = self.new(name, files)
+        await node.init(InitRequest(**self.where(name), **options))
         return node
 
-    async def join(self, name, at, role):
-        node = self.new(name)
-        token = self.token(at, role)
+    async def force(self, name):
+        await self.nodes[name].init(InitRequest(**self.where(name), ForceNewCluster=True))
+
+    async def join(self, name, at, role="", *, token="", files=None):
+        node, token = self.new(name, files), token or self.token(at, role)
         remotes = [self.address(at)]
-        request = JoinRequest(
-            ListenAddr=self.address(name),
-            AdvertiseAddr="127.0.0.1",
-            RemoteAddrs=remotes,
-            JoinToken=token,
-        )
-        await node.join(request)
+        await node.join(JoinRequest(**self.where(name), RemoteAddrs=remotes, JoinToken=token))
         return node
 
-    async def restart(self, name):
-        await self.nodes[name].close()
-        node = self.new(name)
+    async def three(self, **options):
+        """Return the first manager, a worker and a second manager."""
+        one = await self.init("one", **options)
+        worker = await self.join("worker", "one", "worker")
+        return one, worker, await self.join("two", "one", "manager")
+
+    async def restart(self, name, files=None):
+        if name in self.nodes:
+            await self.nodes[name].close()
+        node = self.new(name, files)
         await node.start()
         return node
 
@@ -105,6 +100,44 @@ class Lab:
         cluster = self.nodes[at].cluster()
         secret = cluster.manager_token_secret if role == "manager" else cluster.worker_token_secret
         return str(JoinToken(compute_ca_digest(cluster.ca_certificate.encode()), secret))
+
+    async def rotate(self, node, wanted):
+        """Do what `swarm ca --rotate` does, and wait until the store works with the new root."""
+        stores = [one._member.manager.process for one in self.nodes.values() if one._member.manager]
+        cluster, old = node.cluster(), {store.pid for store in stores}
+        held = cluster.spec.CAConfig
+        wanted = replace(
+            wanted, ForceRotate=held.ForceRotate + 1, NodeCertExpiry=held.NodeCertExpiry
+        )
+        await node.update(replace(cluster.spec, CAConfig=wanted), cluster.version, Rotations())
+        assert node.cluster().next_ca_certificate
+        await until(lambda: not node.cluster().next_ca_certificate)
+        root = node.cluster().ca_certificate
+        assert root != cluster.ca_certificate
+        await until(lambda: {one._identity.keyring.roots for one in self.nodes.values()} == {root})
+        await until(lambda: not old & {store.pid for store in stores})  # each etcd starts again
+        await write(node)
+
+
+async def write(node):
+    """Store something new; a busy machine may need several tries for an election."""
+    async with asyncio.timeout(60):
+        while True:
+            with suppress(NoQuorum):
+                return await node.store().apply(Create(config(generate_id())))
+
+
+def config(name, data=""):
+    return Config(id=name, spec=ConfigSpec(Name=name, Data=data))
+
+
+def leads(node):
+    state = node.manager_states().get(node.node_id)
+    return state is not None and state.leads
+
+
+async def set_role(at, node_id, role):
+    await update_node(at.store(), node_id, lambda n: replace(n, spec=replace(n.spec, Role=role)))
 
 
 async def until(condition, limit_s=60):
@@ -127,13 +160,3 @@ async def lab(folder):
         finally:
             for node in found.nodes.values():
                 await node.close()
-
-
-def request(at, token, port):
-    """What `swarm join` asks of a node on this machine."""
-    return JoinRequest(
-        ListenAddr=f"127.0.0.1:{port}",
-        AdvertiseAddr="127.0.0.1",
-        RemoteAddrs=[at],
-        JoinToken=token,
-    )

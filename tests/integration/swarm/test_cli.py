@@ -1,19 +1,17 @@
 """A swarm of one node, driven by our command line and by Docker's."""
 
 import json
-import os
 import re
-import socket
-import time
-from contextlib import closing, suppress
+from contextlib import closing
 
 import pytest
 
 from integration.harness import BUSYBOX, Engine
+from integration.swarm.faults import until
+from integration.swarm.membership import port
 
 pytestmark = pytest.mark.integration
 
-WAIT_S = 60
 QUICK = ("--stop-grace-period", "1s")
 MONITORS = ("--update-monitor", "1s", "--rollback-monitor", "1s")
 SLEEP = (BUSYBOX, "sleep", "1000")
@@ -30,23 +28,13 @@ configs: {settings: {file: ./token}}
 """
 
 
-def free_port():
-    """For nodes; the store's peers listen 5569 above, so both lie below the ephemeral ports."""
-    for port in range(20000 + os.getpid() % 4000, 27000):
-        with socket.socket() as lower, socket.socket() as upper, suppress(OSError):
-            lower.bind(("127.0.0.1", port))
-            upper.bind(("127.0.0.1", port + 5569))
-            return port
-    raise AssertionError("no free ports")
-
-
 @pytest.fixture(scope="module")
 def swarm():
     engine = Engine()
     engine.start()
     try:
         engine.import_busybox()
-        where = ("--advertise-addr", "127.0.0.1", "--listen-addr", f"127.0.0.1:{free_port()}")
+        where = ("--advertise-addr", "127.0.0.1", "--listen-addr", f"127.0.0.1:{port()}")
         out = engine.sampan("swarm", "init", *where, "--data-path-port", "47891").stdout
         assert re.search(r"sampan swarm join --token SWMTKN-1-\w{50}-\w{25} 127\.0\.0\.1:\d+", out)
         yield engine
@@ -69,14 +57,6 @@ def service(swarm):
     if made:
         swarm.sampan("service", "rm", *made)
         until(lambda: not swarm.docker("ps", "-q").stdout)
-
-
-def until(condition):
-    deadline = time.monotonic() + WAIT_S
-    while not (found := condition()):
-        assert time.monotonic() < deadline, "it didn't happen"
-        time.sleep(0.1)
-    return found
 
 
 def running(swarm, name):

@@ -29,9 +29,7 @@ def standing(node):
 
 
 def works(node):
-    with suppress(OSError):
-        return call(node, "GET", "/swarm")[0] == 200 and write(node) == 201
-    return False
+    return call(node, "GET", "/swarm")[0] == 200 and write(node) == 201
 
 
 def has_etcd(node):

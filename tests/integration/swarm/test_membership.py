@@ -6,7 +6,7 @@ from types import NoneType
 import pytest
 from msgspec.structs import replace
 
-from integration.swarm.membership import request, until
+from integration.swarm.membership import config, set_role, until, write
 from sampan.errors import Internal, InvalidArgument, SampanError, Unauthenticated, Unavailable
 from sampan.swarm.control.cluster import Rotations
 from sampan.swarm.membership.documents import CERTIFICATE, JOIN, MEMBERSHIP, CertificateRequest
@@ -15,8 +15,8 @@ from sampan.swarm.peer.client import NodeUnreachable, PeerClient
 from sampan.swarm.peer.credentials import NodeCredentials, make_stranger_context
 from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.states import NodeState
-from sampan.swarm.store.interface import NoQuorum, Remove, Update
-from sampan.wire.swarm import LockConfig, SwarmSpec
+from sampan.swarm.store.interface import Create, NoQuorum, Remove
+from sampan.wire.swarm import CertificateConfig, LockConfig
 from sampan.wire.swarm_views import InitRequest, JoinRequest
 
 pytestmark = pytest.mark.integration
@@ -24,11 +24,6 @@ pytestmark = pytest.mark.integration
 
 def node_of(node, identifier):
     return node.store().tables.find(Node, identifier)
-
-
-async def set_role(at, identifier, role):
-    node = node_of(at, identifier)
-    await at.store().apply(Update(replace(node, spec=replace(node.spec, Role=role))))
 
 
 async def test_init_join_and_restart(nodes):
@@ -48,22 +43,21 @@ async def test_init_join_and_restart(nodes):
         await until(lambda node=again: node.is_ready)
         assert again.node_id == before
     assert one.node_id in two.manager_states()
-    await two.store().apply(Update(replace(two.cluster(), fips=True)))
+    await write(two)
 
 
 async def test_who_is_let_in(nodes):
     one = await nodes.init("one")
     with pytest.raises(InvalidArgument, match="invalid join token"):
-        await nodes.new("x").join(request(nodes.address("one"), "SWMTKN-1-none", 30999))
+        await nodes.join("x", "one", token="SWMTKN-1-none")
     good = nodes.token("one", "worker")
     for wrong, text in (
         (good[:-25] + "0" * 25, "rpc error: code = InvalidArgument desc = A valid join token"),
         (good[:9] + "0" * 50 + good[59:], "does not match fingerprint"),
     ):
-        refused = nodes.new("refused")
         with pytest.raises(InvalidArgument, match=text):
-            await refused.join(request(nodes.address("one"), wrong, 30998))
-        assert refused.standing().LocalNodeState == "inactive"
+            await nodes.join("refused", "one", token=wrong)
+        assert nodes.nodes["refused"].standing().LocalNodeState == "inactive"
     worker = await nodes.join("worker", "one", "worker")
     credentials = NodeCredentials(worker._files.tls)
     client = PeerClient(credentials.client)
@@ -97,24 +91,14 @@ async def test_promotion_and_demotion_follow_the_spec(nodes):
     await set_role(two, one.node_id, "worker")
     await until(lambda: one._member.role == "worker" and one._member.manager is None)
     await until(lambda: list(two.manager_states()) == [two.node_id])
-    await two.store().apply(Update(replace(two.cluster(), fips=True)))
+    await write(two)
     await set_role(two, one.node_id, "manager")
     await until(lambda: one._member.role == "manager" and one.is_ready)
 
 
 async def test_the_root_is_rotated_under_way(nodes):
-    one = await nodes.init("one")
-    worker = await nodes.join("worker", "one", "worker")
-    two = await nodes.join("two", "one", "manager")
-    cluster = one.cluster()
-    spec = replace(cluster.spec, CAConfig=replace(cluster.spec.CAConfig, ForceRotate=1))
-    await one.update(spec, cluster.version, Rotations())
-    assert one.cluster().next_ca_certificate
-    await until(lambda: two.cluster().ca_certificate != cluster.ca_certificate, 30)
-    new = two.cluster().ca_certificate
-    for node in (one, worker, two):
-        await until(lambda node=node: node._identity.keyring.roots == new)
-    await one.store().apply(Update(replace(one.cluster(), fips=True)))
+    one, _, _ = await nodes.three()
+    await nodes.rotate(one, CertificateConfig())
     await nodes.join("late", "two", "worker")
 
 
@@ -138,24 +122,15 @@ async def test_a_locked_manager_waits_for_its_key(nodes):
 
 
 async def test_lost_quorum_is_said_and_mended_by_force(nodes):
-    one = await nodes.init("one")
-    two = await nodes.join("two", "one", "manager")
-    worker = await nodes.join("worker", "one", "worker")
+    one, worker, two = await nodes.three()
     await two.close()
     with pytest.raises(NoQuorum, match="does not have a leader"):
-        await one.store().apply(Update(replace(one.cluster(), fips=True)))
+        await one.store().apply(Create(config("refused")))
     again = await nodes.restart("one")  # etcd serves nobody until there's a quorum
     with pytest.raises(Unavailable, match="Manager is being prepared"):
         again.store()
-    await again.init(
-        InitRequest(
-            ListenAddr=nodes.address("one"),
-            AdvertiseAddr="127.0.0.1",
-            ForceNewCluster=True,
-            Spec=SwarmSpec(),
-        )
-    )
-    await again.store().apply(Update(replace(again.cluster(), fips=True)))
+    await nodes.force("one")
+    await write(again)
     assert list(again.manager_states()) == [again.node_id]
     assert node_of(again, worker.node_id) is not None
 
@@ -190,11 +165,11 @@ async def test_leaving_without_a_manager_in_reach(nodes):
 
 
 async def test_nobody_at_the_address_to_join_at(nodes):
-    lost = nodes.new("lost")
+    nodes.ports["nobody"] = 1
     token = f"SWMTKN-1-{'0' * 50}-{'0' * 25}"
     with pytest.raises(Unavailable, match=r"127\.0\.0\.1:1 can't be reached"):
-        await lost.join(request("127.0.0.1:1", token, 30996))
-    assert lost.standing().LocalNodeState == "inactive"
+        await nodes.join("lost", "nobody", token=token)
+    assert nodes.nodes["lost"].standing().LocalNodeState == "inactive"
 
 
 async def test_nodes_that_speak_ipv6(nodes):
@@ -202,15 +177,10 @@ async def test_nodes_that_speak_ipv6(nodes):
     at = f"[::1]:{nodes.ports['one']}"
     await one.init(InitRequest(ListenAddr=at, AdvertiseAddr="::1"))
     two = nodes.new("two")
-    await two.join(
-        JoinRequest(
-            ListenAddr=f"[::1]:{nodes.ports['two']}",
-            RemoteAddrs=[at],
-            JoinToken=nodes.token("one", "manager"),
-        )
-    )
+    own, token = f"[::1]:{nodes.ports['two']}", nodes.token("one", "manager")
+    await two.join(JoinRequest(ListenAddr=own, RemoteAddrs=[at], JoinToken=token))
     assert two.standing().NodeAddr == "::1"
-    await two.store().apply(Update(replace(two.cluster(), fips=True)))
+    await write(two)
 
 
 async def test_a_port_that_is_taken_is_said_at_once(nodes):

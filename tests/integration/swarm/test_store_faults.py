@@ -12,20 +12,15 @@ import signal
 import msgspec
 import pytest
 
-from integration.swarm.membership import until
+from integration.swarm.membership import config, until
 from sampan.errors import SampanError
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.swarm import model
 from sampan.swarm.etcd.backups import Backups, restore
 from sampan.swarm.store.interface import Create, NoQuorum, OutOfDate, Update
-from sampan.wire.swarm import ConfigSpec
 
 pytestmark = pytest.mark.integration
-
-
-def config(name):
-    return model.Config(id=model.generate_id(), spec=ConfigSpec(Name=name))
 
 
 def with_text(item, text):

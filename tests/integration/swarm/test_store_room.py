@@ -5,16 +5,15 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from integration.swarm.external import ExternalLab, plain_etcd
-from integration.swarm.membership import Lab, until
-from integration.swarm.test_external_etcd import etcdctl, leads, run
+from integration.swarm.external import ask_for_passwords, etcdctl, plain_etcd
+from integration.swarm.membership import config, leads, until
 from sampan.swarm.etcd import process, quota
 from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, Login, encode_base64
+from sampan.swarm.etcd.external import ExternalEtcd
 from sampan.swarm.etcd.quota import KEPT_FOR_OTHERS_S, KEPT_S, Upkeep
 from sampan.swarm.model import Config
 from sampan.swarm.store.etcd import WriteRefused
 from sampan.swarm.store.interface import Create, Remove
-from sampan.wire.swarm import ConfigSpec
 
 pytestmark = pytest.mark.integration
 
@@ -29,8 +28,7 @@ def endpoint(tmp_path):
 
 
 def big(name):
-    data = encode_base64(name.encode() * (400_000 // len(name)))
-    return Config(id=name, spec=ConfigSpec(Name=name, Data=data))
+    return config(name, encode_base64(name.encode() * (400_000 // len(name))))
 
 
 async def apply_in_time(store, change):
@@ -59,30 +57,22 @@ async def fill(one):
     raise AssertionError("never full")
 
 
-def check_the_way_out(lab, monkeypatch):
+@pytest.mark.parametrize("whose", ["external", "own"])
+async def test_a_full_etcd_takes_removals_and_then_changes_again(
+    nodes, endpoint, monkeypatch, whose
+):
     monkeypatch.setattr(quota, "PERIOD_S", 0.2)
     monkeypatch.setattr(quota, "ALARMED_S", 0.2)
-
-    async def test(lab):
-        one = await lab.init("one")
-        await until(lambda: leads(one))
-        await fill(one)
-        assert leads(one), "the leader goes on"
-        for config in one.store().tables.all(Config):
-            await one.store().apply(Remove(config))
-        await apply_in_time(one.store(), Create(big("again")))
-        await until(lambda: not is_full(one))
-
-    run(lab, test)
-
-
-def test_a_full_etcd_outside_takes_removals_and_then_changes_again(tmp_path, endpoint, monkeypatch):
-    check_the_way_out(ExternalLab.at(tmp_path, endpoint, "/full/"), monkeypatch)
-
-
-def test_a_full_etcd_of_one_s_own_too(tmp_path, monkeypatch):
     monkeypatch.setattr(process, "QUOTA_BYTES", QUOTA_BYTES)
-    check_the_way_out(Lab(tmp_path), monkeypatch)
+    nodes.etcd = ExternalEtcd((endpoint,), "/full/") if whose == "external" else None
+    one = await nodes.init("one")
+    await until(lambda: leads(one))
+    await fill(one)
+    assert leads(one), "the leader goes on"
+    for each in one.store().tables.all(Config):
+        await one.store().apply(Remove(each))
+    await apply_in_time(one.store(), Create(big("again")))
+    await until(lambda: not is_full(one))
 
 
 class Clock:
@@ -166,17 +156,7 @@ async def test_what_others_use_is_left_while_there_is_room(endpoint):
 
 
 async def test_a_user_who_may_not_defragment_says_who_must(endpoint):
-    etcdctl(endpoint, "user", "add", "root:r")
-    for line in (
-        "user grant-role root root",
-        "role add sampan",
-        "role grant-permission sampan --prefix=true readwrite /own/",
-        "user add sampan:ahoy",
-        "user grant-role sampan sampan",
-        "auth enable",
-    ):
-        etcdctl(endpoint, *line.split())
-
+    ask_for_passwords(endpoint, "/own/")
     client = EtcdClient([endpoint], login=Login("sampan", lambda: "ahoy"))
     keeper = Upkeep([client], "/own/", Clock())
     try:

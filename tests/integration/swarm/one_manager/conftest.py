@@ -15,5 +15,5 @@ from integration.swarm.lab import Lab
 def swarm() -> Iterator[Swarm]:
     with Lab(3) as lab:
         made = Swarm.form(lab, managers=1)
-        made.nodes[0].docker("swarm", "update", "--dispatcher-heartbeat", "1s")
+        made.set_heartbeat("1s")
         yield made

@@ -1,47 +1,30 @@
 """Tasks on real nodes: what they get, what is said of failures, and what they survive."""
 
 import json
-import subprocess
 import time
-from contextlib import suppress
 
 import pytest
 
-from integration.harness import BUSYBOX, program
-from integration.swarm.faults import call
+from integration.harness import BUSYBOX
+from integration.swarm.faults import call, until
 
 pytestmark = pytest.mark.integration
 
-WAIT_S = 60
 QUICK = ("--stop-grace-period", "1s")
 
 
 @pytest.fixture
-def lab(swarm):
-    return swarm
-
-
-@pytest.fixture
-def service(lab):
+def service(swarm):
     """Makes services, which go with the test."""
-    manager, made = lab.nodes[0], []
+    manager, made = swarm.nodes[0], []
 
     def create(name, *words):
         manager.docker("service", "create", "-d", "--name", name, *QUICK, *words)
         made.append(name)
 
     yield create
-    for name in made:
-        manager.docker("service", "rm", name)
-    until(lambda: not any(containers(node) for node in lab.nodes))
-
-
-def until(condition):
-    deadline = time.monotonic() + WAIT_S
-    while not (found := condition()):
-        assert time.monotonic() < deadline, "it didn't happen"
-        time.sleep(0.1)
-    return found
+    manager.docker("service", "rm", *made)
+    until(lambda: not any(containers(node) for node in swarm.nodes))
 
 
 def containers(node, name=""):
@@ -49,34 +32,24 @@ def containers(node, name=""):
     return node.docker(*words).stdout.split()
 
 
-def tasks(lab, name):
+def tasks(swarm, name):
     """(state, error) of all, the youngest first."""
-    shown = lab.nodes[0].docker(
+    shown = swarm.nodes[0].docker(
         *("service", "ps", name, "--no-trunc", "--format", "{{.CurrentState}}|{{.Error}}")
     )
     rows = [line.split("|", 1) for line in shown.stdout.splitlines()]
     return [(state.split()[0], error.strip('"')) for state, error in rows]
 
 
-def running(lab, name, count=1):
-    return [state for state, _ in tasks(lab, name)].count("Running") == count
+def running(swarm, name, count=1):
+    return [state for state, _ in tasks(swarm, name)].count("Running") == count
 
 
-def test_secrets_configs_and_templates(lab, service):
-    manager, worker, _ = lab.nodes
-    templated = ("--template-driver", "golang")
-    subprocess.run(
-        ["docker", "-H", manager.host, "secret", "create", "plain", "-"],
-        input=b"geheim",
-        check=True,
-        capture_output=True,
-    )
-    subprocess.run(
-        ["docker", "-H", manager.host, "config", "create", *templated, "made", "-"],
-        input=b'{{.Service.Name}} {{.Node.Hostname}} {{.Task.Slot}} {{env "A"}} {{secret "s"}}',
-        check=True,
-        capture_output=True,
-    )
+def test_secrets_configs_and_templates(swarm, service):
+    manager, worker, _ = swarm.nodes
+    manager.docker("secret", "create", "plain", "-", stdin="geheim")
+    template = '{{.Service.Name}} {{.Node.Hostname}} {{.Task.Slot}} {{env "A"}} {{secret "s"}}'
+    manager.docker("config", "create", "--template-driver", "golang", "made", "-", stdin=template)
     service(
         "app",
         *("--secret", "source=plain,target=s,uid=5,gid=6,mode=0400"),
@@ -84,7 +57,7 @@ def test_secrets_configs_and_templates(lab, service):
         *("--env", "A=on {{.Node.Hostname}}", "--hostname", "{{.Service.Name}}-{{.Task.Slot}}"),
         *("--constraint", "node.hostname==node2", BUSYBOX, "sleep", "1000"),
     )
-    until(lambda: running(lab, "app"))
+    until(lambda: running(swarm, "app"))
     (identifier,) = containers(worker)
     inside = worker.docker(
         *("exec", identifier, "sh", "-c"),
@@ -100,81 +73,67 @@ def test_secrets_configs_and_templates(lab, service):
     assert "is in use by the following service: app" in refused.stderr
 
 
-def test_a_running_container_gets_a_new_secret_whole(lab, service):
-    manager, worker, _ = lab.nodes
-    sampan = (program("sampan"), "-H", manager.host, "secret")
-    old, new = b"a" * 200_000, b"b" * 300_000
-    subprocess.run([*sampan, "create", "key", "-"], input=old, check=True, capture_output=True)
+def test_a_running_container_gets_a_new_secret_whole(swarm, service):
+    manager, worker, _ = swarm.nodes
+    manager.sampan("secret", "create", "key", "-", stdin="a" * 200_000)
     read = "tr -s ab < /run/secrets/key | tr -d '\\n'"
     loop = f'trap "echo HUP" HUP; while :; do x=$({read}); [ "$x" = "$o" ] || echo $x; o=$x; done'
     place = ("--constraint", "node.hostname==node2")
     service("reader", "--secret", "key", *place, BUSYBOX, "sh", "-c", loop)
-    until(lambda: running(lab, "reader"))
+    until(lambda: running(swarm, "reader"))
 
     def said():
         return worker.docker("logs", containers(worker, "reader")[0]).stdout.split()
 
     until(lambda: said() == ["a"])
-    update = [*sampan, "update", "--signal", "HUP", "key", "-"]
-    subprocess.run(update, input=new, check=True, capture_output=True)
+    manager.sampan("secret", "update", "--signal", "HUP", "key", "-", stdin="b" * 300_000)
     until(lambda: len(said()) == 3)
     assert sorted(said()) == ["HUP", "a", "b"]
-    subprocess.run([*sampan, "rollback", "key"], check=True, capture_output=True)
+    manager.sampan("secret", "rollback", "key")
     until(lambda: said()[-1] == "a")
 
 
-def test_an_image_that_only_the_manager_has_runs_on_a_worker(lab, service):
-    manager, worker, _ = lab.nodes
+def test_an_image_that_only_the_manager_has_runs_on_a_worker(swarm, service):
+    manager, worker, _ = swarm.nodes
     manager.docker("tag", BUSYBOX, "built-here:1")
     service("handed", "--constraint", "node.hostname==node2", "built-here:1", "sleep", "100")
-    until(lambda: running(lab, "handed"))
+    until(lambda: running(swarm, "handed"))
     assert "built-here" in worker.docker("images").stdout
 
 
-@pytest.mark.parametrize(
-    ("words", "state", "error"),
-    [
-        (("no-such-image:x",), "Rejected", "No such image: no-such-image:x"),
-        ((BUSYBOX, "sh", "-c", "exit 7"), "Failed", "task: non-zero exit (7)"),
-        ((BUSYBOX, "/no/such/program"), "Failed", "starting container failed: "),
-        (
-            ("--mount", "type=bind,src=/no/such/path,dst=/x", BUSYBOX, "true"),
-            "Rejected",
-            'invalid mount config for type "bind": bind source path does not exist: /no/such/path',
-        ),
-        (
-            (
-                *("--health-cmd", "false", "--health-interval", "200ms", "--health-retries", "2"),
-                *(BUSYBOX, "sleep", "100"),
-            ),
-            "Failed",
-            "dockerexec: unhealthy container",
-        ),
-        ((BUSYBOX, "true"), "Complete", ""),
-    ],
-    ids=["image", "status", "program", "mount", "unhealthy", "done"],
-)
-def test_failures_are_told_in_docker_s_words(lab, service, words, state, error):
-    service("bad", "--restart-condition", "none", *words)
-    until(lambda: tasks(lab, "bad") and tasks(lab, "bad")[0][0] == state)
-    assert error in tasks(lab, "bad")[0][1]
+def test_failures_are_told_in_docker_s_words(swarm, service):
+    sick = ("--health-cmd", "false", "--health-interval", "200ms", "--health-retries", "2")
+    no_source = 'invalid mount config for type "bind": bind source path does not exist: /none'
+    cases = {
+        "image": (("no-such-image:x",), "Rejected", "No such image: no-such-image:x"),
+        "status": ((BUSYBOX, "sh", "-c", "exit 7"), "Failed", "task: non-zero exit (7)"),
+        "program": ((BUSYBOX, "/no/such/program"), "Failed", "starting container failed: "),
+        "mount": (("--mount", "type=bind,src=/none,dst=/x", BUSYBOX), "Rejected", no_source),
+        "sick": ((*sick, BUSYBOX, "sleep", "100"), "Failed", "dockerexec: unhealthy container"),
+        "done": ((BUSYBOX, "true"), "Complete", ""),
+    }
+    for name, (words, _, _) in cases.items():
+        service(name, "--restart-condition", "none", *words)
+    for name, (_, state, error) in cases.items():
+        until(lambda name=name, state=state: state in dict(tasks(swarm, name)))
+        assert error in dict(tasks(swarm, name))[state]
 
 
-def test_a_task_runs_for_others_once_it_is_healthy(lab, service):
+def test_a_task_runs_for_others_once_it_is_healthy(swarm, service):
     service(
         "slow",
         *("--health-cmd", "test -e /ok", "--health-interval", "200ms", "--health-retries", "99"),
         *("--constraint", "node.role==manager", BUSYBOX, "sleep", "1000"),
     )
-    (identifier,) = until(lambda: containers(lab.nodes[0]))
-    until(lambda: tasks(lab, "slow")[0][0] == "Starting")
+    (identifier,) = until(lambda: containers(swarm.nodes[0]))
+    until(lambda: tasks(swarm, "slow")[0][0] == "Starting")
     time.sleep(1)
-    assert tasks(lab, "slow")[0][0] == "Starting"
-    lab.nodes[0].docker("exec", identifier, "touch", "/ok")
-    until(lambda: running(lab, "slow"))
+    assert tasks(swarm, "slow")[0][0] == "Starting"
+    swarm.nodes[0].docker("exec", identifier, "touch", "/ok")
+    until(lambda: running(swarm, "slow"))
 
 
-def test_everything_a_service_can_ask_of_its_containers(lab, service):
+def test_everything_a_service_can_ask_of_its_containers(swarm, service):
     service(
         "full",
         *("--init", "--user", "5:6", "--group", "7", "--workdir", "/tmp", "--read-only", "--tty"),
@@ -187,9 +146,9 @@ def test_everything_a_service_can_ask_of_its_containers(lab, service):
         *("--mount", "type=tmpfs,dst=/run/x", "--mount", "type=volume,src=v{{.Task.Slot}},dst=/v"),
         *("--constraint", "node.role==manager", BUSYBOX, "sleep", "1000"),
     )
-    until(lambda: running(lab, "full"))
-    (identifier,) = containers(lab.nodes[0])
-    (found,) = json.loads(lab.nodes[0].docker("inspect", identifier).stdout)
+    until(lambda: running(swarm, "full"))
+    (identifier,) = containers(swarm.nodes[0])
+    (found,) = json.loads(swarm.nodes[0].docker("inspect", identifier).stdout)
     config, host = found["Config"], found["HostConfig"]
     assert (config["User"], config["WorkingDir"], config["Tty"]) == ("5:6", "/tmp", True)
     assert (config["StopSignal"], config["Labels"]["a"]) == ("SIGINT", "b")
@@ -203,7 +162,7 @@ def test_everything_a_service_can_ask_of_its_containers(lab, service):
     assert host["LogConfig"] == {"Type": "json-file", "Config": {"max-size": "1m"}}
     assert host["RestartPolicy"]["Name"] in {"", "no"}
     assert {mount["Source"] for mount in host["Mounts"] if mount["Type"] == "volume"} == {"v1"}
-    ports = lab.nodes[0].docker("service", "ps", "full", "--format", "{{.Ports}}").stdout
+    ports = swarm.nodes[0].docker("service", "ps", "full", "--format", "{{.Ports}}").stdout
     assert "8099->80/tcp" in ports
 
 
@@ -216,14 +175,14 @@ def set_default_log_driver(manager, driver):
     assert status == 200, answer
 
 
-def test_the_swarm_s_log_driver_is_for_tasks_that_name_none(lab, service):
-    manager = lab.nodes[0]
+def test_the_swarm_s_log_driver_is_for_tasks_that_name_none(swarm, service):
+    manager = swarm.nodes[0]
     here = ("--constraint", "node.hostname==node1", BUSYBOX, "sleep", "1000")
     local = {"Name": "local", "Options": {"max-size": "3m"}}
     set_default_log_driver(manager, local)
     service("plain", *here)
     service("own", "--log-driver", "none", *here)
-    until(lambda: running(lab, "plain") and running(lab, "own"))
+    until(lambda: running(swarm, "plain") and running(swarm, "own"))
     kinds = {}
     for name in ("plain", "own"):
         (found,) = json.loads(manager.docker("inspect", *containers(manager, name)).stdout)
@@ -233,65 +192,59 @@ def test_the_swarm_s_log_driver_is_for_tasks_that_name_none(lab, service):
     set_default_log_driver(manager, {"Name": "json-file"})
 
 
-def test_a_node_s_own_networks(lab, service):
+def test_a_node_s_own_networks(swarm, service):
     on_manager = ("--constraint", "node.role==manager", BUSYBOX, "sleep", "1000")
     service("bare", "--network", "host", *on_manager)
-    until(lambda: running(lab, "bare"))
-    (identifier,) = containers(lab.nodes[0])
-    address = lab.nodes[0].address
-    assert address in lab.nodes[0].docker("exec", identifier, "ip", "addr").stdout
+    until(lambda: running(swarm, "bare"))
+    (identifier,) = containers(swarm.nodes[0])
+    address = swarm.nodes[0].address
+    assert address in swarm.nodes[0].docker("exec", identifier, "ip", "addr").stdout
 
 
-def test_containers_survive_the_restart_of_their_node_s_daemon(lab, service):
+def test_containers_survive_the_restart_of_their_node_s_daemon(swarm, service):
     """swarmkit#2381"""
     # however slowly they start: none of them counts as lost
-    lab.nodes[0].docker("swarm", "update", "--dispatcher-heartbeat", "5s")
+    swarm.set_heartbeat("5s")
     service("web", "--mode", "global", BUSYBOX, "sleep", "1000")
-    until(lambda: running(lab, "web", 3))
+    until(lambda: running(swarm, "web", 3))
     time.sleep(1.5)  # by then each has sent a heartbeat, and knows
-    before = [containers(node, "web") for node in lab.nodes]
-    for node in reversed(lab.nodes):
+    before = [containers(node, "web") for node in swarm.nodes]
+    for node in reversed(swarm.nodes):
         node.kill()
         node.start()
-    until(lambda: ready(lab) == 3)
+    until(lambda: swarm.ready(swarm.nodes[0]) == 3)
     time.sleep(2)
-    assert [containers(node, "web") for node in lab.nodes] == before
-    assert running(lab, "web", 3)
-    lab.nodes[0].docker("swarm", "update", "--dispatcher-heartbeat", "1s")
+    assert [containers(node, "web") for node in swarm.nodes] == before
+    assert running(swarm, "web", 3)
+    swarm.set_heartbeat("1s")
 
 
-def test_a_node_without_a_manager_goes_on_and_tells_later(lab, service):
-    manager, worker, _ = lab.nodes
+def test_a_node_without_a_manager_goes_on_and_tells_later(swarm, service):
+    manager, worker, _ = swarm.nodes
     service(
         "alone",
         *("--replicas", "2", "--restart-condition", "none", "--constraint", "node.hostname==node2"),
         *(BUSYBOX, "sleep", "1000"),
     )
-    until(lambda: running(lab, "alone", 2))
+    until(lambda: running(swarm, "alone", 2))
     manager.kill()
     worker.restart()
     first, second = containers(worker, "alone")
     worker.docker("kill", first)
     manager.start()
-    until(lambda: ready(lab) == 3)
-    until(lambda: sorted(state for state, _ in tasks(lab, "alone")) == ["Failed", "Running"])
+    until(lambda: swarm.ready(swarm.nodes[0]) == 3)
+    until(lambda: sorted(state for state, _ in tasks(swarm, "alone")) == ["Failed", "Running"])
     assert second in worker.docker("ps", "-q", "--no-trunc").stdout
 
 
-def ready(lab):
-    with suppress(RuntimeError):
-        return lab.nodes[0].docker("node", "ls", "--format", "{{.Status}}").stdout.count("Ready")
-    return 0
-
-
-def test_logs_come_from_every_node(lab, service):
-    manager = lab.nodes[0]
+def test_logs_come_from_every_node(swarm, service):
+    manager = swarm.nodes[0]
     service(
         "talk",
         *("--mode", "global", BUSYBOX, "sh", "-c"),
         "for i in $(seq 1 300); do echo line $i; done; sleep 0.5; echo err >&2; sleep 1000",
     )
-    until(lambda: running(lab, "talk", 3))
+    until(lambda: running(swarm, "talk", 3))
     found = until(lambda: all_lines(manager))
     by_task = {line.split("|")[0].strip() for line in found}
     assert len(by_task) == 3

@@ -1,6 +1,7 @@
 """Volumes that go with their task, while nodes are drained and daemons killed."""
 
 import signal
+from contextlib import contextmanager
 
 import pytest
 
@@ -19,21 +20,19 @@ def journal(swarm):
     made.at.docker("service", "rm", "journal")
 
 
-def drain(journal, node):
+@contextmanager
+def drained(journal, node):
     journal.at.docker("node", "update", "--availability", "drain", node.name)
-
-
-def activate(journal, node):
-    journal.at.docker("node", "update", "--availability", "active", node.name)
+    try:
+        yield
+    finally:
+        journal.at.docker("node", "update", "--availability", "active", node.name)
 
 
 def test_the_data_goes_along_and_leaves_the_old_node(journal):
     first = journal.home()
-    drain(journal, first)
-    try:
+    with drained(journal, first):
         second = journal.until_away_from(first)
-    finally:
-        activate(journal, first)
     assert journal.faults() == []
     until(lambda: "journal-data" not in first.docker("volume", "ls", "-q").stdout)
     assert "journal-data" in second.docker("volume", "ls", "-q").stdout
@@ -44,13 +43,10 @@ def test_a_daemon_killed_on_the_way_costs_nothing(journal, swarm, whose):
     journal.weigh(100)
     first = journal.home()
     others = [node for node in swarm.nodes if node is not first]
-    drain(journal, first)
-    try:
+    with drained(journal, first):
         target = until(lambda: next(filter(is_receiving, others), None))
         (first if whose == "source" else target).restart(signal.SIGKILL)
         journal.until_away_from(first)
-    finally:
-        activate(journal, first)
     assert journal.faults() == []
 
 
@@ -62,17 +58,7 @@ def test_a_volume_that_was_there_goes_along_and_strangers_stay(journal, swarm):
     """Also if the service only begins to ask for it."""
     manager, first, second = swarm.nodes
     for node, content in ((first, "old"), (manager, "stranger")):
-        words = (
-            "run",
-            "--rm",
-            "-v",
-            "kept:/data",
-            BUSYBOX,
-            "sh",
-            "-c",
-            f"echo {content} > /data/x",
-        )
-        node.docker(*words)
+        node.docker("run", "--rm", "-v", "kept:/v", BUSYBOX, "sh", "-c", f"echo {content} > /v/x")
     mount = "type=volume,source=kept,target=/data"
     pinned = ("--constraint-rm", f"node.hostname=={first.name}")
     words = ("--name", "kept", "--constraint", pinned[1], "--mount", mount, "--init")

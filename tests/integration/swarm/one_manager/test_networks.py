@@ -3,45 +3,32 @@
 import json
 import os
 import signal
-import time
 from collections import Counter
 
 import pytest
 
 from integration.harness import BUSYBOX
+from integration.swarm.faults import until
 from sampan.linux.net.netlink import Netlink
 
 pytestmark = pytest.mark.integration
 
 SERVE = "mkdir /w; hostname > /w/index.html; exec httpd -f -vv -p 80 -h /w"
-WAIT_S = 60
 
 
-@pytest.fixture
-def lab(swarm):
-    return swarm
-
-
-@pytest.fixture
-def web(lab):
-    """Two tasks, none on the third node; published on 8080."""
-    manager = lab.nodes[0]
+@pytest.fixture(scope="module")
+def web(swarm):
+    """Two tasks, none on the third node; published on 8080. One test removes it."""
+    manager = swarm.nodes[0]
     manager.docker(
         *("service", "create", "-d", "--name", "web", "--network", "app", "-p", "8080:80"),
         *("--replicas", "2", "--constraint", "node.hostname!=node3", "--init"),
         *("--stop-grace-period", "1s", BUSYBOX, "sh", "-c", SERVE),
     )
-    for node in lab.nodes:
+    for node in swarm.nodes:
         until(lambda node=node: len(answers(node)) == 2)
     yield manager
-    manager.docker("service", "rm", "web")
-
-
-def until(condition):
-    deadline = time.monotonic() + WAIT_S
-    while not condition():
-        assert time.monotonic() < deadline, "it didn't happen"
-        time.sleep(0.1)
+    manager.docker("service", "rm", "web", check=False)
 
 
 def answers(node, count=4):
@@ -73,40 +60,27 @@ def lines(found):
     return {line.split()[-1] for line in found.splitlines() if line.startswith("Address: ")}
 
 
-def test_every_node_answers_in_exact_turns(lab, web):
-    for node in lab.nodes:
+def test_every_node_answers_in_exact_turns(swarm, web):
+    for node in swarm.nodes:
         assert sorted(answers(node, 6).values()) == [3, 3]
-        assert b" 200 " in lab.nodes[2].fetch(8080, host=node.address)
+        assert b" 200 " in swarm.nodes[2].fetch(8080, host=node.address)
 
 
-def test_a_port_shows_its_clients_addresses_whichever_node_they_ask(lab, web):
-    web.docker("service", "update", "-d", "--label-add", "org.sampan.keep-source=80", "web")
-    client = lab.nodes[2]
-
-    def seen():
-        for node in lab.nodes:
-            client.fetch(8080, host=node.address)
-        said = web.docker("service", "logs", "web").stderr.splitlines()
-        return sum(f":{client.address}]" in line and "url:" in line for line in said)
-
-    until(lambda: seen() >= 6)
-
-
-def test_inspect_shows_nodes_and_services_of_a_network(lab, web):
+def test_inspect_shows_nodes_and_services_of_a_network(swarm, web):
     (app,) = json.loads(web.docker("network", "inspect", "--verbose", "app").stdout)
-    there = {node.address for node in lab.nodes[:2]}
+    there = {node.address for node in swarm.nodes[:2]}
     assert {peer["IP"] for peer in app["Peers"]} == there
     found = app["Services"]["web"]
-    assert {task["EndpointIP"] for task in found["Tasks"]} == backends(lab.nodes[0])
+    assert {task["EndpointIP"] for task in found["Tasks"]} == backends(swarm.nodes[0])
     assert {task["Info"]["Host IP"] for task in found["Tasks"]} == there
     assert sum(bool(task["EndpointID"]) for task in found["Tasks"]) == 1, "the one on this node"
     (mesh,) = json.loads(web.docker("network", "inspect", "-v", "ingress").stdout)
     assert mesh["Services"]["web"]["Ports"] == ["Target: 80, Publish: 8080"]
-    assert {peer["IP"] for peer in mesh["Peers"]} == {node.address for node in lab.nodes}
+    assert {peer["IP"] for peer in mesh["Peers"]} == {node.address for node in swarm.nodes}
 
 
-def test_a_plain_container_finds_the_service_and_is_found(lab, web):
-    other = lab.nodes[2]
+def test_a_plain_container_finds_the_service_and_is_found(swarm, web):
+    other = swarm.nodes[2]
     other.docker(
         "run", "-d", "--init", "--name", "shell", "--network", "app", BUSYBOX, "sleep", "99"
     )
@@ -131,37 +105,37 @@ def test_a_plain_container_finds_the_service_and_is_found(lab, web):
     until(lambda: not known())
 
 
-def test_a_network_that_is_not_attachable_refuses_containers(lab):
-    lab.nodes[0].docker("network", "create", "-d", "overlay", "closed")
-    run = lab.nodes[1].docker("run", "--rm", "--network", "closed", BUSYBOX, "true", check=False)
+def test_a_network_that_is_not_attachable_refuses_containers(swarm):
+    swarm.nodes[0].docker("network", "create", "-d", "overlay", "closed")
+    run = swarm.nodes[1].docker("run", "--rm", "--network", "closed", BUSYBOX, "true", check=False)
     assert run.returncode != 0
     assert "network closed not manually attachable" in run.stderr
-    lab.nodes[0].docker("network", "rm", "closed")
+    swarm.nodes[0].docker("network", "rm", "closed")
 
 
-def test_after_a_partition_heals_every_node_is_right(lab, web):
-    cut = lab.nodes[2]
-    before = backends(lab.nodes[0])
+def test_after_a_partition_heals_every_node_is_right(swarm, web):
+    cut = swarm.nodes[2]
+    before = backends(swarm.nodes[0])
     cut.cut()
     try:
         web.docker("service", "update", "-d", "--force", "web")  # all tasks are replaced
-        until(lambda: len(backends(lab.nodes[0])) == 2 and not backends(lab.nodes[0]) & before)
+        until(lambda: len(backends(swarm.nodes[0])) == 2 and not backends(swarm.nodes[0]) & before)
     finally:
         cut.heal()
     until(lambda: len(answers(cut)) == 2 and answers(cut, 8).total() == 8)
-    assert answers(cut).keys() == answers(lab.nodes[0]).keys()
+    assert answers(cut).keys() == answers(swarm.nodes[0]).keys()
 
 
-def test_a_daemon_that_restarts_interrupts_nothing(lab, web):
-    idle = lab.nodes[2]
+def test_a_daemon_that_restarts_interrupts_nothing(swarm, web):
+    idle = swarm.nodes[2]
     idle.kill()
     assert sorted(answers(idle, 4).values()) == [2, 2]  # without a daemon
     idle.start()
     assert sorted(answers(idle, 4).values()) == [2, 2]
 
 
-def test_a_daemon_that_ends_without_containers_takes_its_part_of_the_mesh_along(lab, web):
-    idle = lab.nodes[2]
+def test_a_daemon_that_ends_without_containers_takes_its_part_of_the_mesh_along(swarm, web):
+    idle = swarm.nodes[2]
     idle.stop()
     assert list((idle.home / "exec" / "netns").iterdir()) == []
     with pytest.raises(ConnectionRefusedError):
@@ -170,7 +144,22 @@ def test_a_daemon_that_ends_without_containers_takes_its_part_of_the_mesh_along(
     assert sorted(answers(idle, 4).values()) == [2, 2]
 
 
-def test_what_nobody_uses_is_taken_away(lab):
+def test_a_port_shows_its_clients_addresses_whichever_node_they_ask(swarm, web):
+    web.docker("service", "update", "-d", "--label-add", "org.sampan.keep-source=80", "web")
+    client = swarm.nodes[2]
+
+    def seen():
+        for node in swarm.nodes:
+            client.fetch(8080, host=node.address)
+        said = web.docker("service", "logs", "web").stderr.splitlines()
+        return sum(f":{client.address}]" in line and "url:" in line for line in said)
+
+    until(lambda: seen() >= 6)
+
+
+def test_what_nobody_uses_is_taken_away(swarm, web):
+    web.docker("service", "rm", "web")
+
     def links(node):
         def names():
             with Netlink() as netlink:
@@ -178,29 +167,29 @@ def test_what_nobody_uses_is_taken_away(lab):
 
         return node.call(names)
 
-    for node in lab.nodes:
+    for node in swarm.nodes:
         until(lambda node=node: len(links(node)) == 1)  # ingress
         with pytest.raises(ConnectionRefusedError):
             node.fetch(8080)
 
 
-def test_a_plain_container_that_starts_before_its_manager_gets_an_address_of_its_own(lab):
-    node = lab.nodes[0]
+def test_a_plain_container_that_starts_before_its_manager_gets_an_address_of_its_own(swarm):
+    node = swarm.nodes[0]
     node.docker("service", "create", "-d", "--name", "other", "--network", "app", BUSYBOX, "true")
-    until(lambda: lab.virtual(node, "other"))
+    until(lambda: swarm.virtual(node, "other"))
     run = ("run", "-d", "--name", "proxy", "--restart", "always", "--network", "app", "--init")
     node.docker(*run, BUSYBOX, "sleep", "100000")
     try:
-        pid = lab.get(node, "/containers/proxy/json")["State"]["Pid"]
+        pid = swarm.get(node, "/containers/proxy/json")["State"]["Pid"]
         node.stop()
         os.kill(pid, signal.SIGKILL)
         node.start()
-        until(lambda: lab.get(node, "/containers/proxy/json")["State"]["Running"])
-        networks = lab.get(node, "/containers/proxy/json")["NetworkSettings"]["Networks"]
+        until(lambda: swarm.get(node, "/containers/proxy/json")["State"]["Running"])
+        networks = swarm.get(node, "/containers/proxy/json")["NetworkSettings"]["Networks"]
         address = networks["app"]["IPAddress"]
-        assert address not in lab.virtual(node, "other")
+        assert address not in swarm.virtual(node, "other")
         asked = ("run", "--rm", "--network", "app", BUSYBOX, "nslookup", "proxy")
-        assert f"Address: {address}" in lab.nodes[1].docker(*asked).stdout
+        assert f"Address: {address}" in swarm.nodes[1].docker(*asked).stdout
     finally:
         node.docker("rm", "-f", "proxy")
         node.docker("service", "rm", "other")

@@ -1,5 +1,7 @@
 """One manager and two workers: many tasks, and nodes that are drained, lost, promoted or leave."""
 
+import time
+
 import pytest
 
 from integration.harness import BUSYBOX
@@ -35,6 +37,8 @@ def role(swarm, node):
 
 
 def test_from_one_task_to_many_and_back(swarm):
+    swarm.set_heartbeat("5s")  # so many starts keep a busy node from answering each second
+    time.sleep(1.5)
     scale(swarm, MANY)
     assert sorted(shares(swarm)) == [16, 17, 17]
     for node in swarm.nodes:
@@ -42,6 +46,7 @@ def test_from_one_task_to_many_and_back(swarm):
     scale(swarm, 6)
     for node in swarm.nodes:
         until(lambda node=node: swarm.right_mesh(swarm.nodes[0], node, "web"))
+    swarm.set_heartbeat("1s")
 
 
 def test_a_drained_node_is_emptied(swarm):

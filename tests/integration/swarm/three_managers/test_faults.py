@@ -1,7 +1,6 @@
 """Three managers of which one or two are killed or cut off: what goes on, and what comes back."""
 
 import os
-import random
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -75,7 +74,8 @@ def test_the_nodes_of_a_manager_whose_etcd_is_paused_get_new_tasks(swarm):
 
 
 def test_without_one_of_three_everything_works(swarm):
-    swarm.nodes[0].docker("swarm", "update", "--dispatcher-heartbeat", "1s")
+    swarm.set_heartbeat("1s")
+    time.sleep(5)  # by then each has sent a heartbeat, and knows
     lost = swarm.leader(swarm.managers)
     left = others(swarm, lost)
     lost.cut()
@@ -83,7 +83,8 @@ def test_without_one_of_three_everything_works(swarm):
         with Requests(left[0]) as requests:
             at = left[1]
             assert write(at) == 201
-            until(lambda: swarm.statuses(at)[lost.name] == "down")
+            down = until(lambda: [n for n, state in swarm.statuses(at).items() if state == "down"])
+            assert down == [lost.name], "the nodes that it served have gone to other managers"
             until(lambda: len(swarm.running(at, "web")) == REPLICAS)
             swarm.serve(at, "extra", 2)
             until(lambda: len(swarm.running(at, "extra")) == 2)
@@ -98,9 +99,9 @@ def test_without_one_of_three_everything_works(swarm):
 
 
 def test_partitions_leave_nothing_wrong_behind(swarm):
-    chosen = random.Random(7)
-    for _ in range(3):
-        lost = chosen.choice(swarm.managers)
+    for leads in (True, False):
+        leader = until(lambda: swarm.leader(swarm.managers))
+        lost = leader if leads else others(swarm, leader)[0]
         at = others(swarm, lost)[0]
         swarm.serve(at, "turn", 2)
         until(lambda at=at: len(swarm.running(at, "turn")) == 2)
@@ -109,7 +110,7 @@ def test_partitions_leave_nothing_wrong_behind(swarm):
             at.docker("service", "rm", "turn")
             swarm.serve(at, "turn", 2)  # the name, at another address
             at.docker("service", "update", "-d", "--force", "web")
-            time.sleep(chosen.uniform(5, 7))
+            time.sleep(6)
         finally:
             lost.heal()
         everything_is_right(swarm, names=("web", "turn"))
