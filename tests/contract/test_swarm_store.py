@@ -24,9 +24,9 @@ from sampan.swarm.store.interface import (
     StoreAction,
     Update,
 )
-from sampan.swarm.store.memory import MemoryStore
 from sampan.wire.services import ReplicatedJobMode, ServiceMode, ServiceSpec, TaskSpec
 from sampan.wire.swarm import ConfigSpec, SecretSpec
+from simulation.store import MemoryStore
 
 
 @asynccontextmanager
@@ -62,7 +62,7 @@ async def etcd_member(folder):
 async def on_etcd(folder):
     async with (
         etcd_member(folder) as client,
-        EtcdStore.opened(client, ObjectCipher([generate_data_key()]), "writer") as store,
+        EtcdStore(client, ObjectCipher([generate_data_key()]), "writer").opened() as store,
     ):
         yield store
 
@@ -71,8 +71,8 @@ async def test_what_one_manager_has_confirmed_is_true_on_the_next_after_a_refres
     keys = [generate_data_key()]
     async with (
         etcd_member(tmp_path) as client,
-        EtcdStore.opened(client, ObjectCipher(keys), "one") as one,
-        EtcdStore.opened(client, ObjectCipher(keys), "two") as two,
+        EtcdStore(client, ObjectCipher(keys), "one").opened() as one,
+        EtcdStore(client, ObjectCipher(keys), "two").opened() as two,
     ):
         for number in range(50):
             config = model.Config(id=f"c{number}", spec=ConfigSpec(Name=f"n{number}"))
@@ -87,8 +87,8 @@ async def test_two_managers_that_lead_at_once_make_each_task_of_a_job_once(tmp_p
     keys = [generate_data_key()]
     async with (
         etcd_member(tmp_path) as client,
-        EtcdStore.opened(client, ObjectCipher(keys), "one") as one,
-        EtcdStore.opened(client, ObjectCipher(keys), "two") as two,
+        EtcdStore(client, ObjectCipher(keys), "one").opened() as one,
+        EtcdStore(client, ObjectCipher(keys), "two").opened() as two,
         tasks_beside() as leading,
     ):
         for store in (one, two):

@@ -21,7 +21,6 @@ from sampan.swarm.model import (
 )
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, Remove, Update
-from sampan.swarm.store.memory import MemoryStore
 from sampan.wire.containers import Mount, MountVolumeOptions, VolumeDriverConfig
 from sampan.wire.services import (
     EndpointChoice,
@@ -36,6 +35,7 @@ from sampan.wire.services import (
 from sampan.wire.swarm import NodeSpec, SwarmSpec
 from simulation.agents import Agents
 from simulation.laws import breaches
+from simulation.store import MemoryStore
 from simulation.virtual import NANOS, VirtualClock
 
 replace = msgspec.structs.replace

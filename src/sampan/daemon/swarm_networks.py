@@ -15,8 +15,8 @@ from sampan.errors import NotFound, SampanError
 from sampan.swarm.control.control import ManagerApi
 from sampan.swarm.control.networks import NameInUse, is_selected, view_network
 from sampan.swarm.control.references import NODE_NETWORKS
-from sampan.swarm.control.refusals import NoSuch
 from sampan.swarm.model import Network
+from sampan.swarm.store.interface import ObjectMissing
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkCreate, NetworkCreated, NetworksPruned, NetworkView
 
@@ -113,7 +113,7 @@ class AllNetworks:
             return None
         try:
             return control.networks.find(text)
-        except NoSuch:
+        except ObjectMissing:
             return None
 
     async def prune(self, filters: Filters) -> NetworksPruned:

@@ -1,7 +1,7 @@
-"""Ending asyncio tasks, and running work until the first part ends."""
+"""Ending asyncio tasks, running work until the first part ends, and reading streams of lines."""
 
 import asyncio
-from collections.abc import Awaitable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Iterable
 from typing import Any
 
 
@@ -24,3 +24,14 @@ async def run_until_first(*works: Awaitable[object]) -> int:
         return done[0]
     finally:
         await cancel_all(tasks)
+
+
+async def split_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Yield the complete lines of a stream, however long, without their ends."""
+    rest: list[bytes] = []
+    async for chunk in chunks:
+        first, *lines = chunk.split(b"\n")
+        rest.append(first)
+        for line in lines:
+            yield b"".join(rest)
+            rest = [line]

@@ -79,7 +79,6 @@ class Cluster(Object, frozen=True, kw_only=True, omit_defaults=True):
     address_pools: tuple[str, ...] = DEFAULT_POOLS
     subnet_size: int = DOCKERS_SIZE
     data_path_port: int = 4789
-    fips: bool = False
 
     @property
     def unique_name(self) -> str | None:

@@ -4,9 +4,9 @@
 concerned, once, when somebody asks.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.network.overlay.model import (
     OPTION_ENCRYPTED,
@@ -25,6 +25,7 @@ from sampan.swarm.networkindex import (
     map_node_addresses,
 )
 from sampan.swarm.networkstate import IngressPort, NodeNetworks
+from sampan.swarm.orchestrator.policies import is_ingress, list_networks
 from sampan.swarm.service_labels import get_proxy_protocol, is_source_kept
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import StoreCommit
@@ -32,7 +33,6 @@ from sampan.swarm.store.tables import Tables
 
 OVERLAY = "overlay"
 OPTION_MTU = "com.docker.network.driver.mtu"
-INGRESS_MODES = frozenset({"", "ingress"})
 
 
 class NetworkStates:
@@ -108,7 +108,7 @@ class NetworkStates:
         key = (node_id, network_id)
         found = self._placed.get(key)
         if found is None or found.node_address != address:
-            found = msgspec.structs.replace(common, node_address=address)
+            found = replace(common, node_address=address)
             self._placed[key] = found
         return found
 
@@ -156,9 +156,9 @@ class NetworkStates:
         """Yield the addresses of the network's tasks and, for ingress only, of its nodes."""
         for task in members:
             node = self._tables.find(Node, task.node_id)
-            address = _find_address(task.networks, network.id)
+            address = find_address(task.networks, network.id)
             if node and node.data_path_addr and address:
-                six = _find_address(task.networks, network.id, ipv6=True)
+                six = find_address(task.networks, network.id, ipv6=True)
                 yield OverlayPeer(address=address, vtep=node.data_path_addr, address6=six)
         for _, node in (
             sorted(self._index.users.get(network.id, {}).items()) if network.ingress else ()
@@ -179,15 +179,15 @@ class NetworkStates:
                     if place.network_id == network.id:
                         aliases.setdefault(task.service_id, set()).update(place.aliases)
                 if self._is_backend(task):
-                    address = _find_address(task.networks, network.id)
+                    address = find_address(task.networks, network.id)
                     backends.setdefault(task.service_id, []).extend(filter(None, [address]))
-                    six = _find_address(task.networks, network.id, ipv6=True)
+                    six = find_address(task.networks, network.id, ipv6=True)
                     backends6.setdefault(task.service_id, []).extend(filter(None, [six]))
         for service in self._index.services.get(network.id, {}).values():
             names[service.id] = service.spec.Name
             aliases.setdefault(service.id, set()).update(_list_aliases(service, network))
         for service_id, name in sorted(names.items(), key=lambda entry: (entry[1], entry[0])):
-            vip, vip6 = _find_vips(self._tables.find(Service, service_id), network.id)
+            vip, vip6 = find_vips(self._tables.find(Service, service_id), network.id)
             yield OverlayService(
                 name=name,
                 aliases=tuple(sorted(aliases.get(service_id, ()))),
@@ -199,12 +199,12 @@ class NetworkStates:
 
     def _list_task_names(self, network_id: str, members: list[Task]) -> Iterator[OverlayName]:
         for task in members:
-            address = _find_address(task.networks, network_id)
+            address = find_address(task.networks, network_id)
             if not address or not self._is_backend(task):
                 continue
             names = (task.name,) if task.service_id else _find_aliases(task.networks, network_id)
             if names:
-                six = _find_address(task.networks, network_id, ipv6=True)
+                six = find_address(task.networks, network_id, ipv6=True)
                 yield OverlayName(names=names, address=address, address6=six)
 
     def _is_backend(self, task: Task) -> bool:
@@ -219,7 +219,7 @@ class NetworkStates:
         mesh = next((each for each in self._tables.all(Network) if each.ingress), None)
         for service in self._tables.all(Service) if mesh else ():
             ports = service.endpoint.ports if service.endpoint else ()
-            wanted = [port for port in ports if port.PublishMode in INGRESS_MODES]
+            wanted = [port for port in ports if is_ingress(port)]
             if not wanted or mesh is None:
                 continue
             backends = self._list_ingress_backends(service, mesh.id)
@@ -237,7 +237,7 @@ class NetworkStates:
     def _list_ingress_backends(self, service: Service, mesh_id: str) -> tuple[str, ...]:
         tasks = sorted(self._tables.tasks_of(service.id), key=lambda task: task.id)
         addresses = (
-            _find_address(task.networks, mesh_id) for task in tasks if self._is_backend(task)
+            find_address(task.networks, mesh_id) for task in tasks if self._is_backend(task)
         )
         return tuple(filter(None, addresses))
 
@@ -247,12 +247,12 @@ def is_encrypted(network: Network) -> bool:
 
 
 def _list_aliases(service: Service, network: Network) -> Iterator[str]:
-    for asked in service.spec.TaskTemplate.Networks or service.spec.Networks or ():
+    for asked in list_networks(service.spec):
         if asked.Target in {network.id, network.name}:
             yield from asked.Aliases or ()
 
 
-def _find_vips(service: Service | None, network_id: str) -> tuple[str, str]:
+def find_vips(service: Service | None, network_id: str) -> tuple[str, str]:
     """Return the service's IPv4 and IPv6 virtual address in the network; "" for none."""
     endpoint = service.endpoint if service else None
     if endpoint is None or endpoint.mode != "vip":
@@ -268,9 +268,8 @@ def _strip_prefix(address: str) -> str:
     return address.partition("/")[0]
 
 
-def _find_address(
-    places: tuple[TaskAttachment, ...], network_id: str, *, ipv6: bool = False
-) -> str:
+def find_address(places: Iterable[TaskAttachment], network_id: str, *, ipv6: bool = False) -> str:
+    """Return the address in the network without its prefix length, or ""."""
     for place in places:
         if place.network_id == network_id:
             return next(

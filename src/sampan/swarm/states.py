@@ -56,7 +56,6 @@ class NodeState(StrEnum):
     UNKNOWN = "unknown"
     DOWN = "down"
     READY = "ready"
-    DISCONNECTED = "disconnected"
 
 
 def has_ended(state: TaskState) -> bool:

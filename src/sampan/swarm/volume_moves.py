@@ -7,8 +7,6 @@ it, on the node where the task's predecessor had it. `yes` waits for a node that
 goes on with the newest copy that another node has.
 """
 
-from collections.abc import Iterator
-
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
@@ -56,19 +54,15 @@ def strip_move(mount: Mount) -> Mount:
     return replace(mount, VolumeOptions=replace(volume, DriverConfig=driver))
 
 
-def _list_moving_mounts(spec: TaskSpec) -> Iterator[Mount]:
+def _list_moving_mounts(spec: TaskSpec) -> list[Mount]:
     """Return the mounts of volumes that move with their task to another node."""
-    container = spec.ContainerSpec
-    return (
-        (each for each in (container.Mounts or ()) if get_move_mode(each))
-        if container
-        else iter(())
-    )
+    mounts = spec.ContainerSpec.Mounts if spec.ContainerSpec else None
+    return [each for each in mounts or () if get_move_mode(each)]
 
 
 def has_moving_volumes(spec: TaskSpec) -> bool:
     """Return whether the task mounts a volume that moves with it to another node."""
-    return next(_list_moving_mounts(spec), None) is not None
+    return bool(_list_moving_mounts(spec))
 
 
 def map_moving_volumes(task: Task) -> dict[str, str]:

@@ -262,7 +262,7 @@ class VolumePlaces:
         return found
 
     async def target(self, node_id: str, asked: VolumeQuestion) -> VolumePeer:
-        """Note the caller's offer of a volume; return the receiver. Raises NoSuch, Conflict,
+        """Note the caller's offer of a volume; return the receiver. Raises NotFound, Conflict,
         Denied.
         """
         tables = self._store.tables

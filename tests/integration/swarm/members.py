@@ -65,7 +65,7 @@ class Cluster:
     @asynccontextmanager
     async def store(self, name):
         while True:
-            opened = EtcdStore.opened(self.clients[name], self.sealer, name)
+            opened = EtcdStore(self.clients[name], self.sealer, name).opened()
             try:
                 store = await opened.__aenter__()
                 break

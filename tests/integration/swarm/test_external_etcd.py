@@ -12,7 +12,7 @@ from integration.swarm.membership import config, leads, set_role, until
 from integration.swarm.membership import lab as open_lab
 from sampan.errors import Conflict, InvalidArgument, SampanError
 from sampan.swarm import ca
-from sampan.swarm.etcd.client import EtcdClient, encode_base64, find_range_end
+from sampan.swarm.etcd.client import EtcdClient, select_prefix
 from sampan.swarm.etcd.external import ExternalEtcd
 from sampan.swarm.model import Cluster, Config, Node
 from sampan.swarm.node import node as swarm
@@ -40,11 +40,7 @@ async def lab(tmp_path, endpoint):
 async def keys(endpoint, prefix):
     client = EtcdClient([endpoint])
     try:
-        body = {
-            "key": encode_base64(prefix),
-            "range_end": encode_base64(find_range_end(prefix)),
-            "keys_only": True,
-        }
+        body = select_prefix(prefix)
         return len((await client.call("/v3/kv/range", body)).get("kvs", []))
     finally:
         await client.close()

@@ -10,7 +10,7 @@ from sampan.swarm.attachments import AttachmentTasks, AttachmentWanted, NotAttac
 from sampan.swarm.model import Network, Task, TaskStatus
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, Update
-from sampan.swarm.store.memory import MemoryStore
+from simulation.store import MemoryStore
 
 WANTED = AttachmentWanted(network="app", container_id="c1", names=("shell",))
 

@@ -6,7 +6,7 @@ from sampan.swarm.model import Network, Node, NodeDescription, Task, TaskAttachm
 from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.scheduler.filters import EncryptionFilter
 from sampan.swarm.scheduler.nodeset import NodeInfo
-from sampan.swarm.store.memory import MemoryStore
+from simulation.store import MemoryStore
 from unit.swarm.agent.fake_node import begin, node, task
 
 

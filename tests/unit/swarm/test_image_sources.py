@@ -6,9 +6,9 @@ from sampan.errors import Denied, NotFound
 from sampan.swarm.image_sources import ImageAsked, ImageSources, check_private, find_sources
 from sampan.swarm.model import Node, NodeStatus, Service, Task, TaskStatus
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.memory import MemoryStore
 from sampan.wire.services import ServiceContainer, TaskSpec
 from sampan.wire.swarm import NodeSpec
+from simulation.store import MemoryStore
 from simulation.swarm import spec
 
 FIXED = f"app:1@sha256:{'0' * 64}"

@@ -9,7 +9,7 @@ from sampan.swarm.leader import STOP_S, STUCK_NS, Leadership, Routine
 from sampan.swarm.model import Network, generate_id
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.store.interface import Create, NoQuorum, StoreEvent, Update
-from sampan.swarm.store.memory import MemoryStore
+from simulation.store import MemoryStore
 from simulation.virtual import NANOS, VirtualClock
 
 
@@ -22,7 +22,7 @@ class _Roster:
         self.leader = "own"
 
     async def status(self):
-        return EtcdStatus(member="own", leader=self.leader, revision=1, size_bytes=0)
+        return EtcdStatus(member="own", leader=self.leader)
 
 
 class _Deaf:

@@ -21,9 +21,9 @@ from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.networkstate import IngressPort
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, Remove, Update
-from sampan.swarm.store.memory import MemoryStore
 from sampan.wire.services import NetworkAttachmentConfig, PortConfig, ServiceSpec, TaskSpec
 from sampan.wire.swarm import NodeSpec
+from simulation.store import MemoryStore
 
 
 def node(name: str, *, state: NodeState = NodeState.READY, version: int = 0) -> Node:

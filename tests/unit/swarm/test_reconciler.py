@@ -12,7 +12,7 @@ from sampan.swarm.store.interface import (
     StoreEvent,
     Update,
 )
-from sampan.swarm.store.memory import MemoryStore
+from simulation.store import MemoryStore
 from simulation.virtual import VirtualClock
 
 

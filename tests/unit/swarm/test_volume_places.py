@@ -9,9 +9,9 @@ from sampan.errors import Conflict, Denied, NotFound
 from sampan.swarm.model import Node, NodeStatus, Task, TaskStatus, Volume
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Remove, Update
-from sampan.swarm.store.memory import MemoryStore
 from sampan.swarm.volume_places import MAY_SEND, VolumeBusy, VolumePlaces, VolumeQuestion
 from sampan.wire.swarm import NodeSpec
+from simulation.store import MemoryStore
 from simulation.swarm import spec, with_moving_volume
 
 DATA = "data-1"

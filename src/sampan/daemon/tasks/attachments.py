@@ -9,12 +9,13 @@ restart the task is taken up again and ends by itself if its container isn't in 
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
-from typing import Protocol
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 from sampan.errors import NotFound
 from sampan.network.model import NoSuchNetwork
 from sampan.network.overlay.attacher import NoPlace, OverlayAddress
+from sampan.network.service import NodeNetworking
 from sampan.swarm.agent.executor import ObservedTask, TaskUsage
 from sampan.swarm.attachments import AttachmentWanted
 from sampan.swarm.model import ContainerStatus, Task
@@ -28,18 +29,12 @@ AGAIN_S = 0.1
 Ask = Callable[[AttachmentWanted], Awaitable[str]]
 
 
-class Sandboxes(Protocol):
-    """The part of network.service.NetworkService that is needed here."""
-
-    async def containers_on(self, network_id: str) -> Collection[str]: ...
-
-
 class SwarmNetworkAttacher:
     """Gives plain containers addresses in the swarm's networks, and controls their attachment
     tasks.
     """
 
-    def __init__(self, ask: Ask, sandboxes: Sandboxes) -> None:
+    def __init__(self, ask: Ask, sandboxes: NodeNetworking) -> None:
         self._ask = ask
         self._sandboxes = sandboxes
         self._places: dict[str, OverlayAddress] = {}  # by task id
@@ -110,11 +105,9 @@ class SwarmNetworkAttacher:
             elif loop.time() > self._expected.get(task.id, 0.0):
                 self._over.add(task.id)
                 return
-            try:
+            with suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_S):
                     await news.wait()
-            except TimeoutError:
-                continue
 
     def forget(self, task: Task) -> None:
         """Drop the address and the joining deadline of an attachment task."""

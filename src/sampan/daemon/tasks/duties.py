@@ -27,10 +27,8 @@ from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.swarm.agent.agent import Agent
-from sampan.swarm.agent.link import ManagerLink
-from sampan.swarm.agent.peer_link import LocalLink, PeerManagers
-from sampan.swarm.agent.reports import Reports
-from sampan.swarm.agent.task_records import TaskFolder, TaskRecords
+from sampan.swarm.agent.link import LocalLink, ManagerLink, PeerManagers
+from sampan.swarm.agent.task_records import TaskRecords
 from sampan.swarm.agent.worker import Worker
 from sampan.swarm.attachments import ATTACH, AttachmentTasks
 from sampan.swarm.components import make_components
@@ -169,14 +167,13 @@ class SwarmWork:
 
     def _make_agent(self, context: AgentContext) -> SwarmComponent:
         """Build the agent that runs the swarm's tasks on this engine."""
-        reports = Reports()
         network = self._engine.network
         caller = self._engine.shared.managers = self._engine.moving.member = context.caller
         attaching = network.attacher = SwarmNetworkAttacher(partial(caller.ask, ATTACH), network)
         description = describe_engine(self.system.info())
         node = Node(id=context.node_id, spec=NodeSpec(), description=description)
-        executor = EngineExecutor(self._engine, self.system, self._feed.apply, node, attaching)
-        folder = TaskFolder(context.folder / "tasks")
+        executor = EngineExecutor(self._engine, self.system, self._feed, node, attaching)
+        records = TaskRecords(context.folder / "tasks", self._engine.workers)
 
         def find_own_link() -> ManagerLink | None:
             managing = self._managing
@@ -186,14 +183,8 @@ class SwarmWork:
 
         agent = Agent(
             executor=executor,
-            worker=Worker(
-                executor=executor,
-                records=TaskRecords(folder, self._engine.workers),
-                reports=reports,
-                clock=self._clock,
-            ),
-            reports=reports,
-            managers=PeerManagers(caller.client, caller.managers, own=find_own_link),
+            worker=Worker(executor, records, self._clock),
+            managers=PeerManagers(caller.client, caller.managers, find_own_link),
             clock=self._clock,
             data_path_addr=context.data_path_addr,
             exchange_addr=context.exchange_addr,

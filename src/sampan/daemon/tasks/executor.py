@@ -3,13 +3,14 @@
 import asyncio
 import logging
 import socket
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 
 from msgspec.structs import replace
 
 from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
 from sampan.daemon.tasks.controller import ContainerController, TaskEngine, get_task_id
+from sampan.daemon.tasks.overlay_feed import OverlayFeed
 from sampan.engine.containers.io.logs import LogSelection as EngineLogOptions
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.info import SystemInfo
@@ -28,8 +29,6 @@ log = logging.getLogger(__name__)
 
 STARTED_LOOK_S = 0.2
 
-Feed = Callable[[NodeNetworks], Awaitable[None]]
-
 
 @dataclass(slots=True, eq=False, repr=False)
 class EngineExecutor:
@@ -37,7 +36,7 @@ class EngineExecutor:
 
     engine: TaskEngine
     system: SystemInfo
-    feed: Feed
+    feed: OverlayFeed
     node: Node  # as known without a manager, until one says more
     attaching: SwarmNetworkAttacher
 
@@ -52,7 +51,7 @@ class EngineExecutor:
 
     async def networks(self, networks: NodeNetworks) -> None:
         """Apply the swarm's network state to this engine's networking."""
-        await self.feed(networks)
+        await self.feed.apply(networks)
 
     def controller(self, task: Task, dependencies: Dependencies) -> TaskController:
         if task.spec.NetworkAttachmentSpec is not None:

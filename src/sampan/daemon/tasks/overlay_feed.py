@@ -13,10 +13,10 @@ it is new, kept in `problems`, and tried again by `run` every few seconds.
 import asyncio
 import logging
 from collections.abc import Sequence
-from typing import Protocol
 
 from sampan.lib.log import fields
 from sampan.network.overlay.model import MeshPort, Topology
+from sampan.network.service import NodeNetworking
 from sampan.swarm.networkstate import NodeNetworks
 
 log = logging.getLogger(__name__)
@@ -24,15 +24,8 @@ log = logging.getLogger(__name__)
 RETRY_S = 5.0
 
 
-class OverlayNetworking(Protocol):
-    """The part of network.service.NetworkService that is needed here."""
-
-    async def apply(self, topology: Topology, *, thorough: bool = False) -> Sequence[str]:
-        """Bring the overlay networks in line with the topology; return the problems met."""
-
-
 class OverlayFeed:
-    def __init__(self, network: OverlayNetworking, *, retry_s: float = RETRY_S) -> None:
+    def __init__(self, network: NodeNetworking, *, retry_s: float = RETRY_S) -> None:
         self._network = network
         self._retry_s = retry_s
         self._told = NodeNetworks()

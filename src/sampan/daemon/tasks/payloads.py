@@ -69,12 +69,12 @@ class _PayloadRenderer:
         found = []
         for secret in self._container.Secrets or ():
             if secret.File is not None:
-                kept = self._get_secret(secret.SecretID, secret.SecretName)
+                kept = self._get("secret", secret.SecretID, secret.SecretName)
                 target = _make_absolute(secret.File.Name, SECRETS)
                 found.append(self._make_payload(kept, secret.File, target, "secret"))
         for config in self._container.Configs or ():
             if config.File is not None:
-                text = self._get_config(config.ConfigID, config.ConfigName)
+                text = self._get("config", config.ConfigID, config.ConfigName)
                 target = _make_absolute(config.File.Name, "/")
                 found.append(self._make_payload(text, config.File, target, "config"))
         return found
@@ -110,14 +110,9 @@ class _PayloadRenderer:
         )
         return text.encode("utf-8", "surrogateescape")
 
-    def _get_secret(self, identifier: str, name: str) -> Secret:
-        if (found := self._dependencies.secret(identifier)) is None:
-            raise PayloadMissing("secret", name)
-        return found
-
-    def _get_config(self, identifier: str, name: str) -> Config:
-        if (found := self._dependencies.config(identifier)) is None:
-            raise PayloadMissing("config", name)
+    def _get(self, kind: str, identifier: str, name: str) -> Secret | Config:
+        if (found := self._dependencies.find_file(identifier)) is None:
+            raise PayloadMissing(kind, name)
         return found
 
     def _read_secret_at(self, target: str) -> str | None:
@@ -125,7 +120,7 @@ class _PayloadRenderer:
         for each in self._container.Secrets or ():
             if each.File is not None and each.File.Name == target:
                 return _decode_base64(
-                    self._get_secret(each.SecretID, each.SecretName).spec.Data
+                    self._get("secret", each.SecretID, each.SecretName).spec.Data
                 ).decode("utf-8", "surrogateescape")
         return None
 
@@ -134,7 +129,7 @@ class _PayloadRenderer:
         for each in self._container.Configs or ():
             if each.File is not None and each.File.Name == target:
                 return _decode_base64(
-                    self._get_config(each.ConfigID, each.ConfigName).spec.Data
+                    self._get("config", each.ConfigID, each.ConfigName).spec.Data
                 ).decode("utf-8", "surrogateescape")
         return None
 

@@ -19,6 +19,7 @@ from contextlib import aclosing, contextmanager, suppress
 
 import msgspec
 from aiohttp import web
+from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import ContainerRegistry
@@ -160,7 +161,7 @@ class MovingVolumes:
         """Receive a copy and return its mark, or "" if the source has no such volume."""
         name, mark = asked.volume, secrets.token_hex(16)
         base = await self.workers.run(self.copies.base, name)
-        wanted = msgspec.structs.replace(asked, mark=mark, base=base)
+        wanted = replace(asked, mark=mark, base=base)
         began_ns = gotime.now_ns()
         try:
             async with member.client.download(

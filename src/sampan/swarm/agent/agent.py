@@ -11,21 +11,21 @@ session that worked. A manager that says goodbye is left without a pause.
 import asyncio
 import logging
 import random
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
-from functools import partial
 
 from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.swarm.agent.executor import Executor
-from sampan.swarm.agent.link import ManagerLink, ManagerPicker
+from sampan.swarm.agent.link import ManagerLink, PeerManagers
 from sampan.swarm.agent.log_publisher import LogPublisher
-from sampan.swarm.agent.reports import Reports
 from sampan.swarm.agent.worker import Worker
 from sampan.swarm.concurrency import cancel_all, run_until_first
+from sampan.swarm.dispatcher.routes import BEAT, PASSED, REPORT, Beat, Passed, Reported
 from sampan.swarm.messages import (
     Assigned,
     Barrier,
@@ -50,118 +50,104 @@ class SessionEnded(Unavailable):
         super().__init__("the manager ended the session")
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Agent:
     """Keeps a session with some manager and passes its assignments to the worker."""
 
-    def __init__(
-        self,
-        *,
-        executor: Executor,
-        worker: Worker,
-        reports: Reports,
-        managers: ManagerPicker,
-        clock: Clock,
-        data_path_addr: str = "",
-        exchange_addr: str = "",
-    ) -> None:
-        self._executor = executor
-        self._worker = worker
-        self._reports = reports
-        self._managers = managers
-        self._clock = clock
-        self._data_path_addr = data_path_addr
-        self._exchange_addr = exchange_addr
-        self._revision = 0
-        self._pause_ns = 0
-        self.connected_to = ""  # the address of the manager; "" while there is no session
+    executor: Executor
+    worker: Worker
+    managers: PeerManagers
+    clock: Clock
+    data_path_addr: str = ""
+    exchange_addr: str = ""
+    _connected: bool = False
+    _revision: int = 0
+    _pause_ns: int = 0
 
     async def run(self) -> None:
-        await self._worker.start()
+        await self.worker.start()
         try:
             while True:
                 await self._try_session()
-                await self._clock.sleep(int(self._pause_ns * random.uniform(0.5, 1)))  # noqa: S311 - no secret
+                await self.clock.sleep(int(self._pause_ns * random.uniform(0.5, 1)))  # noqa: S311 - no secret
                 grown = max(SHORTEST_PAUSE_NS, self._pause_ns * 2)
                 self._pause_ns = min(grown, LONGEST_PAUSE_NS)
         finally:
-            await self._worker.close()
+            await self.worker.close()
 
     async def _try_session(self) -> None:
         """Pick a manager and hold a session with it until that ends; log any failure."""
         try:
-            link = self._managers.pick()
+            link = self.managers.pick()
         except SampanError as error:
             log.warning(fields("agent.no_manager", why=error.message))
             return
         try:
             await self._hold(link)
         except SampanError as error:
-            self._managers.failed(link)
+            self.managers.failed(link)
             # at a boot no manager may be up yet, not even this node's own
-            is_news = self.connected_to or self._pause_ns == LONGEST_PAUSE_NS
-            event = "agent.session_lost" if self.connected_to else "agent.no_session"
+            is_news = self._connected or self._pause_ns == LONGEST_PAUSE_NS
+            event = "agent.session_lost" if self._connected else "agent.no_session"
             level = logging.WARNING if is_news else logging.INFO
             log.log(level, fields(event, manager=link.address, why=error.message))
         except Exception:
-            self._managers.failed(link)
+            self.managers.failed(link)
             log.exception(fields("agent.session_broke", manager=link.address))
         finally:
-            self.connected_to = ""
+            self._connected = False
 
     async def _hold(self, link: ManagerLink) -> None:
         """Run one session. Return when the manager says goodbye; raise whatever else ends it."""
         hello = Hello(
-            description=await self._executor.describe(),
+            description=await self.executor.describe(),
             revision=self._revision,
-            data_path_addr=self._data_path_addr,
+            data_path_addr=self.data_path_addr,
             barriers=True,
-            exchange_addr=self._exchange_addr,
+            exchange_addr=self.exchange_addr,
         )
         async with link.session(hello) as messages:
             welcome = await anext(messages, None)
             if not isinstance(welcome, Welcome):
                 raise SessionEnded
-            self._managers.answered(link)
-            self.connected_to = link.address
+            self.managers.answered(link)
+            self._connected = True
             log.info(fields("agent.session", manager=link.address, id=welcome.session))
-            logs = LogPublisher(self._executor, self._worker, link, welcome.session)
-            self._worker.farewells.begin_session(link, welcome.session)
+            logs = LogPublisher(self.executor, self.worker, link, welcome.session)
+            self.worker.farewells.begin_session(link, welcome.session)
             try:
                 await run_until_first(
-                    self._listen(messages, logs, partial(link.passed, welcome.session)),
+                    self._listen(messages, logs, link, welcome.session),
                     self._beat(link, welcome),
                     self._report(link, welcome.session),
                 )
             finally:
-                self._worker.farewells.end_session()
+                self.worker.farewells.end_session()
                 await logs.close()
-        self._managers.failed(link)  # it goes: another one first
+        self.managers.failed(link)  # it goes: another one first
         self._pause_ns = 0
 
     async def _listen(
-        self,
-        messages: AsyncIterator[Down],
-        logs: LogPublisher,
-        passed: Callable[[int], Awaitable[None]],
+        self, messages: AsyncIterator[Down], logs: LogPublisher, link: ManagerLink, session: str
     ) -> None:
-        """Act on the manager's messages until it says goodbye; `passed` confirms a barrier."""
+        """Act on the manager's messages until it says goodbye."""
         async with aclosing(coalesce_messages(messages)) as news:
             async for message in news:
                 match message:
                     case Assigned():
-                        await self._worker.apply(message)
+                        await self.worker.apply(message)
                         self._revision = max(self._revision, message.revision)
                         self._pause_ns = 0
                     case Myself():
-                        await self._executor.configure(message.node)
+                        await self.executor.configure(message.node)
                     case ManagersTold():
-                        self._managers.learn(message.addresses)
+                        self.managers.learn(message.addresses)
                     case LogsWanted():
                         logs.begin(message)
                     case LogsUnwanted():
                         logs.end(message.subscription)
                     case Barrier():
-                        await passed(message.number)
+                        await link.ask(PASSED, Passed(session, message.number))
                     case Goodbye():
                         return
                     case _:
@@ -172,15 +158,15 @@ class Agent:
         """Send heartbeats at the period that the manager asks for, until cancelled."""
         period_ns = welcome.period_ns
         while True:
-            await self._clock.sleep(int(period_ns * random.uniform(0.8, 1)))  # noqa: S311 - no secret
-            period_ns = await link.beat(welcome.session)
+            await self.clock.sleep(int(period_ns * random.uniform(0.8, 1)))  # noqa: S311 - no secret
+            period_ns = await link.ask(BEAT, Beat(welcome.session), max(1.0, period_ns / NANOS))
 
     async def _report(self, link: ManagerLink, session: str) -> None:
         """Send batches of task statuses to the manager, until cancelled."""
         while True:
-            batch = await self._reports.wait_for_batch()
-            await link.report(session, batch)
-            self._reports.confirm(batch)
+            batch = await self.worker.reports.wait_for_batch()
+            await link.ask(REPORT, Reported(session, batch))
+            self.worker.reports.confirm(batch)
 
 
 def add_message(waiting: list[Down], message: Down) -> None:

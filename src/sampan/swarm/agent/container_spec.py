@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from ipaddress import ip_address
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import dataclass
@@ -225,8 +226,8 @@ def _expand_mounts(container: ServiceContainer, expander: Expander) -> Iterator[
             expanded = {
                 key: expander.expand(value, "mounts") for key, value in volume.Labels.items()
             }
-            volume = msgspec.structs.replace(volume, Labels=expanded)
-        yield msgspec.structs.replace(
+            volume = replace(volume, Labels=expanded)
+        yield replace(
             mount,
             Type=mount.Type or "volume",
             Source=expander.expand(mount.Source, "mounts"),

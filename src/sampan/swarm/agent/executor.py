@@ -28,11 +28,7 @@ class TaskExited(SampanError):
     """The container ended with another status than 0; `cause` as dockerd words it."""
 
     def __init__(self, exit_code: int, cause: str = "") -> None:
-        super().__init__(
-            f"task: non-zero exit ({exit_code}): {cause}"
-            if cause
-            else f"task: non-zero exit ({exit_code})"
-        )
+        super().__init__(f"task: non-zero exit ({exit_code})" + (f": {cause}" if cause else ""))
         self.exit_code = exit_code
 
 

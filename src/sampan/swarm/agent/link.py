@@ -1,10 +1,25 @@
-"""The interfaces by which an agent reaches managers, over the network or in the same process."""
+"""An agent's links to managers: over the network (dispatcher/routes.py), or within the process.
 
-from collections.abc import AsyncIterator, Sequence
-from contextlib import AbstractAsyncContextManager
-from typing import Protocol
+A manager that says nothing for a while is as good as gone: it keeps the stream alive.
+"""
 
-from sampan.swarm.messages import Down, Hello, LogLines, TaskReport
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
+from typing import Protocol, cast
+
+import msgspec
+
+from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.dataclass import dataclass, field
+from sampan.swarm.dispatcher import routes
+from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
+from sampan.swarm.dispatcher.logs import LogBroker
+from sampan.swarm.dispatcher.sessions import KEEPALIVE_NS
+from sampan.swarm.messages import DOWN, Down, Hello
+from sampan.swarm.peer.client import KnownManagers, NodeUnreachable, NoManager, PeerClient
+from sampan.swarm.peer.methods import PeerMethod, Question, Reply
+
+SILENCE_S = 3 * KEEPALIVE_NS / NANOS
 
 
 class ManagerLink(Protocol):
@@ -12,47 +27,101 @@ class ManagerLink(Protocol):
     session that it doesn't know.
     """
 
-    @property
-    def address(self) -> str:
-        """Return the manager's address, which also names it in the log."""
-        ...
+    address: str  # also names the manager in the log
 
     def session(self, hello: Hello) -> AbstractAsyncContextManager[AsyncIterator[Down]]:
         """Open a session; its messages end when the manager ends it."""
-        ...
 
-    async def beat(self, session: str) -> int:
-        """Send a heartbeat; return the nanoseconds until the next one."""
-        ...
-
-    async def passed(self, session: str, number: int) -> None:
-        """Report that all messages before this barrier have been carried out."""
-        ...
-
-    async def settled(self, session: str, revision: int) -> None:
-        """Wait until no node routes to the tasks that were withdrawn at this revision."""
-        ...
-
-    async def report(self, session: str, reports: Sequence[TaskReport]) -> None:
-        """Send statuses of tasks; they are durable when this returns."""
-        ...
-
-    async def logs(self, session: str, lines: LogLines) -> bool:
-        """Send log lines; return whether anybody still reads the subscription."""
-        ...
+    async def ask(
+        self, method: PeerMethod[Question, Reply], question: Question, timeout_s: float = 0
+    ) -> Reply:
+        """Make one of a session's calls (dispatcher/routes.py); 0 means the method's time-out."""
 
 
-class ManagerPicker(Protocol):
-    """Chooses among the known managers."""
+@dataclass(slots=True, eq=False, repr=False)
+class PeerLink:
+    """The link to a manager on another node."""
+
+    client: PeerClient
+    address: str
+
+    @asynccontextmanager
+    async def session(self, hello: Hello) -> AsyncIterator[AsyncIterator[Down]]:
+        stream = self.client.stream(self.address, routes.SESSION, hello, silence_s=SILENCE_S)
+        async with stream as lines:
+            yield (self._decode(line) async for line in lines)
+
+    def _decode(self, line: bytes) -> Down:
+        try:
+            return DOWN.decode(line)
+        except msgspec.DecodeError as error:
+            raise NodeUnreachable(self.address, f"it says what isn't known: {error}") from error
+
+    async def ask(
+        self, method: PeerMethod[Question, Reply], question: Question, timeout_s: float = 0
+    ) -> Reply:
+        return await self.client.call(self.address, method, question, timeout_s=timeout_s)
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class LocalLink:
+    """The link of a manager's own agent, without a network."""
+
+    dispatcher: NodeDispatcher
+    broker: LogBroker
+    node_id: str
+    node_address: str  # without a port: the node's status shows it
+    address: str = "local"
+
+    def session(self, hello: Hello) -> AbstractAsyncContextManager[AsyncIterator[Down]]:
+        return aclosing(self.dispatcher.session(self.node_id, hello, self.node_address))
+
+    async def ask(
+        self, method: PeerMethod[Question, Reply], question: Question, timeout_s: float = 0
+    ) -> Reply:
+        serve = routes.map_session_calls(self.dispatcher, self.broker)[method]
+        return cast("Reply", await serve(self.node_id, question))
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class PeerManagers:
+    """Picks managers for an agent. `own` returns this node's own manager, which comes first.
+
+    `addresses` is kept current by the node's membership, which keeps them for the next start too.
+    """
+
+    client: PeerClient
+    addresses: KnownManagers
+    own: Callable[[], ManagerLink | None]
+    _tried: set[str] = field(default_factory=set)
 
     def pick(self) -> ManagerLink:
-        """Return the next manager to try. Raises Unavailable if none is known."""
-        ...
+        """Return the next manager; each is tried once before any is tried again."""
+        own = self.own()
+        if own is not None and own.address not in self._tried:
+            return own
+        known = self.addresses.list_in_order()
+        for address in known:
+            if address not in self._tried:
+                return PeerLink(self.client, address)
+        self._tried.clear()
+        if own is not None:
+            return own
+        if not known:
+            raise NoManager
+        return PeerLink(self.client, known[0])
 
-    def answered(self, link: ManagerLink) -> None: ...
+    def answered(self, link: ManagerLink) -> None:
+        """Note that this manager answered, so that all managers may be tried again."""
+        self._tried.clear()
+        self.addresses.answered(link.address)
 
-    def failed(self, link: ManagerLink) -> None: ...
+    def failed(self, link: ManagerLink) -> None:
+        """Note that this manager failed, so that others are tried first."""
+        self._tried.add(link.address)
+        self.addresses.failed(link.address)
 
     def learn(self, addresses: Sequence[str]) -> None:
-        """Replace the known addresses by those that a manager sent."""
-        ...
+        """Replace the known managers' addresses, if they changed."""
+        if set(addresses) != set(self.addresses.addresses):
+            self.addresses.replace(addresses)

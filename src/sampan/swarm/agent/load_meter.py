@@ -9,7 +9,7 @@ tenth of the connections, isn't told.
 import logging
 from collections.abc import Callable, Iterable
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.errors import SampanError
 from sampan.lib.concurrency.clock import NANOS, Clock
@@ -56,7 +56,7 @@ class LoadMeter:
 
     async def _measure(self, manager: TaskManager) -> None:
         """Measure the task's CPU load and connection rate, and report them if they changed."""
-        used, now_ns = await manager.measure_usage(), self._clock.now_ns()
+        used, now_ns = await manager.controller.measure_usage(), self._clock.now_ns()
         task = manager.task
         before = self._before.get(task.id)
         self._before[task.id] = now_ns, used
@@ -67,7 +67,7 @@ class LoadMeter:
         cpu = compute_cpu_percent(used.cpu_ns - earlier.cpu_ns, passed_ns, task)
         requests = compute_rate(used.connections - earlier.connections, passed_ns)
         if _has_moved(known.cpu, cpu, STEP) or _has_moved(known.requests, requests, requests / 10):
-            manager.status = msgspec.structs.replace(known, cpu=cpu, requests=requests)
+            manager.status = replace(known, cpu=cpu, requests=requests)
             self._reports.add(task.id, manager.status)
 
 

@@ -17,6 +17,7 @@ from sampan.swarm.agent.executor import Executor
 from sampan.swarm.agent.link import ManagerLink
 from sampan.swarm.agent.worker import Worker
 from sampan.swarm.concurrency import cancel_all
+from sampan.swarm.dispatcher.routes import LOGS, Logged
 from sampan.swarm.log_order import merge_by_time
 from sampan.swarm.messages import LogLines, LogsWanted, TaskLogLine
 from sampan.swarm.model import Task
@@ -92,7 +93,8 @@ class LogPublisher:
     async def _forward(self, subscription: str, lines: Batches, readers: int) -> None:
         """Send queued batches to the manager until all readers end or nobody listens."""
         if not readers:  # none of the tasks is here
-            await self._link.logs(self._session, LogLines(subscription=subscription, ended=True))
+            last = LogLines(subscription=subscription, ended=True)
+            await self._link.ask(LOGS, Logged(self._session, last))
         while readers:
             found: list[TaskLogLine] = []
             errors: list[str] = []
@@ -115,5 +117,5 @@ class LogPublisher:
                 errors=tuple(errors),
                 ended=not readers,
             )
-            if not await self._link.logs(self._session, message):
+            if not await self._link.ask(LOGS, Logged(self._session, message)):
                 return

@@ -20,7 +20,7 @@ here and nowhere else:
 
 from enum import StrEnum
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.errors import SampanError
 from sampan.swarm.agent.executor import NotYet, ObservedTask, TaskExited
@@ -90,10 +90,10 @@ def leave_step(
     if isinstance(failure, TaskExited):
         status = _set_exit_code(status, failure.exit_code)
     elif isinstance(failure, NotYet) or step is TaskStep.STOP:
-        return msgspec.structs.replace(status, err=failure.message)
+        return replace(status, err=failure.message)
     begun = status.state >= TaskState.STARTING
     state = TaskState.FAILED if begun else TaskState.REJECTED
-    return msgspec.structs.replace(status, state=state, timestamp_ns=now_ns, err=failure.message)
+    return replace(status, state=state, timestamp_ns=now_ns, err=failure.message)
 
 
 def needs_retry(step: TaskStep, failure: SampanError | None) -> bool:
@@ -104,19 +104,17 @@ def needs_retry(step: TaskStep, failure: SampanError | None) -> bool:
 
 
 def _set_state(status: TaskStatus, state: TaskState, message: str, now_ns: int) -> TaskStatus:
-    return msgspec.structs.replace(
-        status, state=state, message=message, err="", timestamp_ns=now_ns
-    )
+    return replace(status, state=state, message=message, err="", timestamp_ns=now_ns)
 
 
 def _add_observed(status: TaskStatus, seen: ObservedTask) -> TaskStatus:
     """Return the status with the observed container and ports, where there are any."""
-    return msgspec.structs.replace(
+    return replace(
         status, container=seen.container or status.container, ports=seen.ports or status.ports
     )
 
 
 def _set_exit_code(status: TaskStatus, exit_code: int) -> TaskStatus:
     container = status.container or ContainerStatus()
-    container = msgspec.structs.replace(container, exit_code=exit_code, pid=0)
-    return msgspec.structs.replace(status, container=container)
+    container = replace(container, exit_code=exit_code, pid=0)
+    return replace(status, container=container)

@@ -10,6 +10,7 @@ from contextlib import suppress
 from sampan.errors import SampanError
 from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.swarm.agent.link import ManagerLink
+from sampan.swarm.dispatcher.routes import SETTLED, Settled
 from sampan.swarm.model import Task
 
 PATIENCE_S = 5.0
@@ -50,4 +51,4 @@ class StopBarrier:
                 return
             self._asked += 1
             link, session = self._session
-            await link.settled(session, self._revision)
+            await link.ask(SETTLED, Settled(session, self._revision))

@@ -12,7 +12,7 @@ from sampan.errors import Internal, SampanError
 from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.lib.log import fields
 from sampan.swarm.agent import steps
-from sampan.swarm.agent.executor import ObservedTask, TaskController, TaskUsage
+from sampan.swarm.agent.executor import ObservedTask, TaskController
 from sampan.swarm.agent.steps import TaskStep
 from sampan.swarm.concurrency import run_until_first
 from sampan.swarm.model import Task, TaskStatus
@@ -41,7 +41,7 @@ class TaskManager:
     ) -> None:
         self.task = task
         self.status = status
-        self._controller = controller
+        self.controller = controller
         self._tell = tell
         self._clock = clock
         self._farewell = farewell
@@ -76,18 +76,10 @@ class TaskManager:
                 await run_until_first(self._clock.sleep(pause_ns), self._news.wait())
                 pause_ns = min(pause_ns * 2, LONGEST_PAUSE_NS)
 
-    async def remove(self) -> None:
-        """Stop and remove the container, after `run` was cancelled. Raises SampanError."""
-        await self._controller.shutdown()
-        await self._controller.remove()
-
-    async def measure_usage(self) -> TaskUsage:
-        return await self._controller.measure_usage()
-
     async def renew(self) -> None:
         """Give the running container its changed secrets and configs; only log failures."""
         try:
-            await self._controller.renew()
+            await self.controller.renew()
         except SampanError as error:
             log.warning(fields("task.files_stay", task=self.task.id, why=error.message))
         except Exception:
@@ -118,14 +110,14 @@ class TaskManager:
             case TaskStep.STOP:
                 if self.status.state == TaskState.RUNNING:
                     await self._farewell(self.task)
-                await self._controller.shutdown()
+                await self.controller.shutdown()
                 return True
             case TaskStep.PREPARE:
-                return await self._unless_over(self._controller.prepare)
+                return await self._unless_over(self.controller.prepare)
             case TaskStep.START:
-                return await self._unless_over(self._controller.start)
+                return await self._unless_over(self.controller.start)
             case TaskStep.WATCH:
-                return await self._unless_over(self._controller.wait)
+                return await self._unless_over(self.controller.wait)
 
     async def _unless_over(self, action: Callable[[], Awaitable[None]]) -> bool:
         """Run `action`; cancel it and return False if the task is told to stop first."""
@@ -134,7 +126,7 @@ class TaskManager:
     async def _observe(self) -> ObservedTask:
         """Return the container's observed state, or an empty one if that fails."""
         try:
-            return await self._controller.observe()
+            return await self.controller.observe()
         except SampanError as error:
             log.warning(fields("task.not_observed", task=self.task.id, why=error.message))
             return ObservedTask()

@@ -7,9 +7,7 @@ hasn't heard of. Steps in between are done again after a restart, which does no 
     <data-root>/swarm/worker/tasks/<task id>.json
 """
 
-from collections.abc import Sequence
 from pathlib import Path
-from typing import Protocol
 
 import msgspec
 
@@ -25,45 +23,26 @@ class TaskRecord(msgspec.Struct, frozen=True, kw_only=True):
     status: TaskStatus
 
 
-class TaskDocuments(Protocol):
-    """Durable bodies by key; each call blocks until the disk has it."""
-
-    def put(self, key: str, body: bytes, /) -> object: ...
-
-    def remove(self, key: str, /) -> object: ...
-
-    def all(self) -> Sequence[tuple[str, bytes]]: ...
-
-
-class TaskFolder:
-    """Documents as files; each is replaced as a whole."""
-
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-
-    def put(self, key: str, body: bytes) -> None:
-        self._folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-        write_atomic(self._folder / f"{key}.json", body)
-
-    def remove(self, key: str) -> None:
-        (self._folder / f"{key}.json").unlink(missing_ok=True)
-
-    def all(self) -> list[tuple[str, bytes]]:
-        return [(path.stem, path.read_bytes()) for path in sorted(self._folder.glob("*.json"))]
-
-
 class TaskRecords:
-    def __init__(self, documents: TaskDocuments, workers: Workers) -> None:
-        self._documents = documents
+    """The records as files; each is replaced as a whole, and is on the disk when `save` returns."""
+
+    def __init__(self, folder: Path, workers: Workers) -> None:
+        self._folder = folder
         self._workers = workers
 
     async def load(self) -> list[TaskRecord]:
-        found = await self._workers.run(self._documents.all)
-        return [msgspec.json.decode(body, type=TaskRecord) for _, body in found]
+        def read() -> list[bytes]:
+            return [path.read_bytes() for path in sorted(self._folder.glob("*.json"))]
+
+        found = await self._workers.run(read)
+        return [msgspec.json.decode(body, type=TaskRecord) for body in found]
 
     async def save(self, record: TaskRecord) -> None:
-        body = msgspec.json.encode(record)
-        await self._workers.run(self._documents.put, record.task.id, body)
+        def write() -> None:
+            self._folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+            write_atomic(self._folder / f"{record.task.id}.json", msgspec.json.encode(record))
+
+        await self._workers.run(write)
 
     async def forget(self, task_id: str) -> None:
-        await self._workers.run(self._documents.remove, task_id)
+        await self._workers.run(lambda: (self._folder / f"{task_id}.json").unlink(missing_ok=True))

@@ -37,31 +37,17 @@ class Expander:
 
     def __init__(self, task: Task, node: Node) -> None:
         described = node.description
+        platform = GoStruct({"Architecture": described.architecture, "OS": described.os})
+        slot = str(task.shown_slot) if task.shown_slot else node.id
+        labels = dict(task.service_labels)
+        service = GoStruct({"ID": task.service_id, "Name": task.service_name, "Labels": labels})
         self._facts = GoStruct(
             {
-                "Service": GoStruct(
-                    {
-                        "ID": task.service_id,
-                        "Name": task.service_name,
-                        "Labels": dict(task.service_labels),
-                    }
-                ),
+                "Service": service,
                 "Node": GoStruct(
-                    {
-                        "ID": node.id,
-                        "Hostname": described.hostname,
-                        "Platform": GoStruct(
-                            {"Architecture": described.architecture, "OS": described.os}
-                        ),
-                    }
+                    {"ID": node.id, "Hostname": described.hostname, "Platform": platform}
                 ),
-                "Task": GoStruct(
-                    {
-                        "ID": task.id,
-                        "Name": task.name,
-                        "Slot": str(task.shown_slot) if task.shown_slot else node.id,
-                    }
-                ),
+                "Task": GoStruct({"ID": task.id, "Name": task.name, "Slot": slot}),
             }
         )
 

@@ -37,12 +37,10 @@ log = logging.getLogger(__name__)
 class Worker:
     """Runs this node's tasks. Closing it ends their task managers, but not their containers."""
 
-    def __init__(
-        self, *, executor: Executor, records: TaskRecords, reports: Reports, clock: Clock
-    ) -> None:
+    def __init__(self, executor: Executor, records: TaskRecords, clock: Clock) -> None:
         self._executor = executor
         self._records = records
-        self._reports = reports
+        self.reports = Reports()
         self._clock = clock
         self.farewells = StopBarrier(clock)
         self._dependencies = Dependencies()
@@ -61,7 +59,7 @@ class Worker:
         """Resume the recorded tasks and start measuring loads."""
         for record in await self._records.load():
             self._manage(record.task, record.status)
-        metering = LoadMeter(lambda: list(self._managers.values()), self._reports, self._clock)
+        metering = LoadMeter(lambda: list(self._managers.values()), self.reports, self._clock)
         self._beside.add(asyncio.create_task(metering.run(), name="metering"))
 
     async def close(self) -> None:
@@ -89,7 +87,7 @@ class Worker:
     def _renew(self, changed: frozenset[str]) -> None:
         """Give running tasks the new content of their secrets and configs, in the background."""
         for manager in self._managers.values():
-            if changed & list_file_ids(manager.task):
+            if changed & list_file_ids(manager.task.spec):
                 work = asyncio.create_task(manager.renew(), name=f"files of {manager.task.name}")
                 self._beside.add(work)
                 work.add_done_callback(self._beside.discard)
@@ -111,7 +109,7 @@ class Worker:
         if changed:
             await self._save(task, manager.status)
         if task.status != manager.status and can_become(task.status.state, manager.status.state):
-            self._reports.add(task.id, manager.status)  # a report was lost on its way
+            self.reports.add(task.id, manager.status)  # a report was lost on its way
 
     async def _keep(self, task: Task, status: TaskStatus) -> bool:
         """Record a new task; if that fails, report it as rejected and return False."""
@@ -126,7 +124,7 @@ class Worker:
                 message="preparing",
                 err=SystemFailed(error).message,
             )
-            self._reports.add(task.id, refused)
+            self.reports.add(task.id, refused)
             return False
         return True
 
@@ -154,7 +152,7 @@ class Worker:
     async def _record_status(self, task: Task, status: TaskStatus) -> None:
         if status.state >= TaskState.RUNNING:  # earlier steps are done again after a restart
             await self._save(task, status)
-        self._reports.add(task.id, status)
+        self.reports.add(task.id, status)
 
     async def _drop(self, identifier: str) -> None:
         """Stop managing the task, and start its removal in the background."""
@@ -164,7 +162,7 @@ class Worker:
             return
         running = self._running.pop(identifier)
         running.cancel()
-        self._reports.forget(identifier)
+        self.reports.forget(identifier)
         self._removals[identifier] = asyncio.create_task(
             self._remove(manager, running), name=f"removal of {manager.task.name}"
         )
@@ -175,7 +173,8 @@ class Worker:
         pause_ns, identifier = FIRST_PAUSE_NS, manager.task.id
         while True:
             try:
-                await manager.remove()
+                await manager.controller.shutdown()
+                await manager.controller.remove()
                 await self._records.forget(identifier)
                 break
             except SampanError as error:

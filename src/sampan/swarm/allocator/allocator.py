@@ -14,7 +14,7 @@ task's error, and is tried again when something was given back.
 import logging
 from collections.abc import Iterable, Iterator
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.errors import SampanError
 from sampan.lib import log
@@ -22,6 +22,7 @@ from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.swarm.allocator import subnets
 from sampan.swarm.allocator.addresses import AddressesExhausted, AddressPools, list_addresses
 from sampan.swarm.allocator.endpoints import (
+    NetworkLookup,
     NetworkNotAllocated,
     allocate_attachments,
     allocate_endpoint,
@@ -29,7 +30,7 @@ from sampan.swarm.allocator.endpoints import (
 )
 from sampan.swarm.allocator.ports import Ports
 from sampan.swarm.model import Network, Node, Object, Service, Task, TaskAttachment
-from sampan.swarm.orchestrator.tasks import is_wanted
+from sampan.swarm.orchestrator.tasks import advance_task, is_wanted
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.scheduler.nodeset import holds_place
 from sampan.swarm.states import TaskState
@@ -49,7 +50,7 @@ class Allocator(Reconciler[Key]):
         super().__init__(store, clock)
         self._addresses = AddressPools()
         self._ports = Ports()
-        self._networks = _Networks()
+        self._networks = NetworkLookup()
         self._planned: dict[str, int] = {}  # owner -> the version that its plan was made from
         self._told: set[str] = set()
         self._refusals: dict[str, SampanError] = {}  # why services have no endpoint, by their ids
@@ -61,7 +62,7 @@ class Allocator(Reconciler[Key]):
 
     def seed(self) -> Iterable[Key]:
         """Rebuild the allocations from the store, and return the keys of all objects to check."""
-        self._addresses, self._ports, self._networks = AddressPools(), Ports(), _Networks()
+        self._addresses, self._ports, self._networks = AddressPools(), Ports(), NetworkLookup()
         self._planned, self._crowded = {}, {}
         for network in self.tables.all(Network):
             self._put_network(network)
@@ -220,7 +221,7 @@ class Allocator(Reconciler[Key]):
             return []
         self._planned[service.id] = service.version
         self._refusals.pop(service.id, None)
-        return [[Update(msgspec.structs.replace(service, endpoint=endpoint))]]
+        return [[Update(replace(service, endpoint=endpoint))]]
 
     def _plan_node(self, node_id: str) -> list[Group]:
         """Plan the node's addresses: one in the ingress network and in each that its tasks use."""
@@ -237,7 +238,7 @@ class Allocator(Reconciler[Key]):
         if tuple(kept) == node.attachments:
             return []
         self._planned[node.id] = node.version
-        return [[Update(msgspec.structs.replace(node, attachments=tuple(kept)))]]
+        return [[Update(replace(node, attachments=tuple(kept)))]]
 
     def _list_networks_on(self, node: Node) -> Iterator[Network]:
         ids = {
@@ -263,17 +264,10 @@ class Allocator(Reconciler[Key]):
             networks = allocate_attachments(task, service, self._networks, self._addresses)
         except NetworkNotAllocated:
             return []
-        status = msgspec.structs.replace(
-            task.status,
-            state=TaskState.PENDING,
-            timestamp_ns=self.clock.now_ns(),
-            message=PENDING,
-            err="",
-        )
+        pending = advance_task(task, TaskState.PENDING, self.clock.now_ns(), PENDING)
         self._planned[task.id] = task.version
         endpoint = service.endpoint if service else None
-        ready = msgspec.structs.replace(task, status=status, networks=networks, endpoint=endpoint)
-        return [[Update(ready)]]
+        return [[Update(replace(pending, networks=networks, endpoint=endpoint))]]
 
     def _refuse(self, key: Key, error: SampanError) -> list[Group]:
         """Free what a failed plan took, log the error once, and put it into the waiting tasks."""
@@ -297,36 +291,8 @@ def _explain(task: Task, error: SampanError) -> list[Group]:
     """Return the change that puts the error into the task's status, unless it is there."""
     if task.status.err == error.message:
         return []
-    status = msgspec.structs.replace(task.status, err=error.message)
-    return [[Update(msgspec.structs.replace(task, status=status))]]
-
-
-class _Networks:
-    """All networks, including allocations that aren't stored yet."""
-
-    def __init__(self) -> None:
-        self._by_id: dict[str, Network] = {}
-        self._by_name: dict[str, Network] = {}
-        self._ingress: str = ""
-
-    def put(self, network: Network) -> None:
-        self._by_id[network.id] = self._by_name[network.name] = network
-        if network.ingress:
-            self._ingress = network.id
-
-    def drop(self, network: Network) -> None:
-        self._by_id.pop(network.id, None)
-        if self._by_name.get(network.name, network).id == network.id:
-            self._by_name.pop(network.name, None)
-
-    def all(self) -> list[Network]:
-        return list(self._by_id.values())
-
-    def find(self, target: str) -> Network | None:
-        return self._by_id.get(target) or self._by_name.get(target)
-
-    def ingress(self) -> Network | None:
-        return self._by_id.get(self._ingress)
+    status = replace(task.status, err=error.message)
+    return [[Update(replace(task, status=status))]]
 
 
 def _has_other_addresses(old: Object, new: Object) -> bool:

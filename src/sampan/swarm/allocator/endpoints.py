@@ -5,8 +5,6 @@ it publishes ports there; with DNS round robin it has none. A task has an addres
 same networks. Networks of the node itself (host, bridge, none, macvlan) are attached without one.
 """
 
-from typing import Protocol
-
 from msgspec.structs import replace
 
 from sampan.errors import SampanError
@@ -26,14 +24,32 @@ from sampan.wire.services import NetworkAttachmentConfig, PortConfig
 PREDEFINED = frozenset({"host", "bridge", "none", "default"})
 
 
-class NetworkLookup(Protocol):
-    """The cluster's networks."""
+class NetworkLookup:
+    """All networks, including allocations that aren't stored yet."""
+
+    def __init__(self) -> None:
+        self._by_id: dict[str, Network] = {}
+        self._by_name: dict[str, Network] = {}
+        self._ingress: str = ""
+
+    def put(self, network: Network) -> None:
+        self._by_id[network.id] = self._by_name[network.name] = network
+        if network.ingress:
+            self._ingress = network.id
+
+    def drop(self, network: Network) -> None:
+        self._by_id.pop(network.id, None)
+        if self._by_name.get(network.name, network).id == network.id:
+            self._by_name.pop(network.name, None)
+
+    def all(self) -> list[Network]:
+        return list(self._by_id.values())
 
     def find(self, target: str) -> Network | None:
-        """Return the network with this id or name."""
-        ...
+        return self._by_id.get(target) or self._by_name.get(target)
 
-    def ingress(self) -> Network | None: ...
+    def ingress(self) -> Network | None:
+        return self._by_id.get(self._ingress)
 
 
 class NetworkNotAllocated(SampanError):

@@ -7,7 +7,7 @@ API refuses what is taken; if two were written at once, the second waits until t
 
 from collections.abc import Sequence
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.errors import Unavailable
 from sampan.swarm.model import Service
@@ -69,7 +69,7 @@ class Ports:
             if self._owners.get(key, service.id) != service.id:
                 return None
             self._take(service.id, key)
-            given.append(msgspec.structs.replace(port, PublishedPort=number))
+            given.append(replace(port, PublishedPort=number))
         return tuple(given)
 
     def _take(self, service_id: str, key: Published) -> None:

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Network, IPv6Network, ip_network
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.swarm.membership.addresses import split_address
@@ -88,7 +88,7 @@ def allocate_network(
     if network.ipv6 and not network.ingress and 6 not in versions:
         local = _derive_local_subnet(network.id)
         pairs.append((str(local), f"{local[1]}"))
-    return msgspec.structs.replace(
+    return replace(
         network,
         vni=network.vni or choose_vni(network.id, (other.vni for other in others)),
         subnets=tuple(subnet for subnet, _ in pairs),

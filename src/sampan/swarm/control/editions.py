@@ -18,7 +18,8 @@ from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.runtime.signals import parse_signal
-from sampan.swarm.control.lookup import format_moment, write
+from sampan.swarm.agent.dependencies import list_file_ids
+from sampan.swarm.control.lookup import write
 from sampan.swarm.control.refusals import FailedPrecondition, OutOfSequence, Refused
 from sampan.swarm.model import Config, Edition, Secret, Service
 from sampan.swarm.store.interface import Change, ObjectMissing, OutOfDate, Store, Update
@@ -166,7 +167,7 @@ def plan_restarts(tables: Tables, item: Secret | Config) -> list[Change]:
     found: list[Change] = []
     for service in tables.all(Service):
         task = service.spec.TaskTemplate
-        if service.job is None and is_user(service, item.id):
+        if service.job is None and item.id in list_file_ids(task):
             forced = replace(task, ForceUpdate=task.ForceUpdate + 1)
             changed = replace(
                 service,
@@ -181,23 +182,13 @@ def plan_restarts(tables: Tables, item: Secret | Config) -> list[Change]:
     return found
 
 
-def is_user(service: Service, identifier: str) -> bool:
-    """Return whether the service uses the secret or config with this id."""
-    container = service.spec.TaskTemplate.ContainerSpec
-    if container is None:
-        return False
-    return any(each.SecretID == identifier for each in container.Secrets or ()) or any(
-        each.ConfigID == identifier for each in container.Configs or ()
-    )
-
-
 def view_editions(item: Secret | Config) -> list[EditionView] | None:
     """Return the editions, newest first; None if the content never changed."""
     if item.edition == 1:
         return None
     present = Edition(number=item.edition, data="", since_ns=item.since_ns)
     return [
-        EditionView(Number=each.number, CreatedAt=format_moment(each.since_ns))
+        EditionView(Number=each.number, CreatedAt=gotime.format_ns(each.since_ns))
         for each in (present, *item.earlier)
     ]
 

@@ -6,6 +6,7 @@ from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
+from sampan.swarm.agent.dependencies import list_file_ids
 from sampan.swarm.control import editions
 from sampan.swarm.control.editions import ContentUpdate, Item
 from sampan.swarm.control.lookup import (
@@ -89,10 +90,8 @@ class SwarmFiles(Generic[Item, Spec, View]):
     async def remove(self, text: str) -> None:
         """Remove an item. Raises Refused while a service uses it."""
         item = self._find(text)
-        users = [
-            each for each in self._store.tables.all(Service) if editions.is_user(each, item.id)
-        ]
-        if names := sorted(service.spec.Name for service in users):
+        specs = (service.spec for service in self._store.tables.all(Service))
+        if names := sorted(one.Name for one in specs if item.id in list_file_ids(one.TaskTemplate)):
             raise Refused(
                 f"{item.KIND} '{item.spec.Name}' is in use by the following "
                 f"service{'s' if len(names) > 1 else ''}: {', '.join(names)}"

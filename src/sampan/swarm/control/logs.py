@@ -18,6 +18,7 @@ from sampan.swarm.messages import TaskLogLine, TaskLogOptions
 from sampan.swarm.model import Service, Task
 from sampan.swarm.store.interface import Store
 from sampan.swarm.store.tables import Tables
+from sampan.wire.services import TaskSpec
 from sampan.wire.stdcopy import Stream, frame
 
 LABEL = "com.docker.swarm"
@@ -61,21 +62,19 @@ class Logs:
     def of_service(self, text: str, request: LogRequest) -> tuple[bool, AsyncIterator[bytes]]:
         """Return whether the output is raw (a TTY), and its chunks. Bad requests raise at once."""
         service = find(self._store.tables, Service, text)
-        container = service.spec.TaskTemplate.ContainerSpec
-        is_raw = container is not None and container.TTY
-        return self._open(lambda task: task.service_id == service.id, request, is_raw=is_raw)
+        return self._open(
+            lambda task: task.service_id == service.id, service.spec.TaskTemplate, request
+        )
 
     def of_task(self, text: str, request: LogRequest) -> tuple[bool, AsyncIterator[bytes]]:
-        """Open the logs of the task `text`; return whether they are raw (tty), and the stream."""
+        """Do as `of_service` for one task."""
         wanted = find(self._store.tables, Task, text)
-        container = wanted.spec.ContainerSpec
-        is_raw = container is not None and container.TTY
-        return self._open(lambda task: task.id == wanted.id, request, is_raw=is_raw)
+        return self._open(lambda task: task.id == wanted.id, wanted.spec, request)
 
     def _open(
-        self, select: Callable[[Task], bool], request: LogRequest, *, is_raw: bool
+        self, select: Callable[[Task], bool], spec: TaskSpec, request: LogRequest
     ) -> tuple[bool, AsyncIterator[bytes]]:
-        """Open the selected tasks' logs; return `is_raw` and the stream of bytes."""
+        is_raw = spec.ContainerSpec is not None and spec.ContainerSpec.TTY
         if not (request.options.stdout or request.options.stderr):
             raise NoStream
         return is_raw, self._stream(select, request, is_raw=is_raw)

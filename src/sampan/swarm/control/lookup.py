@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import TypedDict, TypeVar
 
 from sampan.lib.go import gotime
-from sampan.swarm.control.refusals import Ambiguous, NoSuch, OutOfSequence, Taken
+from sampan.swarm.control.refusals import Ambiguous, OutOfSequence, Taken
 from sampan.swarm.model import Node, Object
 from sampan.swarm.store.interface import (
     Change,
@@ -27,7 +27,7 @@ Item = TypeVar("Item", bound=Object)
 
 
 def find(tables: Tables, kind: type[Item], text: str) -> Item:
-    """Return the object with this id, name or id prefix. Raises NoSuch, Ambiguous."""
+    """Return the object with this id, name or id prefix. Raises ObjectMissing, Ambiguous."""
     exact = tables.find(kind, text)
     if exact is not None:
         return exact
@@ -36,7 +36,7 @@ def find(tables: Tables, kind: type[Item], text: str) -> Item:
             raise Ambiguous(kind.KIND, text, len(found))
         if found:
             return found[0]
-    raise NoSuch(kind.KIND, text)
+    raise ObjectMissing(kind.KIND, text)
 
 
 def _list_named(tables: Tables, kind: type[Item], text: str) -> Sequence[Item]:
@@ -78,14 +78,6 @@ async def remove(store: Store, item: Object) -> None:
             return
 
 
-def view_version(version: int) -> ObjectVersion:
-    return ObjectVersion(Index=version)
-
-
-def format_moment(time_ns: int) -> str:
-    return gotime.format_ns(time_ns)
-
-
 def has_prefix(filters: Filters, key: str, value: str) -> bool:
     """Return whether `value` begins with one of the filter's values, or there is no such filter."""
     return key not in filters or any(value.startswith(each) for each in filters.get(key))
@@ -100,7 +92,7 @@ class ObjectHead(TypedDict):
 
 def describe_object(item: Object) -> ObjectHead:
     """Return the members that the API's views of all objects begin with."""
-    created, updated = format_moment(item.created_ns), format_moment(item.updated_ns)
+    created, updated = gotime.format_ns(item.created_ns), gotime.format_ns(item.updated_ns)
     return ObjectHead(
-        ID=item.id, Version=view_version(item.version), CreatedAt=created, UpdatedAt=updated
+        ID=item.id, Version=ObjectVersion(Index=item.version), CreatedAt=created, UpdatedAt=updated
     )

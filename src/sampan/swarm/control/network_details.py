@@ -4,10 +4,11 @@ It's what the store says of all nodes, so every manager shows the same. What Doc
 own balancing (`LocalLBIndex`) is 0. An endpoint has an id on its own node only.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
-from sampan.swarm.model import Network, Node, Service, Task, TaskAttachment
+from sampan.swarm.model import Network, Node, Service, Task
 from sampan.swarm.networkindex import WANTED, is_placed
+from sampan.swarm.networkmap import find_address, find_vips
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.tables import Tables
 from sampan.wire.networks import NetworkContainer, NetworkPeer, NetworkService, NetworkServiceTask
@@ -21,13 +22,13 @@ def list_peers(tables: Tables, network: Network) -> list[NetworkPeer]:
     there = {
         task.node_id
         for task in tables.all(Task)
-        if is_placed(task) and _find_task_address(task, network)
+        if is_placed(task) and find_address(task.networks, network.id)
     }
     return sorted(
         (
             NetworkPeer(Name=node.id[:NAME_LENGTH], IP=node.data_path_addr)
             for node in tables.all(Node)
-            if node.id in there or (network.ingress and _find_address(node.attachments, network))
+            if node.id in there or (network.ingress and find_address(node.attachments, network.id))
         ),
         key=lambda peer: peer.IP,
     )
@@ -44,13 +45,13 @@ def view_services(
     found: dict[str, list[Task]] = {}
     for task in sorted(tables.all(Task), key=lambda each: each.id):
         serves = task.status.state == TaskState.RUNNING and task.desired_state in WANTED
-        if serves and _find_task_address(task, network):
+        if serves and find_address(task.networks, network.id):
             found.setdefault(task.service_id, []).append(task)
     shown = {}
     for service_id, tasks in found.items():
         service = tables.find(Service, service_id)
         shown[service.spec.Name if service else tasks[0].service_name] = NetworkService(
-            VIP=_find_vip(service, network) or NO_ADDRESS,
+            VIP=find_vips(service, network.id)[0] or NO_ADDRESS,
             Ports=list(_describe_ports(service)) if network.ingress else [],
             LocalLBIndex=0,
             Tasks=[_view_task(tables, task, network, ids) for task in tasks],
@@ -63,33 +64,13 @@ def _view_task(
 ) -> NetworkServiceTask:
     """Describe the task's endpoint in the network; `ids` maps addresses to endpoint ids."""
     node = tables.find(Node, task.node_id)
-    address = _find_task_address(task, network)
+    address = find_address(task.networks, network.id)
     return NetworkServiceTask(
         Name=task.name,
         EndpointID=ids.get(address, ""),
         EndpointIP=address,
         Info={"Host IP": node.data_path_addr if node else ""},
     )
-
-
-def _find_task_address(task: Task, network: Network) -> str:
-    return _find_address(task.networks, network)
-
-
-def _find_address(places: Iterable[TaskAttachment], network: Network) -> str:
-    """Return the address in the network without its prefix length, or ""."""
-    for place in places:
-        if place.network_id == network.id and place.addresses:
-            return place.addresses[0].partition("/")[0]
-    return ""
-
-
-def _find_vip(service: Service | None, network: Network) -> str:
-    endpoint = service.endpoint if service else None
-    for virtual in endpoint.virtual_ips if endpoint and endpoint.mode == "vip" else ():
-        if virtual.network_id == network.id:
-            return virtual.addr.partition("/")[0]
-    return ""
 
 
 def _describe_ports(service: Service | None) -> Iterator[str]:

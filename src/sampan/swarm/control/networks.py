@@ -10,12 +10,13 @@ from ipaddress import ip_network
 from msgspec.structs import replace
 
 from sampan.errors import AlreadyExists, InvalidArgument, Unsupported
+from sampan.lib.go import gotime
 from sampan.network.model import OPTION_ENABLE_IPV6
 from sampan.network.options import parse_truth
 from sampan.swarm.allocator.addresses import warn_of_crowded
 from sampan.swarm.allocator.subnets import allocate_network
 from sampan.swarm.control import network_details, views
-from sampan.swarm.control.lookup import find, format_moment, remove, write
+from sampan.swarm.control.lookup import find, remove, write
 from sampan.swarm.control.refusals import FailedPrecondition, Refused, Taken
 from sampan.swarm.control.spec_check import check_name
 from sampan.swarm.model import Network, Node, Service, Task, generate_id
@@ -42,7 +43,7 @@ class SwarmNetworks:
         self._warnings: list[str] = []
 
     def find(self, text: str) -> Network:
-        """Return the network with this id, name or id prefix. Raises NoSuch, Ambiguous."""
+        """Return the network with this id, name or id prefix. Raises NotFound, Ambiguous."""
         return find(self._store.tables, Network, text)
 
     def all(self) -> Sequence[Network]:
@@ -156,7 +157,7 @@ def view_network(
     return NetworkView(
         Name=network.name,
         Id=network.id,
-        Created=format_moment(network.created_ns),
+        Created=gotime.format_ns(network.created_ns),
         Scope="swarm",
         Driver=network.driver,
         EnableIPv6=network.ipv6,

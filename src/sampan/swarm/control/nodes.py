@@ -16,6 +16,7 @@ from sampan.lib.dataclass import dataclass
 from sampan.swarm.control import views
 from sampan.swarm.control.lookup import find, has_prefix, remove
 from sampan.swarm.control.refusals import FailedPrecondition, OutOfSequence
+from sampan.swarm.etcd.members import check_removal
 from sampan.swarm.model import Node
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import OutOfDate, Store, Update
@@ -103,9 +104,10 @@ class Nodes:
         up. A demotion that is under way is waited for.
         """
         node = find(self._store.tables, Node, text)
-        with suppress(TimeoutError), self._store.watch() as commits:
+        with suppress(TimeoutError, StopAsyncIteration), self._store.watch() as commits:
             async with asyncio.timeout(DEMOTION_S):
-                while node.spec.Role == "worker" and _manages(node) and await anext(commits, None):
+                while node.spec.Role == "worker" and _manages(node):
+                    await anext(commits)
                     node = find(self._store.tables, Node, node.id)
         if _manages(node):
             raise FailedPrecondition(
@@ -120,19 +122,14 @@ class Nodes:
 
     def _check_demotion(self, node: Node) -> None:
         """Refuse to demote the last manager, or one without which there is no quorum."""
-        managers = [each for each in self._store.tables.all(Node) if each.spec.Role == "manager"]
-        if len(managers) <= 1:
-            raise FailedPrecondition("attempting to demote the last manager of the swarm")
         states = self._managers.manager_states()
-        reachable = [
-            each
-            for each in managers
-            if each.id != node.id and _get_state(each, states).is_reachable
-        ]
-        if len(reachable) < (len(managers) - 1) // 2 + 1:
-            raise FailedPrecondition(
-                "can't remove member from the raft: this would result in a loss of quorum"
+        managers = (each for each in self._store.tables.all(Node) if each.spec.Role == "manager")
+        try:
+            check_removal(
+                {each.id: _get_state(each, states).is_reachable for each in managers}, node.id
             )
+        except InvalidArgument as error:
+            raise FailedPrecondition(error.message) from error
 
 
 def _manages(node: Node) -> bool:

@@ -10,9 +10,10 @@ from msgspec.structs import replace
 
 from sampan.errors import Internal, NotFound
 from sampan.swarm.control.lookup import find
-from sampan.swarm.control.refusals import FailedPrecondition, NoSuch, Refused
-from sampan.swarm.model import Config, Network, Secret, Service
+from sampan.swarm.control.refusals import FailedPrecondition, Refused
+from sampan.swarm.model import Config, Network, Object, Secret, Service
 from sampan.swarm.orchestrator.policies import has_ingress_ports, list_ports
+from sampan.swarm.store.interface import ObjectMissing
 from sampan.swarm.store.tables import Tables
 from sampan.wire.services import NetworkAttachmentConfig, PortConfig, ServiceContainer, ServiceSpec
 
@@ -64,7 +65,7 @@ def _resolve_network(
     name = attachment.Target
     try:
         network = find(tables, Network, name)
-    except NoSuch as error:
+    except ObjectMissing as error:
         if name in NODE_NETWORKS:
             return attachment
         raise (NotASwarmNetwork(name) if name == "none" else UnknownServiceNetwork(name)) from error
@@ -77,24 +78,19 @@ def _resolve_network(
 
 def _check_files(tables: Tables, container: ServiceContainer) -> None:
     """Raise Refused if a secret or config that the container refers to doesn't exist."""
-    secrets = []
-    for secret in container.Secrets or ():
-        there = tables.find(Secret, secret.SecretID)
-        if there is None or there.spec.Name != secret.SecretName:
-            secrets.append(secret.SecretName)
-    _refuse_missing("secret", secrets)
-    configs = []
-    for config in container.Configs or ():
-        held = tables.find(Config, config.ConfigID)
-        if held is None or held.spec.Name != config.ConfigName:
-            configs.append(config.ConfigName)
-    _refuse_missing("config", configs)
+    _refuse_missing(tables, Secret, [(s.SecretID, s.SecretName) for s in container.Secrets or ()])
+    _refuse_missing(tables, Config, [(c.ConfigID, c.ConfigName) for c in container.Configs or ()])
 
 
-def _refuse_missing(kind: str, names: list[str]) -> None:
+def _refuse_missing(tables: Tables, kind: type[Object], wanted: list[tuple[str, str]]) -> None:
+    names = [
+        name
+        for identifier, name in wanted
+        if (found := tables.find(kind, identifier)) is None or found.unique_name != name
+    ]
     if names:
         plural = "s" if len(names) > 1 else ""
-        raise Refused(f"{kind}{plural} not found: {', '.join(names)}")
+        raise Refused(f"{kind.KIND}{plural} not found: {', '.join(names)}")
 
 
 def _check_ports(tables: Tables, ports: Iterable[PortConfig], service_id: str) -> None:

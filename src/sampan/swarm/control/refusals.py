@@ -4,7 +4,7 @@ dockerd hands its managers' answers on with their gRPC code in front, and client
 whole text; so these errors carry it as well. The kind decides the HTTP status.
 """
 
-from sampan.errors import AlreadyExists, Internal, InvalidArgument, NotFound, Unsupported
+from sampan.errors import AlreadyExists, Internal, InvalidArgument, Unsupported
 
 
 def _format_rpc_error(code: str, text: str) -> str:
@@ -51,11 +51,6 @@ class OutOfSequence(Failed):
 
     def __init__(self) -> None:
         super().__init__("update out of sequence")
-
-
-class NoSuch(NotFound):
-    def __init__(self, kind: str, text: str) -> None:
-        super().__init__(f"{kind} {text} not found")
 
 
 class Ambiguous(InvalidArgument):

@@ -75,13 +75,7 @@ class SwarmServices:
             (each for each in tables.all(Service) if _is_selected(each, filters)),
             key=lambda each: each.id,
         )
-        found = [self._view(service) for service in chosen]
-        if not status:
-            return found
-        return [
-            replace(view, ServiceStatus=_count_tasks(service, tables.tasks_of(service.id)))
-            for view, service in zip(found, chosen, strict=True)
-        ]
+        return [self._view(service, status=status) for service in chosen]
 
     def inspect(self, text: str, *, insert_defaults: bool = False) -> ServiceView:
         view = self._view(find(self.store.tables, Service, text))
@@ -164,8 +158,12 @@ class SwarmServices:
         """Remove a service; the orchestrators remove its tasks."""
         await remove(self.store, find(self.store.tables, Service, text))
 
-    def _view(self, service: Service) -> ServiceView:
-        return replace(views.view_service(service), Load=describe_loads(service, self.store.tables))
+    def _view(self, service: Service, *, status: bool = False) -> ServiceView:
+        tables = self.store.tables
+        counts = _count_tasks(service, tables.tasks_of(service.id)) if status else None
+        return replace(
+            views.view_service(service), Load=describe_loads(service, tables), ServiceStatus=counts
+        )
 
     def _apply_spec(
         self, service: Service, version: int, wanted: ServiceSpec, registry_auth: str

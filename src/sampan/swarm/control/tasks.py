@@ -9,23 +9,14 @@ from collections.abc import Callable, Sequence
 from sampan.swarm.control import views
 from sampan.swarm.control.lookup import find, has_prefix
 from sampan.swarm.control.nodes import BadFilter
-from sampan.swarm.model import Network, Node, Service, Task
+from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store
 from sampan.swarm.store.tables import Tables
 from sampan.wire.filters import Filters
 from sampan.wire.swarm_views import TaskView
 
-FILTERS = (
-    "_up-to-date",
-    "desired-state",
-    "id",
-    "label",
-    "name",
-    "node",
-    "runtime",
-    "service",
-)
+FILTERS = ("_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service")
 # `accepted` is what old clients ask for: everything that isn't to stop.
 DESIRED = {
     "running": frozenset({TaskState.RUNNING}),
@@ -42,27 +33,18 @@ class Tasks:
         self._store = store
 
     def list(self, filters: Filters) -> Sequence[TaskView]:
-        """Return the tasks that pass the filters. Raises NoSuch for unknown services and nodes."""
+        """Return the matching tasks. Raises NotFound for an unknown service or node."""
         filters.check_keys(FILTERS)
         tables = self._store.tables
         tests = [*_make_identity_tests(tables, filters), *_make_state_tests(tables, filters)]
         return [
-            _view(tables, task)
+            views.view_task(tables, task)
             for task in sorted(_list_candidates(tables, filters), key=lambda each: each.id)
             if all(test(task) for test in tests)
         ]
 
     def inspect(self, text: str) -> TaskView:
-        return _view(self._store.tables, find(self._store.tables, Task, text))
-
-
-def _view(tables: Tables, task: Task) -> TaskView:
-    networks = {
-        network.id: network
-        for each in task.networks
-        if (network := tables.find(Network, each.network_id)) is not None
-    }
-    return views.view_task(task, networks)
+        return views.view_task(self._store.tables, find(self._store.tables, Task, text))
 
 
 def _list_candidates(tables: Tables, filters: Filters) -> list[Task]:

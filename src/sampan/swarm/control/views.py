@@ -1,11 +1,10 @@
 """Stored objects as clients see them (wire/swarm_views.py); pure."""
 
-from collections.abc import Mapping
-
 from msgspec.structs import replace
 
+from sampan.lib.go import gotime
 from sampan.swarm import ca
-from sampan.swarm.control.lookup import describe_object, format_moment, view_version
+from sampan.swarm.control.lookup import describe_object
 from sampan.swarm.model import (
     Cluster,
     JobStatus,
@@ -22,8 +21,10 @@ from sampan.swarm.model import (
 from sampan.swarm.orchestrator.scheduled import find_next_due
 from sampan.swarm.schedules import CronSchedule
 from sampan.swarm.service_labels import find_schedule
+from sampan.swarm.store.tables import Tables
 from sampan.wire.networks import IPAMConfig
 from sampan.wire.services import DriverConfig, EndpointChoice, PlatformSpec
+from sampan.wire.swarm import ObjectVersion
 from sampan.wire.swarm_views import (
     AttachmentView,
     ClusterInfo,
@@ -107,8 +108,8 @@ def view_service(service: Service) -> ServiceView:
         if status is None
         else UpdateStatusView(
             State=status.state,
-            StartedAt=format_moment(status.started_ns) if status.started_ns else "",
-            CompletedAt=format_moment(status.completed_ns) if status.completed_ns else "",
+            StartedAt=_format_if_set(status.started_ns),
+            CompletedAt=_format_if_set(status.completed_ns),
             Message=status.message,
         ),
         JobStatus=None if job is None else _view_job(job, find_schedule(service.spec)),
@@ -118,7 +119,7 @@ def view_service(service: Service) -> ServiceView:
 
 def _view_scaling(scaling: ScalingStatus) -> ScalingView:
     return ScalingView(
-        ChangedAt=format_moment(scaling.changed_ns),
+        ChangedAt=gotime.format_ns(scaling.changed_ns),
         Before=scaling.before,
         After=scaling.after,
         Reason=scaling.reason,
@@ -128,10 +129,10 @@ def _view_scaling(scaling: ScalingStatus) -> ScalingView:
 def _view_job(job: JobStatus, schedule: CronSchedule | None) -> JobStatusView:
     next_ns = find_next_due(schedule, job) if schedule else None
     return JobStatusView(
-        JobIteration=view_version(job.iteration),
-        LastExecution=format_moment(job.last_execution_ns) if job.last_execution_ns else "",
-        NextExecution=format_moment(next_ns) if next_ns else "",
-        LastSkipped=format_moment(job.skipped_ns) if job.skipped_ns else "",
+        JobIteration=ObjectVersion(Index=job.iteration),
+        LastExecution=_format_if_set(job.last_execution_ns),
+        NextExecution=_format_if_set(next_ns),
+        LastSkipped=_format_if_set(job.skipped_ns),
     )
 
 
@@ -149,12 +150,11 @@ def _view_endpoint(endpoint: ServiceEndpoint | None, asked: EndpointChoice | Non
     )
 
 
-def view_task(task: Task, networks: Mapping[str, Network]) -> TaskView:
-    """Return a task for the API. `networks` holds the task's networks by id."""
+def view_task(tables: Tables, task: Task) -> TaskView:
     attachments = [
         AttachmentView(Network=view_attached_network(network), Addresses=list(each.addresses))
         for each in task.networks
-        if (network := networks.get(each.network_id)) is not None
+        if (network := tables.find(Network, each.network_id)) is not None
     ]
     return TaskView(
         **describe_object(task),
@@ -166,14 +166,16 @@ def view_task(task: Task, networks: Mapping[str, Network]) -> TaskView:
         DesiredState=task.desired_state.word,
         NetworksAttachments=attachments,
         GenericResources=list(task.generic_resources),
-        JobIteration=None if task.job_iteration is None else view_version(task.job_iteration),
+        JobIteration=None
+        if task.job_iteration is None
+        else ObjectVersion(Index=task.job_iteration),
     )
 
 
 def _view_task_status(status: TaskStatus) -> TaskStatusView:
     container = status.container
     return TaskStatusView(
-        Timestamp=format_moment(status.timestamp_ns) if status.timestamp_ns else "",
+        Timestamp=_format_if_set(status.timestamp_ns),
         State=status.state.word,
         Message=status.message,
         Err=status.err,
@@ -223,3 +225,7 @@ def view_attached_network(network: Network) -> SwarmNetworkView:
         DriverState=DriverConfig(Name=network.driver, Options=list_driver_options(network) or None),
         IPAMOptions=SwarmIPAM(Driver=DriverConfig(Name="default"), Configs=list_pools(network)),
     )
+
+
+def _format_if_set(time_ns: int | None) -> str:
+    return gotime.format_ns(time_ns) if time_ns else ""

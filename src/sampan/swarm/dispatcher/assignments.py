@@ -8,7 +8,7 @@ but for the verdict that the task is an orphan.
 
 from typing import TypeVar
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.swarm.messages import Assigned
 from sampan.swarm.model import Config, Secret, Service, Task, TaskStatus
@@ -119,12 +119,12 @@ def _strip_status(task: Task) -> Task:
     """Return the task without what its own node reports, for comparisons."""
     orphaned = task.status.state == TaskState.ORPHANED
     status = _ORPHANED if orphaned else _UNSEEN
-    return msgspec.structs.replace(task, version=0, updated_ns=0, status=status)
+    return replace(task, version=0, updated_ns=0, status=status)
 
 
 def _strip_history(item: Item) -> Item:
     """Return a secret or config without earlier editions and version, which nodes don't need."""
-    return msgspec.structs.replace(item, earlier=(), version=0, updated_ns=0)
+    return replace(item, earlier=(), version=0, updated_ns=0)
 
 
 def _list_changed(now: dict[str, Item], before: dict[str, Item]) -> list[Item]:

@@ -13,6 +13,7 @@ from typing import Protocol
 
 from sampan.errors import SampanError
 from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.dataclass import dataclass
 from sampan.swarm.dispatcher.sessions import NodeSession
 
 PATIENCE_NS = 3 * NANOS
@@ -25,25 +26,18 @@ class OtherNodes(Protocol):
     async def settle(self, revision: int) -> None: ...
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Barriers:
     """Waits for nodes to apply changes. `followed` returns the last revision that sessions saw."""
 
-    def __init__(
-        self,
-        *,
-        sessions: Callable[[], Iterable[NodeSession]],
-        followed: Callable[[], int],
-        others: Callable[[], Sequence[OtherNodes]],
-        clock: Clock,
-    ) -> None:
-        self._sessions = sessions
-        self._followed = followed
-        self._others = others
-        self._clock = clock
+    sessions: Callable[[], Iterable[NodeSession]]
+    followed: Callable[[], int]
+    others: Callable[[], Sequence[OtherNodes]]
+    clock: Clock
 
     async def settle_everywhere(self, revision: int) -> None:
         """Wait until all nodes have applied this revision, or take too long."""
-        others = [self._ask_manager(other, revision) for other in self._others()]
+        others = [self._ask_manager(other, revision) for other in self.others()]
         await asyncio.gather(self.settle(revision), *others)
 
     async def _ask_manager(self, other: OtherNodes, revision: int) -> None:
@@ -53,13 +47,13 @@ class Barriers:
 
     async def settle(self, revision: int) -> None:
         """Wait until this manager's nodes have applied this revision, at most PATIENCE_NS."""
-        give_up_ns = self._clock.now_ns() + PATIENCE_NS
-        while self._followed() < revision:
-            if self._clock.now_ns() >= give_up_ns:
+        give_up_ns = self.clock.now_ns() + PATIENCE_NS
+        while self.followed() < revision:
+            if self.clock.now_ns() >= give_up_ns:
                 return
-            await self._clock.sleep(POLL_NS)
-        barriers = [(session, session.ask_barrier()) for session in self._sessions()]
+            await self.clock.sleep(POLL_NS)
+        barriers = [(session, session.ask_barrier()) for session in self.sessions()]
         while any(not session.has_passed(number) for session, number in barriers):
-            if self._clock.now_ns() >= give_up_ns:
+            if self.clock.now_ns() >= give_up_ns:
                 return
-            await self._clock.sleep(POLL_NS)
+            await self.clock.sleep(POLL_NS)

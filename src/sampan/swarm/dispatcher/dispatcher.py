@@ -12,9 +12,9 @@ import asyncio
 import logging
 import secrets
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.concurrency.clock import NANOS, Clock
@@ -130,13 +130,9 @@ class NodeDispatcher:
         node = self._store.tables.find(Node, node_id)
         if node is None:
             raise ObjectMissing("node", node_id)
-        stream = session.stream(Myself(node=node), self._list_managers())
-        try:
+        async with aclosing(session.stream(Myself(node=node), self._list_managers())) as stream:
             async for message in stream:
                 yield message
-        finally:
-            await stream.aclose()
-            session.end()
 
     async def beat(self, node_id: str, session_id: str) -> int:
         """Extend a session; return the nanoseconds until the next heartbeat. Raises
@@ -152,7 +148,7 @@ class NodeDispatcher:
         self._get(node_id, session_id)
         await self._reports.write(node_id, reports)
 
-    def passed(self, node_id: str, session_id: str, number: int) -> None:
+    async def passed(self, node_id: str, session_id: str, number: int) -> None:
         """Note that the node has carried out all messages before a barrier. Raises
         NoSuchSession.
         """
@@ -233,7 +229,8 @@ class NodeDispatcher:
         for event in commit.events:
             item = event.item
             if isinstance(item, Task):
-                self._wake_session(item.node_id)
+                if (own := self._sessions.get(item.node_id)) is not None:
+                    own.outdated()
             elif isinstance(item, Node):
                 self._note_node(event, item)
             elif not isinstance(item, Volume):
@@ -241,11 +238,6 @@ class NodeDispatcher:
         if everybody:
             for session in self._sessions.values():
                 session.outdated()
-
-    def _wake_session(self, node_id: str) -> None:
-        """Make the node's session, if there is one, compute its assignments again."""
-        if (session := self._sessions.get(node_id)) is not None:
-            session.outdated()
 
     def _note_node(self, event: StoreEvent, node: Node) -> None:
         """Send a changed node its record, or end its session if that is no longer valid."""
@@ -289,7 +281,7 @@ class NodeDispatcher:
 def _strip_session_data(item: object) -> object:
     """Return the node without the fields that its own sessions write."""
     assert isinstance(item, Node)
-    return msgspec.structs.replace(
+    return replace(
         item, version=0, updated_ns=0, status=NodeStatus(), description=NodeDescription()
     )
 

@@ -15,7 +15,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, 
 from contextlib import ExitStack, aclosing
 from typing import Any, Protocol
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.errors import Internal, NotFound, SampanError, Unavailable
 from sampan.lib.log import fields
@@ -79,7 +79,7 @@ class LogBroker:
             while True:
                 batch = await _wait_for_batch(queue, session)
                 own = tuple(line for line in batch.lines if line.task_id in asked)
-                yield msgspec.structs.replace(batch, lines=own)  # a node speaks for itself alone
+                yield replace(batch, lines=own)  # a node speaks for itself alone
                 if batch.ended:
                     return
         finally:

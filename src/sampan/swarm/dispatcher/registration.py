@@ -6,7 +6,7 @@ to another manager has another mark, and isn't declared down by the one it left.
 
 from contextlib import suppress
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.lib.concurrency.clock import Clock
 from sampan.swarm.messages import Hello
@@ -30,7 +30,7 @@ class Registrar:
             nonlocal since_ns
             since_ns = max(since_ns, node.status.since_ns + 1)
             status = NodeStatus(state=NodeState.READY, addr=addr, since_ns=since_ns)
-            return msgspec.structs.replace(
+            return replace(
                 node,
                 status=status,
                 description=hello.description,
@@ -54,7 +54,7 @@ class Registrar:
                 addr=status.addr,
                 since_ns=max(self._clock.now_ns(), since_ns + 1),
             )
-            return msgspec.structs.replace(node, status=down)
+            return replace(node, status=down)
 
         with suppress(ObjectMissing):
             await update_node(self._store, node_id, change)

@@ -9,7 +9,7 @@ hold up the others: after some tries each is written alone.
 import asyncio
 from collections.abc import Iterable, Sequence
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.concurrency.clock import NANOS, Clock
@@ -108,7 +108,7 @@ class ReportWriter:
             return None
         if task.status.state == status.state and status.timestamp_ns < task.status.timestamp_ns:
             return None
-        return msgspec.structs.replace(task, status=status)
+        return replace(task, status=status)
 
 
 def _finish_calls(calls: Iterable[_Call], error: SampanError | None) -> None:

@@ -4,9 +4,10 @@ SESSION (a `Hello`) and READ_LOGS (a `LogsAsked`) are answered with streams of J
 identified by its certificate alone.
 """
 
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from types import NoneType
+from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -63,6 +64,19 @@ CLAIMS = PeerMethod("/dispatcher/claims", NoneType, dict[str, int], MANAGERS)
 SETTLE = PeerMethod("/dispatcher/settle", int, NoneType, MANAGERS, PATIENCE_NS / NANOS)
 
 
+def map_session_calls(
+    dispatcher: NodeDispatcher, broker: LogBroker
+) -> dict[PeerMethod[Any, Any], Callable[[str, Any], Awaitable[object]]]:  # each has its types
+    """Return the function that serves each call of a node in session, given the node's id."""
+    return {
+        BEAT: lambda node, asked: dispatcher.beat(node, asked.session),
+        REPORT: lambda node, asked: dispatcher.report(node, asked.session, asked.reports),
+        PASSED: lambda node, asked: dispatcher.passed(node, asked.session, asked.number),
+        SETTLED: lambda node, asked: dispatcher.settled(node, asked.session, asked.revision),
+        LOGS: lambda _, asked: broker.take(asked.lines),
+    }
+
+
 def make_dispatcher_routes(dispatcher: NodeDispatcher, broker: LogBroker) -> list[PeerRoute]:
     async def serve_session(call: PeerCall) -> web.StreamResponse:
         hello = await call.body(Hello)
@@ -79,11 +93,7 @@ def make_dispatcher_routes(dispatcher: NodeDispatcher, broker: LogBroker) -> lis
     return [
         PeerRoute("POST", SESSION, MEMBERS, serve_session),
         PeerRoute("POST", READ_LOGS, MANAGERS, serve_logs),
-        BEAT.route(lambda node, asked: dispatcher.beat(node, asked.session)),
-        REPORT.route(lambda node, asked: dispatcher.report(node, asked.session, asked.reports)),
-        PASSED.route(lambda node, asked: dispatcher.passed(node, asked.session, asked.number)),
-        SETTLED.route(lambda node, asked: dispatcher.settled(node, asked.session, asked.revision)),
-        LOGS.route(lambda _, asked: broker.take(asked.lines)),
+        *(method.route(serve) for method, serve in map_session_calls(dispatcher, broker).items()),
         CLAIMS.route(lambda *_: dispatcher.claims()),
         SETTLE.route(lambda _, revision: dispatcher.settling.settle(revision)),
     ]

@@ -48,15 +48,11 @@ class NodeSession:
         self._clock = clock
         self._queue: deque[Down] = deque()
         self._stale = False
-        self._ended = False
+        self.ended = False
         self._answers = barriers
         self._barriers = self._sent = self._passed = 0  # numbers of the last ones
         self._wake = asyncio.Event()
         self.touch()
-
-    @property
-    def ended(self) -> bool:
-        return self._ended
 
     def touch(self) -> None:
         """Extend the session by three heartbeat periods."""
@@ -86,10 +82,10 @@ class NodeSession:
         """Return whether the node passed the barrier; true if it is gone or can't answer
         barriers.
         """
-        return self._ended or self._passed >= number
+        return self.ended or self._passed >= number
 
     def end(self) -> None:
-        self._ended = True
+        self.ended = True
         self._wake.set()
 
     async def stream(self, node: Myself, managers: ManagerAddresses) -> AsyncGenerator[Down, None]:
@@ -99,7 +95,7 @@ class NodeSession:
             yield node
             yield managers
             yield self._assignments.take_all()
-            while not self._ended:
+            while not self.ended:
                 await self._wait_for_news()
                 while self._queue:
                     message = self._queue.popleft()
@@ -107,7 +103,7 @@ class NodeSession:
                     if isinstance(message, Goodbye):
                         return
                 changes = None
-                if self._stale and not self._ended:
+                if self._stale and not self.ended:
                     await self._clock.sleep(GATHER_NS)
                     self._stale = False
                     changes = self._assignments.take_changes()
@@ -118,13 +114,13 @@ class NodeSession:
                 if self._sent > before:
                     yield Barrier(number=self._sent)
         finally:
-            self._ended = True
+            self.ended = True
             self.gone.set()
 
     async def _wait_for_news(self) -> None:
         """Wait for something to send; queue a keepalive if nothing comes in time."""
         asked = self._barriers > self._sent
-        if not (self._queue or self._stale or asked or self._ended):
+        if not (self._queue or self._stale or asked or self.ended):
             self._wake.clear()
             try:
                 async with asyncio.timeout(min(self.period_ns, KEEPALIVE_NS) / NANOS):

@@ -22,6 +22,7 @@ import msgspec
 from sampan.errors import Internal, Unavailable
 from sampan.lib.dataclass import dataclass
 from sampan.lib.web.failures import describe_failure
+from sampan.swarm.concurrency import split_lines
 
 # gRPC codes by which etcd itself says no: invalid argument, not found, already exists, permission
 # denied, resource exhausted, failed precondition, out of range, unimplemented, unauthenticated.
@@ -64,9 +65,20 @@ def read_value(found: Answer) -> str:
     return next((decode_base64(value["value"]).decode() for value in found.get("kvs", [])), "")
 
 
-def find_range_end(prefix: str) -> str:
-    """Return the first key after all that begin with `prefix` (which doesn't end in 0xff)."""
-    return prefix[:-1] + chr(ord(prefix[-1]) + 1)
+def select_prefix(prefix: str) -> Answer:
+    """Return the range of all keys that begin with `prefix` (which doesn't end in 0xff)."""
+    end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
+    return {"key": encode_base64(prefix), "range_end": encode_base64(end)}
+
+
+def make_claim(key: str, value: str, **more: str) -> Answer:
+    """Return the transaction that writes a key if it isn't there, and else reads it."""
+    named = {"key": encode_base64(key)}
+    return {
+        "compare": [{**named, "target": "CREATE", "create_revision": "0"}],
+        "success": [{"request_put": {**named, "value": encode_base64(value), **more}}],
+        "failure": [{"request_range": named}],
+    }
 
 
 @dataclass(slots=True)
@@ -78,10 +90,6 @@ class Login:
     user: str
     password: Callable[[], str]
     token: str = ""
-
-    def make_request(self) -> dict[str, str]:
-        """Return the body of etcd's authentication request: the name and the password."""
-        return {"name": self.user, "password": self.password()}
 
     def drop_stale_token(self, code: int, why: str) -> bool:
         """Drop the token if this refusal says that it has expired; return whether it did."""
@@ -115,16 +123,13 @@ class EtcdClient:
     async def call(self, path: str, body: Answer | None = None, *, timeout_s: float = 5) -> Answer:
         """Send one request and return its answer. Raises EtcdSilent, EtcdRefused."""
         try:
-            return await self._call(path, body or {}, timeout_s)
+            await self._log_in(timeout_s)
+            return await self._ask(path, body or {}, timeout_s)
         except EtcdRefused as error:
             if self._login is None or not self._login.drop_stale_token(error.code, error.message):
                 raise
-        return await self._call(path, body or {}, timeout_s)
-
-    async def _call(self, path: str, body: Answer, timeout_s: float) -> Answer:
-        """Log in if needed, then send the request and return etcd's answer."""
         await self._log_in(timeout_s)
-        return await self._ask(path, body, timeout_s)
+        return await self._ask(path, body or {}, timeout_s)
 
     async def _ask(self, path: str, body: Answer, timeout_s: float) -> Answer:
         """Send one request; if the endpoint fails, switch to the next and raise EtcdSilent."""
@@ -154,7 +159,7 @@ class EtcdClient:
         if login is None or login.token:
             return
         try:
-            question = login.make_request()
+            question = {"name": login.user, "password": login.password()}
         except OSError as error:
             raise EtcdSilent(f"its password can't be read: {error}") from error
         answer = await self._ask(AUTHENTICATE, question, timeout_s)
@@ -169,24 +174,13 @@ class EtcdClient:
             async with self._post(path, body) as response:
                 self._streams.add(response)
                 try:
-                    yield self._read_results(response, at)
+                    lines = split_lines(response.content.iter_any())
+                    yield (self._decode_result(line, at) async for line in lines)
                 finally:
                     self._streams.discard(response)
         except (aiohttp.ClientError, OSError, msgspec.DecodeError) as error:
             self._move_on(at)
             raise EtcdSilent(describe_failure(error)) from error
-
-    async def _read_results(
-        self, response: aiohttp.ClientResponse, at: int
-    ) -> AsyncIterator[Answer]:
-        """Yield the result in each line of a streamed answer from the endpoint number `at`."""
-        rest: list[bytes] = []
-        async for chunk in response.content.iter_any():
-            first, *lines = chunk.split(b"\n")
-            rest.append(first)
-            for line in lines:
-                yield self._decode_result(b"".join(rest), at)
-                rest = [line]
 
     def _decode_result(self, line: bytes, at: int) -> Answer:
         """Return the result in a stream's line, or raise the error of the endpoint `at`."""
@@ -223,17 +217,14 @@ class EtcdClient:
             self._session = aiohttp.ClientSession(
                 connector=connector, timeout=timeout, read_bufsize=1 << 20
             )
+        login = self._login if path != AUTHENTICATE else None
         return self._session.request(
             method,
             self._endpoints[self._at % len(self._endpoints)] + path,
             data=data,
-            headers=self._headers | self._make_authorization(path),
+            headers=self._headers | ({"Authorization": login.token} if login else {}),
             ssl=(self._tls() if self._tls else None) or True,
         )
-
-    def _make_authorization(self, path: str) -> dict[str, str]:
-        asks = path != AUTHENTICATE and self._login is not None
-        return {"Authorization": self._login.token} if asks and self._login else {}
 
     def _move_on(self, at: int) -> None:
         """Switch to the next endpoint and abort the streams of this one, unless that has

@@ -25,7 +25,7 @@ from sampan.swarm.etcd.client import (
     EtcdRefused,
     EtcdSilent,
     decode_base64,
-    encode_base64,
+    make_claim,
 )
 from sampan.swarm.etcd.members import EtcdMember, EtcdStatus, LastManager
 
@@ -51,7 +51,7 @@ class Election:
     ) -> None:
         self._client = client
         self._own = own
-        self._key = encode_base64(f"{prefix}leader")
+        self._key = f"{prefix}leader"
         self._clock = clock
         self._lease = ""  # decimal; "" for none
         self._ttl_s = 0.0
@@ -109,10 +109,11 @@ class Election:
             await self._extend(timeout_s)
         # a campaign goes through etcd's log, and is refused when that has no more room
         known = self._last is not None and bool(self._last.leader)
-        steps = [self._make_query()] if known or self._stands_back else []
+        campaign = make_claim(self._key, self._own, lease=self._lease)
+        steps = [{"success": campaign["failure"]}] if known or self._stands_back else []
         if not self._stands_back:
-            steps.append(self._make_campaign())
-        leader, answer = "", Answer()
+            steps.append(campaign)
+        leader = ""
         while not leader and steps:
             limit_s = self._limit_timeout(timeout_s)
             answer = await self._client.call("/v3/kv/txn", steps.pop(0), timeout_s=limit_s)
@@ -120,10 +121,9 @@ class Election:
             leader = (
                 self._own if "response_put" in said else self._read_leader(said["response_range"])
             )
-        revision = int(answer["header"].get("revision", 0))
         if leader == self._own and not self._holds:
             leader = ""  # the answer took too long
-        return EtcdStatus(member=self._own, leader=leader, revision=revision, size_bytes=0)
+        return EtcdStatus(member=self._own, leader=leader)
 
     def _limit_timeout(self, timeout_s: float) -> float:
         """Shorten a timeout to the rest of the lease: a longer call would hide its end."""
@@ -134,20 +134,6 @@ class Election:
     def _stands_back(self) -> bool:
         """Return whether this manager is staying out of elections for now."""
         return self._clock() < self._stands_back_until
-
-    def _make_query(self) -> Answer:
-        """Return a transaction that only reads the leader's key."""
-        return {"success": [{"request_range": {"key": self._key}}]}
-
-    def _make_campaign(self) -> Answer:
-        """Build the transaction that takes the leader's key if it is free, or else reads it."""
-        absent = {"key": self._key, "target": "CREATE", "create_revision": "0"}
-        put = {"key": self._key, "value": encode_base64(self._own), "lease": self._lease}
-        return {
-            "compare": [absent],
-            "success": [{"request_put": put}],
-            "failure": self._make_query()["success"],
-        }
 
     def _read_leader(self, found: Answer) -> str:
         """Return the leader's id; "" also for a key from an earlier life of this manager."""

@@ -22,8 +22,9 @@ from sampan.swarm.etcd.client import (
     EtcdSilent,
     Login,
     encode_base64,
-    find_range_end,
+    make_claim,
     read_value,
+    select_prefix,
 )
 
 # So that an endpoint cut off from its cluster ends watches, instead of staying silent.
@@ -157,21 +158,16 @@ class PrefixOwnership:
     def __init__(self, client: EtcdClient, prefix: str) -> None:
         self._client = client
         self._prefix = prefix
-        self._key = encode_base64(f"{prefix}owner")
+        self._key = f"{prefix}owner"
 
     async def check_free(self) -> None:
         """Raise PrefixInUse if a swarm owns the prefix. Also raises EtcdSilent."""
-        owner = read_value(await self._client.call("/v3/kv/range", {"key": self._key}))
-        if owner:
+        if owner := await self._read_owner():
             raise PrefixInUse(self._prefix, owner)
 
     async def claim(self, cluster_id: str) -> None:
         """Make the swarm the prefix's owner, unless it is. Raises PrefixInUse, EtcdSilent."""
-        absent = {"key": self._key, "target": "CREATE", "create_revision": "0"}
-        put = {"request_put": {"key": self._key, "value": encode_base64(cluster_id)}}
-        read = {"request_range": {"key": self._key}}
-        body = {"compare": [absent], "success": [put], "failure": [read]}
-        answer = await self._client.call("/v3/kv/txn", body)
+        answer = await self._client.call("/v3/kv/txn", make_claim(self._key, cluster_id))
         if answer.get("succeeded"):
             return
         owner = read_value(answer["responses"][0]["response_range"])
@@ -180,16 +176,22 @@ class PrefixOwnership:
 
     async def check(self, cluster_id: str) -> None:
         """Raise NotThisSwarm unless this swarm owns the prefix. Also raises EtcdSilent."""
-        owner = read_value(await self._client.call("/v3/kv/range", {"key": self._key}))
-        if owner != cluster_id:
+        if await self._read_owner() != cluster_id:
             raise NotThisSwarm(self._prefix, cluster_id)
 
     async def erase(self, cluster_id: str) -> None:
         """Delete all keys under the prefix, if this swarm owns it. Raises EtcdSilent."""
-        owned = {"key": self._key, "target": "VALUE", "value": encode_base64(cluster_id)}
-        whole = {
-            "key": encode_base64(self._prefix),
-            "range_end": encode_base64(find_range_end(self._prefix)),
+        owned = {
+            "key": encode_base64(self._key),
+            "target": "VALUE",
+            "value": encode_base64(cluster_id),
         }
-        body = {"compare": [owned], "success": [{"request_delete_range": whole}]}
+        body = {
+            "compare": [owned],
+            "success": [{"request_delete_range": select_prefix(self._prefix)}],
+        }
         await self._client.call("/v3/kv/txn", body)
+
+    async def _read_owner(self) -> str:
+        query = {"key": encode_base64(self._key)}
+        return read_value(await self._client.call("/v3/kv/range", query))

@@ -44,8 +44,6 @@ class EtcdStatus:
 
     member: str
     leader: str
-    revision: int
-    size_bytes: int
 
     @property
     def leads(self) -> bool:
@@ -110,8 +108,6 @@ class Members:
         return EtcdStatus(
             member=_convert_to_hex(answer["header"]["member_id"]),
             leader=_convert_to_hex(answer["leader"]) if int(answer.get("leader", 0)) else "",
-            revision=int(answer["header"].get("revision", 0)),
-            size_bytes=int(answer.get("dbSize", 0)),
         )
 
     async def list(self) -> tuple[EtcdMember, ...]:

@@ -22,7 +22,7 @@ from sampan.errors import SampanError
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.units import binary_size
-from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdRefused, encode_base64, find_range_end
+from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdRefused, encode_base64, select_prefix
 
 log = logging.getLogger(__name__)
 
@@ -144,11 +144,7 @@ class Upkeep:
 
     async def _is_shared(self) -> bool:
         """Return whether others have keys in this etcd; true if this user may not look."""
-        own = {
-            **_WHOLE,
-            "key": encode_base64(self._prefix),
-            "range_end": encode_base64(find_range_end(self._prefix)),
-        }
+        own = _WHOLE | select_prefix(self._prefix)
         try:
             counts = [await self._first.call("/v3/kv/range", body) for body in (_WHOLE, own)]
         except EtcdRefused:

@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 
 from sampan.errors import SampanError
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux.net import tcpdiag
 from sampan.linux.net.tcpdiag import TcpConnection
@@ -29,27 +30,22 @@ PERIOD_S = 1.0
 REPEATS = 4  # 0.2 s, and twice the pause before each further time
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class SilentPeers:
     """Aborts dead connections between etcd members. This member listens at `own_port`."""
 
-    def __init__(
-        self,
-        own_port: int,
-        members: Callable[[], Awaitable[Sequence[EtcdMember]]],
-        workers: Workers,
-    ) -> None:
-        self._own_port = own_port
-        self._list = members
-        self._workers = workers
-        self._peers: frozenset[tuple[str, int]] = frozenset()
+    own_port: int
+    members: Callable[[], Awaitable[Sequence[EtcdMember]]]
+    workers: Workers
+    _peers: frozenset[tuple[str, int]] = frozenset()
 
     async def run(self) -> None:
         """Check each second, until cancelled or the kernel can't abort connections."""
         while True:
             await asyncio.sleep(PERIOD_S)
             try:
-                self._peers = list_peer_addresses(await self._list()) or self._peers
-                ended = await self._workers.run(self._end)
+                self._peers = list_peer_addresses(await self.members()) or self._peers
+                ended = await self.workers.run(self._end)
             except SampanError as error:  # the own member is silent: those known last count
                 log.debug(fields("peers not listed", reason=error.message))
             except OSError as error:
@@ -62,10 +58,10 @@ class SilentPeers:
     def _end(self) -> list[TcpConnection]:
         """Abort the connections to other etcd members that don't answer, and return them."""
         ports = {port for _, port in self._peers}
-        there = tcpdiag.list_established(local_port=self._own_port)
+        there = tcpdiag.list_established(local_port=self.own_port)
         for port in ports:
             there += tcpdiag.list_established(remote_port=port)
-        ended = list_silent(there, self._own_port, self._peers)
+        ended = list_silent(there, self.own_port, self._peers)
         for connection in ended:
             tcpdiag.abort(connection)
         return ended

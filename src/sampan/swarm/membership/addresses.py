@@ -7,7 +7,7 @@ address to advertise" and adds which option to use.
 
 import ipaddress
 import socket
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
@@ -91,7 +91,6 @@ def resolve(
     listen: str,
     advertise: str,
     data_path: str,
-    default_advertise: str = "",
     detects: bool = True,
 ) -> NodeAddresses:
     """Resolve the requested addresses. With `detects`, advertise the system's if none is given.
@@ -101,14 +100,13 @@ def resolve(
     try:
         host, port = split_address(listen.removeprefix("tcp://"))
     except ValueError:
-        raise InvalidArgument(f'invalid ListenAddr "{listen}": invalid address') from None
+        host, port = "", None
     if not host:
         raise InvalidArgument(f'invalid ListenAddr "{listen}": invalid address')
     port = port or LISTEN_PORT
     listen_host = _resolve_host(interfaces, host, BAD_LISTEN, unspecified=True)
-    wanted = advertise or default_advertise
-    if wanted:
-        shown = _resolve_advertised(interfaces, wanted, port)
+    if advertise:
+        shown = _resolve_advertised(interfaces, advertise, port)
     elif not ipaddress.ip_address(listen_host).is_unspecified:
         shown = join_address(listen_host, port)
     else:
@@ -144,15 +142,18 @@ def _resolve_host(
     return str(address)
 
 
+def _list_usable(interface: Interface, version: int) -> list[str]:
+    """Return the interface's addresses of one version of IP, without the link-local ones."""
+    parsed = {text: ipaddress.ip_address(text) for text in interface.addresses}
+    return [
+        text for text, one in parsed.items() if one.version == version and not one.is_link_local
+    ]
+
+
 def _get_only_address(interface: Interface) -> str:
     """Return the interface's address, IPv4 before IPv6. Raises InvalidArgument for none or two."""
     for version in (4, 6):
-        found = [
-            text
-            for text in interface.addresses
-            if ipaddress.ip_address(text).version == version
-            and not ipaddress.ip_address(text).is_link_local
-        ]
+        found = _list_usable(interface, version)
         if len(found) > 1:
             raise InvalidArgument(
                 f"interface {interface.name} has more than one IPv{version} address "
@@ -163,17 +164,11 @@ def _get_only_address(interface: Interface) -> str:
     raise InvalidArgument(f"interface {interface.name} has no usable IPv4 or IPv6 address")
 
 
-def get_system_address(interfaces: Sequence[Interface], ignored: Collection[str] = ()) -> str:
+def get_system_address(interfaces: Sequence[Interface]) -> str:
     """Return the system's only address, IPv4 before IPv6. Raises InvalidArgument."""
-    usable = [one for one in interfaces if not one.loopback and one.name not in ignored]
+    usable = [one for one in interfaces if not one.loopback]
     for version in (4, 6):
-        found = [
-            (text, one.name)
-            for one in usable
-            for text in one.addresses
-            if ipaddress.ip_address(text).version == version
-            and not ipaddress.ip_address(text).is_link_local
-        ]
+        found = [(text, one.name) for one in usable for text in _list_usable(one, version)]
         if len(found) > 1:
             (first, here), (second, there) = found[:2]
             if here == there:

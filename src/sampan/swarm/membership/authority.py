@@ -53,11 +53,6 @@ def get_signing_root(cluster: Cluster) -> KeyPair:
     return KeyPair(cluster.ca_certificate.encode(), cluster.ca_key.encode())
 
 
-def get_issuer_key(cluster: Cluster) -> str:
-    """Return the public key of the root CA that signs new certificates."""
-    return describe_issuer(cluster).issuer_public_key
-
-
 def describe_issuer(cluster: Cluster) -> NodeTls:
     """Return subject and key of the root that signs now."""
     return _describe_root(get_signing_root(cluster).certificate)

@@ -12,6 +12,7 @@ When the leader itself is demoted it hands over first, and its successor does th
 import asyncio
 import logging
 from collections.abc import AsyncIterator
+from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -96,10 +97,8 @@ class Roles:
 
 async def _wait_for_node_change(commits: AsyncIterator[StoreCommit]) -> None:
     """Wait until a node changes, at most PERIOD_S."""
-    try:
+    with suppress(TimeoutError):
         async with asyncio.timeout(PERIOD_S):
             async for commit in commits:
                 if commit.touches(Node):
                     return
-    except TimeoutError:
-        return

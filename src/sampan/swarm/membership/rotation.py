@@ -20,7 +20,7 @@ from sampan.swarm import ca, tokens
 from sampan.swarm.control.cluster import Rotations
 from sampan.swarm.control.refusals import Refused
 from sampan.swarm.membership import defaults
-from sampan.swarm.membership.authority import get_cluster, get_issuer_key
+from sampan.swarm.membership.authority import describe_issuer, get_cluster
 from sampan.swarm.membership.external_ca import (
     ExternalSigner,
     NoExternalCA,
@@ -82,9 +82,7 @@ def begin_rotation(cluster: Cluster) -> Cluster:
         certificate, key = root.certificate.decode(), root.key.decode()
     cluster = replace(cluster, spec=replace(cluster.spec, CAConfig=replace(given, SigningCAKey="")))
     if ca.normalize(certificate) == ca.normalize(cluster.ca_certificate):
-        return replace(
-            cluster, ca_key=key, next_ca_certificate="", next_ca_key="", next_ca_cross=""
-        )
+        return _drop_next_root(replace(cluster, ca_key=key))
     if not key and not cluster.ca_key:
         raise Refused("rotating from one external CA to a different external CA is not supported")
     cross = ""
@@ -92,6 +90,10 @@ def begin_rotation(cluster: Cluster) -> Cluster:
         present = ca.KeyPair(cluster.ca_certificate.encode(), cluster.ca_key.encode())
         cross = ca.cross_sign(present, certificate.encode()).decode()
     return replace(cluster, next_ca_certificate=certificate, next_ca_key=key, next_ca_cross=cross)
+
+
+def _drop_next_root(cluster: Cluster) -> Cluster:
+    return replace(cluster, next_ca_certificate="", next_ca_key="", next_ca_cross="")
 
 
 async def fetch_external_root(spec: SwarmSpec, signer: ExternalSigner) -> tuple[SwarmSpec, str]:
@@ -154,22 +156,14 @@ class RootRotation:
         cluster = get_cluster(self._store)
         if not cluster.next_ca_certificate:
             return
-        wanted = get_issuer_key(cluster)
+        wanted = describe_issuer(cluster).issuer_public_key
         if any(node.tls.issuer_public_key != wanted for node in self._store.tables.all(Node)):
             return
+        rotated = replace(
+            cluster, ca_certificate=cluster.next_ca_certificate, ca_key=cluster.next_ca_key
+        )
         try:
-            await self._store.apply(
-                Update(
-                    replace(
-                        cluster,
-                        ca_certificate=cluster.next_ca_certificate,
-                        ca_key=cluster.next_ca_key,
-                        next_ca_certificate="",
-                        next_ca_key="",
-                        next_ca_cross="",
-                    )
-                )
-            )
+            await self._store.apply(Update(_drop_next_root(rotated)))
         except OutOfDate:
             return  # that change will be seen as well
         log.info(fields("root CA rotated", cluster=cluster.id))

@@ -6,6 +6,7 @@ from aiohttp.web import Response, StreamResponse
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass
 from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent
 from sampan.swarm.etcd.members import EtcdMember, Members
 from sampan.swarm.membership import documents
@@ -41,19 +42,12 @@ class OtherStore(InvalidArgument):
         )
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class MembershipRoutes:
-    def __init__(
-        self,
-        store: Store,
-        authority: Authority,
-        members: Members | None,
-        data_keys: tuple[bytes, ...],
-    ) -> None:
-        """`members` is None with an external etcd."""
-        self._store = store
-        self._authority = authority
-        self._members = members
-        self._data_keys = data_keys
+    store: Store
+    authority: Authority
+    members: Members | None  # None with an external etcd
+    data_keys: tuple[bytes, ...]
 
     def routes(self) -> list[PeerRoute]:
         return [
@@ -68,18 +62,18 @@ class MembershipRoutes:
 
     async def _send_root(self, call: PeerCall) -> StreamResponse:
         """Send the present root as plain bytes, whose digest is in the join token."""
-        return Response(body=get_cluster(self._store).ca_certificate.encode())
+        return Response(body=get_cluster(self.store).ca_certificate.encode())
 
     async def _issue(self, call: PeerCall, request: CertificateRequest) -> Issued:
         address = request.address or call.remote_address
-        return await self._authority.issue(replace(request, address=address), call.identity)
+        return await self.authority.issue(replace(request, address=address), call.identity)
 
     async def _answer_ping(self, call: PeerCall, _: None) -> Nothing:
         return Nothing()
 
     async def _describe_membership(self, call: PeerCall, _: None) -> MembershipState:
         assert call.certificate is not None
-        return await self._authority.membership(call.node_id, call.certificate)
+        return await self.authority.membership(call.node_id, call.certificate)
 
     async def _depart(self, node_id: str, _: None) -> Nothing:
         """Mark the caller as down; the newer `since_ns` ends its session
@@ -91,32 +85,32 @@ class MembershipRoutes:
             status = replace(node.status, state=NodeState.DOWN, message=LEFT, since_ns=since_ns)
             return replace(node, status=status)
 
-        await update_node(self._store, node_id, mark_left)
+        await update_node(self.store, node_id, mark_left)
         return Nothing()
 
     async def _join(self, node_id: str, wanted: ManagerJoin) -> ManagerJoined:
         """Admit the node as a manager, and return its etcd membership and the store's keys."""
-        if (self._members is None) != (not wanted.peer_url):
-            raise OtherStore(external=self._members is None)
+        if (self.members is None) != (not wanted.peer_url):
+            raise OtherStore(external=self.members is None)
         member_id = node_id
         initial: dict[str, str] = {}
-        if self._members is not None:
-            member_id, initial = await _admit(self._members, wanted)
+        if self.members is not None:
+            member_id, initial = await _admit(self.members, wanted)
         manager = Manager(addr=wanted.addr, member_id=member_id, peer_url=wanted.peer_url)
-        await update_node(self._store, node_id, lambda node: replace(node, manager=manager))
+        await update_node(self.store, node_id, lambda node: replace(node, manager=manager))
         return ManagerJoined(
             member_id=member_id,
             initial=initial,
-            data_keys=self._data_keys,
-            unlock_key=get_cluster(self._store).unlock_key,
+            data_keys=self.data_keys,
+            unlock_key=get_cluster(self.store).unlock_key,
         )
 
     async def _promote(self, node_id: str, wanted: Promotion) -> Nothing:
         """Promote a new manager's etcd member from learner to voter."""
-        if self._members is None:
+        if self.members is None:
             raise OtherStore(external=True)
         try:
-            await self._members.promote(wanted.member_id)
+            await self.members.promote(wanted.member_id)
         except EtcdSilent as error:
             raise NoQuorum from error
         return Nothing()

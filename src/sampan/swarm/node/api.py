@@ -10,6 +10,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from sampan.errors import SampanError
+from sampan.lib.dataclass import dataclass
 from sampan.swarm.control.control import ManagerApi, make_control
 from sampan.swarm.control.logs import LogSource
 from sampan.swarm.model import Network, Node
@@ -21,45 +22,39 @@ from sampan.wire.swarm_views import InitRequest, JoinRequest, SwarmStanding
 READY_S = 10.0
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class SwarmApi:
     """Implements the backends of the swarm's routers."""
 
-    def __init__(
-        self,
-        node: SwarmNode,
-        *,
-        logs: LogSource,
-        random_name: Callable[[], str],
-    ) -> None:
-        self._node = node
-        self._logs = logs
-        self._random_name = random_name
-        self._made: tuple[Store, ManagerApi] | None = None
+    node: SwarmNode
+    logs: LogSource
+    random_name: Callable[[], str]
+    _made: tuple[Store, ManagerApi] | None = None
 
     @property
     def control(self) -> ManagerApi:
         """Return the manager's API. Raises NotManager, WorkerOnly, Locked and others."""
-        store = self._node.store()
+        store = self.node.store()
         if self._made is None or self._made[0] is not store:
             control = make_control(
-                store, self._node, self._node, self._logs, random_name=self._random_name
+                store, self.node, self.node, self.logs, random_name=self.random_name
             )
             self._made = (store, control)
         return self._made[1]
 
     async def settle(self) -> None:
         """Wait for the manager of a node that has just started, 20 s at most, as dockerd does."""
-        await self._node.settle()
+        await self.node.settle()
 
     async def refresh(self) -> None:
         """Wait until this manager's replica has all changes that any manager has confirmed."""
         await self.settle()
         with suppress(SampanError):  # no manager: there's nothing to be read
-            await self._node.store().refresh()
+            await self.node.store().refresh()
 
     def standing(self) -> SwarmStanding:
         """Return this node's swarm status for `docker info`, with the cluster's on a manager."""
-        standing = self._node.standing()
+        standing = self.node.standing()
         if not standing.ControlAvailable:
             return standing
         try:
@@ -71,14 +66,14 @@ class SwarmApi:
 
     async def init(self, request: InitRequest) -> str:
         """Create a swarm; return the node's id once the node has registered, as dockerd does."""
-        node_id = await self._node.init(request)
+        node_id = await self.node.init(request)
         with suppress(SampanError):
             await wait_until(lambda: self._is_ready(node_id), READY_S)
         return node_id
 
     def _is_ready(self, node_id: str) -> bool:
         """Return whether the node is ready and has its address in the ingress network."""
-        tables = self._node.store().tables
+        tables = self.node.store().tables
         node = tables.find(Node, node_id)
         if node is None or node.status.state is not NodeState.READY:
             return False
@@ -86,10 +81,10 @@ class SwarmApi:
         return all(network.id in held for network in tables.all(Network) if network.ingress)
 
     async def join(self, request: JoinRequest) -> None:
-        await self._node.join(request)
+        await self.node.join(request)
 
     async def leave(self, *, force: bool) -> None:
-        await self._node.leave(force=force)
+        await self.node.leave(force=force)
 
     async def unlock(self, key: str) -> None:
-        await self._node.unlock(key)
+        await self.node.unlock(key)

@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import Sequence
 
+from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.swarm.ca import NodeSubject
 from sampan.swarm.membership.addresses import split_address
@@ -22,17 +23,15 @@ log = logging.getLogger(__name__)
 AGAIN_S = 30.0
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class ExchangeServer:
-    def __init__(
-        self, identity: NodeIdentity, credentials: NodeCredentials, routes: Sequence[PeerRoute]
-    ) -> None:
-        self._identity = identity
-        self._credentials = credentials
-        self._routes = routes
+    identity: NodeIdentity
+    credentials: NodeCredentials
+    routes: Sequence[PeerRoute]
 
     async def run(self) -> None:
         """Serve until cancelled; while the port is taken, try again periodically."""
-        host, port = split_address(get_store_addresses(self._identity.state)[0])
+        host, port = split_address(get_store_addresses(self.identity.state)[0])
         while True:
             try:
                 listener = bind_listener(host, port or 0)
@@ -40,8 +39,8 @@ class ExchangeServer:
             except OSError as error:
                 log.warning(fields("exchange.not_listening", port=port, why=error))
                 await asyncio.sleep(AGAIN_S)
-        server = PeerServer(self._credentials.server(), self._admit)
-        server.add(self._routes)
+        server = PeerServer(self.credentials.server(), self._admit)
+        server.add(self.routes)
         try:
             await server.listen(listener)
             await asyncio.get_running_loop().create_future()
@@ -50,4 +49,4 @@ class ExchangeServer:
 
     def _admit(self, identity: NodeSubject) -> NodeSubject | None:
         """Return the identity if it belongs to this node's swarm, else None."""
-        return identity if identity.cluster_id == self._identity.state.cluster_id else None
+        return identity if identity.cluster_id == self.identity.state.cluster_id else None

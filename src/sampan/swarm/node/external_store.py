@@ -7,17 +7,13 @@ leave   the last manager takes the swarm's objects with it
 
 import asyncio
 import logging
-from contextlib import AbstractAsyncContextManager
 
 from sampan.lib.dataclass import replace
 from sampan.lib.log import fields
 from sampan.swarm.etcd.client import EtcdSilent
 from sampan.swarm.etcd.election import Election
 from sampan.swarm.etcd.external import ExternalEtcd, NoForce, PrefixOwnership
-from sampan.swarm.etcd.quota import Upkeep
 from sampan.swarm.membership.files import MemberState
-from sampan.swarm.store.encryption import ObjectCipher
-from sampan.swarm.store.etcd import EtcdStore
 
 log = logging.getLogger(__name__)
 
@@ -33,7 +29,7 @@ class ExternalStore:
         self.client = etcd.client()
         self.members = [replace(etcd, endpoints=(one,)).client() for one in etcd.endpoints]
         self.election = Election(self.client, state.node_id, etcd.prefix)
-        self._etcd = etcd
+        self.prefix = etcd.prefix
         self._state = state
         self._ownership = PrefixOwnership(self.client, etcd.prefix)
 
@@ -49,16 +45,6 @@ class ExternalStore:
             except EtcdSilent as error:
                 log.warning(fields("external etcd not there yet", reason=error.message))
                 await asyncio.sleep(AGAIN_S)
-
-    def store(self, sealer: ObjectCipher) -> AbstractAsyncContextManager[EtcdStore]:
-        """Return a context that opens the swarm's store in the external etcd."""
-        return EtcdStore.opened(
-            self.client, sealer, self._state.node_id, self._etcd.prefix, own_member=False
-        )
-
-    def upkeep(self) -> Upkeep:
-        """Build the component that keeps the external etcd below its quota."""
-        return Upkeep(self.members, self._etcd.prefix)
 
     async def erase(self) -> None:
         """Delete all of the swarm's keys. Raises EtcdSilent, EtcdRefused."""

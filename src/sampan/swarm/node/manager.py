@@ -92,9 +92,10 @@ class ManagerRole:
         self._outside = ExternalStore(duties.external, identity.state) if duties.external else None
         if self._outside is not None:
             self._etcd = self._outside.client
+            self.upkeep = Upkeep(self._outside.members, self._outside.prefix)
         else:
             self._etcd = EtcdClient([self.process.settings.endpoint], credentials.client)
-        self.upkeep = self._outside.upkeep() if self._outside else Upkeep([self._etcd])
+            self.upkeep = Upkeep([self._etcd])
         self._members = Members(self._etcd)
         self._roster: Roster = self._outside.election if self._outside else self._members
         self._leadership: Leadership | None = None
@@ -249,12 +250,14 @@ class ManagerRole:
         while True:
             try:
                 if self._outside is not None:
-                    opened = self._outside.store(sealer)
+                    store = EtcdStore(
+                        self._etcd, sealer, node_id, self._outside.prefix, own_member=False
+                    )
                 else:
-                    opened = EtcdStore.opened(
+                    store = EtcdStore(
                         self._etcd, sealer, node_id, trouble=lambda: self.process.trouble
                     )
-                self.store = await stack.enter_async_context(opened)
+                self.store = await stack.enter_async_context(store.opened())
                 return self.store
             except (EtcdSilent, EtcdRefused) as error:
                 log.debug(fields("store not there yet", reason=error.message))

@@ -7,7 +7,7 @@ the number stays.
 
 from collections.abc import Iterable, Iterator, Sequence
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.swarm.agent.load_meter import PERIOD_NS
 from sampan.swarm.model import Service, Task, TaskStatus
@@ -57,7 +57,7 @@ class Autoscaler(Reconciler[str]):
         wanted = [task for task in self.tables.tasks_of(key) if is_wanted(task)]
         for task in wanted:  # of a service that didn't scale when it was made
             if not task.metered:
-                yield [Update(msgspec.structs.replace(task, metered=True))]
+                yield [Update(replace(task, metered=True))]
         if service.update_state in GOING_ON | STOPPED:
             return
         running = [task.status for task in wanted if task.status.state == TaskState.RUNNING]
@@ -67,7 +67,7 @@ class Autoscaler(Reconciler[str]):
         )
         if chosen != count or status != service.scaling:
             spec = set_replicas(service.spec, chosen)
-            yield [Update(msgspec.structs.replace(service, spec=spec, scaling=status))]
+            yield [Update(replace(service, spec=spec, scaling=status))]
 
 
 def describe_loads(service: Service, tables: Tables) -> str | None:

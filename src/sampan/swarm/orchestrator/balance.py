@@ -8,7 +8,7 @@ the first level of the service's placement preferences in which the two differ, 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.swarm.model import Node, Service, Task, TaskStatus
 from sampan.swarm.orchestrator.policies import get_placement
@@ -36,7 +36,7 @@ def choose_moves(service: Service, tables: Tables, nodes: Iterable[Node]) -> Ite
         yield task
         tasks.remove(task)
         there.drop_task(task)
-        there.put_task(msgspec.structs.replace(task, node_id=target))
+        there.put_task(replace(task, node_id=target))
         count.subtract(_list_prefixes(levels[task.node_id]))
         count.update(_list_prefixes(levels[target]))
 
@@ -90,6 +90,6 @@ def _compute_gain(source: Levels, target: Levels, count: Counter[Levels]) -> int
 
 
 def _unassign(task: Task) -> Task:
-    return msgspec.structs.replace(
+    return replace(
         task, node_id="", status=TaskStatus(state=TaskState.PENDING), generic_resources=()
     )

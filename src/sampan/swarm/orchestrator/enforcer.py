@@ -7,11 +7,10 @@ rejected, here and not by its agent, so that its orchestrator places a successor
 
 from collections.abc import Iterable, Iterator
 
-import msgspec
-
-from sampan.swarm.model import Node, Task, TaskStatus
+from sampan.swarm.model import Node
 from sampan.swarm.orchestrator.tasks import (
     DRAIN,
+    advance_task,
     affects_placement,
     can_run_on,
     is_on_node,
@@ -55,13 +54,5 @@ class ConstraintEnforcer(Reconciler[str]):
             if can_run_on(task.spec, node) and (not known or left.covers(wanted)):
                 left.take(wanted)
             else:
-                yield [Update(msgspec.structs.replace(task, status=self._make_rejection(task)))]
-
-    def _make_rejection(self, task: Task) -> TaskStatus:
-        return msgspec.structs.replace(
-            task.status,
-            state=TaskState.REJECTED,
-            timestamp_ns=self.clock.now_ns(),
-            message=MESSAGE,
-            err=ERROR,
-        )
+                now_ns = self.clock.now_ns()
+                yield [Update(advance_task(task, TaskState.REJECTED, now_ns, MESSAGE, ERROR))]

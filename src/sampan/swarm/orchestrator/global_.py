@@ -10,36 +10,27 @@ start: the scheduler only confirms that they fit.
 
 from collections.abc import Iterable, Iterator
 
-from sampan.lib.concurrency.clock import Clock
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import Mode, get_mode
 from sampan.swarm.orchestrator.restart import list_occupants
-from sampan.swarm.orchestrator.starter import TaskStarter
 from sampan.swarm.orchestrator.tasks import (
     PAUSE,
     Slot,
     affects_placement,
     can_run_on,
-    is_on_node,
     is_unusable,
-    make_task,
     plan_desired,
 )
-from sampan.swarm.orchestrator.update import Updates
-from sampan.swarm.reconciler import Group, Reconciler
+from sampan.swarm.orchestrator.update import SlotKeeper
+from sampan.swarm.reconciler import Group
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.interface import Create, Store, StoreAction, StoreEvent
+from sampan.swarm.store.interface import StoreAction, StoreEvent
 
 Key = tuple[str, str]
 ALL = ""
 
 
-class GlobalServices(Reconciler[Key]):
-    def __init__(self, store: Store, clock: Clock, starter: TaskStarter, updates: Updates) -> None:
-        super().__init__(store, clock)
-        self._starter = starter
-        self._updates = updates
-
+class GlobalServices(SlotKeeper[Key]):
     def seed(self) -> Iterator[Key]:
         """Yield a key for each global service on all nodes, to plan at the start."""
         return ((service.id, ALL) for service in self._list_services())
@@ -74,12 +65,6 @@ class GlobalServices(Reconciler[Key]):
         elif self._updates.has_dirty(service, slots):
             self.ask((service_id, ALL))
 
-    def refused(self, group: Group) -> None:
-        """Forget the start delays of tasks whose creation the store refused."""
-        for change in group:
-            if isinstance(change, Create):
-                self._starter.forget(change.item.id)
-
     def _list_services(self) -> Iterator[Service]:
         return (each for each in self.tables.all(Service) if get_mode(each.spec) == Mode.GLOBAL)
 
@@ -109,18 +94,11 @@ class GlobalServices(Reconciler[Key]):
         staying.extend(list_occupants(service, alive, now_ns))
         if staying or node.status.state != NodeState.READY:
             return []
-        waits = any(is_on_node(task) for task in tasks)
-        desired = TaskState.READY if waits else TaskState.RUNNING
-        task = make_task(service, now_ns, node_id=node_id, desired=desired, after=tasks)
-        if waits:
-            self._starter.expect(task.id, 0)
-        return [[Create(task)]]
+        return [self._fill(service, tasks, node_id=node_id)]
 
 
 def _was_sent_away(task: Task) -> bool:
     """Return whether the task was shut down without having ended by itself."""
-    return task.desired_state == TaskState.SHUTDOWN and task.status.state in {
-        TaskState.SHUTDOWN,
-        TaskState.ORPHANED,
-        *(state for state in TaskState if state <= TaskState.RUNNING),
-    }
+    state = task.status.state
+    is_stopped = state <= TaskState.RUNNING or state in {TaskState.SHUTDOWN, TaskState.ORPHANED}
+    return task.desired_state == TaskState.SHUTDOWN and is_stopped

@@ -11,12 +11,11 @@ A service's history is at least one longer than its restart attempts: they are c
 
 from collections.abc import Iterable, Iterator
 
-import msgspec
-
 from sampan.lib.concurrency.clock import NANOS
-from sampan.swarm.model import Cluster, Node, Service, Task, TaskStatus
+from sampan.swarm.model import Cluster, Node, Service, Task
 from sampan.swarm.orchestrator.policies import get_restart_policy, is_job
 from sampan.swarm.orchestrator.tasks import (
+    advance_task,
     get_iteration,
     has_task_ended,
     is_on_node,
@@ -99,11 +98,8 @@ class HistoryReaper(Reconciler[Place]):
             return self.seed() if _has_new_limit(event) else ()
         if not isinstance(item, Task) or event.action == StoreAction.REMOVED or not item.service_id:
             return ()
-        return (
-            (get_place(item),)
-            if event.action == StoreAction.CREATED or has_task_ended(item)
-            else ()
-        )
+        is_news = event.action == StoreAction.CREATED or has_task_ended(item)
+        return (get_place(item),) if is_news else ()
 
     def plan(self, key: Place) -> Iterable[Group]:
         """Plan the deletion of the place's oldest finished tasks beyond the history limit."""
@@ -171,18 +167,5 @@ class OrphanReaper(Reconciler[str]):
             message = NODE_LOST
         for task in self.tables.tasks_on(key):
             if is_on_node(task):
-                yield [
-                    Update(
-                        msgspec.structs.replace(
-                            task, status=self._make_orphan_status(task, message)
-                        )
-                    )
-                ]
-
-    def _make_orphan_status(self, task: Task, message: str) -> TaskStatus:
-        return msgspec.structs.replace(
-            task.status,
-            state=TaskState.ORPHANED,
-            timestamp_ns=self.clock.now_ns(),
-            message=message,
-        )
+                now_ns, err = self.clock.now_ns(), task.status.err
+                yield [Update(advance_task(task, TaskState.ORPHANED, now_ns, message, err))]

@@ -7,7 +7,7 @@ the age of tasks and nodes says it all.
 
 from collections.abc import Iterable, Iterator
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.balance import choose_moves
@@ -65,7 +65,7 @@ class Rebalancer(Reconciler[str]):
 
 def plan_move(task: Task) -> Update:
     """Return the change that marks a task to be replaced on another node."""
-    return Update(msgspec.structs.replace(task, moves=True))
+    return Update(replace(task, moves=True))
 
 
 def list_targets(tables: Tables) -> list[Node]:

@@ -7,18 +7,16 @@ which replaces tasks of an older spec. Ends of single tasks are the restarter's 
 event of a task costs nothing here.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 
-from sampan.lib.concurrency.clock import Clock
 from sampan.swarm.model import Service, Task
 from sampan.swarm.orchestrator.policies import Mode, get_mode, get_replicas
 from sampan.swarm.orchestrator.restart import list_occupants
-from sampan.swarm.orchestrator.starter import TaskStarter
-from sampan.swarm.orchestrator.tasks import Slot, is_on_node, is_wanted, make_task, plan_desired
-from sampan.swarm.orchestrator.update import Updates
-from sampan.swarm.reconciler import Group, Reconciler
+from sampan.swarm.orchestrator.tasks import Slot, is_wanted, plan_desired
+from sampan.swarm.orchestrator.update import SlotKeeper
+from sampan.swarm.reconciler import Group
 from sampan.swarm.states import TaskState
-from sampan.swarm.store.interface import Create, Store, StoreAction, StoreEvent
+from sampan.swarm.store.interface import StoreAction, StoreEvent
 
 
 def split_surplus(slots: Iterable[Slot], count: int) -> tuple[list[Slot], list[Slot]]:
@@ -48,13 +46,8 @@ def _is_running(slot: Slot) -> bool:
     return any(task.status.state == TaskState.RUNNING for task in slot)
 
 
-class ReplicatedServices(Reconciler[str]):
+class ReplicatedServices(SlotKeeper[str]):
     """Keeps the number of slots of replicated services. Keys are ids of services."""
-
-    def __init__(self, store: Store, clock: Clock, starter: TaskStarter, updates: Updates) -> None:
-        super().__init__(store, clock)
-        self._starter = starter
-        self._updates = updates
 
     def seed(self) -> Iterator[str]:
         """Yield the ids of all services, to plan at the start."""
@@ -85,30 +78,13 @@ class ReplicatedServices(Reconciler[str]):
             if wanted:
                 occupied[number] = wanted
             else:
-                yield from (
-                    [change] for task in slot for change in plan_desired(task, TaskState.REMOVE)
-                )
+                yield from (plan_desired(task, TaskState.REMOVE) for task in slot)
         replicas = get_replicas(service.spec)
         kept, surplus = split_surplus(occupied.values(), replicas)
         for slot in surplus:
             old = everything[slot[0].slot]
-            yield from ([change] for task in old for change in plan_desired(task, TaskState.REMOVE))
+            yield from (plan_desired(task, TaskState.REMOVE) for task in old)
         taken = {slot[0].slot: slot for slot in kept}
         for number in list_free_slots(taken, replicas - len(kept)):
-            yield self._fill(service, number, everything.get(number, ()), now_ns)
+            yield self._fill(service, everything.get(number, ()), number)
         self._updates.consider(service, kept)
-
-    def refused(self, group: Group) -> None:
-        """Forget the start delays of tasks whose creation the store refused."""
-        for change in group:
-            if isinstance(change, Create):
-                self._starter.forget(change.item.id)
-
-    def _fill(self, service: Service, slot: int, old: Sequence[Task], now_ns: int) -> Group:
-        """Plan a slot's new task; it waits in state ready while an old one is still stopping."""
-        waits = any(is_on_node(task) for task in old)
-        desired = TaskState.READY if waits else TaskState.RUNNING
-        task = make_task(service, now_ns, slot=slot, desired=desired, after=old)
-        if waits:
-            self._starter.expect(task.id, 0)
-        return [Create(task)]

@@ -8,13 +8,13 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib import log
 from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.lib.concurrency.tasks import TaskGroup
-from sampan.swarm.model import Node, Service, Task, UpdateStatus
+from sampan.swarm.model import Service, Task, UpdateStatus
 from sampan.swarm.orchestrator.policies import FailureAction, Order, Rollout, get_rollout
 from sampan.swarm.orchestrator.starter import TaskStarter
 from sampan.swarm.orchestrator.tasks import (
@@ -53,14 +53,14 @@ def _set_status(service: Service, now_ns: int, state: str, message: str) -> Serv
         completed_ns=now_ns if done else 0,
         message=message,
     )
-    return msgspec.structs.replace(service, update_status=status)
+    return replace(service, update_status=status)
 
 
 def mark_begun(service: Service, now_ns: int) -> Service | None:
     """Return the service marked as updating, or None if an update or rollback is under way."""
     if service.update_state in GOING_ON:
         return None
-    fresh = msgspec.structs.replace(service, update_status=None)
+    fresh = replace(service, update_status=None)
     return _set_status(fresh, now_ns, "updating", "update in progress")
 
 
@@ -88,7 +88,7 @@ def mark_rolling_back(service: Service, now_ns: int, *, task_id: str) -> Service
     if service.previous_spec is None:
         return mark_paused(service, now_ns, task_id=task_id)
     message = f"update rolled back due to failure or early termination of task {task_id}"
-    back = msgspec.structs.replace(
+    back = replace(
         service,
         spec=keep_scaled_replicas(service.previous_spec, service.spec),
         spec_version=service.previous_spec_version,
@@ -127,7 +127,7 @@ class RollingUpdate:
         self._arrived: dict[str, asyncio.Event] = {}
         self._group: TaskGroup | None = None
         for slot in slots:
-            if is_slot_dirty(service, slot, self._find_node) or self._adopt(slot):
+            if is_slot_dirty(service, slot, self._store.tables) or self._adopt(slot):
                 self.dirty.append(slot)
         self._only_moves = all(map(self._is_move_only, self.dirty))
 
@@ -181,7 +181,7 @@ class RollingUpdate:
 
     def _is_move_only(self, slot: Slot) -> bool:
         """Return whether the slot's task has the present spec and is only to change its node."""
-        stays = (msgspec.structs.replace(task, moves=False) for task in slot)
+        stays = (replace(task, moves=False) for task in slot)
         return any(task.moves for task in slot) and not any(map(self._is_dirty, stays))
 
     def _adopt(self, slot: Slot) -> bool:
@@ -251,12 +251,10 @@ class RollingUpdate:
             after=self._list_slot(first),
         )
         moves = any(task.moves for task in slot)
-        hands_over = has_moving_volumes(
-            successor.spec
-        )  # the old one runs on until the new one is ready
+        hands_over = has_moving_volumes(successor.spec)  # the old one runs until this is ready
         starts_first = hands_over or moves or self._policy.order == Order.START_FIRST
         if starts_first and not hands_over:
-            successor = msgspec.structs.replace(successor, desired_state=TaskState.RUNNING)
+            successor = replace(successor, desired_state=TaskState.RUNNING)
         arrived = self._expect(successor)
         self._starter.expect(successor.id, 0)
         if not await self._write(partial(self._plan_slot, slot, successor, starts_first)):
@@ -315,10 +313,7 @@ class RollingUpdate:
 
     def _is_dirty(self, task: Task) -> bool:
         """Return whether the task is out of date and must be replaced."""
-        return is_dirty(self.service, task, self._find_node)
-
-    def _find_node(self, node_id: str) -> Node | None:
-        return self._store.tables.find(Node, node_id)
+        return is_dirty(self.service, task, self._store.tables)
 
     async def _write(self, plan: Callable[[], list[Change]]) -> bool:
         """Plan and write changes until that succeeds; return whether there were any."""

@@ -6,7 +6,7 @@ that takes over misses nothing: what was due meanwhile runs once, late.
 
 from collections.abc import Iterable, Iterator
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.lib.concurrency.clock import NANOS
 from sampan.swarm.model import JobStatus, Node, Service, Task
@@ -56,9 +56,9 @@ class ScheduledJobs(Reconciler[str]):
             if overlap == WAIT:
                 self.ask_each(key, LOOK_EVERY_NS)  # a task may also be lost with its node
                 return []
-            skipped = msgspec.structs.replace(job, considered_ns=now_ns, skipped_ns=due_ns)
-            return [[Update(msgspec.structs.replace(service, job=skipped))]]
-        return [[Update(msgspec.structs.replace(service, job=begin_run(job, now_ns)))]]
+            skipped = replace(job, considered_ns=now_ns, skipped_ns=due_ns)
+            return [[Update(replace(service, job=skipped))]]
+        return [[Update(replace(service, job=begin_run(job, now_ns)))]]
 
     def _is_running(self, service: Service, job: JobStatus) -> bool:
         """Return whether tasks of the last run are active or still to come."""
@@ -86,6 +86,4 @@ def find_next_due(schedule: CronSchedule, job: JobStatus) -> int | None:
 
 def begin_run(job: JobStatus, now_ns: int) -> JobStatus:
     """Return the job's status for its next iteration, beginning now."""
-    return msgspec.structs.replace(
-        job, iteration=job.iteration + 1, last_execution_ns=now_ns, considered_ns=now_ns
-    )
+    return replace(job, iteration=job.iteration + 1, last_execution_ns=now_ns, considered_ns=now_ns)

@@ -12,7 +12,7 @@ then, and whose end is waited for however long it takes.
 
 from collections.abc import Iterable, Iterator
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.swarm.model import Node, Service, Task
@@ -95,7 +95,7 @@ class TaskStarter(Reconciler[str]):
         service = self.tables.find(Service, task.service_id)
         runs_once = service is not None and is_job(service)
         state = TaskState.COMPLETE if runs_once else TaskState.RUNNING
-        return [[Update(msgspec.structs.replace(task, desired_state=state))]]
+        return [[Update(replace(task, desired_state=state))]]
 
     def _list_holders(self, task: Task) -> list[Task]:
         """Return the slot's older tasks that may still use the moving volumes, except on lost

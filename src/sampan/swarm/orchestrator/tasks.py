@@ -5,9 +5,9 @@ update starts the new before the old one stops. Nothing here writes.
 """
 
 import hashlib
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.swarm.model import (
     ID_LENGTH,
@@ -29,6 +29,7 @@ from sampan.swarm.scheduler import constraints
 from sampan.swarm.service_labels import find_scaling
 from sampan.swarm.states import NodeState, TaskState, has_ended
 from sampan.swarm.store.interface import Change, StoreAction, StoreEvent, Update
+from sampan.swarm.store.tables import Tables
 from sampan.swarm.volume_moves import has_moving_volumes
 from sampan.wire.services import PlacementRules, PortConfig, ServiceSpec, TaskSpec
 
@@ -36,7 +37,6 @@ DRAIN = "drain"
 PAUSE = "pause"
 
 Slot = list[Task]
-FindNode = Callable[[str], Node | None]
 
 
 def make_task(
@@ -95,7 +95,13 @@ def plan_desired(task: Task, state: TaskState) -> list[Change]:
     """Return the change that raises the task's desired state; none if it is that far already."""
     if task.desired_state >= state:
         return []
-    return [Update(msgspec.structs.replace(task, desired_state=state))]
+    return [Update(replace(task, desired_state=state))]
+
+
+def advance_task(task: Task, state: TaskState, now_ns: int, message: str, err: str = "") -> Task:
+    """Return the task as observed in another state."""
+    status = replace(task.status, state=state, timestamp_ns=now_ns, message=message, err=err)
+    return replace(task, status=status)
 
 
 def is_unusable(node: Node | None) -> bool:
@@ -133,14 +139,14 @@ def sort_by_age(tasks: Iterable[Task]) -> list[Task]:
     return sorted(tasks, key=lambda task: (task.created_ns, task.version, task.id))
 
 
-def is_dirty(service: Service, task: Task, find_node: FindNode) -> bool:
+def is_dirty(service: Service, task: Task, tables: Tables) -> bool:
     """Return whether the task must be replaced to match its service's present spec."""
     if task.moves:
         return True
     if service.spec_version and task.spec_version == service.spec_version:
         return False
     wanted = service.spec.TaskTemplate
-    if wanted != task.spec and not _differs_in_met_rules(wanted, task, find_node):
+    if wanted != task.spec and not _differs_in_met_rules(wanted, task, tables):
         return True
     return task.endpoint is not None and not _is_endpoint_of(service.spec, task.endpoint)
 
@@ -153,26 +159,26 @@ def find_heir(slot: Iterable[Task]) -> Task | None:
     return ordered[-1] if has_moving_volumes(ordered[-1].spec) else None
 
 
-def is_slot_dirty(service: Service, slot: Slot, find_node: FindNode) -> bool:
+def is_slot_dirty(service: Service, slot: Slot, tables: Tables) -> bool:
     """Return whether the slot needs an update: its task is out of date, or it has several."""
     heir = find_heir(slot)
     if heir is not None:
-        return is_dirty(service, heir, find_node)
-    return len(slot) > 1 or (len(slot) == 1 and is_dirty(service, slot[0], find_node))
+        return is_dirty(service, heir, tables)
+    return len(slot) > 1 or (len(slot) == 1 and is_dirty(service, slot[0], tables))
 
 
-def _differs_in_met_rules(wanted: TaskSpec, task: Task, find_node: FindNode) -> bool:
+def _differs_in_met_rules(wanted: TaskSpec, task: Task, tables: Tables) -> bool:
     """Return whether only constraints have changed, and the task's node meets the new ones."""
-    node = find_node(task.node_id)
+    node = tables.find(Node, task.node_id)
     if node is None or _strip_constraints(wanted) != _strip_constraints(task.spec):
         return False
     return can_run_on(wanted, node)
 
 
 def _strip_constraints(spec: TaskSpec) -> TaskSpec:
-    rules = msgspec.structs.replace(get_placement(spec), Constraints=None)
+    rules = replace(get_placement(spec), Constraints=None)
     empty = rules == PlacementRules()
-    return msgspec.structs.replace(spec, Placement=None if empty else rules)
+    return replace(spec, Placement=None if empty else rules)
 
 
 def _is_endpoint_of(spec: ServiceSpec, endpoint: ServiceEndpoint) -> bool:

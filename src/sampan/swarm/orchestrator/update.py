@@ -24,11 +24,13 @@ from sampan.errors import SampanError
 from sampan.lib import log
 from sampan.lib.concurrency.clock import Clock
 from sampan.lib.concurrency.tasks import TaskGroup, tasks_beside
-from sampan.swarm.model import Node, Service, Task
+from sampan.swarm.model import Service, Task
 from sampan.swarm.orchestrator.rollout import GOING_ON, RollingUpdate, mark_begun, mark_finished
 from sampan.swarm.orchestrator.starter import TaskStarter
-from sampan.swarm.orchestrator.tasks import Slot, is_slot_dirty, is_wanted
-from sampan.swarm.store.interface import Store, StoreAction, StoreEvent
+from sampan.swarm.orchestrator.tasks import Slot, is_on_node, is_slot_dirty, is_wanted, make_task
+from sampan.swarm.reconciler import Group, Key, Reconciler
+from sampan.swarm.states import TaskState
+from sampan.swarm.store.interface import Create, Store, StoreAction, StoreEvent
 from sampan.swarm.store.tables import Place, get_place
 
 STOPPED = frozenset({"paused", "rollback_paused"})
@@ -67,7 +69,7 @@ class Updates:
 
     def has_dirty(self, service: Service, slots: Iterable[Slot]) -> bool:
         """Return whether any of the slots needs an update to the service's spec."""
-        return any(is_slot_dirty(service, slot, self._find_node) for slot in slots)
+        return any(is_slot_dirty(service, slot, self._store.tables) for slot in slots)
 
     async def run(self) -> None:
         self._running.clear()
@@ -137,5 +139,29 @@ class Updates:
         if self.has_dirty(service, slots.values()):
             self.consider(service, list(slots.values()))
 
-    def _find_node(self, node_id: str) -> Node | None:
-        return self._store.tables.find(Node, node_id)
+
+class SlotKeeper(Reconciler[Key]):
+    """The base of the orchestrators that fill slots and have outdated ones updated."""
+
+    def __init__(self, store: Store, clock: Clock, starter: TaskStarter, updates: Updates) -> None:
+        super().__init__(store, clock)
+        self._starter = starter
+        self._updates = updates
+
+    def refused(self, group: Group) -> None:
+        """Forget the start delays of tasks whose creation the store refused."""
+        for change in group:
+            if isinstance(change, Create):
+                self._starter.forget(change.item.id)
+
+    def _fill(
+        self, service: Service, old: Sequence[Task], slot: int = 0, node_id: str = ""
+    ) -> Group:
+        """Plan a slot's new task; it waits in state ready while an old one is still stopping."""
+        waits = any(is_on_node(task) for task in old)
+        desired = TaskState.READY if waits else TaskState.RUNNING
+        now_ns = self.clock.now_ns()
+        task = make_task(service, now_ns, slot=slot, node_id=node_id, desired=desired, after=old)
+        if waits:
+            self._starter.expect(task.id, 0)
+        return [Create(task)]

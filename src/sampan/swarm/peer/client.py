@@ -23,6 +23,7 @@ import msgspec
 from sampan.errors import Unavailable
 from sampan.lib.dataclass import dataclass
 from sampan.lib.web.failures import describe_failure
+from sampan.swarm.concurrency import split_lines
 from sampan.swarm.peer import faults
 from sampan.swarm.peer.credentials import MANAGER_NAME
 from sampan.swarm.peer.methods import PeerMethod, Question, Reply
@@ -117,7 +118,7 @@ class PeerClient:
                     chunks = await stack.enter_async_context(opening)
             except TimeoutError as error:
                 raise NodeUnreachable(address, describe_failure(error)) from error
-            yield _split_lines(chunks)
+            yield split_lines(chunks)
 
     @asynccontextmanager
     async def download(
@@ -200,13 +201,3 @@ class ManagerCaller:
                 self.managers.answered(address)
                 return reply
         raise NoManager from failure
-
-
-async def _split_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    rest: list[bytes] = []
-    async for chunk in chunks:
-        first, *lines = chunk.split(b"\n")
-        rest.append(first)
-        for line in lines:
-            yield b"".join(rest)
-            rest = [line]

@@ -18,15 +18,13 @@ class NodeCredentials:
     def __init__(self, files: NodeTlsFiles) -> None:
         self.files = files
         self.refresh()
+        self._server = self._make_context(ssl.PROTOCOL_TLS_SERVER)
+        self._server.sni_callback = self._choose
 
     def refresh(self) -> None:
         """Read the files again; new connections use the result."""
         self._client = self._make_context(ssl.PROTOCOL_TLS_CLIENT)
-        inner = self._make_context(ssl.PROTOCOL_TLS_SERVER)
-        self._inner = inner
-        if not hasattr(self, "_server"):
-            self._server = self._make_context(ssl.PROTOCOL_TLS_SERVER)
-            self._server.sni_callback = self._choose
+        self._inner = self._make_context(ssl.PROTOCOL_TLS_SERVER)
 
     def client(self) -> ssl.SSLContext:
         """Return the context for calls to other nodes and to the own etcd."""

@@ -10,19 +10,19 @@ Nodes are counted with what was just decided; a decision that isn't written is t
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.lib.concurrency.clock import Clock
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Node, Task, Volume
 from sampan.swarm.orchestrator.policies import get_placement
-from sampan.swarm.orchestrator.tasks import affects_placement, is_wanted
+from sampan.swarm.orchestrator.tasks import advance_task, affects_placement, is_wanted
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.scheduler.choice import make_choice
 from sampan.swarm.scheduler.filters import FilterPipeline
 from sampan.swarm.scheduler.nodeset import NodeInfo, NodeSet, Version, holds_place
 from sampan.swarm.scheduler.resources import Amounts, assign_resources, list_pieces
-from sampan.swarm.states import TaskState, has_ended
+from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
 from sampan.swarm.store.tables import Tables, get_place
 from sampan.swarm.volume_moves import locate_volume, map_moving_volumes
@@ -163,17 +163,10 @@ class Scheduler(Reconciler[Key]):
         """Return the task as assigned to the node, and count it there."""
         wanted = Amounts.of_task(task).kinds
         has = list_pieces(info.node.description.resources.GenericResources)
-        assigned = msgspec.structs.replace(
-            task,
+        assigned = replace(
+            advance_task(task, TaskState.ASSIGNED, self.clock.now_ns(), message),
             node_id=info.node.id,
             generic_resources=assign_resources(wanted, has, info.pieces) if wanted else (),
-            status=msgspec.structs.replace(
-                task.status,
-                state=TaskState.ASSIGNED,
-                timestamp_ns=self.clock.now_ns(),
-                message=message,
-                err="",
-            ),
         )
         self._nodes.put_task(assigned)
         return assigned
@@ -182,14 +175,12 @@ class Scheduler(Reconciler[Key]):
         """Plan to record `why` the task has no node, unless its status says so already."""
         if task.status.err == why:
             return []
-        status = msgspec.structs.replace(task.status, timestamp_ns=self.clock.now_ns(), err=why)
-        return [Update(msgspec.structs.replace(task, status=status))]
+        status = replace(task.status, timestamp_ns=self.clock.now_ns(), err=why)
+        return [Update(replace(task, status=status))]
 
 
 def _is_pending(task: Task) -> bool:
-    return task.status.state == TaskState.PENDING and not (
-        task.desired_state > TaskState.COMPLETE or has_ended(task.status.state)
-    )
+    return task.status.state == TaskState.PENDING and is_wanted(task)
 
 
 def _make_key(task: Task) -> Key:
@@ -223,11 +214,7 @@ def find_home(task: Task, tables: Tables) -> Home:
         if found.why:
             return Home(why=found.why)
         if found.node_id:
-            return (
-                Home(found.node_id, only=bool(found.mark))
-                if not _is_leaving(task, tables)
-                else Home()
-            )
+            return Home() if _is_leaving(task, tables) else Home(found.node_id, bool(found.mark))
     return Home()
 
 

@@ -1,4 +1,4 @@
-"""The checks of a transaction against a replica, the same for every store.
+"""The checks of a transaction against a replica, and the stamp of the objects that it writes.
 
 An object may be in a transaction once. Names are judged against the state before: a name that a
 transaction frees isn't free for another object of the same transaction.
@@ -6,6 +6,9 @@ transaction frees isn't free for another object of the same transaction.
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
+from sampan.swarm.model import Object
 from sampan.swarm.store.interface import (
     Change,
     Create,
@@ -45,3 +48,9 @@ def _check_version(tables: Tables, change: Change) -> None:
         raise ObjectMissing(change.item.KIND, change.item.id)
     elif there.version != change.item.version:
         raise OutOfDate
+
+
+def stamp_object(item: Object, revision: int, now_ns: int, *, is_new: bool) -> Object:
+    """Return the object with the version and the times that it is stored with."""
+    created_ns = now_ns if is_new else item.created_ns
+    return replace(item, version=revision, created_ns=created_ns, updated_ns=now_ns)

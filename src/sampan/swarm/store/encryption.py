@@ -17,6 +17,7 @@ from collections.abc import Sequence
 import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from msgspec.structs import replace
 
 from sampan.errors import DataLoss
 from sampan.swarm.model import KINDS, Object
@@ -45,7 +46,7 @@ class ObjectCipher:
         self._current = _derive_key_id(keys[-1])
 
     def seal(self, key: str, item: Object) -> bytes:
-        plain = msgspec.json.encode(msgspec.structs.replace(item, version=0))
+        plain = msgspec.json.encode(replace(item, version=0))
         nonce = secrets.token_bytes(_NONCE_BYTES)
         sealed = self._ciphers[self._current].encrypt(nonce, plain, key.encode())
         return _FORMAT + self._current + nonce + sealed
@@ -60,7 +61,7 @@ class ObjectCipher:
             item = _DECODERS[kind].decode(plain)
         except (InvalidTag, msgspec.DecodeError) as error:
             raise Unreadable(key) from error
-        return msgspec.structs.replace(item, version=version)
+        return replace(item, version=version)
 
 
 def _derive_key_id(key: bytes) -> bytes:

@@ -27,7 +27,7 @@ from sampan.swarm.etcd.client import (
     encode_base64,
     read_value,
 )
-from sampan.swarm.store.checks import check_changes
+from sampan.swarm.store.checks import check_changes, stamp_object
 from sampan.swarm.store.encryption import ObjectCipher
 from sampan.swarm.store.freshness import Freshness
 from sampan.swarm.store.interface import (
@@ -41,7 +41,6 @@ from sampan.swarm.store.interface import (
     StoreCommit,
 )
 from sampan.swarm.store.lanes import PATIENCE_S, Done, Lanes, Lost, Transaction
-from sampan.swarm.store.memory import stamp_object
 from sampan.swarm.store.replica import PREFIX, Replica, make_key
 from sampan.swarm.store.tables import Tables
 from sampan.swarm.store.watch import Watchers
@@ -60,14 +59,15 @@ class WriteRefused(Internal):
 
 
 class EtcdStore:
-    """The store on etcd; use `opened`. `own_member` says that the etcd is this manager's own."""
+    """The store on etcd; use `opened`. `own_member` says that the etcd is this manager's own,
+    `trouble` why it doesn't run.
+    """
 
     def __init__(
         self,
         client: EtcdClient,
         sealer: ObjectCipher,
         writer: str,
-        clock: Callable[[], int] = gotime.now_ns,
         prefix: str = PREFIX,
         *,
         own_member: bool = True,
@@ -75,7 +75,6 @@ class EtcdStore:
     ) -> None:
         self.max_changes = MAX_CHANGES if own_member else (DEFAULT_MAX_TXN_OPS - 1) // 3
         self._sealer = sealer
-        self._clock = clock
         self._prefix = prefix
         self._watchers = Watchers()
         self._replica = Replica(client, sealer, self._watchers, prefix, own_member=own_member)
@@ -84,30 +83,16 @@ class EtcdStore:
         self._client = client
         self._trouble = trouble
 
-    @classmethod
     @asynccontextmanager
-    async def opened(
-        cls,
-        client: EtcdClient,
-        sealer: ObjectCipher,
-        writer: str,
-        prefix: str = PREFIX,
-        *,
-        own_member: bool = True,
-        trouble: Callable[[], str] = lambda: "",
-    ) -> AsyncIterator["EtcdStore"]:
-        """Load the replica and keep it current while entered. `trouble` says why etcd doesn't run.
-
-        Raises EtcdSilent, EtcdRefused.
-        """
-        store = cls(client, sealer, writer, prefix=prefix, own_member=own_member, trouble=trouble)
-        await store._catch_up()
-        following = asyncio.ensure_future(store._replica.run())
+    async def opened(self) -> AsyncIterator["EtcdStore"]:
+        """Load the replica and keep it current while entered. Raises EtcdSilent, EtcdRefused."""
+        await self._catch_up()
+        following = asyncio.ensure_future(self._replica.run())
         try:
-            yield store
+            yield self
         finally:
             await cancel_all([following])
-            store._watchers.close()
+            self._watchers.close()
 
     @property
     def tables(self) -> Tables:
@@ -183,7 +168,7 @@ class EtcdStore:
         await self._replica.load()
 
     def _make_transaction(self, changes: Sequence[Change]) -> Transaction:
-        transaction, now_ns = Transaction(), self._clock()
+        transaction, now_ns = Transaction(), gotime.now_ns()
         for change in changes:
             item = change.item
             key = make_key(item, self._prefix)

@@ -12,8 +12,7 @@ from sampan.swarm.etcd.client import (
     EtcdClient,
     EtcdRefused,
     EtcdSilent,
-    encode_base64,
-    find_range_end,
+    select_prefix,
 )
 
 PATIENCE_S = 2.0  # an election takes less
@@ -48,11 +47,7 @@ class Freshness:
         loop = asyncio.get_running_loop()
         if loop.time() < self._silent_until:
             return 0
-        query = {
-            "key": encode_base64(self._lanes),
-            "range_end": encode_base64(find_range_end(self._lanes)),
-            "keys_only": True,
-        }
+        query = select_prefix(self._lanes) | {"keys_only": True}
         try:
             answer = await self._client.call("/v3/kv/range", query, timeout_s=PATIENCE_S)
         except (EtcdSilent, EtcdRefused):

@@ -24,8 +24,8 @@ from sampan.swarm.etcd.client import (
     EtcdSilent,
     decode_base64,
     encode_base64,
+    select_prefix,
 )
-from sampan.swarm.etcd.client import find_range_end as end_of
 from sampan.swarm.model import KINDS, Object
 from sampan.swarm.store.encryption import ObjectCipher, Unreadable
 from sampan.swarm.store.interface import StoreAction, StoreCommit, StoreEvent
@@ -103,8 +103,8 @@ class Replica:
         return await self._client.call(
             "/v3/kv/range",
             {
+                **select_prefix(self._prefix),
                 "key": encode_base64(start),
-                "range_end": encode_base64(end_of(self._prefix)),
                 "limit": str(PAGE),
                 "revision": str(revision),
                 "serializable": self._own_member,
@@ -129,17 +129,10 @@ class Replica:
 
     async def _follow(self) -> None:
         """Watch until the stream ends."""
-        creation = {
-            "key": encode_base64(self._prefix),
-            "range_end": encode_base64(end_of(self._prefix)),
-            "start_revision": str(self.tables.revision + 1),
-        }
+        creation = select_prefix(self._prefix) | {"start_revision": str(self.tables.revision + 1)}
         async with self._client.stream("/v3/watch", {"create_request": creation}) as answers:
             async for answer in answers:
-                if answer.get("created") and self._is_older(answer):
-                    self._must_load = True
-                    return
-                if answer.get("canceled"):
+                if answer.get("canceled") or (answer.get("created") and self._is_older(answer)):
                     self._must_load = True
                     return
                 self._take(answer.get("events", []))

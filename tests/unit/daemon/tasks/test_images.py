@@ -11,7 +11,7 @@ from sampan.errors import NotFound
 from sampan.swarm.image_sources import ImageAsked
 from sampan.swarm.peer.client import KnownManagers, ManagerCaller
 from sampan.swarm.store.interface import ObjectMissing
-from sampan.swarm.store.memory import MemoryStore
+from simulation.store import MemoryStore
 from unit.swarm.agent.fake_node import begin, task
 
 

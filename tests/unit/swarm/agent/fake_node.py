@@ -2,27 +2,28 @@
 
 import asyncio
 import errno
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
 from sampan.errors import NotFound, Unavailable
 from sampan.swarm.agent.agent import Agent
-from sampan.swarm.agent.executor import NotYet, ObservedTask, TaskExited, TaskUsage
-from sampan.swarm.agent.peer_link import LocalLink
-from sampan.swarm.agent.reports import Reports
-from sampan.swarm.agent.task_records import TaskRecords
+from sampan.swarm.agent.executor import NotYet, ObservedTask, TaskExited
+from sampan.swarm.agent.link import LocalLink
+from sampan.swarm.agent.task_records import TaskRecord
 from sampan.swarm.agent.worker import Worker
+from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
 from sampan.swarm.dispatcher.logs import LogBroker
+from sampan.swarm.dispatcher.routes import REPORT
 from sampan.swarm.messages import TaskLogLine
 from sampan.swarm.model import Cluster, ContainerStatus, Node, NodeDescription, Task, TaskStatus
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Update
-from sampan.swarm.store.memory import MemoryStore
 from sampan.wire.services import ServiceContainer, TaskSpec
 from sampan.wire.swarm import NodeSpec, SwarmSpec
+from simulation.store import MemoryStore
 from simulation.virtual import VirtualClock
 
 
@@ -43,32 +44,29 @@ class Machine:
 
     def __init__(self) -> None:
         self.containers: dict[str, Container] = {}
-        self.documents: dict[str, bytes] = {}
+        self.documents: dict[str, TaskRecord] = {}
         self.missing_images: set[str] = set()
         self.disk_full = False
         self.not_yet: set[str] = set()
         self.ended: dict[str, int] = {}  # removed ones: how often they had been started
         self.networks_seen: list[object] = []
-        self.seen_secrets: dict[str, object] = {}
         self.node: Node | None = None
         self.log: dict[str, list[TaskLogLine]] = {}
 
-    # --- documents and workers --------------------------------------------------------------
+    # --- records ----------------------------------------------------------------------------
 
-    def put(self, key: str, body: bytes) -> None:
+    async def load(self) -> list[TaskRecord]:
+        return list(self.documents.values())
+
+    async def save(self, record: TaskRecord) -> None:
+        await asyncio.sleep(0.001)
         if self.disk_full:
             raise OSError(errno.ENOSPC, "no room")
-        self.documents[key] = body
+        self.documents[record.task.id] = record
 
-    def remove(self, key: str) -> None:
-        self.documents.pop(key, None)
-
-    def all(self) -> list[tuple[str, bytes]]:
-        return list(self.documents.items())
-
-    async def run(self, function, *args):
+    async def forget(self, task_id: str) -> None:
         await asyncio.sleep(0.001)
-        return function(*args)
+        self.documents.pop(task_id, None)
 
     # --- executor ---------------------------------------------------------------------------
 
@@ -86,7 +84,7 @@ class Machine:
 
     async def sweep(self, keep: frozenset[str]) -> None:
         for each in self.containers.keys() - keep:
-            self.forget(each)
+            self.remove(each)
 
     async def logs(self, task: Task, options):
         lines = self.log.get(task.id, [])
@@ -97,7 +95,7 @@ class Machine:
         if options.follow:
             await asyncio.sleep(3600)
 
-    def forget(self, task_id: str) -> None:
+    def remove(self, task_id: str) -> None:
         container = self.containers.pop(task_id, None)
         if container is not None:
             self.ended[task_id] = self.ended.get(task_id, 0) + container.starts
@@ -142,9 +140,6 @@ class FakeController:
         if container.exit_code:
             raise TaskExited(container.exit_code)
 
-    async def measure_usage(self) -> TaskUsage:
-        return TaskUsage(self.machine.cpu_ns.get(self.task.id, 0))
-
     async def renew(self) -> None:
         return
 
@@ -155,7 +150,7 @@ class FakeController:
             container.end(143)
 
     async def remove(self) -> None:
-        self.machine.forget(self.task.id)
+        self.machine.remove(self.task.id)
 
     async def observe(self) -> ObservedTask:
         container = self.machine.containers.get(self.task.id)
@@ -170,10 +165,7 @@ class CutLink:
     def __init__(self, link, net: "Net") -> None:
         self._link = link
         self._net = net
-
-    @property
-    def address(self) -> str:
-        return self._link.address
+        self.address = link.address
 
     @asynccontextmanager
     async def session(self, hello):
@@ -187,26 +179,12 @@ class CutLink:
                 await asyncio.sleep(3600)
             yield message
 
-    async def beat(self, session: str) -> int:
+    async def ask(self, method, question, timeout_s=0):
         await self._net.pass_through()
-        return await self._link.beat(session)
-
-    async def passed(self, session: str, number: int) -> None:
-        await self._net.pass_through()
-        await self._link.passed(session, number)
-
-    async def settled(self, session: str, revision: int) -> None:
-        await self._net.pass_through()
-        await self._link.settled(session, revision)
-
-    async def report(self, session: str, reports) -> None:
-        await self._net.pass_through()
-        await self._link.report(session, reports)
-        await self._net.pass_through()  # the answer gets lost: it is done all the same
-
-    async def logs(self, session: str, lines) -> bool:
-        await self._net.pass_through()
-        return await self._link.logs(session, lines)
+        answer = await self._link.ask(method, question)
+        if method is REPORT:  # the answer gets lost: it is done all the same
+            await self._net.pass_through()
+        return answer
 
 
 class Net:
@@ -243,9 +221,7 @@ class Manager:
     async def die(self) -> None:
         for session in list(self.dispatcher._sessions.values()):
             session.end()
-        self.running.cancel()
-        with suppress(asyncio.CancelledError):
-            await self.running
+        await cancel_all([self.running])
 
 
 class Managers:
@@ -269,26 +245,15 @@ class RunningAgent:
     """An agent process: killing it leaves the machine as it is."""
 
     def __init__(self, machine: Machine, links) -> None:
-        clock, reports = VirtualClock(), Reports()
-        self.worker = Worker(
-            executor=machine,
-            records=TaskRecords(machine, machine),
-            reports=reports,
-            clock=clock,
-        )
+        clock = VirtualClock()
+        self.worker = Worker(machine, machine, clock)
         self.agent = Agent(
-            executor=machine,
-            worker=self.worker,
-            reports=reports,
-            managers=Managers(links),
-            clock=clock,
+            executor=machine, worker=self.worker, managers=Managers(links), clock=clock
         )
         self.running = asyncio.ensure_future(self.agent.run())
 
     async def kill(self) -> None:
-        self.running.cancel()
-        with suppress(asyncio.CancelledError):
-            await self.running
+        await cancel_all([self.running])
 
 
 class World:

@@ -218,10 +218,10 @@ async def test_secrets_come_with_the_tasks_that_use_them_and_go_with_them(world)
     world.start()
     await until(lambda: world.state("t1") == TaskState.RUNNING)
     known = world.agent.worker._dependencies
-    assert known.secret("s1") is not None
-    assert known.secret("s2") is None
+    assert known.find_file("s1") is not None
+    assert known.find_file("s2") is None
     await wish(world.store, "t1", TaskState.SHUTDOWN)
-    await until(lambda: known.secret("s1") is None)
+    await until(lambda: known.find_file("s1") is None)
 
 
 @pytest.mark.parametrize("seed", range(12))

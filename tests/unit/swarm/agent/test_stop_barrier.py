@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from sampan.swarm.model import Network, Task, TaskAttachment
 from sampan.swarm.states import TaskState
-from sampan.swarm.store.memory import MemoryStore
+from simulation.store import MemoryStore
 from simulation.virtual import VirtualClock
 from unit.swarm.agent.fake_node import (
     Machine,

@@ -1,15 +1,15 @@
 import asyncio
 
 from sampan.lib.concurrency.workers import Workers
-from sampan.swarm.agent.task_records import TaskFolder, TaskRecord, TaskRecords
+from sampan.swarm.agent.task_records import TaskRecord, TaskRecords
 from sampan.swarm.model import TaskStatus
 from sampan.swarm.states import TaskState
 from unit.swarm.agent.fake_node import task
 
 
-def test_records_come_back_as_they_were_until_they_are_forgotten(tmp_path):
+def test_records_are_for_root_alone_and_come_back_until_they_are_forgotten(tmp_path):
     async def scenario() -> None:
-        records = TaskRecords(TaskFolder(tmp_path / "tasks"), Workers())
+        records = TaskRecords(tmp_path / "tasks", Workers())
         assert await records.load() == []
         first = TaskRecord(task=task("t1", Env=["A=1"]), status=TaskStatus(state=TaskState.READY))
         second = TaskRecord(task=task("t2"), status=TaskStatus(state=TaskState.RUNNING))
@@ -18,14 +18,9 @@ def test_records_come_back_as_they_were_until_they_are_forgotten(tmp_path):
         await records.save(TaskRecord(task=second.task, status=first.status))
         await records.forget("t1")
         await records.forget("gone")
-        found = await TaskRecords(TaskFolder(tmp_path / "tasks"), Workers()).load()
+        found = await TaskRecords(tmp_path / "tasks", Workers()).load()
         assert found == [TaskRecord(task=second.task, status=first.status)]
 
     asyncio.run(scenario())
-
-
-def test_records_are_for_root_alone(tmp_path):
-    folder = TaskFolder(tmp_path / "tasks")
-    folder.put("t1", b"{}")
     assert (tmp_path / "tasks").stat().st_mode & 0o777 == 0o700
-    assert (tmp_path / "tasks" / "t1.json").stat().st_mode & 0o777 == 0o600
+    assert (tmp_path / "tasks" / "t2.json").stat().st_mode & 0o777 == 0o600

@@ -10,10 +10,10 @@ from sampan.lib.go.gotime import NANOS
 from sampan.swarm.control.control import make_control
 from sampan.swarm.model import Cluster, Network, Node
 from sampan.swarm.store.interface import Create
-from sampan.swarm.store.memory import MemoryStore
 from sampan.wire import codec
 from sampan.wire.services import PortConfig, ServiceContainer, ServiceSpec, TaskSpec
 from sampan.wire.swarm import NodeSpec, SwarmSpec
+from simulation.store import MemoryStore
 
 
 class Managers:

@@ -28,7 +28,7 @@ from sampan.swarm.model import Node, NodeDescription, NodeStatus, Task, TaskStat
 from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Remove, Update
-from sampan.swarm.store.memory import MemoryStore
+from simulation.store import MemoryStore
 from simulation.virtual import NANOS, VirtualClock
 from unit.swarm.agent.fake_node import Manager, begin, node, status, task, until, wish
 

@@ -5,7 +5,13 @@ import asyncio
 import pytest
 from aiohttp import web
 
-from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, EtcdSilent, find_range_end
+from sampan.swarm.etcd.client import (
+    EtcdClient,
+    EtcdRefused,
+    EtcdSilent,
+    encode_base64,
+    select_prefix,
+)
 
 
 def ask(answer, *, status=200, stream=False):
@@ -70,4 +76,4 @@ def test_nobody_there_is_silence():
 
 
 def test_the_end_of_a_prefix():
-    assert find_range_end("/sampan/v1/") == "/sampan/v10"
+    assert select_prefix("/sampan/v1/")["range_end"] == encode_base64("/sampan/v10")

@@ -6,11 +6,8 @@ It obeys the same contract as the one on etcd (tests/contract); `clock` gives th
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager
 
-import msgspec
-
 from sampan.lib.go import gotime
-from sampan.swarm.model import Object
-from sampan.swarm.store.checks import check_changes
+from sampan.swarm.store.checks import check_changes, stamp_object
 from sampan.swarm.store.interface import (
     Change,
     Create,
@@ -30,20 +27,16 @@ class MemoryStore:
 
     def __init__(self, clock: Callable[[], int] = gotime.now_ns) -> None:
         self._clock = clock
-        self._tables = Tables()
+        self.tables = Tables()
         self._watchers = Watchers()
 
-    @property
-    def tables(self) -> Tables:
-        return self._tables
-
     async def apply(self, *changes: Change) -> int:
-        check_changes(self._tables, changes)
+        check_changes(self.tables, changes)
         if not changes:
-            return self._tables.revision
-        revision, now_ns = self._tables.revision + 1, self._clock()
+            return self.tables.revision
+        revision, now_ns = self.tables.revision + 1, self._clock()
         events = tuple(self._carry_out(change, revision, now_ns) for change in changes)
-        self._tables.revision = revision
+        self.tables.revision = revision
         self._watchers.publish(StoreCommit(revision, events))
         return revision
 
@@ -60,15 +53,9 @@ class MemoryStore:
         """Apply one change to the tables, and return its event."""
         item = change.item
         if isinstance(change, Remove):
-            old = self._tables.drop(item.KIND, item.id)
+            old = self.tables.drop(item.KIND, item.id)
             return StoreEvent(StoreAction.REMOVED, old or item, old)
         stored = stamp_object(item, revision, now_ns, is_new=isinstance(change, Create))
-        old = self._tables.put(stored)
+        old = self.tables.put(stored)
         action = StoreAction.CREATED if isinstance(change, Create) else StoreAction.UPDATED
         return StoreEvent(action, stored, old)
-
-
-def stamp_object(item: Object, revision: int, now_ns: int, *, is_new: bool) -> Object:
-    """Return the object with the version and the times that it is stored with."""
-    created_ns = now_ns if is_new else item.created_ns
-    return msgspec.structs.replace(item, version=revision, created_ns=created_ns, updated_ns=now_ns)
