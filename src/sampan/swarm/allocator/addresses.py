@@ -7,9 +7,11 @@ rebuilt from the objects that hold addresses.
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from ipaddress import IPv4Network, ip_interface, ip_network
 
 from sampan.errors import Unavailable
+from sampan.swarm.allocator.subnets import Subnet
 from sampan.swarm.model import Network, Node, Object, Service, Task, TaskAttachment
 from sampan.swarm.states import has_ended
 from sampan.swarm.store.tables import Tables
@@ -37,8 +39,9 @@ class _Pool:
         self._next = self._first = self._size = 0
         if self.subnet is None:
             return
-        first, last = int(self.subnet[0]), int(self.subnet[-1])
-        self._first, self._size = first + 1, max(0, last - first - 1)
+        given = _find_range(network, self.subnet)
+        self._first = max(int(self.subnet[0]) + 1, int(given[0]))
+        self._size = max(0, min(int(self.subnet[-1]) - 1, int(given[-1])) - self._first + 1)
         for text in (*network.gateways, *_list_auxiliary(network)):
             if text and ip_interface(text).version == version:
                 self.take(text, network.id)
@@ -49,12 +52,13 @@ class _Pool:
         if number in self._owners:
             return self._owners[number] == owner
         self._owners[number] = owner
-        self._next = max(self._next, number - self._first + 1)
+        if number < self._first + self._size:
+            self._next = max(self._next, number - self._first + 1)
         return True
 
     def give(self, owner: str) -> str | None:
         """Reserve the next free address and return it with its prefix length; None if full."""
-        if self.subnet is None or len(self._owners) >= self._size:
+        if self.subnet is None or len(self._owners) >= self.subnet.num_addresses - 2:
             return None
         for step in range(self._size):
             turn = (self._next + step) % self._size
@@ -62,13 +66,29 @@ class _Pool:
             if number not in self._owners:
                 self._owners[number] = owner
                 self._next = (turn + 1) % self._size
-                return f"{self.subnet[turn + 1]}/{self.subnet.prefixlen}"
+                return f"{self.subnet[number - int(self.subnet[0])]}/{self.subnet.prefixlen}"
         return None
+
+    def count(self) -> tuple[int, int]:
+        """Return how many addresses are in use, the subnet's own two included, and how many can
+        still be given.
+        """
+        inside = sum(0 <= number - self._first < self._size for number in self._owners)
+        return len(self._owners) + 2, min(self._size - inside, 2**64 - 1)
 
     def release(self, text: str, owner: str) -> None:
         number = int(ip_interface(text))
         if self._owners.get(number) == owner:
             del self._owners[number]
+
+
+def _find_range(network: Network, subnet: Subnet) -> Subnet:
+    """Return the part of the subnet that `--ip-range` asks for, or else all of it."""
+    for config in (network.ipam.Config or ()) if network.ipam else ():
+        with suppress(ValueError):  # none, or one that an earlier version took unchecked
+            if (part := ip_network(config.IPRange, strict=False))[0] in subnet:
+                return part
+    return subnet
 
 
 def _list_auxiliary(network: Network) -> Iterable[str]:
@@ -142,6 +162,16 @@ class AddressPools:
         if not held:
             self._held.pop(owner, None)
         return [network_id for network_id, _ in freed]
+
+
+def count_addresses(tables: Tables, network: Network) -> dict[str, tuple[int, int]]:
+    """Return the numbers of used and of free addresses of a network, by subnet."""
+    pools = {version: _Pool(network, version) for version in (4, 6)}
+    for holder in tables.everything():
+        for network_id, address in list_addresses(holder):
+            if network_id == network.id:
+                pools[_get_ip_version(address)].take(address, holder.id)
+    return {str(pool.subnet): pool.count() for pool in pools.values() if pool.subnet}
 
 
 def warn_of_crowded(tables: Tables) -> Iterator[str]:

@@ -13,7 +13,7 @@ from sampan.errors import AlreadyExists, InvalidArgument, Unsupported
 from sampan.lib.go import gotime
 from sampan.network.model import OPTION_ENABLE_IPV6
 from sampan.network.options import parse_truth
-from sampan.swarm.allocator.addresses import warn_of_crowded
+from sampan.swarm.allocator.addresses import count_addresses, warn_of_crowded
 from sampan.swarm.allocator.subnets import allocate_network
 from sampan.swarm.control import network_details, views
 from sampan.swarm.control.lookup import find, remove, write
@@ -25,7 +25,15 @@ from sampan.swarm.orchestrator.policies import has_ingress_ports, list_networks
 from sampan.swarm.states import has_ended
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.filters import Filters
-from sampan.wire.networks import IPAMView, NetworkContainer, NetworkCreate, NetworkView
+from sampan.wire.networks import (
+    IPAMStatus,
+    IPAMView,
+    NetworkContainer,
+    NetworkCreate,
+    NetworkStatus,
+    NetworkView,
+    SubnetStatus,
+)
 
 DRIVER = "overlay"
 VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
@@ -117,12 +125,18 @@ class SwarmNetworks:
         return (task for task in self._store.tables.all(Task) if _is_in(task, network))
 
     def add_details(self, shown: NetworkView, network: Network, *, verbose: bool) -> NetworkView:
-        """Return the view with the network's nodes and, if `verbose`, its services' tasks."""
+        """Return the view with nodes and counts of addresses; if `verbose`, with tasks too."""
         tables = self._store.tables
         services = (
             network_details.view_services(tables, network, shown.Containers) if verbose else {}
         )
-        return replace(shown, Peers=network_details.list_peers(tables, network), Services=services)
+        counts = {
+            subnet: SubnetStatus(IPsInUse=used, DynamicIPsAvailable=free)
+            for subnet, (used, free) in count_addresses(tables, network).items()
+        }
+        status = NetworkStatus(IPAM=IPAMStatus(Subnets=counts))
+        peers = network_details.list_peers(tables, network)
+        return replace(shown, Peers=peers, Services=services, Status=status)
 
     def _check_ingress(self, request: NetworkCreate) -> None:
         """Refuse a new ingress network if it is attachable or one already exists."""
@@ -195,9 +209,15 @@ def _check_pools(ipam: IPAMView | None) -> None:
         if not config.Subnet:
             continue
         try:
-            ip_network(config.Subnet, strict=False)
+            subnet = ip_network(config.Subnet, strict=False)
         except ValueError as error:
             raise Refused(f"ipam configuration: invalid subnet {config.Subnet}") from error
+        try:
+            part = ip_network(config.IPRange or subnet, strict=False)
+        except ValueError as error:
+            raise Refused(f"ipam configuration: invalid range {config.IPRange}") from error
+        if part[0] not in subnet or part[-1] not in subnet:
+            raise Refused(f"ipam configuration: subnet {subnet} does not contain range {part}")
 
 
 def _is_in(task: Task, network: Network) -> bool:

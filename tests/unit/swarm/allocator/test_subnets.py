@@ -72,3 +72,16 @@ def test_addresses_go_round_before_one_is_given_again():
         addresses.give("q", network)
     assert not addresses.hold("other", "n", "10.0.0.3/29")
     assert addresses.hold("o1", "n", "10.0.0.3/29")
+
+
+def test_addresses_come_from_the_range_that_was_asked_for():
+    ipam = IPAMView(Config=[IPAMConfig(Subnet="10.5.0.0/24", IPRange="10.5.0.252/30")])
+    network, addresses = (
+        allocate_network(Network(id="n", name="n", ipam=ipam), [], None),
+        AddressPools(),
+    )
+    addresses.put_network(network)
+    given = [addresses.give(owner, network) for owner in "abc"]
+    assert given == ["10.5.0.252/24", "10.5.0.253/24", "10.5.0.254/24"]
+    with pytest.raises(AddressesExhausted):
+        addresses.give("d", network)

@@ -35,7 +35,7 @@ def test_a_network_s_nodes_and_services_as_docker_shows_them(manager):
     """The documents are dockerd 20.10's, but for what it numbers itself."""
     port = PortConfig(Protocol="tcp", TargetPort=80, PublishedPort=8081, PublishMode="ingress")
     manager.network("mesh", ingress=True)
-    manager.network("app")
+    manager.network("app", subnets=("10.0.1.0/24",), gateways=("10.0.1.1",))
     places = {"meshid": "10.0.0", "appid": "10.0.1"}
     for number in (1, 2):
         at = TaskAttachment(network_id="meshid", addresses=(f"10.0.0.{number}/24",))
@@ -72,6 +72,8 @@ def test_a_network_s_nodes_and_services_as_docker_shows_them(manager):
 
     assert detailed("app")["Peers"] == [{"Name": "node1", "IP": "192.0.2.1"}]
     assert detailed("mesh")["Peers"][1] == {"Name": "node2", "IP": "192.0.2.2"}
+    counts = {"IPsInUse": 6, "DynamicIPsAvailable": 250}  # two tasks, a VIP, the gateway, the ends
+    assert detailed("app")["Status"] == {"IPAM": {"Subnets": {"10.0.1.0/24": counts}}}
     here = {"c": NetworkContainer(EndpointID="e", IPv4Address="10.0.1.5/24")}
     services = detailed("app", containers=here)["Services"]
     assert set(services) == {"web", "turns"}
@@ -101,6 +103,10 @@ def test_networks_that_cant_be(manager):
     wanted = IPAMView(Config=[IPAMConfig(Subnet="10.0.8.0/22")])
     with pytest.raises(InvalidArgument, match="Pool overlaps with other one on this address space"):
         create_network(manager, "new", IPAM=wanted)
+    for part, why in (("x", "invalid range x"), ("10.6.0.0/25", "does not contain range")):
+        wanted = IPAMView(Config=[IPAMConfig(Subnet="10.5.0.0/24", IPRange=part)])
+        with pytest.raises(InvalidArgument, match=why):
+            create_network(manager, "new", IPAM=wanted)
 
 
 @pytest.mark.parametrize(
