@@ -108,7 +108,7 @@ def test_failures_are_told_in_docker_s_words(swarm, service):
         "image": (("no-such-image:x",), "Rejected", "No such image: no-such-image:x"),
         "status": ((BUSYBOX, "sh", "-c", "exit 7"), "Failed", "task: non-zero exit (7)"),
         "program": ((BUSYBOX, "/no/such/program"), "Failed", "starting container failed: "),
-        "mount": (("--mount", "type=bind,src=/none,dst=/x", BUSYBOX), "Rejected", no_source),
+        "mount": (("--mount", "type=bind,src=/none,dst=/x", BUSYBOX, "ls"), "Rejected", no_source),
         "sick": ((*sick, BUSYBOX, "sleep", "100"), "Failed", "dockerexec: unhealthy container"),
         "done": ((BUSYBOX, "true"), "Complete", ""),
     }
