@@ -5,6 +5,17 @@ import tempfile
 from pathlib import Path
 
 
+def write_all(descriptor: int, data: bytes | bytearray | memoryview, at: int | None = None) -> None:
+    """Write all of `data`, `at` an offset if given. One call may write a part: on a full disk."""
+    rest = memoryview(data)
+    while rest:
+        if at is None:
+            rest = rest[os.write(descriptor, rest) :]
+        else:
+            written = os.pwrite(descriptor, rest, at)
+            rest, at = rest[written:], at + written
+
+
 def write_atomic(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = True) -> None:
     """Replace `path` with `data`; after a crash it holds the old bytes or the new, never a part.
 

@@ -16,6 +16,8 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from sampan.lib.atomicfile import write_all
+
 SEALS = fcntl.F_SEAL_SEAL | fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_WRITE
 SELINUX = Path("/sys/fs/selinux/enforce")
 _MFD_EXEC = 0x10  # Linux 6.3
@@ -64,7 +66,7 @@ def _seal(path: str) -> int | None:
     except OSError:
         return None
     try:
-        _write_all(writable, program)
+        write_all(writable, program)
         fcntl.fcntl(writable, fcntl.F_ADD_SEALS, SEALS)
         # what is open for writing can't be executed, sealed or not
         return os.open(f"/proc/self/fd/{writable}", os.O_RDONLY | os.O_CLOEXEC)
@@ -79,9 +81,3 @@ def _create_memory_file(name: str) -> int:
     with suppress(OSError):  # EINVAL: an older kernel, where all are executable
         return os.memfd_create(name, flags | _MFD_EXEC)
     return os.memfd_create(name, flags)
-
-
-def _write_all(descriptor: int, content: bytes) -> None:
-    left = memoryview(content)
-    while left:
-        left = left[os.write(descriptor, left) :]

@@ -24,7 +24,7 @@ from types import TracebackType
 from typing import BinaryIO, Self
 
 from sampan.errors import DataLoss, Internal, NotFound
-from sampan.lib.atomicfile import fsync_dir
+from sampan.lib.atomicfile import fsync_dir, write_all
 from sampan.lib.dataclass import dataclass
 from sampan.linux.sync import start_writeback
 from sampan.oci.digest import PREFIX, Digest, encoded, parse_digest
@@ -146,8 +146,7 @@ class BlobWriter:
         self._hash.update(rest)
         self._size += len(rest)
         with _reporting_full_disk():
-            while rest:
-                rest = rest[os.write(self._descriptor, rest) :]
+            write_all(self._descriptor, rest)
         if self._size - self._flushed >= _FLUSH_EVERY:
             start_writeback(self._descriptor, self._flushed, self._size - self._flushed)
             self._flushed = self._size

@@ -10,6 +10,7 @@ import stat
 from collections.abc import Iterator
 from pathlib import Path
 
+from sampan.lib.atomicfile import write_all
 from sampan.lib.tar.file_entries import find_kind, make_entry
 from sampan.lib.tar.reader import CHUNK, TarEntry, TarKind, TarReader
 from sampan.linux.idmap import IdMap
@@ -92,8 +93,7 @@ class _Data(TarReader):
     def copy_to(self, descriptor: int) -> None:
         source = os.open(self._path, _FILE)
         try:
-            while piece := memoryview(os.read(source, CHUNK)):
-                while piece:
-                    piece = piece[os.write(descriptor, piece) :]
+            while piece := os.read(source, CHUNK):
+                write_all(descriptor, piece)
         finally:
             os.close(source)

@@ -21,6 +21,7 @@ from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.files.directory import DirectoryTree
 from sampan.builder.files.trees import resolve, walk
 from sampan.errors import InvalidArgument
+from sampan.lib.atomicfile import write_all
 from sampan.lib.tar.reader import CHUNK, Readable, TarEntry, TarKind, TarReader
 from sampan.store.trees.decompress import open_decompressed
 from sampan.store.trees.members import BadEntry, clean_parts, strict_parts
@@ -188,7 +189,7 @@ def read_directory(folder: Path, scratch: Path) -> ContextTree:
 def make_single_file(text: bytes, name: str, scratch: Path) -> ContextTree:
     """Return a context that holds one file."""
     spool = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
-    os.write(spool, text)
+    write_all(spool, text)
     entry = TarEntry(name=name, size_bytes=len(text))
     return ContextTree(
         spool, {name: entry}, {name: SpooledFile(0, hashlib.sha256(text).hexdigest())}
@@ -220,9 +221,7 @@ class _Spooling:
             self.flush()
 
     def flush(self) -> None:
-        rest = memoryview(self._buffer)
-        while rest:
-            rest = rest[os.write(self._descriptor, rest) :]
+        write_all(self._descriptor, self._buffer)
         self._buffer = bytearray()
 
 

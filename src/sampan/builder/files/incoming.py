@@ -20,6 +20,7 @@ import msgspec
 from sampan.builder.files.context import ContextTree, SpooledFile
 from sampan.builder.files.context_copies import ContextCopy, CopiedFile
 from sampan.errors import InvalidArgument
+from sampan.lib.atomicfile import write_all
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.store.trees.members import strict_parts
 
@@ -117,7 +118,7 @@ class IncomingContext:
         if file is None:
             raise UnknownFile(index)
         fits = max(min(len(chunk), file.room - file.size_bytes), 0)
-        _write_all_at(self._spool, chunk[:fits], file.offset + file.size_bytes)
+        write_all(self._spool, chunk[:fits], file.offset + file.size_bytes)
         file.excess += chunk[fits:]
         if len(file.excess) > _GROWTH_LIMIT_BYTES:
             raise InvalidArgument(f"{file.path} changed while it was sent")
@@ -133,7 +134,7 @@ class IncomingContext:
         if file.excess:
             whole = os.pread(self._spool, file.room, file.offset) + file.excess
             file.offset = self._place(len(whole))
-            _write_all_at(self._spool, whole, file.offset)
+            write_all(self._spool, whole, file.offset)
         blob = self._blobs[file.path] = SpooledFile(file.offset, file.digest.hexdigest())
         entry = self._entries[file.path]
         if file.size_bytes == entry.size_bytes:
@@ -157,11 +158,3 @@ class IncomingContext:
             return self._copy.place(size_bytes)
         offset, self._end = self._end, self._end + size_bytes
         return offset
-
-
-def _write_all_at(descriptor: int, data: bytes, offset: int) -> None:
-    rest = memoryview(data)
-    while rest:
-        written = os.pwrite(descriptor, rest, offset)
-        rest = rest[written:]
-        offset += written

@@ -21,6 +21,7 @@ import msgspec
 
 from sampan.builder.files.trees import FileTree, walk
 from sampan.errors import InvalidArgument
+from sampan.lib.atomicfile import write_all
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import CHUNK, TarEntry, TarKind, TarReader
 from sampan.store.trees.archive import TreeWriter
@@ -148,7 +149,6 @@ class _Archiving(TarReader):
 
     def read(self, size: int = CHUNK) -> memoryview:
         """Return the file's next chunk, after also writing the chunk to the disk."""
-        piece = rest = memoryview(next(self._data, b""))  # CHUNK at most, as is asked for
-        while rest:
-            rest = rest[os.write(self._descriptor, rest) :]
+        piece = memoryview(next(self._data, b""))  # CHUNK at most, as is asked for
+        write_all(self._descriptor, piece)
         return piece

@@ -25,6 +25,7 @@ from sampan.builder.files.owner import resolve_owner
 from sampan.builder.files.selection import Selected
 from sampan.builder.files.trees import FileTree, PieceReader
 from sampan.errors import InvalidArgument
+from sampan.lib.atomicfile import write_all
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import BLOCK, CorruptTar, TarEntry, TarKind, TarReader
 from sampan.linux.beneath import make_dirs_beneath, resolve_beneath
@@ -219,9 +220,7 @@ class _Data(TarReader):
     def copy_to(self, descriptor: int) -> None:
         """Write the member's content to the file descriptor."""
         for piece in self._tree.data(self._member):
-            rest = memoryview(piece)
-            while rest:
-                rest = rest[os.write(descriptor, rest) :]
+            write_all(descriptor, piece)
 
 
 def _is_archive(one: Selected) -> bool:

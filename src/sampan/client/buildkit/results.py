@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from sampan.errors import InvalidArgument
+from sampan.lib.atomicfile import write_all
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.store.trees.members import strict_parts
 
@@ -51,9 +52,7 @@ class DirectorySink:
     def data(self, index: int, chunk: bytes, /) -> None:
         """Append a chunk to the file with this index."""
         descriptor = self._open_file(index)
-        rest = memoryview(chunk)
-        while rest:
-            rest = rest[os.write(descriptor, rest) :]
+        write_all(descriptor, chunk)
 
     def end(self, index: int) -> None:
         """Set the mode and time of the file with this index, and close it."""
@@ -186,9 +185,7 @@ class FileSink:
             self._descriptor = os.open(self._temporary, _FILE, 0o644)
 
     def write(self, data: bytes) -> None:
-        rest = memoryview(data)
-        while rest:
-            rest = rest[os.write(self._descriptor, rest) :]
+        write_all(self._descriptor, data)
 
     def commit(self) -> None:
         """Rename the temporary file, if one is used, to its final path."""

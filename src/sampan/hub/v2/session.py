@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from sampan.hub.v2.disk_reserve import has_room
 from sampan.hub.v2.errors import DigestInvalid, UploadInvalid, UploadUnknown
 from sampan.hub.v2.names import get_algorithm, make_hasher
+from sampan.lib.atomicfile import write_all
 
 if TYPE_CHECKING:
     from hashlib import _Hash
@@ -65,9 +66,7 @@ class BlobUpload:
             _check_room(self._descriptor, len(piece))
             is_hashed = self._hashed == self.size
             try:
-                rest = memoryview(piece)
-                while rest:
-                    rest = rest[os.write(self._descriptor, rest) :]
+                write_all(self._descriptor, piece)
             except OSError:
                 os.ftruncate(self._descriptor, self.size)  # the session stands where it stood
                 raise

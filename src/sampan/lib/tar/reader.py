@@ -21,6 +21,7 @@ from typing import Protocol
 
 import msgspec
 
+from sampan.lib.atomicfile import write_all
 from sampan.lib.tar import sparse_maps
 from sampan.lib.tar.pax import (
     CorruptTar,
@@ -161,9 +162,7 @@ class TarReader:
             return
         size, offset = self._left, 0
         while self._left:
-            piece = self.read()
-            while piece:
-                piece = piece[os.write(descriptor, piece) :]
+            write_all(descriptor, self.read())
             if self._write_back and size - self._left - offset >= _WRITE_BACK_BYTES:
                 # unlike sync_file_range, this gets through an overlay
                 os.posix_fadvise(descriptor, offset, _WRITE_BACK_BYTES, os.POSIX_FADV_DONTNEED)
@@ -183,10 +182,8 @@ class TarReader:
                 piece = self.read(end - offset)
                 if not piece:
                     raise UnexpectedEof
-                while piece:
-                    written = os.pwrite(descriptor, piece, offset)
-                    piece = piece[written:]
-                    offset += written
+                write_all(descriptor, piece, offset)
+                offset += len(piece)
 
     def _read_pieces(self) -> Iterator[bytes]:
         while self._left:

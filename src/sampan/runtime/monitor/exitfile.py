@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 
-from sampan.runtime.monitor import plainjson
+from sampan.runtime.monitor import files, plainjson
 
 NAME = "exit.json"
 
@@ -23,7 +23,7 @@ def write(folder: int, code: int, exited_ns: int, *, oom_killed: bool) -> None:
         temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600, dir_fd=folder
     )
     try:
-        os.write(fd, plainjson.encode(record).encode())
+        files.write_all(fd, plainjson.encode(record).encode())
         os.fsync(fd)
     finally:
         os.close(fd)

@@ -22,10 +22,15 @@ def read(path: str) -> bytes:
         os.close(fd)
 
 
+def write_all(fd: int, content: bytes) -> None:
+    """Write all of `content`. One call may write a part: on a full disk."""
+    while content:
+        content = content[os.write(fd, content) :]
+
+
 def write(path: str, content: bytes) -> None:
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o644)
     try:
-        while content:
-            content = content[os.write(fd, content) :]
+        write_all(fd, content)
     finally:
         os.close(fd)

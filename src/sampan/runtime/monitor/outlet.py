@@ -219,12 +219,11 @@ class AttachedClient:
     def _push_spool(self, data: bytes) -> None:
         """Append output to the spool file; disconnect the client if that fails or overflows."""
         try:
-            os.pwrite(self._spool, data, self._spool_written)
+            written = os.pwrite(self._spool, data, self._spool_written)
         except OSError:
-            self.close()
-            return
-        self._spool_written += len(data)
-        if self._spool_written > SPOOL_BYTES:
+            written = 0
+        self._spool_written += written
+        if written < len(data) or self._spool_written > SPOOL_BYTES:
             self.close()
             return
         self._update_events()

@@ -17,6 +17,8 @@ from __future__ import annotations
 import os
 import time
 
+from sampan.runtime.monitor.files import write_all
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -164,8 +166,8 @@ def compress_in_child(source: int, target: int) -> NoReturn:
 
         packer = zlib.compressobj(_LEVEL, zlib.DEFLATED, 31)
         while block := os.read(source, BLOCK_BYTES):
-            _write(target, packer.compress(block))
-        _write(target, packer.flush())
+            write_all(target, packer.compress(block))
+        write_all(target, packer.flush())
         status = 0
     finally:
         os._exit(status)
@@ -207,12 +209,6 @@ def _link(path: str, follower: str) -> None:
         return
     finally:
         os.close(fd)
-
-
-def _write(fd: int, data: bytes) -> None:
-    view = memoryview(data)
-    while view:
-        view = view[os.write(fd, view) :]
 
 
 def _unlink(path: str) -> None:

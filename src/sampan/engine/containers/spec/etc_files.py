@@ -14,6 +14,7 @@ from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.dependencies import find_network_owner
+from sampan.lib.atomicfile import write_all
 from sampan.lib.dataclass import dataclass
 from sampan.network.bridge.interface_settings import is_ipv6_disabled
 from sampan.network.model import HOST, NameSettings
@@ -183,7 +184,7 @@ def _rewrite(path: Path, text: str) -> None:
     held = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
     try:
         os.fchmod(held, 0o644)
-        os.pwrite(held, body, 0)
+        write_all(held, body, 0)
         os.ftruncate(held, len(body))
     finally:
         os.close(held)
