@@ -114,6 +114,7 @@ download() { # systemd is installed, and the package's dependencies wait in apt'
 boot() { # systemd, without the units and rights with which it would change the outer machine
     rm -rf /usr/lib/systemd/system/{sysinit,multi-user,timers}.target.wants /etc/systemd/system/*.wants
     for folder in /proc/sys/{fs,kernel,vm}; do mount --bind -o ro $folder $folder; done
+    mount -t proc proc /mnt # a rootless engine may mount /proc only while one is uncovered
     exec env container=sampan /lib/systemd/systemd
 }
 
