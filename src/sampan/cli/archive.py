@@ -1,7 +1,5 @@
 """Large bodies between an engine and files, standard input and standard output."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -9,8 +9,6 @@
 where another context is named or contexts are the subject.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from pathlib import Path

@@ -9,8 +9,6 @@ The user name `<token>` marks the secret as an identity token. A failing helper 
 standard output; one that knows no credentials says so in words that are the same for all helpers.
 """
 
-from __future__ import annotations
-
 from sampan.errors import Internal
 from sampan.lib.jsontext import NotJson, decode, encode
 

@@ -1,7 +1,5 @@
 """Ids, ages, times and texts as listings show them."""
 
-from __future__ import annotations
-
 import time
 
 from sampan.cli.hints import Callable, Mapping
@@ -46,6 +44,10 @@ def parse_seconds(moment: str) -> float:
         return parse_ns(moment) / NANOS
     except ValueError:
         return 0.0
+
+
+def format_bool(value: object) -> str:
+    return "true" if value else "false"
 
 
 def format_labels(labels: Mapping[str, str] | None) -> str:

@@ -9,6 +9,8 @@ table needs neither rows nor the template engine, which are loaded for `--format
 from __future__ import annotations
 
 from sampan.cli.command import Exit
+from sampan.cli.context import Context
+from sampan.cli.flags import Flags
 from sampan.cli.hints import Any, Callable, Iterable, Mapping, Sequence
 
 TYPE_CHECKING = False
@@ -70,6 +72,18 @@ class Listing:
         self.type_name = type_name
         self.columns = columns
         self.fields = fields
+
+    def show(self, context: Context, flags: Flags, items: Iterable[object], setting: str) -> None:
+        """Print the items as --format says, or else --quiet, or else the configuration's `setting`.
+
+        --quiet prints ids, or names where there are none.
+        """
+        format_text = flags.text("format")
+        if flags.on("quiet") and format_text in {"", "table"}:
+            _, identify = self.columns.get("ID") or self.columns["Name"]
+            context.out("".join(f"{identify(item)}\n" for item in items))
+        else:
+            context.out(self.text(items, format_text or context.config.text(setting)))
 
     def text(self, items: Iterable[object], format_text: str = "", *, strict: bool = False) -> str:
         """Format the items. Raises Exit for a bad template; with `strict` also without items."""

@@ -4,8 +4,6 @@ The engine sends JSON objects: `stream` (text as it is), `status` with an `id` (
 layer, redrawn in place on a terminal) and `progressDetail`, `error`, `aux`.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

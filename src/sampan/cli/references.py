@@ -5,8 +5,6 @@ commit): `busybox` becomes `docker.io/library/busybox`. Only the checks that mus
 request is made are done here; the engine has the full grammar.
 """
 
-from __future__ import annotations
-
 from sampan.errors import InvalidArgument
 from sampan.lib.jsontext import encode
 

@@ -5,8 +5,6 @@ Docker runs an inspect template over typed values first: nil slices print as `[]
 map, so the names of the maps are listed here.
 """
 
-from __future__ import annotations
-
 from sampan.cli.hints import Mapping
 from sampan.lib.gotemplate.values import GoStruct, NilList, NilMap
 

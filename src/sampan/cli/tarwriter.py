@@ -1,7 +1,5 @@
 """Local files as a tar stream, made piece by piece while it is being sent."""
 
-from __future__ import annotations
-
 import os
 
 from sampan.cli.hints import Iterator

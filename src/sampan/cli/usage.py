@@ -3,8 +3,6 @@
 For Docker's commands that Sampan doesn't have, the complaint says so instead of suggesting a typo.
 """
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.command import PROGRAM, Command

@@ -1,7 +1,5 @@
 """Attributes of a bake target: the forms of their values, inheritance, and `--set`."""
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 
 from sampan.cli.bake.values import BadHcl, to_boolean, to_list, to_object, to_text

@@ -1,7 +1,5 @@
 """Functions of bake files on IP networks, as `10.0.0.0/8`."""
 
-from __future__ import annotations
-
 from ipaddress import IPv4Network, IPv6Network, ip_network
 
 

@@ -1,7 +1,5 @@
 """The targets of Compose files for `buildx bake`: one for each service that is built."""
 
-from __future__ import annotations
-
 import os
 
 from sampan.cli.bake.attributes import LISTS

@@ -4,8 +4,6 @@ The list is that of buildx (docs/bake-stdlib.md there). Longer ones are in strin
 cidr.py and versions.py.
 """
 
-from __future__ import annotations
-
 import base64
 import csv
 import hashlib

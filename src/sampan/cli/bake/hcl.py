@@ -7,8 +7,6 @@ An expression is compiled to a function of its scope, in which names are looked 
 The parser ignores line ends: in a valid file, no attribute begins like the rest of an expression.
 """
 
-from __future__ import annotations
-
 import re
 
 from sampan.cli.bake.expressions import (

@@ -1,7 +1,5 @@
 """Functions of bake files on texts: patterns and formats."""
 
-from __future__ import annotations
-
 import re
 
 from sampan.cli.bake.values import BadHcl, to_boolean, to_number, to_text

@@ -1,7 +1,5 @@
 """A target of a bake file as the words of one `build` command."""
 
-from __future__ import annotations
-
 import csv
 from io import StringIO
 from posixpath import normpath

@@ -1,7 +1,5 @@
 """Functions of bake files on times: texts of RFC 3339, or seconds since 1970."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """The tokenizer of HCL."""
 
-from __future__ import annotations
-
 import re
 
 from sampan.cli.bake.values import BadHcl

@@ -4,8 +4,6 @@ A value is a text, a number, a boolean, a list, an object (a dict) or null (None
 here, maps are objects, and sets are sorted lists without duplicates.
 """
 
-from __future__ import annotations
-
 from sampan.cli.hints import Any, Iterable
 from sampan.errors import InvalidArgument
 from sampan.lib.go.gobool import BOOLEANS

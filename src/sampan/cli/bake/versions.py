@@ -1,7 +1,5 @@
 """Semantic versions and what bake files demand of them."""
 
-from __future__ import annotations
-
 import re
 
 Key = tuple[list[int], list[tuple[int, int, str]]]

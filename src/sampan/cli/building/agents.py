@@ -4,8 +4,6 @@ A key is never sent anywhere: for keys in files a private `ssh-agent` runs as lo
 the build talks to that.
 """
 
-from __future__ import annotations
-
 import binascii
 import os
 import socket

@@ -7,8 +7,6 @@
 The last one of a type holds; `disabled=true` and `false` take it back.
 """
 
-from __future__ import annotations
-
 from sampan.cli.building.fields import guard_flag, parse_pairs
 from sampan.cli.flags import Flags
 

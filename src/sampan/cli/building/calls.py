@@ -7,8 +7,6 @@
 `format=json` shows the answer as it came, `ignorestatus=true` makes the status 0.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 

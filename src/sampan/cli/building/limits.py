@@ -1,7 +1,5 @@
 """The limits of a build's steps: --memory and its like, or --resource."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Exit
 from sampan.cli.flags import Flag, FlagError, Flags, parse
 

@@ -9,8 +9,6 @@ Running steps show their transfers and last lines of output; ended ones collapse
 there are more lines than the terminal has, the oldest ended steps go first.
 """
 
-from __future__ import annotations
-
 import os
 import time
 import unicodedata

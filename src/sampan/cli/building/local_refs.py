@@ -6,8 +6,6 @@ The engine only knows what it was sent, so the directory that gives a build its 
 program reads what the other has written.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 

@@ -8,8 +8,6 @@ Steps run side by side, but one is shown at a time: until it ends, or for `PATIE
 have something to say ("#5 ..." says that it goes on).
 """
 
-from __future__ import annotations
-
 import time
 
 from sampan.cli.building.trace import Trace, TracedLine, TracedStep, format_status

@@ -1,7 +1,5 @@
 """`--progress rawjson`: one JSON object for each update, with BuildKit's own member names."""
 
-from __future__ import annotations
-
 import base64
 import json
 import time

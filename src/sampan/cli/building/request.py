@@ -2,8 +2,6 @@
 caches and entitlements, with the names that BuildKit's clients use.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from urllib.parse import quote

@@ -6,8 +6,6 @@ URL          the engine fetches it
 -f -         the Dockerfile from standard input, in a directory of its own; with a URL, too
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import tempfile

@@ -18,8 +18,6 @@ Dockerfile:4
 ERROR: failed to solve: process "/bin/sh -c make" did not complete successfully: exit code: 2
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import json

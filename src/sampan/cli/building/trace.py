@@ -4,8 +4,6 @@
 their own but what they have drawn.
 """
 
-from __future__ import annotations
-
 from sampan.wire.buildkit.common import Timestamp
 from sampan.wire.buildkit.control import (
     StatusResponse,

@@ -1,7 +1,5 @@
 """`backup`, `backup ls`, `backup test` and `restore`. The engine does the work, on its machine."""
 
-from __future__ import annotations
-
 import binascii
 import sys
 from pathlib import Path

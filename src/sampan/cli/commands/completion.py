@@ -1,7 +1,5 @@
 """`completion SHELL`: the script to load; `__complete WORDS..`: the answers that it asks for."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.command import Command, Exit
@@ -53,4 +51,4 @@ def run_complete(context: Context, _flags: Flags, words: list[str]) -> None:
 
 
 COMPLETION = Command(run_completion, "SHELL", description=_HELP)
-COMPLETE = Command(run_complete, "WORD...", most=None, raw=True)
+COMPLETE = Command(run_complete, "WORD...", raw=True)

@@ -1,7 +1,5 @@
 """`daemon`: runs the engine in this process, which parses its own flags."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.flags import Flags
@@ -13,4 +11,4 @@ def run_daemon(_context: Context, _flags: Flags, words: list[str]) -> int:
     return int(module.entry(words))
 
 
-DAEMON = Command(run_daemon, "[OPTIONS]", most=None, raw=True)
+DAEMON = Command(run_daemon, "[OPTIONS]", raw=True)

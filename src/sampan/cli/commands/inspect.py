@@ -1,7 +1,5 @@
 """`inspect` of every kind of object: the engine's JSON as it is, or a template over it."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags

@@ -1,17 +1,22 @@
 """Prune verbs, each alone and all together as `system prune`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT, check_builder
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
-from sampan.cli.hints import Any, Callable, Mapping
 from sampan.client.api import encode_filters
+from sampan.lib.units import human_size
 
 Filters = dict[str, list[str]]
+Query = list[tuple[str, str]]
 
-
+SECTIONS = {  # by kind of object: the report's title, and the member of the engine's answer
+    "containers": ("Deleted Containers", "ContainersDeleted"),
+    "networks": ("Deleted Networks", "NetworksDeleted"),
+    "volumes": ("Deleted Volumes", "VolumesDeleted"),
+    "images": ("Deleted Images", "ImagesDeleted"),
+    "build": ("Deleted build cache objects", "CachesDeleted"),
+}
 CONTAINERS_WARNING = "WARNING! This will remove all stopped containers."
 DANGLING_WARNING = "WARNING! This will remove all dangling images."
 IMAGES_WARNING = (
@@ -39,130 +44,87 @@ def _read_filters(context: Context, flags: Flags) -> Filters:
     return filters
 
 
-def _post(context: Context, noun: str, filters: Filters) -> Any:
-    """Send the prune request for a kind of object, and return the engine's answer."""
-    query = encode_filters(filters)
-    return context.client.post(f"/{noun}/prune", query) or {}
-
-
-def _print_reclaimed(context: Context, size_bytes: int) -> None:
-    from sampan.lib.units import human_size
-
-    context.out(f"Total reclaimed space: {human_size(size_bytes)}\n")
-
-
 def _format_section(title: str, lines: list[str]) -> str:
     return f"{title}:\n" + "".join(line + "\n" for line in lines) + "\n" if lines else ""
 
 
-def prune_containers(context: Context, filters: Filters) -> tuple[int, str]:
-    """Remove stopped containers; return the bytes freed and the text to print."""
-    answer = _post(context, "containers", filters)
-    text = _format_section("Deleted Containers", answer.get("ContainersDeleted") or [])
-    return answer.get("SpaceReclaimed") or 0, text
+def _prune(context: Context, kind: str, query: Query) -> tuple[int, str]:
+    """Remove the unused objects of a kind in `SECTIONS`; return the bytes freed and a report."""
+    answer = context.client.post(f"/{kind}/prune", query) or {}
+    title, member = SECTIONS[kind]
+    lines = answer.get(member) or []
+    if kind == "images":
+        lines = [
+            f"untagged: {one['Untagged']}" if one.get("Untagged") else f"deleted: {one['Deleted']}"
+            for one in lines
+        ]
+    return answer.get("SpaceReclaimed") or 0, _format_section(title, lines)
 
 
-def prune_networks(context: Context, filters: Filters) -> tuple[int, str]:
-    """Remove unused networks; return 0 (bytes freed) and the text to print."""
-    answer = _post(context, "networks", filters)
-    return 0, _format_section("Deleted Networks", answer.get("NetworksDeleted") or [])
+def _make_query(kind: str, flags: Flags, filters: Filters) -> Query:
+    if kind == "images":
+        return encode_filters({**filters, "dangling": ["false" if flags.on("all") else "true"]})
+    query = []
+    if kind == "build":
+        query += [("all", "1")] if flags.on("all") else []
+        query += [(name, str(flags.number(name))) for name in CACHE_BOUNDS if flags.number(name)]
+    return query + encode_filters(filters)
 
 
-def prune_volumes(context: Context, filters: Filters) -> tuple[int, str]:
-    """Remove unused volumes; return the bytes freed and the text to print."""
-    answer = _post(context, "volumes", filters)
-    text = _format_section("Deleted Volumes", answer.get("VolumesDeleted") or [])
-    return answer.get("SpaceReclaimed") or 0, text
+def _carry_out(
+    context: Context, flags: Flags, kinds: list[str], filters: Filters, warning: str
+) -> None:
+    """Prune these kinds of objects, after asking unless forced; with --dry-run only list them."""
+    if flags.on("dry-run"):
+        _preview(context, flags, kinds, filters)
+    elif flags.on("force") or context.confirm(warning):
+        steps = [_prune(context, kind, _make_query(kind, flags, filters)) for kind in kinds]
+        context.out("".join(text for _, text in steps))
+        if kinds != ["networks"]:
+            context.out(f"Total reclaimed space: {human_size(sum(size for size, _ in steps))}\n")
 
 
-def prune_images(context: Context, filters: Filters, *, whole: bool) -> tuple[int, str]:
-    """Remove dangling images, or all unused if `whole`; return bytes freed and a text."""
-    answer = _post(context, "images", {**filters, "dangling": ["false" if whole else "true"]})
-    lines = [
-        f"untagged: {step['Untagged']}" if step.get("Untagged") else f"deleted: {step['Deleted']}"
-        for step in answer.get("ImagesDeleted") or ()
-    ]
-    return answer.get("SpaceReclaimed") or 0, _format_section("Deleted Images", lines)
-
-
-def prune_cache(
-    context: Context, filters: Filters, *, whole: bool, bounds: Mapping[str, int] | None = None
-) -> tuple[int, str]:
-    """Prune the build cache; return the bytes freed and the report. `bounds` are in bytes."""
-    query = [("all", "1")] if whole else []
-    query += [(name, str(size_bytes)) for name, size_bytes in (bounds or {}).items() if size_bytes]
-    query += encode_filters(filters)
-    answer = context.client.post("/build/prune", query) or {}
-    text = _format_section("Deleted build cache objects", answer.get("CachesDeleted") or [])
-    return answer.get("SpaceReclaimed") or 0, text
-
-
-def _prune(context: Context, flags: Flags, warning: str, act: Callable[[], tuple[int, str]]) -> int:
-    """Ask the user unless forced, then call `act` and print what it removed and the space freed."""
-    if flags.on("force") or context.confirm(warning):
-        size_bytes, text = act()
-        context.out(text)
-        _print_reclaimed(context, size_bytes)
-    return 0
-
-
-def _preview(context: Context, kinds: list[str], filters: Filters, *, whole: bool = False) -> int:
+def _preview(context: Context, flags: Flags, kinds: list[str], filters: Filters) -> None:
     """Print what the prunes of these kinds would remove."""
-    query = [*(("type", kind) for kind in kinds), ("all-images", "1" if whole else "0")]
+    listed = [kind for kind in kinds if kind != "build"]
+    all_images = "1" if flags.on("all") and "images" in kinds else "0"
+    query = [*(("type", kind) for kind in listed), ("all-images", all_images)]
     found = context.client.find("/system/prunable", [*query, *encode_filters(filters)])
     if found is None:
         raise Exit(1, "this engine has no --dry-run: it is Docker, or an older Sampan")
-    text = "".join(_format_section(f"Would remove {kind}", found[kind]) for kind in kinds)
-    context.out(text or f"Would remove no {', no '.join(kinds)}\n")
-    return 0
+    text = "".join(_format_section(f"Would remove {kind}", found[kind]) for kind in listed)
+    context.out(text or f"Would remove no {', no '.join(listed)}\n")
+    if "build" in kinds:
+        context.out(f"Would remove {'all' if flags.on('all') else 'unused'} build cache\n")
 
 
-def run_container_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_container_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    _carry_out(context, flags, ["containers"], _read_filters(context, flags), CONTAINERS_WARNING)
+
+
+def run_image_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    warning = IMAGES_WARNING if flags.on("all") else DANGLING_WARNING
+    _carry_out(context, flags, ["images"], _read_filters(context, flags), warning)
+
+
+def run_network_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    _carry_out(context, flags, ["networks"], _read_filters(context, flags), NETWORKS_WARNING)
+
+
+def run_volume_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
     filters = _read_filters(context, flags)
-    if flags.on("dry-run"):
-        return _preview(context, ["containers"], filters)
-    return _prune(context, flags, CONTAINERS_WARNING, lambda: prune_containers(context, filters))
-
-
-def run_image_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    filters, whole = _read_filters(context, flags), flags.on("all")
-    if flags.on("dry-run"):
-        return _preview(context, ["images"], filters, whole=whole)
-    warning = IMAGES_WARNING if whole else DANGLING_WARNING
-    return _prune(context, flags, warning, lambda: prune_images(context, filters, whole=whole))
-
-
-def run_network_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    if flags.on("dry-run"):
-        return _preview(context, ["networks"], _read_filters(context, flags))
-    if not flags.on("force") and not context.confirm(NETWORKS_WARNING):
-        return 0
-    _, text = prune_networks(context, _read_filters(context, flags))
-    context.out(text)
-    return 0
-
-
-def run_volume_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    filters = _read_filters(context, flags)
-    whole = flags.on("all")
-    if whole:
+    if flags.on("all"):
         if "all" in filters:
             raise Exit(1, "conflicting options: cannot specify both --all and --filter all=1")
         filters["all"] = ["true"]
-    if flags.on("dry-run"):
-        return _preview(context, ["volumes"], filters)
-    warning = VOLUMES_WARNING if whole else ANONYMOUS_WARNING
-    return _prune(context, flags, warning, lambda: prune_volumes(context, filters))
+    warning = VOLUMES_WARNING if flags.on("all") else ANONYMOUS_WARNING
+    _carry_out(context, flags, ["volumes"], filters, warning)
 
 
-def run_builder_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_builder_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
     check_builder(context, flags)
-    filters, whole = flags.filters(), flags.on("all")
-    warning = WHOLE_CACHE_WARNING if whole else CACHE_WARNING
-    bounds = {name: flags.number(name) for name in CACHE_BOUNDS}
-    return _prune(
-        context, flags, warning, lambda: prune_cache(context, filters, whole=whole, bounds=bounds)
-    )
+    warning = WHOLE_CACHE_WARNING if flags.on("all") else CACHE_WARNING
+    _carry_out(context, flags, ["build"], flags.filters(), warning)
 
 
 def _format_system_warning(flags: Flags) -> str:
@@ -188,22 +150,9 @@ def run_system_prune(context: Context, flags: Flags, _arguments: list[str]) -> N
     filters = _read_filters(context, flags)
     if flags.on("volumes") and "until" in filters:
         raise Exit(1, 'ERROR: The "until" filter is not supported with "--volumes"')
-    if flags.on("dry-run"):
-        kinds = ["containers", "networks", *(["volumes"] if flags.on("volumes") else []), "images"]
-        _preview(context, kinds, filters, whole=flags.on("all"))
-        context.out(f"Would remove {'all' if flags.on('all') else 'unused'} build cache\n")
-        return
-    if not flags.on("force") and not context.confirm(_format_system_warning(flags)):
-        return
-    whole = flags.on("all")
-    steps = [prune_containers(context, filters), prune_networks(context, filters)]
-    if flags.on("volumes"):
-        steps.append(prune_volumes(context, filters))
-    steps.append(prune_images(context, filters, whole=whole))
-    steps.append(prune_cache(context, filters, whole=whole))
-    for _, text in steps:
-        context.out(text)
-    _print_reclaimed(context, sum(size for size, _ in steps))
+    volumes = ["volumes"] if flags.on("volumes") else []
+    kinds = ["containers", "networks", *volumes, "images", "build"]
+    _carry_out(context, flags, kinds, filters, _format_system_warning(flags))
 
 
 _DRY_RUN = Flag("dry-run", "", "bool", "Only list what would be removed")

@@ -4,8 +4,6 @@ The project is that of the files which the line names or which lie here, all pro
 that can't be read has no services.
 """
 
-from __future__ import annotations
-
 from sampan.cli.commands.compose.main import ALIASES, GLOBAL_FLAGS, VERBS, load
 from sampan.cli.completion.kinds import get_value_kind
 from sampan.cli.completion.words import (

@@ -4,8 +4,6 @@ A kind is a name in `sources.SOURCES`, `files`, `folders`, or alternatives such 
 `image|container`. A trailing `:` or `=` says that more follows in the same word.
 """
 
-from __future__ import annotations
-
 # Flag -> kind of its value, whichever verb it is given to that isn't in VALUES_OF.
 VALUES: dict[str, str] = {
     "availability": "=active|pause|drain",

@@ -9,8 +9,6 @@ The last line says what else the shell may offer: nothing; nothing, and no space
 names of files; names of directories.
 """
 
-from __future__ import annotations
-
 from sampan.cli.completion.words import (
     Completion,
     WordScan,

@@ -3,8 +3,6 @@
 An engine that can't be reached yields no candidates, because errors would disturb the shell.
 """
 
-from __future__ import annotations
-
 from sampan.cli.context import Context
 from sampan.cli.hints import Any, Callable, Iterator
 from sampan.errors import SampanError

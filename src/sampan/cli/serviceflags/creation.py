@@ -1,7 +1,5 @@
 """The document of `service create`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Exit
 from sampan.cli.flags import Flags
 from sampan.cli.hints import Document

@@ -4,8 +4,6 @@ The client pins an image's digest, so that all nodes run the same one. If the re
 reached, the service is made without it, with a warning, as by Docker's client.
 """
 
-from __future__ import annotations
-
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
 from sampan.cli.credentials import make_auth_header

@@ -4,8 +4,6 @@ A document is the API's ServiceSpec as plain dicts. Only flags that were given c
 `service update` leaves everything else as it is.
 """
 
-from __future__ import annotations
-
 import shlex
 
 from sampan.cli.command import Exit

@@ -1,7 +1,5 @@
 """The flags of `service create` and `service update`."""
 
-from __future__ import annotations
-
 from sampan.cli.flags import Flag
 from sampan.cli.runflags import checks
 from sampan.cli.runflags.mounts import parse_mount

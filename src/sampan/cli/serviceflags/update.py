@@ -3,8 +3,6 @@
 Removals come first, so that the same name in -rm and -add replaces.
 """
 
-from __future__ import annotations
-
 import shlex
 
 from sampan.cli.command import Exit

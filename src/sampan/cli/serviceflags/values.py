@@ -4,8 +4,6 @@ Each function reads one flag's text and returns the API's document; its ValueErr
 message. `-p` takes the short form (with ranges) and the long one.
 """
 
-from __future__ import annotations
-
 from sampan.cli.hints import Document
 from sampan.cli.runflags.mounts import split_fields
 from sampan.errors import InvalidArgument

@@ -28,7 +28,7 @@ def test_image_prune_says_which_images(sampan, engine):
 def test_system_prune_calls_all_in_order_and_volumes_only_when_asked(sampan, engine):
     for noun in ("containers", "networks", "volumes", "images", "build"):
         engine.on("POST", f"/{noun}/prune", {"SpaceReclaimed": 1})
-    assert sampan("system", "prune", "-f").out == "Total reclaimed space: 3B\n"
+    assert sampan("system", "prune", "-f").out == "Total reclaimed space: 4B\n"
     order = ["POST /containers/prune", "POST /networks/prune", "POST /images/prune"]
     assert engine.paths() == [*order, "POST /build/prune"]
     sampan("system", "prune", "-f", "--volumes")

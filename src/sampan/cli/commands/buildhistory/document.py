@@ -4,8 +4,6 @@ The frontend's options come as attributes (`target`, `label:NAME`, ...). Known o
 the others are in `Config.RestRaw`.
 """
 
-from __future__ import annotations
-
 import os
 import time
 

@@ -4,8 +4,6 @@ A gzipped OCI layout: one manifest for each record, whose configuration is the r
 whose layers are the log and the attestations. Several records have an index over them.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import sys

@@ -1,7 +1,5 @@
 """`buildx history inspect`, and `buildx history inspect attachment`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import PROGRAM, Command, Exit
 from sampan.cli.commands.buildhistory.attachments import find_attachment, read_blob
 from sampan.cli.commands.buildhistory.document import describe, drop_empty

@@ -8,8 +8,6 @@ Filters are buildx's: `ref`, `repository` and `status` by `=` and `!=`; `started
 and `duration` by `<`, `<=`, `>`, `>=`, with a time or how long ago it was.
 """
 
-from __future__ import annotations
-
 import operator
 import re
 

@@ -1,7 +1,5 @@
 """`buildx history ls|rm|logs`."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.building.local_refs import forget, name_build, recall

@@ -4,8 +4,6 @@ Without -f the files are those that buildx looks for: Compose's, docker-bake.jso
 and their overrides. A target that others take as a context is built before them.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import sys
 import tempfile

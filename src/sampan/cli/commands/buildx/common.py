@@ -1,7 +1,5 @@
 """Flags of all `buildx` verbs, which may also come first: `buildx --builder x build .`"""
 
-from __future__ import annotations
-
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags, parse
 from sampan.cli.hints import Sequence

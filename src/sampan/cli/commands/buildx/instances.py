@@ -7,8 +7,6 @@ Sampan builds in the engine itself, which can do what buildx needs a container f
 mean the same builder, and scripts that create one of their own go on working.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`buildx ls` and `buildx inspect`: builders and their one node, as buildx shows them."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT
 from sampan.cli.commands.buildx.instances import DEFAULT, DEFAULT_DRIVER, Builders

@@ -1,7 +1,5 @@
 """`buildx du`: the records of the build cache, as a table or (`--verbose`) one block each."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT, check_builder
 from sampan.cli.context import Context

@@ -1,7 +1,5 @@
 """`buildx build|create|rm|use|version`; instances.py says what a builder is here."""
 
-from __future__ import annotations
-
 import os
 
 from sampan.cli.command import Command, Exit

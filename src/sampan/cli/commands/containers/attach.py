@@ -1,7 +1,5 @@
 """`attach`: our streams joined to those of a running container."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.attachment import Detached, ExitWait, stay_attached

@@ -1,7 +1,5 @@
 """`commit`: an image from a container's changes."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags

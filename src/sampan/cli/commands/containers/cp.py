@@ -1,7 +1,5 @@
 """`cp`: files between a container and here, or as a tar stream."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 import sys

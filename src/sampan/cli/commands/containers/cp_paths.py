@@ -5,8 +5,6 @@ becomes the destination if that doesn't exist. `/.` at the end of a source means
 the end of a destination means that it must be a directory.
 """
 
-from __future__ import annotations
-
 import os
 import posixpath
 import stat

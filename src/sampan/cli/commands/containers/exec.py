@@ -1,7 +1,5 @@
 """`exec`: another process in a running container."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.command import Command, Exit

@@ -1,11 +1,10 @@
 """Verbs that move containers between states: stop, kill, restart, pause, rm, rename, wait."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Callable
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 
@@ -17,51 +16,19 @@ def container_path(name: str, act: str = "") -> str:
     return f"/containers/{quote(name.removeprefix('/'))}{act}"
 
 
-def _make_stop_query(flags: Flags) -> list[tuple[str, str]]:
-    query = []
-    if signal := flags.text("signal"):
-        query.append(("signal", signal))
-    given = [spelling for spelling in ("timeout", "time") if flags.given(spelling)]
-    return query + [("t", str(flags.number(spelling))) for spelling in given]
+def _make_poster(act: str, *, together: bool = False) -> Callable[[Context, Flags, list[str]], int]:
+    """Return a verb that posts `act` for each container, with its flags' signal and time-out."""
 
+    def run(context: Context, flags: Flags, names: list[str]) -> int:
+        query = [("signal", flags.text("signal"))] if flags.text("signal") else []
+        query += [("t", str(flags.number(one))) for one in ("timeout", "time") if flags.given(one)]
 
-def run_stop(context: Context, flags: Flags, names: list[str]) -> int:
-    query = _make_stop_query(flags)
-    return for_each(
-        context,
-        names,
-        lambda name: context.client.post(container_path(name, "/stop"), query),
-        together=True,
-    )
+        def post(name: str) -> object:
+            return context.client.post(container_path(name, act), query)
 
+        return for_each(context, names, post, together=together)
 
-def run_restart(context: Context, flags: Flags, names: list[str]) -> int:
-    query = _make_stop_query(flags)
-    return for_each(
-        context,
-        names,
-        lambda name: context.client.post(container_path(name, "/restart"), query),
-        together=True,
-    )
-
-
-def run_kill(context: Context, flags: Flags, names: list[str]) -> int:
-    query = [("signal", flags.text("signal"))] if flags.text("signal") else []
-    return for_each(
-        context, names, lambda name: context.client.post(container_path(name, "/kill"), query)
-    )
-
-
-def run_pause(context: Context, _flags: Flags, names: list[str]) -> int:
-    return for_each(
-        context, names, lambda name: context.client.post(container_path(name, "/pause"))
-    )
-
-
-def run_unpause(context: Context, _flags: Flags, names: list[str]) -> int:
-    return for_each(
-        context, names, lambda name: context.client.post(container_path(name, "/unpause"))
-    )
+    return run
 
 
 def run_rm(context: Context, flags: Flags, names: list[str]) -> int:
@@ -101,23 +68,18 @@ def run_wait(context: Context, _flags: Flags, names: list[str]) -> int:
     return for_each(context, names, until_stopped)
 
 
+_SIGNAL = Flag("signal", "s", "string", "Signal to send to the container")
 _TIMEOUT = (
-    Flag("signal", "s", "string", "Signal to send to the container"),
+    _SIGNAL,
     Flag("timeout", "t", "int", "Seconds to wait before killing the container"),
     Flag("time", "", "int", "Old spelling of --timeout", hidden=True),
 )
 
-STOP = Command(run_stop, NAMES, flags=_TIMEOUT, least=1, most=None)
-RESTART = Command(run_restart, NAMES, flags=_TIMEOUT, least=1, most=None)
-KILL = Command(
-    run_kill,
-    NAMES,
-    flags=(Flag("signal", "s", "string", "Signal to send to the container"),),
-    least=1,
-    most=None,
-)
-PAUSE = Command(run_pause, "CONTAINER [CONTAINER...]")
-UNPAUSE = Command(run_unpause, "CONTAINER [CONTAINER...]")
+STOP = Command(_make_poster("/stop", together=True), NAMES, flags=_TIMEOUT)
+RESTART = Command(_make_poster("/restart", together=True), NAMES, flags=_TIMEOUT)
+KILL = Command(_make_poster("/kill"), NAMES, flags=(_SIGNAL,))
+PAUSE = Command(_make_poster("/pause"), "CONTAINER [CONTAINER...]")
+UNPAUSE = Command(_make_poster("/unpause"), "CONTAINER [CONTAINER...]")
 RM = Command(
     run_rm,
     NAMES,
@@ -126,8 +88,6 @@ RM = Command(
         Flag("link", "l", "bool", "Remove the specified link"),
         Flag("volumes", "v", "bool", "Remove anonymous volumes of the container"),
     ),
-    least=1,
-    most=None,
 )
 RENAME = Command(run_rename, "CONTAINER NEW_NAME")
 WAIT = Command(run_wait, "CONTAINER [CONTAINER...]")

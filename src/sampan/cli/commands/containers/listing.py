@@ -1,7 +1,5 @@
 """`ps`: the list of containers. It is benchmarked, so it imports very little."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags

@@ -1,7 +1,5 @@
 """`logs`: a container's output; with -f also its new output."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context

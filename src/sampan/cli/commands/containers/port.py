@@ -1,7 +1,5 @@
 """`port`: where a container's ports are published."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context

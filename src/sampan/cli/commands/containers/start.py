@@ -1,7 +1,5 @@
 """`start`: stopped containers again; with -a or -i one of them attached."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.attachment import Detached, stay_attached

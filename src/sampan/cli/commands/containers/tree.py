@@ -1,7 +1,5 @@
 """`diff`, `top` and `export`: a container's changed files, processes and file system."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.command import Command, Exit

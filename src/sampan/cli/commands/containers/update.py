@@ -1,7 +1,5 @@
 """`update`: new limits for existing containers."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context

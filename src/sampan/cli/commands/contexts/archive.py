@@ -4,8 +4,6 @@ meta.json    as it is stored
 tls/docker/  ca.pem, cert.pem, key.pem
 """
 
-from __future__ import annotations
-
 import io
 import sys
 import tarfile

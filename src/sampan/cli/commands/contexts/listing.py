@@ -1,7 +1,5 @@
 """`context ls`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.commands.contexts.verbs import DEFAULT_DESCRIPTION
 from sampan.cli.config import DEFAULT_CONTEXT
@@ -9,7 +7,7 @@ from sampan.cli.context import Context
 from sampan.cli.contexts import list_contexts, read_context
 from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
-from sampan.cli.human import make_natural_key
+from sampan.cli.human import make_natural_key, shorten
 from sampan.cli.output import Listing
 from sampan.errors import SampanError
 
@@ -39,8 +37,7 @@ def _mark_current(row: dict[str, Any]) -> str:
 
 
 def _shorten_error(row: dict[str, Any]) -> str:
-    text = str(row["Error"])
-    return text if len(text) <= ERROR_WIDTH else text[: ERROR_WIDTH - 1] + "…"
+    return shorten(row["Error"], ERROR_WIDTH)
 
 
 def run_context_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:

@@ -1,7 +1,5 @@
 """`context create|update|rm|use|show|inspect`: the contexts that the docker CLI has, too."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from sampan.cli.command import Command, Exit

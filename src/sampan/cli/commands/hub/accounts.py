@@ -2,8 +2,6 @@
 flags.
 """
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.commands.hub.hub import enter_hub
 from sampan.cli.context import Context
@@ -38,18 +36,13 @@ def run_hub_copy(_context: Context, _flags: Flags, words: list[str]) -> int:
     return enter_hub("sampan.hub.commands.copies", "copy_entry", words, show)
 
 
-COPY = Command(
-    run_hub_copy, "add|list|log|remove|run --root DIR [OPTIONS] [NAME]", most=None, raw=True
-)
+COPY = Command(run_hub_copy, "add|list|log|remove|run --root DIR [OPTIONS] [NAME]", raw=True)
 RULES = Command(
-    run_hub_rules, "apply|immutable|list|retention --root DIR [OPTIONS] [NAME]", most=None, raw=True
+    run_hub_rules, "apply|immutable|list|retention --root DIR [OPTIONS] [NAME]", raw=True
 )
-USER = Command(
-    run_hub_user, "add|list|passwd|quota|remove --root DIR [OPTIONS] [NAME]", most=None, raw=True
-)
+USER = Command(run_hub_user, "add|list|passwd|quota|remove --root DIR [OPTIONS] [NAME]", raw=True)
 ORG = Command(
     run_hub_org,
     "add|list|member|quota|remove|token --root DIR [OPTIONS] [NAME]",
-    most=None,
     raw=True,
 )

@@ -1,7 +1,5 @@
 """`hub` runs a registry in this process, `hub gc` collects its garbage; the flags are the hub's."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.command import Command
@@ -44,7 +42,7 @@ def run_hub_logins(_context: Context, _flags: Flags, words: list[str]) -> int:
     return enter_hub("sampan.hub.commands.logins", "logins_entry", words)
 
 
-AUDIT = Command(run_hub_audit, "--root DIR [OPTIONS] [NAME]", most=None, raw=True)
-HUB = Command(run_hub, "--root DIR [OPTIONS]", most=None, raw=True)
-GC = Command(run_hub_gc, "--root DIR [OPTIONS]", most=None, raw=True)
-LOGINS = Command(run_hub_logins, "--root DIR [OPTIONS]", most=None, raw=True)
+AUDIT = Command(run_hub_audit, "--root DIR [OPTIONS] [NAME]", raw=True)
+HUB = Command(run_hub, "--root DIR [OPTIONS]", raw=True)
+GC = Command(run_hub_gc, "--root DIR [OPTIONS]", raw=True)
+LOGINS = Command(run_hub_logins, "--root DIR [OPTIONS]", raw=True)

@@ -1,7 +1,5 @@
 """`build`: the flags; the work is done over BuildKit's protocol (cli/building)."""
 
-from __future__ import annotations
-
 import os
 
 from sampan.cli.building.limits import LIMIT_FLAGS

@@ -1,7 +1,5 @@
 """`history`: the steps that made an image."""
 
-from __future__ import annotations
-
 import time
 
 from sampan.cli.command import Command
@@ -53,15 +51,9 @@ def make_listing(*, full: bool, human: bool) -> Listing:
 
 
 def run_history(context: Context, flags: Flags, names: list[str]) -> None:
-    steps = context.client.get(
-        image_path(names[0], "/history"), make_platform_query(flags.text("platform"))
-    )
-    full = flags.on("no-trunc")
-    if flags.on("quiet") and flags.text("format") in {"", "table"}:
-        for step in steps:
-            context.out((step["Id"] if full else shorten_id(step["Id"])) + "\n")
-        return
-    context.out(make_listing(full=full, human=flags.on("human")).text(steps, flags.text("format")))
+    query = make_platform_query(flags.text("platform"))
+    steps = context.client.get(image_path(names[0], "/history"), query)
+    make_listing(full=flags.on("no-trunc"), human=flags.on("human")).show(context, flags, steps, "")
 
 
 HISTORY = Command(

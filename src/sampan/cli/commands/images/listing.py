@@ -1,7 +1,5 @@
 """`images`: one row per tag, digest or untagged image."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
@@ -89,42 +87,26 @@ def _format_unique_size(row: Item) -> str:
     return human_size(row["Size"] - shared)
 
 
-def _show_tree(context: Context, query: list[tuple[str, str]], *, untagged: bool) -> int:
-    """Print the images with their platforms as a tree; `untagged` includes all."""
-    from sampan.cli.commands.images.tree import render
-
-    images = context.client.get("/images/json", [*query, ("manifests", "1")])
-    if not untagged:
-        images = [image for image in images if image.get("RepoTags")]
-    context.out(render(images, context.environment))
-    return 0
-
-
-def run_images(context: Context, flags: Flags, arguments: list[str]) -> int:
-    if flags.on("tree"):
-        from sampan.cli.commands.images.tree import check_flags
-
-        check_flags(flags)
+def run_images(context: Context, flags: Flags, arguments: list[str]) -> None:
     filters = flags.filters()
     if arguments:
         filters.setdefault("reference", []).append(arguments[0])
     query = [("all", "1")] if flags.on("all") else []
     query += encode_filters(filters)
     if flags.on("tree"):
-        return _show_tree(context, query, untagged=flags.on("all") or "dangling" in filters)
+        from sampan.cli.commands.images.tree import check_flags, render
+
+        check_flags(flags)
+        images = context.client.get("/images/json", [*query, ("manifests", "1")])
+        if not flags.on("all") and "dangling" not in filters:
+            images = [image for image in images if image.get("RepoTags")]
+        context.out(render(images, context.environment))
+        return
     images = context.client.get("/images/json", query)
     images.sort(key=lambda image: image["Created"], reverse=True)
-    format_text, quiet = flags.text("format"), flags.on("quiet")
-    if not format_text and not quiet:
-        format_text = context.config.text("imagesFormat")
-    full, digests = flags.on("no-trunc"), flags.on("digests")
-    if quiet and format_text in {"", "table"}:
-        for image in list_rows(images, with_digests=digests):
-            context.out((image["Id"] if full else shorten_id(image["Id"])) + "\n")
-        return 0
-    shown = make_listing(full=full, digests=digests)
-    context.out(shown.text(list_rows(images, with_digests=digests), format_text))
-    return 0
+    digests = flags.on("digests")
+    listing = make_listing(full=flags.on("no-trunc"), digests=digests)
+    listing.show(context, flags, list_rows(images, with_digests=digests), "imagesFormat")
 
 
 LS = Command(

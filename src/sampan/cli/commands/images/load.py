@@ -1,7 +1,5 @@
 """Images as tar archives: load, save, import."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.archive import open_input, pieces, save_body

@@ -1,7 +1,5 @@
 """`pull` and `push`: an image, or with -a all tags of a repository."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.command import Command, Exit

@@ -9,8 +9,6 @@
 U: a container uses it. The columns, and the spaces at their ends, are Docker's.
 """
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.command import Exit

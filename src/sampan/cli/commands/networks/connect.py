@@ -1,7 +1,5 @@
 """`network connect` and `network disconnect`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.commands.networks.listing import network_path
 from sampan.cli.context import Context

@@ -1,13 +1,12 @@
 """`network ls` and `network rm`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import (
+    format_bool,
     format_labels,
     make_label_getter,
     make_label_heading,
@@ -34,10 +33,6 @@ def format_created(moment: str) -> str:
     return f"{text[:-1]} +0000 UTC" if text.endswith("Z") else text
 
 
-def _format_bool(value: object) -> str:
-    return "true" if value else "false"
-
-
 def make_listing(*, full: bool) -> Listing:
     """Define the table of `network ls`; `full` keeps the ids uncut."""
     columns: dict[str, Any] = {
@@ -45,9 +40,9 @@ def make_listing(*, full: bool) -> Listing:
         "Name": ("NAME", lambda item: item["Name"]),
         "Driver": ("DRIVER", lambda item: item["Driver"]),
         "Scope": ("SCOPE", lambda item: item["Scope"]),
-        "IPv4": ("IPV4", lambda item: _format_bool(item.get("EnableIPv4"))),
-        "IPv6": ("IPV6", lambda item: _format_bool(item.get("EnableIPv6"))),
-        "Internal": ("INTERNAL", lambda item: _format_bool(item.get("Internal"))),
+        "IPv4": ("IPV4", lambda item: format_bool(item.get("EnableIPv4"))),
+        "IPv6": ("IPV6", lambda item: format_bool(item.get("EnableIPv6"))),
+        "Internal": ("INTERNAL", lambda item: format_bool(item.get("Internal"))),
         "Labels": ("LABELS", lambda item: format_labels(item.get("Labels"))),
         "Label": (make_label_heading, lambda item: make_label_getter(item.get("Labels"))),
         "CreatedAt": ("CREATED AT", lambda item: format_created(item["Created"])),
@@ -56,18 +51,9 @@ def make_listing(*, full: bool) -> Listing:
 
 
 def run_network_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    query = encode_filters(flags.filters())
-    networks = sorted(
-        context.client.get("/networks", query),
-        key=lambda network: make_natural_key(network["Name"]),
-    )
-    full, format_text = flags.on("no-trunc"), flags.text("format")
-    if flags.on("quiet") and format_text in {"", "table"}:
-        for network in networks:
-            context.out((network["Id"] if full else shorten_id(network["Id"])) + "\n")
-        return
-    format_text = format_text or context.config.text("networksFormat")
-    context.out(make_listing(full=full).text(networks, format_text))
+    networks = context.client.get("/networks", encode_filters(flags.filters()))
+    networks.sort(key=lambda network: make_natural_key(network["Name"]))
+    make_listing(full=flags.on("no-trunc")).show(context, flags, networks, "networksFormat")
 
 
 def run_network_rm(context: Context, flags: Flags, names: list[str]) -> int:

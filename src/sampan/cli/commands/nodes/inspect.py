@@ -1,7 +1,5 @@
 """`node inspect`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.commands.inspect import show_or_describe
 from sampan.cli.commands.nodes.verbs import node_path, resolve_self

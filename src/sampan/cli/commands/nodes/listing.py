@@ -1,7 +1,5 @@
 """`node ls`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags

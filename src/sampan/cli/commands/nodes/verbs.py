@@ -1,12 +1,10 @@
 """`node promote`, `demote`, `update` and `rm`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag, Flags
-from sampan.cli.hints import Any, Callable
+from sampan.cli.hints import Document
 from sampan.cli.runflags.checks import parse_label
 from sampan.client.api import Client
 from sampan.client.exchange import quote
@@ -24,34 +22,24 @@ def resolve_self(client: Client, name: str) -> str:
     return str(client.get("/info")["Swarm"]["NodeID"]) or name
 
 
-def _change(client: Client, name: str, change: Callable[[dict[str, Any]], bool]) -> bool:
-    """Let `change` edit the node's spec; if it returns true, post the spec. Return whether it
-    did.
-    """
+def _post_spec(client: Client, node: Document) -> None:
+    query = [("version", str(node["Version"]["Index"]))]
+    client.post(node_path(node["ID"], "/update"), query, node["Spec"])
+
+
+def _set_role(client: Client, name: str, role: str) -> bool:
+    """Give the node this role; return whether it had another."""
     node = client.get(node_path(resolve_self(client, name)))
-    spec = node["Spec"]
-    if not change(spec):
+    if node["Spec"].get("Role") == role:
         return False
-    version = str(node["Version"]["Index"])
-    client.post(node_path(node["ID"], "/update"), [("version", version)], spec)
+    node["Spec"]["Role"] = role
+    _post_spec(client, node)
     return True
-
-
-def _make_role_setter(role: str) -> Callable[[dict[str, Any]], bool]:
-    """Return a function that sets a node spec's role and tells whether it changed."""
-
-    def change(spec: dict[str, Any]) -> bool:
-        if spec.get("Role") == role:
-            return False
-        spec["Role"] = role
-        return True
-
-    return change
 
 
 def run_node_promote(context: Context, _flags: Flags, names: list[str]) -> int:
     def act(name: str) -> str:
-        if _change(context.client, name, _make_role_setter("manager")):
+        if _set_role(context.client, name, "manager"):
             return f"Node {name} promoted to a manager in the swarm."
         return f"Node {name} is already a manager."
 
@@ -60,7 +48,7 @@ def run_node_promote(context: Context, _flags: Flags, names: list[str]) -> int:
 
 def run_node_demote(context: Context, _flags: Flags, names: list[str]) -> int:
     def act(name: str) -> str:
-        if _change(context.client, name, _make_role_setter("worker")):
+        if _set_role(context.client, name, "worker"):
             return f"Manager {name} demoted in the swarm."
         return f"Node {name} is already a worker."
 
@@ -68,18 +56,15 @@ def run_node_demote(context: Context, _flags: Flags, names: list[str]) -> int:
 
 
 def run_node_update(context: Context, flags: Flags, names: list[str]) -> None:
-    def change(spec: dict[str, Any]) -> bool:
-        for name, key in (("role", "Role"), ("availability", "Availability")):
-            if flags.given(name):
-                spec[key] = flags.text(name)
-        labels = spec.get("Labels") or {}
-        labels.update(flags.mapping("label-add"))
-        for key in flags.items("label-rm"):
-            labels.pop(key, None)
-        spec["Labels"] = labels
-        return True
-
-    _change(context.client, names[0], change)
+    node = context.client.get(node_path(resolve_self(context.client, names[0])))
+    spec = node["Spec"]
+    for name, key in (("role", "Role"), ("availability", "Availability")):
+        if flags.given(name):
+            spec[key] = flags.text(name)
+    spec["Labels"] = (spec.get("Labels") or {}) | flags.mapping("label-add")
+    for key in flags.items("label-rm"):
+        spec["Labels"].pop(key, None)
+    _post_spec(context.client, node)
     context.say(names[0])
 
 

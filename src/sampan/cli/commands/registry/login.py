@@ -1,7 +1,5 @@
 """`login` and `logout`: credentials in the configuration file, or in a helper's care."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.command import Command, Exit

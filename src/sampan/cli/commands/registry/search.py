@@ -1,12 +1,11 @@
 """`search`: images by word, at the default registry or, as `HOST/WORD`, at another one."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.credentials import make_auth_header
 from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
+from sampan.cli.human import shorten
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.lib.jsontext import decode
@@ -20,9 +19,7 @@ DESCRIPTION_MOST = 45
 
 def _format_description(item: Item, *, full: bool) -> str:
     text = " ".join(str(item.get("description", "")).split("\n")).strip()
-    if full or len(text) <= DESCRIPTION_MOST:
-        return text
-    return text[: DESCRIPTION_MOST - 1] + "…"
+    return text if full else shorten(text, DESCRIPTION_MOST)
 
 
 def _format_tick(item: Item, member: str) -> str:

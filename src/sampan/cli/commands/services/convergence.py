@@ -10,8 +10,6 @@ is watched for its monitor time. After an interrupt the operation goes on in the
 a terminal only changes are printed, one line each.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

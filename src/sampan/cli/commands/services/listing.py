@@ -1,7 +1,5 @@
 """`service ls`, also for `stack services`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
@@ -96,23 +94,14 @@ def make_listing() -> Listing:
     return Listing(TYPE_NAME, columns, FIELDS)
 
 
-def show_services(
-    context: Context, filters: dict[str, list[str]], *, quiet: bool, format_text: str
-) -> int:
-    query = [*encode_filters(filters), ("status", "true")]
-    services = context.client.get("/services", query)
+def show_services(context: Context, flags: Flags, filters: dict[str, list[str]]) -> None:
+    services = context.client.get("/services", [*encode_filters(filters), ("status", "true")])
     services.sort(key=lambda service: make_natural_key(service["Spec"]["Name"]))
-    if quiet and format_text in {"", "table"}:
-        context.out("".join(service["ID"][:SHORT_ID] + "\n" for service in services))
-        return 0
-    context.out(make_listing().text(services, format_text or context.config.text("servicesFormat")))
-    return 0
+    make_listing().show(context, flags, services, "servicesFormat")
 
 
-def run_service_ls(context: Context, flags: Flags, _words: list[str]) -> int:
-    return show_services(
-        context, flags.filters(), quiet=flags.on("quiet"), format_text=flags.text("format")
-    )
+def run_service_ls(context: Context, flags: Flags, _words: list[str]) -> None:
+    show_services(context, flags, flags.filters())
 
 
 LIST_FLAGS = (

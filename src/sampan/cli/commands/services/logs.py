@@ -2,8 +2,6 @@
 name.
 """
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.command import Command, Exit

@@ -1,7 +1,5 @@
 """`service inspect`, and its text for people (`--pretty`)."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.commands.inspect import show_or_describe
 from sampan.cli.commands.services.verbs import service_path
@@ -16,8 +14,7 @@ from sampan.errors import SampanError
 from sampan.lib.go.goduration import format_duration
 from sampan.lib.units import binary_size
 
-MODES = {"Replicated": "Replicated", "Global": "Global", "ReplicatedJob": "ReplicatedJob",
-         "GlobalJob": "GlobalJob"}  # fmt: skip
+MODES = ("Replicated", "Global", "ReplicatedJob", "GlobalJob")
 
 
 def format_service(client: Client, service: Document) -> str:
@@ -49,7 +46,7 @@ def format_service(client: Client, service: Document) -> str:
 
 
 def _format_service_mode(mode: Document) -> str:
-    word = next((word for key, word in MODES.items() if mode.get(key) is not None), "")
+    word = next((word for word in MODES if mode.get(word) is not None), "")
     text = f"Service Mode:\t{word}\n"
     if (replicated := mode.get("Replicated")) is not None:
         text += f" Replicas:\t{replicated.get('Replicas', 0)}\n"
@@ -136,9 +133,9 @@ def _format_container(container: Document) -> str:
             text += f" Target:\t{mount.get('Target', '')}\n  Source:\t{mount.get('Source', '')}\n"
             text += f"  ReadOnly:\t{'true' if mount.get('ReadOnly') else 'false'}\n"
             text += f"  Type:\t\t{mount.get('Type', '')}\n"
-    for key, title in (("Configs", "Configs"), ("Secrets", "Secrets")):
+    for key in ("Configs", "Secrets"):
         if files := container.get(key):
-            text += f"{title}:\n"
+            text += f"{key}:\n"
             for each in files:
                 target = (each.get("File") or {}).get("Name", "")
                 text += f" Target:\t{target}\n  Source:\t{each.get(f'{key[:-1]}Name', '')}\n"

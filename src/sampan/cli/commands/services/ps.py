@@ -1,7 +1,5 @@
 """`service ps`, `node ps` and `stack ps`: tasks, newest first in each slot."""
 
-from __future__ import annotations
-
 import time
 
 from sampan.cli.command import Command, Exit
@@ -108,7 +106,9 @@ def make_listing(names: dict[str, str], nodes: dict[str, str], *, full: bool) ->
     return Listing(TYPE_NAME, columns, FIELDS)
 
 
-def show_tasks(context: Context, tasks: list[Task], flags: Flags, *, full_ids: bool = False) -> int:
+def show_tasks(
+    context: Context, tasks: list[Task], flags: Flags, *, full_ids: bool = False
+) -> None:
     """Print tasks as the flags of `service ps`, `node ps` and `stack ps` ask."""
     full, format_text = full_ids or flags.on("no-trunc"), flags.text("format")
     resolver = IdResolver(context.client, resolves=not flags.on("no-resolve"))
@@ -119,12 +119,11 @@ def show_tasks(context: Context, tasks: list[Task], flags: Flags, *, full_ids: b
     if flags.on("quiet") and format_text in {"", "table"}:
         ids = (task["ID"] if full else task["ID"][:SHORT_ID] for task in tasks)
         context.out("".join(f"{identifier}\n" for identifier in ids))
-        return 0
+        return
     format_text = format_text or context.config.text("tasksFormat")
     names = _indent_older_tasks(tasks, plain, is_table=format_text in {"", "table"})
     nodes = {task["ID"]: resolver.node(task.get("NodeID", "")) for task in tasks}
     context.out(make_listing(names, nodes, full=full).text(tasks, format_text))
-    return 0
 
 
 def _indent_older_tasks(
@@ -145,7 +144,7 @@ def list_tasks(context: Context, filters: dict[str, list[str]]) -> list[Task]:
     return found
 
 
-def run_service_ps(context: Context, flags: Flags, names: list[str]) -> int:
+def run_service_ps(context: Context, flags: Flags, names: list[str]) -> None:
     client, found, missing = context.client, [], []
     known: dict[str, dict[str, Any]] = {}
     for key in ("id", "name"):
@@ -157,16 +156,14 @@ def run_service_ps(context: Context, flags: Flags, names: list[str]) -> int:
             found.append(identifier)
         else:
             missing.append(f"no such service: {name}")
-    status = 0
     if found:
         filters = {**_resolve_self_filter(context, flags.filters()), "service": found}
         tasks = list_tasks(context, filters)
-        status = show_tasks(context, tasks, flags, full_ids=flags.on("quiet"))
+        show_tasks(context, tasks, flags, full_ids=flags.on("quiet"))
         if not flags.on("quiet") and flags.text("format") in {"", "table"}:
             _print_scaling(context, [known[identifier] for identifier in found])
     if missing:
         raise Exit(1, "\n".join(missing))
-    return status
 
 
 def _print_scaling(context: Context, services: list[dict[str, Any]]) -> None:
@@ -202,7 +199,7 @@ def _resolve_self_filter(context: Context, filters: dict[str, list[str]]) -> dic
     return filters
 
 
-def run_node_ps(context: Context, flags: Flags, names: list[str]) -> int:
+def run_node_ps(context: Context, flags: Flags, names: list[str]) -> None:
     from sampan.cli.commands.nodes.verbs import node_path, resolve_self
 
     tasks: list[Task] = []
@@ -214,10 +211,10 @@ def run_node_ps(context: Context, flags: Flags, names: list[str]) -> int:
             failures.append(error.message)
             continue
         tasks += list_tasks(context, {**flags.filters(), "node": [node["ID"]]})
-    status = show_tasks(context, tasks, flags) if tasks or not failures else 0
+    if tasks or not failures:
+        show_tasks(context, tasks, flags)
     if failures:
         raise Exit(1, "\n".join(failures))
-    return status
 
 
 TASK_FLAGS = (

@@ -1,7 +1,5 @@
 """`service create`, `update`, `rebalance`, `rollback`, `scale` and `rm`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.each import for_each

@@ -4,8 +4,6 @@ Networks come first, then secrets and configs, then the services that refer to t
 networks are kept.
 """
 
-from __future__ import annotations
-
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.verbs import post_spec, service_path
 from sampan.cli.commands.stacks.dry_run import show_plan

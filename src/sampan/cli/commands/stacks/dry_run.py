@@ -1,7 +1,5 @@
 """`stack deploy --dry-run`: what a deployment would do, and why. Nothing is changed."""
 
-from __future__ import annotations
-
 from sampan.cli.commands.stacks.objects import (
     list_missing_networks,
     list_unwanted_services,

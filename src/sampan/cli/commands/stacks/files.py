@@ -1,7 +1,5 @@
 """The Compose files of a stack, and `stack config`, which prints them merged and interpolated."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.command import Command, Exit

@@ -1,7 +1,5 @@
 """`stack ls`, `stack ps` and `stack services`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.listing import LIST_FLAGS, show_services
 from sampan.cli.commands.services.ps import TASK_FLAGS, list_tasks, show_tasks
@@ -36,23 +34,18 @@ def _add_stack_filter(flags: Flags, name: str) -> dict[str, list[str]]:
     return filters
 
 
-def run_stack_ps(context: Context, flags: Flags, words: list[str]) -> int:
+def run_stack_ps(context: Context, flags: Flags, words: list[str]) -> None:
     tasks = list_tasks(context, _add_stack_filter(flags, words[0]))
     if not tasks:
         raise Exit(1, f"nothing found in stack: {words[0]}")
-    return show_tasks(context, tasks, flags)
+    show_tasks(context, tasks, flags)
 
 
-def run_stack_services(context: Context, flags: Flags, words: list[str]) -> int:
-    if not list_stack_objects(context, "services", words[0]):
+def run_stack_services(context: Context, flags: Flags, words: list[str]) -> None:
+    if list_stack_objects(context, "services", words[0]):
+        show_services(context, flags, _add_stack_filter(flags, words[0]))
+    else:
         context.err(f"Nothing found in stack: {words[0]}\n")
-        return 0
-    return show_services(
-        context,
-        _add_stack_filter(flags, words[0]),
-        quiet=flags.on("quiet"),
-        format_text=flags.text("format"),
-    )
 
 
 LS = Command(

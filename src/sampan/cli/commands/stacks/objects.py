@@ -1,7 +1,5 @@
 """The objects that a stack's files ask for, each beside the one that the swarm has."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 

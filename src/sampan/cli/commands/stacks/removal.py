@@ -1,7 +1,5 @@
 """`stack rm`: services first, then what they used."""
 
-from __future__ import annotations
-
 import time
 
 from sampan.cli.command import Command

@@ -1,7 +1,5 @@
 """`swarm init`, `join`, `leave` and `unlock`: this node's part in a swarm."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.command import PROGRAM, Command, Exit

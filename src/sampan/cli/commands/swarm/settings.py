@@ -1,7 +1,5 @@
 """`swarm update` and `swarm ca`."""
 
-from __future__ import annotations
-
 import time
 
 from sampan.cli.command import Command, Exit

@@ -1,7 +1,5 @@
 """The swarm's settings as flags of `swarm init` and `swarm update`."""
 
-from __future__ import annotations
-
 from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 

@@ -1,7 +1,5 @@
 """`swarm join-token` and `unlock-key`, and the notices that others print as well."""
 
-from __future__ import annotations
-
 from sampan.cli.command import PROGRAM, Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags

@@ -1,7 +1,5 @@
 """`secret` and `config` with all their verbs, which differ only in their words."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.command import Command, Exit
@@ -195,11 +193,7 @@ CONFIG_INSPECT = Command(_CONFIG.inspect, "[OPTIONS] CONFIG [CONFIG...]", flags=
 CONFIG_LS = Command(_CONFIG.show_all, "[OPTIONS]", flags=_LIST)
 CONFIG_RM = Command(_CONFIG.remove, "CONFIG [CONFIG...]")
 _UPDATE, _ROLLBACK = "[OPTIONS] {} file|-", "[OPTIONS] {}"
-SECRET_UPDATE = Command(_SECRET.update, _UPDATE.format("SECRET"), flags=_THEN, least=2, most=2)
-SECRET_ROLLBACK = Command(
-    _SECRET.rollback, _ROLLBACK.format("SECRET"), flags=_THEN, least=1, most=1
-)
-CONFIG_UPDATE = Command(_CONFIG.update, _UPDATE.format("CONFIG"), flags=_THEN, least=2, most=2)
-CONFIG_ROLLBACK = Command(
-    _CONFIG.rollback, _ROLLBACK.format("CONFIG"), flags=_THEN, least=1, most=1
-)
+SECRET_UPDATE = Command(_SECRET.update, _UPDATE.format("SECRET"), flags=_THEN)
+SECRET_ROLLBACK = Command(_SECRET.rollback, _ROLLBACK.format("SECRET"), flags=_THEN)
+CONFIG_UPDATE = Command(_CONFIG.update, _UPDATE.format("CONFIG"), flags=_THEN)
+CONFIG_ROLLBACK = Command(_CONFIG.rollback, _ROLLBACK.format("CONFIG"), flags=_THEN)

@@ -1,7 +1,5 @@
 """`system df`: the disk space of images, containers, volumes and the build cache."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.commands.containers import listing as containers
 from sampan.cli.commands.images import listing as images

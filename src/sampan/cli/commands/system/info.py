@@ -1,11 +1,10 @@
 """`info`: the engine's description of itself."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
+from sampan.cli.human import format_bool
 from sampan.cli.main import get_version
 from sampan.cli.output import render_document
 from sampan.lib.jsontext import encode
@@ -23,10 +22,6 @@ def _format_line(label: str, value: object, indent: int = 1) -> str:
 def _format_present(info: Info, *fields: tuple[str, str]) -> str:
     """Format a line for each (label, key) field that has a value in `info`."""
     return "".join(_format_line(label, info[key]) for label, key in fields if info.get(key))
-
-
-def _format_bool(value: object) -> str:
-    return "true" if value else "false"
 
 
 def _format_counts(info: Info) -> str:
@@ -76,7 +71,7 @@ def _format_swarm(info: Info) -> str:
     if swarm.get("Error"):
         text += _format_line("Error", swarm["Error"], 2)
     manager = bool(swarm.get("ControlAvailable"))
-    text += _format_line("Is Manager", _format_bool(manager), 2)
+    text += _format_line("Is Manager", format_bool(manager), 2)
     if manager:
         text += _format_line("ClusterID", (swarm.get("Cluster") or {}).get("ID", ""), 2)
         text += _format_line("Managers", swarm.get("Managers", 0), 2)
@@ -96,6 +91,7 @@ def _format_cluster(cluster: Info) -> str:
     orchestration, raft = spec.get("Orchestration") or {}, spec.get("Raft") or {}
     beat_ns = (spec.get("Dispatcher") or {}).get("HeartbeatPeriod", 0)
     authority = spec.get("CAConfig") or {}
+    locks = (spec.get("EncryptionConfig") or {}).get("AutoLockManagers")
     lines: list[tuple[str, object, int]] = [
         ("Default Address Pool", "  ".join(cluster.get("DefaultAddrPool") or ()), 2),
         ("SubnetSize", cluster.get("SubnetSize", 0), 2),
@@ -112,12 +108,8 @@ def _format_cluster(cluster: Info) -> str:
         ("CA Configuration", "", 2),
         ("Expiry Duration", human_duration(authority.get("NodeCertExpiry", 0) / 1e9), 3),
         ("Force Rotate", authority.get("ForceRotate", 0), 3),
-        (
-            "Autolock Managers",
-            _format_bool((spec.get("EncryptionConfig") or {}).get("AutoLockManagers")),
-            2,
-        ),
-        ("Root Rotation In Progress", _format_bool(cluster.get("RootRotationInProgress")), 2),
+        ("Autolock Managers", format_bool(locks), 2),
+        ("Root Rotation In Progress", format_bool(cluster.get("RootRotationInProgress")), 2),
     ]
     return "".join(_format_line(label, value, indent) for label, value, indent in lines)
 
@@ -149,7 +141,7 @@ def _format_security(info: Info) -> str:
         text += f"  {names[0] if names else option}\n"
         for key, _, value in pairs:
             if key == "profile":
-                text += f"   Profile: {'default' if value == 'default' else value}\n"
+                text += f"   Profile: {value}\n"
             elif key != "name":
                 text += f"   {key}: {value}\n"
     return text
@@ -171,7 +163,7 @@ def _format_machine(info: Info) -> str:
     text += _format_present(
         info, ("Name", "Name"), ("ID", "ID"), ("Docker Root Dir", "DockerRootDir")
     )
-    text += _format_line("Debug Mode", _format_bool(info.get("Debug")))
+    text += _format_line("Debug Mode", format_bool(info.get("Debug")))
     if info.get("Debug"):
         text += _format_line("File Descriptors", info.get("NFd", 0), 2)
         text += _format_line("Goroutines", info.get("NGoroutines", 0), 2)
@@ -187,7 +179,7 @@ def _format_registries(info: Info) -> str:
     text = ""
     if info.get("Labels"):
         text += " Labels:\n" + "".join(f"  {label}\n" for label in info["Labels"])
-    text += _format_line("Experimental", _format_bool(info.get("ExperimentalBuild")))
+    text += _format_line("Experimental", format_bool(info.get("ExperimentalBuild")))
     registry = info.get("RegistryConfig") or {}
     insecure = [
         name
@@ -199,7 +191,7 @@ def _format_registries(info: Info) -> str:
         text += " Insecure Registries:\n" + "".join(f"  {name}\n" for name in insecure)
     if registry.get("Mirrors"):
         text += " Registry Mirrors:\n" + "".join(f"  {name}\n" for name in registry["Mirrors"])
-    text += _format_line("Live Restore Enabled", _format_bool(info.get("LiveRestoreEnabled")))
+    text += _format_line("Live Restore Enabled", format_bool(info.get("LiveRestoreEnabled")))
     if info.get("ProductLicense"):
         text += _format_line("Product License", info["ProductLicense"])
     pools = info.get("DefaultAddressPools") or ()
@@ -245,7 +237,7 @@ def run_info(context: Context, flags: Flags, _arguments: list[str]) -> None:
         "Client: Sampan\n"
         + _format_line("Version", f"   {client['Version']}")
         + _format_line("Context", f"   {client['Context']}")
-        + _format_line("Debug Mode", _format_bool(context.debug))
+        + _format_line("Debug Mode", format_bool(context.debug))
         + "\nServer:\n"
         + format_server(info)
         + "\n"

@@ -1,7 +1,5 @@
 """`plugin ls`: engines without managed plugins have an empty list, which scripts look through."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags

@@ -1,7 +1,5 @@
 """`version`: client and engine."""
 
-from __future__ import annotations
-
 import os
 
 from sampan.cli.command import Command, Exit

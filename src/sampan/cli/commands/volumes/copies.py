@@ -1,7 +1,5 @@
 """`volume snapshot`, `rollback`, `clone`, `rename`, `export` and `import`."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.archive import open_input, pieces, save_body

@@ -1,7 +1,5 @@
 """`volume ls`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
@@ -47,12 +45,7 @@ def run_volume_ls(context: Context, flags: Flags, _arguments: list[str]) -> None
     query = encode_filters(flags.filters())
     volumes = context.client.get("/volumes", query).get("Volumes") or []
     volumes.sort(key=lambda volume: volume["Name"])
-    format_text = flags.text("format")
-    if flags.on("quiet") and format_text in {"", "table"}:
-        for volume in volumes:
-            context.out(volume["Name"] + "\n")
-        return
-    context.out(make_listing().text(volumes, format_text or context.config.text("volumesFormat")))
+    make_listing().show(context, flags, volumes, "volumesFormat")
 
 
 LS = Command(

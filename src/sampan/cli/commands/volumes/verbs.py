@@ -1,7 +1,5 @@
 """`volume create`, `volume rm` and `volume send`."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
