@@ -4,6 +4,7 @@ import io
 import json
 import shutil
 import signal
+import socket
 import subprocess
 import tarfile
 from contextlib import contextmanager
@@ -13,6 +14,7 @@ import pytest
 
 from integration.harness import BUSYBOX
 from integration.unprivileged.machines import ADDRESS, FIRST_ID, UID, Account, Lxc, wait_for
+from sampan.network.bridge.sandbox import open_socket
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -185,6 +187,38 @@ def test_containers_reach_the_host_but_not_its_loopback(rootless):
     with serving(rootless, f"{ADDRESS}:8001"), serving(rootless, "127.0.0.1:8002"):
         script = f"wget -qO- http://{ADDRESS}:8001/group; ! nc -w1 192.0.0.130 8002 </dev/null"
         assert "root:" in run(rootless, script=script)
+
+
+def test_a_rolling_update_hands_the_port_over(rootless):
+    service = {
+        "image": BUSYBOX,
+        "init": True,
+        "ports": ["8004:80"],
+        "command": ["sh", "-c", "echo $PAGE > /index.html; exec httpd -f"],
+        "deploy": {"update_config": {"monitor": "10ms"}},
+    }
+    (rootless.home / "compose.yaml").write_text(json.dumps({"services": {"web": service}}))
+    for page, options in (("old", ()), ("new", ("--rolling",))):
+        rootless.run("sampan", "compose", "-p", "rolled", "up", "-d", *options, PAGE=page)
+        assert (
+            rootless.run("busybox", "wget", "-qO-", "http://127.0.0.1:8004").stdout.strip() == page
+        )
+
+
+def test_udp_is_carried_both_ways(rootless):
+    rootless.sampan("run", "-d", "--name=udp", "-p", "5353:53/udp", *WEB)
+    pid = rootless.sampan("inspect", "-f", "{{.State.Pid}}", "udp").stdout.strip()
+    server, client = (
+        open_socket(Path(f"/proc/{one}/ns/net"), socket.AF_INET, socket.SOCK_DGRAM)
+        for one in (pid, rootless.outer)
+    )
+    with server, client:
+        for end in (server, client):
+            end.settimeout(20)
+        server.bind(("", 53))
+        client.sendto(b"echo", (ADDRESS, 5353))
+        server.sendto(*server.recvfrom(10))
+        assert client.recvfrom(10) == (b"echo", (ADDRESS, 5353))
 
 
 def test_a_killed_keeper_is_replaced_with_its_ports(rootless):

@@ -24,7 +24,8 @@ from sampan.network.rootless.keeper import MESSAGE_BYTES, PortKey
 
 log = logging.getLogger(__name__)
 
-ANSWER_S = 30.0
+START_S = 30.0  # the first answer waits for the uplink
+ANSWER_S = 10.0
 RETRY_S = 1.0
 END_S = 5.0
 
@@ -47,7 +48,7 @@ class KeptPorts(PortReservations):
 
     def await_keeper(self) -> str:
         """Wait for the keeper; return why containers have no way out, or "". Raises Unavailable."""
-        if not self._connected.wait(ANSWER_S):
+        if not self._connected.wait(START_S):
             log_file = self._netns.with_name("keeper.log")
             raise Unavailable("the keeper of ports doesn't answer", hint=f"see {log_file}")
         return self._problem
@@ -137,12 +138,13 @@ class KeptPorts(PortReservations):
             os.close(self._pidfd)
             self._pidfd = -1
         self._channel = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self._channel.settimeout(ANSWER_S)
+        self._channel.settimeout(START_S)
         if self._channel.connect_ex(str(self._socket)):
             self._start()
             self._channel.connect(str(self._socket))
         pid, self._problem = self._ask("hello")
         self._pidfd = os.pidfd_open(pid)
+        self._channel.settimeout(ANSWER_S)
         for key, target in self._targets.items():
             if number := self._ask("hold", *key)[0]:
                 log.warning(fields("port.not_reserved", port=key[2], reason=os.strerror(number)))
