@@ -170,6 +170,19 @@ class CommandLine:
         out, err = self._capture.readouterr()
         return Outcome(status, out.decode(), err.decode())
 
+    def refusal(self, *words: str, status: int = 1, **more) -> str:
+        """Run a command that must end with `status`, and return its standard error."""
+        outcome = self(*words, **more)
+        assert outcome.status == status, outcome
+        return outcome.err
+
+    def configure(self, **values: object) -> None:
+        """Write the client's config.json."""
+        (self._home / "config.json").write_text(json.dumps(values))
+
+    def read_config(self) -> dict:
+        return json.loads((self._home / "config.json").read_text())
+
 
 @pytest.fixture
 def engine(tmp_path: Path) -> Iterator[FakeEngine]:

@@ -154,11 +154,8 @@ def test_services_come_from_the_project_that_the_line_names(words, tmp_path, mon
 
 
 def test_unknown_shell_is_refused(sampan):
-    done = sampan("completion", "tcsh")
-    assert (done.status, done.err) == (
-        1,
-        "unsupported shell 'tcsh': must be one of bash, zsh, fish\n",
-    )
+    said = sampan.refusal("completion", "tcsh")
+    assert said == ("unsupported shell 'tcsh': must be one of bash, zsh, fish\n")
 
 
 def test_help_of_the_program_hides_what_shells_call(sampan):

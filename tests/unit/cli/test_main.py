@@ -38,9 +38,7 @@ print([name for name in {HEAVY!r} if name in sys.modules])
 
 
 def test_unknown_verb_exits_1(sampan):
-    outcome = sampan("nosuch")
-    assert outcome.status == 1
-    assert outcome.err.startswith("sampan: unknown command: sampan nosuch\n\n")
+    assert sampan.refusal("nosuch").startswith("sampan: unknown command: sampan nosuch\n\n")
 
 
 @pytest.mark.parametrize(
@@ -98,8 +96,7 @@ def test_another_context_is_refused_before_this_engine_is_asked(sampan, engine):
 
 
 def test_a_log_level_that_is_none_is_refused(sampan, engine):
-    outcome = sampan("--log-level", "loud", "ps")
-    assert (outcome.status, outcome.err) == (1, "unable to parse logging level: loud\n")
+    assert sampan.refusal("--log-level", "loud", "ps") == ("unable to parse logging level: loud\n")
     assert engine.requests == []
 
 
@@ -157,9 +154,7 @@ def test_broken_flag_grammar_exits_125_with_usage(sampan, words, message):
     ],
 )
 def test_wrong_number_of_arguments_exits_1(sampan, words, message):
-    outcome = sampan(*words)
-    assert outcome.status == 1
-    assert f"sampan: {message}\n" in outcome.err
+    assert f"sampan: {message}\n" in sampan.refusal(*words)
 
 
 @pytest.mark.parametrize("words", [["--help"], ["ps", "--help"], ["help", "ps"], ["container"]])
@@ -180,16 +175,14 @@ def test_host_flag_wins_over_the_environment(sampan, engine):
 
 
 def test_unreachable_daemon_is_named(sampan):
-    outcome = sampan("ps", DOCKER_HOST="unix:///nosuch.sock")
-    assert outcome.status == 1
-    assert "Cannot connect to the Sampan daemon at unix:///nosuch.sock." in outcome.err
+    said = sampan.refusal("ps", DOCKER_HOST="unix:///nosuch.sock")
+    assert "Cannot connect to the Sampan daemon at unix:///nosuch.sock." in said
 
 
 def test_engine_errors_are_shown_as_the_daemons(sampan, engine):
     engine.on("GET", "/containers/json", {"message": "invalid filter 'x'"}, 400)
-    outcome = sampan("ps", "--filter", "x=1")
-    assert outcome.status == 1
-    assert outcome.err == "Error response from daemon: invalid filter 'x'\n"
+    said = sampan.refusal("ps", "--filter", "x=1")
+    assert said == "Error response from daemon: invalid filter 'x'\n"
 
 
 def test_pinned_api_version_prefixes_paths(sampan, engine):

@@ -12,6 +12,7 @@ from sampan.logs.drivers import (
     parse_rotation,
 )
 
+UNLIMITED = RotationSettings().max_size_bytes
 GELF = {"gelf-address": "udp://x:1"}
 AWS = {"awslogs-group": "g", "awslogs-region": "r"}
 SPLUNK = {"splunk-url": "http://x", "splunk-token": "t"}
@@ -107,39 +108,26 @@ def test_the_daemons_own_options_may_be_completed_by_containers():
         check_defaults("gelf", {"tag": "x"})
 
 
-DEFAULT = RotationSettings(max_size_bytes=10_000_000, max_files=3, compress=True)
-
-
 @pytest.mark.parametrize(
-    ("driver", "options", "expected"),
+    ("driver", "options", "size", "files", "compress"),
     [
-        ("json-file", {}, DEFAULT),
-        ("json-file", {"tag": "x"}, DEFAULT),
-        ("json-file", {"compress": "true"}, DEFAULT),
-        (
-            "json-file",
-            {"compress": "false"},
-            RotationSettings(max_size_bytes=10_000_000, max_files=3),
-        ),
-        ("json-file", {"max-size": "-1"}, RotationSettings()),
-        ("json-file", {"max-size": "-1", "max-file": "3"}, RotationSettings(max_files=3)),
-        ("json-file", {"max-size": "1m"}, RotationSettings(max_size_bytes=1_000_000)),
-        ("json-file", {"max-file": "1"}, RotationSettings(max_size_bytes=10_000_000)),
-        (
-            "json-file",
-            {"max-size": "10k", "max-file": "3"},
-            RotationSettings(max_size_bytes=10_000, max_files=3, compress=True),
-        ),
-        ("local", {}, RotationSettings(max_size_bytes=20 << 20, max_files=5, compress=True)),
-        (
-            "local",
-            {"max-size": "1MB"},
-            RotationSettings(max_size_bytes=1_000_000, max_files=5, compress=True),
-        ),
+        ("json-file", {}, 10_000_000, 3, True),
+        ("json-file", {"tag": "x"}, 10_000_000, 3, True),
+        ("json-file", {"compress": "true"}, 10_000_000, 3, True),
+        ("json-file", {"compress": "false"}, 10_000_000, 3, False),
+        ("json-file", {"max-size": "-1"}, UNLIMITED, 1, False),
+        ("json-file", {"max-size": "-1", "max-file": "3"}, UNLIMITED, 3, False),
+        ("json-file", {"max-size": "1m"}, 1_000_000, 1, False),
+        ("json-file", {"max-file": "1"}, 10_000_000, 1, False),
+        ("json-file", {"max-size": "10k", "max-file": "3"}, 10_000, 3, True),
+        ("local", {}, 20 << 20, 5, True),
+        ("local", {"max-size": "1MB"}, 1_000_000, 5, True),
+        ("syslog", {"cache-max-size": "1m", "cache-max-file": "2"}, 1_000_000, 2, True),
     ],
 )
-def test_rotation(driver, options, expected):
+def test_rotation(driver, options, size, files, compress):
     check(driver, options)
+    expected = RotationSettings(max_size_bytes=size, max_files=files, compress=compress)
     assert parse_rotation(driver, options) == expected
 
 
@@ -160,6 +148,3 @@ def test_all_but_the_journal_are_read_back_from_a_file_unless_the_cache_is_off()
     assert {name for name in DRIVERS if not has_log_file(name)} == {"none", "journald"}
     assert not has_log_file("syslog", {"cache-disabled": "true"})
     assert has_log_file("json-file", {"cache-disabled": "true"})
-    assert parse_rotation(
-        "syslog", {"cache-max-size": "1m", "cache-max-file": "2"}
-    ) == RotationSettings(max_size_bytes=1_000_000, max_files=2, compress=True)

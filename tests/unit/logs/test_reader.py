@@ -1,4 +1,5 @@
 import asyncio
+import gzip
 import os
 
 import pytest
@@ -92,7 +93,7 @@ def test_attributes_come_along(path):
     assert [record.attrs for record in read(path)] == [{"tag": "t"}]
 
 
-def gather(path, writer, **options):
+def gather(path, writer=lambda: asyncio.sleep(0), **options):
     """Follow `path` while the coroutine function `writer` runs; all records until it's done."""
 
     async def main():
@@ -144,11 +145,7 @@ def test_follow_begins_before_there_is_a_log(path):
 
 def test_follow_ends_at_once_when_stopped(path):
     write(path, 5)
-
-    async def writer():
-        return
-
-    assert numbers(gather(path, writer, stdout=False)) == [1, 3]
+    assert numbers(gather(path, stdout=False)) == [1, 3]
 
 
 def test_a_file_emptied_in_place_is_read_from_its_start(path):
@@ -192,11 +189,7 @@ def test_what_a_killed_follower_kept_is_removed_by_the_next_follower(path):
     write(path, 3)
     folder = path.with_name(f"{path.name}.follower-dead")
     folder.mkdir()
-
-    async def writer():
-        return
-
-    gather(path, writer)
+    gather(path)
     assert not folder.exists()
 
 
@@ -267,3 +260,11 @@ def test_since_begins_in_the_right_file(path, first, compress):
     times = [record.time_ns for record in read(path)]
     since = times[first] if first < 300 else times[-1] + 1
     assert numbers(read(path, since_ns=since)) == list(range(first, 300))
+
+
+@pytest.mark.parametrize(("older", "found"), [(50, 80), (30, 30)])
+def test_files_of_equal_lines_differ_unless_one_is_the_other_compressed(path, older, found):
+    record = b'{"log":"again\\n","stream":"stdout","time":"2026-01-01T00:00:00.000000001Z"}\n'
+    path.write_bytes(record * 30)
+    path.with_name("x.log.1.gz").write_bytes(gzip.compress(record * older))
+    assert len(read(path)) == found

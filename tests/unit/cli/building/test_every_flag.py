@@ -32,20 +32,8 @@ VALUES = {
     "ulimit": "nofile=1:2",
 }
 # How the files are found and packed, what is lent, what is shown and written; they have own tests.
-HERE = {
-    *(
-        "builder",
-        "debug",
-        "compress",
-        "file",
-        "iidfile",
-        "metadata-file",
-        "progress",
-        "quiet",
-        "secret",
-        "ssh",
-    ),
-}
+HERE = {"builder", "file", "compress", "secret", "ssh"}
+HERE |= {"debug", "progress", "quiet", "iidfile", "metadata-file"}
 # No containers of steps are kept, whatever is asked for; images are in the engine anyway
 NEVER = {"force-rm", "load", "rm"}
 CONTEXT = SimpleNamespace(

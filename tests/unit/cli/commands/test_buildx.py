@@ -6,7 +6,8 @@ import pytest
 
 
 @pytest.fixture(autouse=True)
-def _version(engine):
+def _place(engine, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
     engine.on("GET", "/version", {"Version": "28.3.0", "Os": "linux", "Arch": "amd64"})
 
 
@@ -49,8 +50,7 @@ def test_what_there_is_no_builder_for_is_refused_by_name(sampan, engine):
     assert engine.paths() == []
 
 
-def test_bake_prints_the_targets_of_files_that_it_finds(sampan, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+def test_bake_prints_the_targets_of_files_that_it_finds(sampan, tmp_path):
     assert "couldn't find a bake definition" in sampan("buildx", "bake").err
     (tmp_path / "compose.yaml").write_text(
         "services: {web: {build: {context: app, args: {A: '$${x}'}}}, db: {image: x}}"
@@ -63,8 +63,7 @@ def test_bake_prints_the_targets_of_files_that_it_finds(sampan, tmp_path, monkey
     assert (web["context"], web["dockerfile"]) == ("app", "Dockerfile")
 
 
-def test_bake_heeds_what_compose_files_say_for_it(sampan, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+def test_bake_heeds_what_compose_files_say_for_it(sampan, tmp_path):
     own = "{tags: [b:2], platforms: linux/arm64 linux/amd64, cache-to: type=inline, no-cache: true}"
     (tmp_path / "compose.yaml").write_text(
         f"services: {{web.v1: {{image: a:1, build: {{context: ., tags: [a:2], x-bake: {own}}}}}}}"
@@ -75,8 +74,7 @@ def test_bake_heeds_what_compose_files_say_for_it(sampan, tmp_path, monkeypatch)
     assert (found["cache-to"], found["no-cache"]) == ([{"type": "inline"}], True)
 
 
-def test_bake_takes_compose_files_whose_dockerfiles_are_elsewhere(sampan, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+def test_bake_takes_compose_files_whose_dockerfiles_are_elsewhere(sampan, tmp_path):
     builds = {
         "inline": {"context": ".", "dockerfile_inline": "FROM busybox"},
         "remote": {"context": "https://example.org/x.git"},

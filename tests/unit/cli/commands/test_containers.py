@@ -14,24 +14,30 @@ def frame(stream: int, data: bytes) -> bytes:
     return struct.pack(">BxxxL", stream, len(data)) + data
 
 
+def startable(engine, exit_code=0, **attach):
+    """Let the engine create, attach to, start and wait for one container."""
+    engine.on("POST", "/containers/create", {"Id": ID, "Warnings": ["careful"]}, 201)
+    engine.on("POST", f"/containers/{ID}/attach", **attach)
+    engine.on("POST", f"/containers/{ID}/wait", {"StatusCode": exit_code})
+    engine.on("POST", f"/containers/{ID}/start", status=204)
+    return engine
+
+
 @pytest.fixture
 def runnable(engine):
-    """An engine that creates, attaches, starts and waits for one container."""
-
     def attached(connection, _body):
-        while not started():
+        while f"POST /containers/{ID}/start" not in engine.paths():
             time.sleep(0.005)
         connection.sendall(frame(1, b"out\n") + frame(2, b"err\n")[:5])
         connection.sendall(frame(2, b"err\n")[5:])
 
-    def started():
-        return f"POST /containers/{ID}/start" in engine.paths()
+    return startable(engine, 42, hijack=attached)
 
-    engine.on("POST", "/containers/create", {"Id": ID, "Warnings": ["careful"]}, 201)
-    engine.on("POST", f"/containers/{ID}/attach", hijack=attached)
-    engine.on("POST", f"/containers/{ID}/wait", {"StatusCode": 42})
-    engine.on("POST", f"/containers/{ID}/start", status=204)
-    return engine
+
+@pytest.fixture(autouse=True)
+def _c1(engine):
+    engine.on("GET", "/containers/c1/json", {"Id": ID, "Config": {"Tty": False}})
+    engine.on("POST", "/containers/c1/exec", {"Id": "e1"}, 201)
 
 
 def test_run_attaches_and_waits_before_it_starts(sampan, runnable):
@@ -61,17 +67,11 @@ def test_run_tells_the_size_of_the_terminal_before_the_start(sampan, runnable, m
 
 
 def test_run_sends_standard_input_and_half_closes(sampan, engine):
-    received = []
-
     def attached(connection, _body):
         with connection.makefile("rb") as file:
-            received.append(file.read())
-        connection.sendall(frame(1, received[0].upper()))
+            connection.sendall(frame(1, file.read().upper()))
 
-    engine.on("POST", "/containers/create", {"Id": ID}, 201)
-    engine.on("POST", f"/containers/{ID}/attach", hijack=attached)
-    engine.on("POST", f"/containers/{ID}/wait", {"StatusCode": 0})
-    engine.on("POST", f"/containers/{ID}/start", status=204)
+    startable(engine, hijack=attached)
     outcome = sampan("run", "--sig-proxy=false", "-i", "busybox", stdin=b"some\ninput\n")
     assert outcome.out == "SOME\nINPUT\n"
     assert engine.requests[0].json["StdinOnce"]
@@ -89,9 +89,8 @@ def test_run_exit_status_when_the_start_fails(sampan, engine, message, status):
     engine.on("POST", "/containers/create", {"Id": ID}, 201)
     engine.on("POST", f"/containers/{ID}/wait", {"StatusCode": 0})
     engine.on("POST", f"/containers/{ID}/start", {"message": message}, 400)
-    outcome = sampan("run", "-d", "busybox", "x")
-    assert outcome.status == status
-    assert outcome.err.startswith(f"sampan: Error response from daemon: {message}\n\nRun 'sampan")
+    said = sampan.refusal("run", "-d", "busybox", "x", status=status)
+    assert said.startswith(f"sampan: Error response from daemon: {message}\n\nRun 'sampan")
 
 
 def test_run_pulls_a_missing_image_and_tries_again(sampan, engine):
@@ -118,14 +117,12 @@ def test_run_never_pulls_when_told_so(sampan, engine):
 
 
 def test_run_refuses_a_terminal_that_is_not_there(sampan):
-    outcome = sampan("run", "-it", "busybox")
-    assert (outcome.status, outcome.err) == (1, "the input device is not a TTY\n")
+    assert sampan.refusal("run", "-it", "busybox") == ("the input device is not a TTY\n")
 
 
 def test_run_refuses_a_bad_reference_before_any_request(sampan, engine):
-    outcome = sampan("run", "BadName")
-    assert outcome.status == 125
-    assert "repository name (library/BadName) must be lowercase" in outcome.err
+    said = sampan.refusal("run", "BadName", status=125)
+    assert "repository name (library/BadName) must be lowercase" in said
     assert engine.requests == []
 
 
@@ -133,9 +130,8 @@ def test_cidfile_is_written_and_never_overwritten(sampan, runnable, tmp_path):
     cidfile = tmp_path / "cid"
     sampan("create", "--cidfile", str(cidfile), "busybox")
     assert cidfile.read_text() == ID
-    outcome = sampan("create", "--cidfile", str(cidfile), "busybox")
-    assert outcome.status == 1
-    assert "container ID file found" in outcome.err
+    said = sampan.refusal("create", "--cidfile", str(cidfile), "busybox")
+    assert "container ID file found" in said
 
 
 def test_cidfile_of_a_failed_create_is_removed(sampan, engine, tmp_path):
@@ -145,8 +141,6 @@ def test_cidfile_of_a_failed_create_is_removed(sampan, engine, tmp_path):
 
 
 def test_exec_order_and_exit_status(sampan, engine):
-    engine.on("GET", "/containers/c1/json", {"Id": ID})
-    engine.on("POST", "/containers/c1/exec", {"Id": "e1"}, 201)
     engine.on("POST", "/exec/e1/start", hijack=lambda c, _: c.sendall(frame(1, b"hi\n")))
     engine.on("GET", "/exec/e1/json", {"ExitCode": 17})
     outcome = sampan("exec", "-e", "A=1", "-w", "/w", "c1", "ls", "-l")
@@ -158,44 +152,39 @@ def test_exec_order_and_exit_status(sampan, engine):
 
 
 def test_exec_detached(sampan, engine):
-    engine.on("GET", "/containers/c1/json", {"Id": ID})
-    engine.on("POST", "/containers/c1/exec", {"Id": "e1"}, 201)
     engine.on("POST", "/exec/e1/start")
     assert sampan("exec", "-d", "c1", "ls").status == 0
     assert engine.requests[-1].json == {"Detach": True, "Tty": False}
 
 
 def test_logs_are_split_into_the_two_streams(sampan, engine):
-    engine.on("GET", "/containers/c1/json", {"Id": ID, "Config": {"Tty": False}})
     engine.on("GET", f"/containers/{ID}/logs", frame(1, b"o\n") + frame(2, b"e\n"))
     outcome = sampan("logs", "--tail", "5", "-t", "c1")
     assert (outcome.out, outcome.err) == ("o\n", "e\n")
     assert engine.requests[1].query == {
-        "stderr": "1", "stdout": "1", "tail": "5", "timestamps": "1",
-    }  # fmt: skip
+        "stderr": "1",
+        "stdout": "1",
+        "tail": "5",
+        "timestamps": "1",
+    }
 
 
 def test_logs_since_0_are_all_logs(sampan, engine):
-    engine.on("GET", "/containers/c1/json", {"Id": ID, "Config": {"Tty": False}})
     engine.on("GET", f"/containers/{ID}/logs", b"")
     sampan("logs", "--since", "0", "c1")
     assert engine.requests[1].query["since"] == "0"
 
 
 def test_logs_since_no_time_at_all_are_refused_before_any_is_read(sampan, engine):
-    engine.on("GET", "/containers/c1/json", {"Id": ID, "Config": {"Tty": False}})
-    outcome = sampan("logs", "--since", "soon", "c1")
-    assert (outcome.status, outcome.err) == (
-        1,
-        'invalid value for "since": failed to parse value as time or duration: "soon"\n',
+    said = sampan.refusal("logs", "--since", "soon", "c1")
+    assert said == (
+        'invalid value for "since": failed to parse value as time or duration: "soon"\n'
     )
 
 
 def test_an_error_inside_a_stream_ends_with_1(sampan, engine):
-    engine.on("GET", "/containers/c1/json", {"Id": ID, "Config": {"Tty": False}})
     engine.on("GET", f"/containers/{ID}/logs", frame(3, b"disk failed"))
-    outcome = sampan("logs", "c1")
-    assert (outcome.status, outcome.err) == (1, "error from daemon in stream: disk failed\n")
+    assert sampan.refusal("logs", "c1") == ("error from daemon in stream: disk failed\n")
 
 
 def test_several_names_print_what_worked_and_fail_once(sampan, engine):
@@ -237,8 +226,7 @@ def test_port(sampan, engine):
     engine.on("GET", "/containers/c/json", {"NetworkSettings": {"Ports": ports}})
     assert sampan("port", "c").out == "80/tcp -> 0.0.0.0:8080\n90/udp -> [::]:90\n"
     assert sampan("port", "c", "80").out == "0.0.0.0:8080\n"
-    outcome = sampan("port", "c", "81")
-    assert (outcome.status, outcome.err) == (1, "Error: No public port '81' published for c\n")
+    assert sampan.refusal("port", "c", "81") == ("Error: No public port '81' published for c\n")
 
 
 def test_diff_and_top(sampan, engine):
@@ -252,10 +240,9 @@ def test_diff_and_top(sampan, engine):
     assert engine.requests[-1].query == {"ps_args": "-o pid,comm"}
 
 
-def test_the_apis_socket_comes_with_the_users_logins(sampan, engine, tmp_path):
-    auth = base64.b64encode(b"me:secret").decode()
-    config = {"auths": {"reg.example": {"auth": auth}}}
-    (tmp_path / "home" / "config.json").write_text(json.dumps(config))
+def test_the_apis_socket_comes_with_the_users_logins(sampan, engine):
+    config = {"auths": {"reg.example": {"auth": base64.b64encode(b"me:secret").decode()}}}
+    sampan.configure(**config)
     engine.on("POST", "/containers/create", {"Id": "c1"}, status=201)
     engine.on("PUT", "/containers/c1/archive", b"")
     assert sampan("create", "--use-api-socket", "busybox").out == "c1\n"

@@ -20,7 +20,6 @@ def ship(sampan, engine):
     made = sampan("context", "create", "ship", "--docker", f"host={engine.address}")
     assert (made.status, made.out) == (0, "ship\n")
     engine.on("GET", "/containers/json", [])
-    return StoredContext
 
 
 def test_a_context_is_stored_as_the_docker_cli_stores_it(sampan, home):
@@ -32,15 +31,12 @@ def test_a_context_is_stored_as_the_docker_cli_stores_it(sampan, home):
     )
 
 
-def test_the_engine_is_that_of_the_context_in_use(sampan, ship, home, engine):
+def test_the_engine_is_that_of_the_context_in_use(sampan, ship, engine):
     assert sampan("-c", "ship", "ps", "-q", DOCKER_HOST="unix:///nosuch").status == 0
     assert sampan("ps", "-q", DOCKER_HOST="", DOCKER_CONTEXT="ship").status == 0
-    (home / "config.json").write_text('{"auths": {"x": {}}}')
+    sampan.configure(auths={"x": {}})
     assert sampan("context", "use", "ship", DOCKER_HOST="").out == "ship\n"
-    assert json.loads((home / "config.json").read_text()) == {
-        "auths": {"x": {}},
-        "currentContext": "ship",
-    }
+    assert sampan.read_config() == {"auths": {"x": {}}, "currentContext": "ship"}
     assert sampan("ps", "-q", DOCKER_HOST="").status == 0
     assert len(engine.requests) == 3
     assert sampan("context", "show", DOCKER_HOST="").out == "ship\n"
@@ -100,9 +96,7 @@ def test_tls_files_go_along_and_are_exported(sampan, tmp_path, home):
     ],
 )
 def test_what_is_wrong_is_said(sampan, words, message):
-    outcome = sampan("context", *words)
-    assert outcome.status == 1
-    assert message in outcome.err
+    assert message in sampan.refusal("context", *words)
 
 
 @pytest.mark.parametrize(

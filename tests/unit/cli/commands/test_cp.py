@@ -21,13 +21,10 @@ def archive(**files: str) -> bytes:
             info = tarfile.TarInfo(name)
             if text == "/":
                 info.type, info.mode = tarfile.DIRTYPE, 0o755
-                tar.addfile(info)
-                continue
-            if text.startswith("->"):
+            elif text.startswith("->"):
                 info.type, info.linkname = tarfile.SYMTYPE, text[2:]
-                tar.addfile(info)
-                continue
-            info.size = len(text)
+            else:
+                info.size = len(text)
             tar.addfile(info, io.BytesIO(text.encode()))
     return out.getvalue()
 
@@ -116,8 +113,7 @@ def test_a_link_in_the_container_is_resolved_before_copying_to_it(sampan, engine
     ],
 )
 def test_refused(sampan, words, message):
-    outcome = sampan("cp", *words)
-    assert (outcome.status, outcome.err) == (1, message + "\n")
+    assert sampan.refusal("cp", *words) == (message + "\n")
 
 
 def test_a_file_into_a_directory_that_is_not_there(sampan, engine, tmp_path):

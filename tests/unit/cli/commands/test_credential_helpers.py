@@ -34,18 +34,6 @@ def helper(tmp_path, monkeypatch):
     return lambda: (programs / "log").read_text().splitlines()
 
 
-@pytest.fixture
-def configured(tmp_path):
-    def write(**values):
-        (tmp_path / "home/config.json").write_text(json.dumps(values))
-
-    return write
-
-
-def config_of(tmp_path):
-    return json.loads((tmp_path / "home/config.json").read_text())
-
-
 def login(sampan, server):
     return sampan("login", "-u", "me", "--password-stdin", server, stdin=b"secret\n")
 
@@ -54,13 +42,13 @@ def auth_header(request, name="x-registry-auth"):
     return json.loads(base64.urlsafe_b64decode(request.headers[name]))
 
 
-def test_a_login_is_kept_by_the_helper_and_used(sampan, engine, tmp_path, helper, configured):
-    configured(credsStore="box")
+def test_a_login_is_kept_by_the_helper_and_used(sampan, engine, tmp_path, helper):
+    sampan.configure(credsStore="box")
     engine.on("POST", "/auth", {"Status": "Login Succeeded", "IdentityToken": ""})
     outcome = login(sampan, "reg.example")
     assert outcome.status == 0, outcome.err
     assert "unencrypted" not in outcome.err
-    assert config_of(tmp_path) == {"credsStore": "box", "auths": {"reg.example": {}}}
+    assert sampan.read_config() == {"credsStore": "box", "auths": {"reg.example": {}}}
     assert "secret" not in (tmp_path / "home/config.json").read_text()
     kept = {"ServerURL": "reg.example", "Username": "me", "Secret": "secret"}
     assert json.loads(helper()[-1].removeprefix("store ")) == kept
@@ -79,13 +67,13 @@ def test_a_login_is_kept_by_the_helper_and_used(sampan, engine, tmp_path, helper
     outcome = sampan("logout", "reg.example")
     assert outcome.out == "Removing login credentials for reg.example\n"
     assert helper()[-1] == "erase reg.example"
-    assert config_of(tmp_path)["auths"] == {}
+    assert sampan.read_config()["auths"] == {}
     sampan("push", "reg.example/x:y")
     assert engine.requests[-1].headers["x-registry-auth"] == "e30="
 
 
-def test_an_identity_token_is_marked(sampan, engine, helper, configured):
-    configured(credHelpers={"reg.example": "chest"}, credsStore="box")
+def test_an_identity_token_is_marked(sampan, engine, helper):
+    sampan.configure(credHelpers={"reg.example": "chest"}, credsStore="box")
     engine.on("POST", "/auth", {"Status": "Login Succeeded", "IdentityToken": "tok"})
     assert login(sampan, "reg.example").status == 0
     kept = {"ServerURL": "reg.example", "Username": "<token>", "Secret": "tok"}
@@ -94,8 +82,8 @@ def test_an_identity_token_is_marked(sampan, engine, helper, configured):
     assert auth_header(engine.requests[-1])["identitytoken"] == "tok"
 
 
-def test_a_missing_helper_is_named(sampan, engine, configured):
-    configured(credHelpers={"reg.example": "nosuch"})
+def test_a_missing_helper_is_named(sampan, engine):
+    sampan.configure(credHelpers={"reg.example": "nosuch"})
     engine.on("POST", "/auth", {"Status": "Login Succeeded", "IdentityToken": ""})
     outcome = login(sampan, "reg.example")
     assert outcome.status == 1
@@ -105,8 +93,8 @@ def test_a_missing_helper_is_named(sampan, engine, configured):
     ) in outcome.err
 
 
-def test_search_shows_what_the_registry_found(sampan, engine, configured):
-    configured(auths={"https://index.docker.io/v1/": {"auth": "bWU6c2VjcmV0"}})
+def test_search_shows_what_the_registry_found(sampan, engine):
+    sampan.configure(auths={"https://index.docker.io/v1/": {"auth": "bWU6c2VjcmV0"}})
     found = [
         {"name": "me/boat", "description": "x" * 50, "star_count": 1, "is_official": False},
         {"name": "boat", "description": "", "star_count": 7, "is_official": True},
@@ -125,17 +113,13 @@ def test_search_shows_what_the_registry_found(sampan, engine, configured):
     assert outcome.out == "boat 7\nme/boat 1\n"
 
 
-def given(document):
-    return json.dumps(document)
-
-
 ENTRY = {"auth": base64.b64encode(b"ci:token").decode()}
 
 
-def test_credentials_of_the_environment_come_first(sampan, engine, configured):
-    configured(auths={"reg.example": {"auth": base64.b64encode(b"me:old").decode()}})
+def test_credentials_of_the_environment_come_first(sampan, engine):
+    sampan.configure(auths={"reg.example": {"auth": base64.b64encode(b"me:old").decode()}})
     engine.on("POST", "/images/create", {"status": "done"})
-    variable = {"DOCKER_AUTH_CONFIG": given({"auths": {"reg.example": ENTRY}})}
+    variable = {"DOCKER_AUTH_CONFIG": json.dumps({"auths": {"reg.example": ENTRY}})}
     assert sampan("pull", "reg.example/x", **variable).status == 0
     assert auth_header(engine.requests[-1])["username"] == "ci"
     assert sampan("pull", "other.example/x", **variable).status == 0
@@ -144,12 +128,12 @@ def test_credentials_of_the_environment_come_first(sampan, engine, configured):
 
 @pytest.mark.parametrize(
     "value",
-    ["secret", "[]", given({"auths": {"reg.example": {"auth": "secret"}}}),
-     given({"auths": {"reg.example": ENTRY | {"email": "secret"}}}),
-     given({"auths": {}, "credsStore": "secret"})],
+    ["secret", "[]", json.dumps({"auths": {"reg.example": {"auth": "secret"}}}),
+     json.dumps({"auths": {"reg.example": ENTRY | {"email": "secret"}}}),
+     json.dumps({"auths": {}, "credsStore": "secret"})],
 )  # fmt: skip
-def test_what_cant_be_read_there_is_said_without_showing_it(sampan, engine, configured, value):
-    configured(auths={"reg.example": {"auth": base64.b64encode(b"me:pw").decode()}})
+def test_what_cant_be_read_there_is_said_without_showing_it(sampan, engine, value):
+    sampan.configure(auths={"reg.example": {"auth": base64.b64encode(b"me:pw").decode()}})
     engine.on("POST", "/images/create", {"status": "done"})
     outcome = sampan("pull", "reg.example/x", DOCKER_AUTH_CONFIG=value)
     assert outcome.err.count("DOCKER_AUTH_CONFIG") == 1

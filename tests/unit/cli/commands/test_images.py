@@ -33,10 +33,9 @@ def test_pull_quiet_prints_the_name_only(sampan, engine):
     assert engine.requests[0].query == {"fromImage": "localhost:5000/x", "tag": "1"}
 
 
-def test_pull_sends_the_registrys_credentials(sampan, engine, tmp_path):
+def test_pull_sends_the_registrys_credentials(sampan, engine):
     pair = base64.b64encode(b"me:secret").decode()
-    config = {"auths": {"https://reg.example/v1/": {"auth": pair}}}
-    (tmp_path / "home" / "config.json").write_text(json.dumps(config))
+    sampan.configure(auths={"https://reg.example/v1/": {"auth": pair}})
     engine.on("POST", "/images/create", b"")
     sampan("pull", "reg.example/a/b")
     header = engine.requests[0].headers["x-registry-auth"]
@@ -47,15 +46,12 @@ def test_pull_sends_the_registrys_credentials(sampan, engine, tmp_path):
 
 def test_failures_inside_the_progress_end_with_1(sampan, engine):
     engine.on("POST", "/images/create", lines({"errorDetail": {"message": "no"}, "error": "no"}))
-    outcome = sampan("pull", "busybox")
-    assert (outcome.status, outcome.err) == (1, "no\n")
+    assert sampan.refusal("pull", "busybox") == ("no\n")
 
 
 @pytest.mark.parametrize("name", ["BAD", "a:b:c", "a@sha256:zz", "-x/y", "x:bad tag"])
 def test_bad_references_are_refused_before_any_request(sampan, engine, name):
-    outcome = sampan("pull", "--", name)
-    assert outcome.status == 1
-    assert outcome.err.startswith("invalid reference format")
+    assert sampan.refusal("pull", "--", name).startswith("invalid reference format")
     assert engine.requests == []
 
 
@@ -98,9 +94,7 @@ def test_load_and_import_stream_standard_input(sampan, engine):
     ],
 )
 def test_build_contexts_that_are_refused(sampan, words, message):
-    outcome = sampan("build", *words)
-    assert outcome.status == 1
-    assert message in outcome.err
+    assert message in sampan.refusal("build", *words)
 
 
 PLATFORM = {"os": "linux", "architecture": "arm64", "variant": "v8"}

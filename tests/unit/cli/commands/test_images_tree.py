@@ -49,6 +49,4 @@ def test_untagged_images_show_when_asked_for(sampan):
 
 @pytest.mark.parametrize("flag", ["--quiet", "--no-trunc", "--digests", "--format=json"])
 def test_the_tree_has_one_shape(sampan, flag):
-    outcome = sampan("images", "--tree", flag)
-    assert outcome.status == 1
-    assert outcome.err.endswith("is not yet supported with --tree\n")
+    assert sampan.refusal("images", "--tree", flag).endswith("is not yet supported with --tree\n")

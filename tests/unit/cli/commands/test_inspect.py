@@ -78,7 +78,6 @@ def test_the_config_of_an_image_is_what_it_sets(sampan, engine):
 
 
 def test_template_errors(sampan, known):
-    outcome = sampan("inspect", "-f", "{{.NoSuch}}", "c1")
-    assert outcome.status == 1
-    assert "template parsing error: template: :1:2: executing" in outcome.err
+    said = sampan.refusal("inspect", "-f", "{{.NoSuch}}", "c1")
+    assert "template parsing error: template: :1:2: executing" in said
     assert sampan("inspect", "-f", "{{", "c1").status == 64

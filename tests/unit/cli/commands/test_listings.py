@@ -60,17 +60,16 @@ def test_ps_formats(sampan, engine):
 @pytest.mark.parametrize("found", [[CONTAINER], []])
 def test_ps_template_errors_are_dockers(sampan, engine, found):
     engine.on("GET", "/containers/json", found)
-    outcome = sampan("ps", "--format", "{{.NoSuch}}")
-    assert outcome.status == 1
-    assert outcome.err == (
+    said = sampan.refusal("ps", "--format", "{{.NoSuch}}")
+    assert said == (
         'failed to execute template: template: :1:2: executing "" at <.NoSuch>: '
         "can't evaluate field NoSuch in type *formatter.ContainerContext\n"
     )
 
 
-def test_ps_takes_its_format_from_the_configuration(sampan, engine, tmp_path):
+def test_ps_takes_its_format_from_the_configuration(sampan, engine):
     engine.on("GET", "/containers/json", [CONTAINER])
-    (tmp_path / "home" / "config.json").write_text('{"psFormat": "{{.Names}}"}')
+    sampan.configure(psFormat="{{.Names}}")
     assert sampan("ps").out == "web\n"
 
 

@@ -1,70 +1,49 @@
 """What services have beyond Docker's."""
 
-from unit.cli.commands.service import SERVICE, variant
+import pytest
 
 
-def test_what_docker_does_not_have_becomes_labels(sampan, engine, registry):
-    words = ("--schedule", "@daily", "--schedule-timezone", "Europe/Berlin")
-    sampan("service", "create", "-d", *words, "nginx")
-    made = engine.requests[-1].json
+def test_what_docker_does_not_have_becomes_labels(create, update):
+    made = create("--schedule @daily --schedule-timezone Europe/Berlin")
     assert made["Mode"] == {"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 1}}
     assert made["Labels"] == {
         "org.sampan.schedule": "@daily",
         "org.sampan.schedule.timezone": "Europe/Berlin",
     }
-    held = variant(SERVICE)
-    held["Spec"]["Labels"] = {**made["Labels"], "org.sampan.rebalance": "1m"}
-    engine.on("GET", "/services/web", held)
-    engine.on("POST", f"/services/{SERVICE['ID']}/update", {})
-    sampan("service", "update", "-d", "--schedule", "", "web")
-    assert engine.requests[-1].json["Labels"] == {"org.sampan.rebalance": "1m"}
+    other = {"org.sampan.rebalance": "1m"}
+    assert update("--schedule ''", Labels=made["Labels"] | other)["Labels"] == other
 
 
-def test_ports_that_show_their_clients(sampan, engine, registry):
-    port = "published=8080,target=80,source=keep"
-    sampan("service", "create", "-d", "-p", port, "-p", "53:53/udp", "nginx")
-    made = engine.requests[-1].json
+def test_ports_that_show_their_clients(create, update):
+    made = create("-p published=8080,target=80,source=keep -p 53:53/udp")
     assert made["Labels"] == {"org.sampan.keep-source": "80/tcp"}
     assert all("Source" not in port for port in made["EndpointSpec"]["Ports"])
-    held = variant(SERVICE)
-    held["Spec"].update(Labels=made["Labels"], EndpointSpec=made["EndpointSpec"])
-    engine.on("GET", "/services/web", held)
-    engine.on("POST", f"/services/{SERVICE['ID']}/update", {})
-    sampan("service", "update", "-d", "--publish-rm", "80", "web")
-    assert engine.requests[-1].json["Labels"] == {}
-    refused = sampan("service", "create", "-p", "target=80,mode=host,source=keep", "nginx")
-    assert "mode=host keeps it anyway" in refused.err
+    held = {name: made[name] for name in ("Labels", "EndpointSpec")}
+    assert update("--publish-rm 80", **held)["Labels"] == {}
 
 
-def test_ports_that_tell_their_clients_by_the_proxy_protocol(sampan, engine, registry):
-    ports = (
-        "-p",
-        "published=8080,target=80,proxy-protocol=v2",
-        "-p",
-        "target=25,proxy-protocol=v1",
-    )
-    sampan("service", "create", "-d", *ports, "nginx")
-    made = engine.requests[-1].json
+def test_ports_that_tell_their_clients_by_the_proxy_protocol(create):
+    made = create("-p published=8080,target=80,proxy-protocol=v2 -p target=25,proxy-protocol=v1")
     labels = {f"org.sampan.proxy-protocol.v{n}": port for n, port in ((1, "25/tcp"), (2, "80/tcp"))}
     assert made["Labels"] == labels
     assert all("Note" not in port for port in made["EndpointSpec"]["Ports"])
-    for wrong, why in (
+
+
+@pytest.mark.parametrize(
+    ("port", "why"),
+    [
+        ("target=80,mode=host,source=keep", "mode=host keeps it anyway"),
         ("target=80,proxy-protocol=v3", "must be 'v1' or 'v2'"),
         ("target=80,proxy-protocol=v2,source=keep", "exclude each other"),
         ("target=53,protocol=udp,proxy-protocol=v2", "mode=ingress and tcp"),
-    ):
-        assert why in sampan("service", "create", "-p", wrong, "nginx").err
+    ],
+)
+def test_ports_that_cannot_show_their_clients(sampan, registry, port, why):
+    assert why in sampan("service", "create", "-p", port, "nginx").err
 
 
-def test_the_last_aim_of_scaling_takes_the_others_along(sampan, engine, registry):
-    flags = ("--replicas-max", "9", "--scale-cpu", "70%", "--scale-requests", "50")
-    sampan("service", "create", "-d", *flags, "nginx")
-    held = variant(SERVICE)
-    held["Spec"]["Labels"] = engine.requests[-1].json["Labels"]
-    assert held["Spec"]["Labels"]["org.sampan.scale.requests"] == "50"
-    engine.on("GET", "/services/web", held)
-    engine.on("POST", f"/services/{SERVICE['ID']}/update", {})
-    sampan("service", "update", "-d", "--scale-cpu", "", "web")
-    assert len(engine.requests[-1].json["Labels"]) == 2
-    sampan("service", "update", "-d", "--scale-cpu", "", "--scale-requests", "", "web")
-    assert engine.requests[-1].json["Labels"] == {}
+def test_the_last_aim_of_scaling_takes_the_others_along(create, update):
+    labels = create("--replicas-max 9 --scale-cpu 70% --scale-requests 50")["Labels"]
+    assert labels["org.sampan.scale.requests"] == "50"
+    assert len(update("--scale-cpu ''", Labels=labels)["Labels"]) == 2
+    assert update("--scale-cpu '' --scale-requests ''", Labels=labels)["Labels"] == {}

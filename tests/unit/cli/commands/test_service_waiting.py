@@ -38,9 +38,8 @@ def test_waiting_shows_how_far_the_service_is(sampan, engine, registry, quickly)
 def test_waiting_ends_when_an_update_is_paused(sampan, engine, registry, quickly):
     status = {"State": "paused", "Message": "update paused due to failure"}
     engine.on("GET", f"/services/{SERVICE['ID']}", variant(SERVICE, UpdateStatus=status))
-    outcome = sampan("service", "create", "nginx")
-    assert outcome.status == 1
-    assert "service update paused: update paused due to failure" in outcome.err
+    said = sampan.refusal("service", "create", "nginx")
+    assert "service update paused: update paused due to failure" in said
 
 
 @pytest.mark.usefixtures("registry", "quickly")

@@ -4,10 +4,8 @@ from sampan.cli.commands.services.listing import format_ports, format_replicas
 from unit.cli.commands.service import DIGEST, NODE, SERVICE, TASK, sent, variant
 
 
-def test_service_create_sends_what_dockers_client_sends(sampan, engine, registry):
-    words = "service create -d --name web --replicas 2 -p 80:80 nginx"
-    assert sampan(*words.split()).out == SERVICE["ID"] + "\n"
-    assert sent(engine) == {
+def test_service_create_sends_what_dockers_client_sends(create):
+    assert create("--name web --replicas 2 -p 80:80") == {
         "Name": "web",
         "Labels": {},
         "TaskTemplate": {
@@ -26,20 +24,17 @@ def test_service_create_sends_what_dockers_client_sends(sampan, engine, registry
     }
 
 
-def test_service_create_knows_its_flags(sampan, engine, registry):
+def test_service_create_knows_its_flags(engine, create):
     engine.on("GET", "/secrets", [{"ID": "sec1", "Spec": {"Name": "s1"}}])
     engine.on("GET", "/configs", [{"ID": "cfg1", "Spec": {"Name": "k1"}}])
-    outcome = sampan(
-        *("service", "create", "-d", "--mode", "global", "--secret", "s1"),
-        *("--config", "source=k1,target=/etc/k,mode=0400", "--constraint", "node.role==worker"),
-        *("--limit-cpu", "0.5", "--memory-swap", "1m", "--memory-swappiness", "0"),
-        *("--reserve-memory", "64m", "--restart-condition", "none"),
-        *("--update-order", "start-first", "--host", "db:10.0.0.9", "--placement-pref"),
-        *("spread=node.labels.zone", "--network", "name=back,alias=w", "--cap-add", "net_admin"),
-        *("-p", "mode=host,target=53,protocol=udp", "nginx", "sleep", "-1"),
+    body = create(
+        "--mode global --secret s1 --config source=k1,target=/etc/k,mode=0400 "
+        "--constraint node.role==worker --limit-cpu 0.5 --memory-swap 1m --memory-swappiness 0 "
+        "--reserve-memory 64m --restart-condition none --update-order start-first "
+        "--host db:10.0.0.9 --placement-pref spread=node.labels.zone --network name=back,alias=w "
+        "--cap-add net_admin -p mode=host,target=53,protocol=udp",
+        "sleep -1",
     )
-    assert outcome.status == 0, outcome.err
-    body = sent(engine)
     container = body["TaskTemplate"]["ContainerSpec"]
     assert container["Args"] == ["sleep", "-1"]
     assert container["Hosts"] == ["10.0.0.9 db"]
@@ -101,16 +96,8 @@ def test_a_refused_service_has_no_warning_of_its_image(sampan, engine):
     assert refused.err == "Error response from daemon: no\n"
 
 
-def update(sampan, engine, *words):
-    engine.on("GET", "/services/web", SERVICE)
-    engine.on("POST", f"/services/{SERVICE['ID']}/update", {"Warnings": None})
-    outcome = sampan("service", "update", "-d", *words, "web")
-    assert outcome.status == 0, outcome.err
-    return sent(engine)
-
-
-def test_service_update_changes_only_what_is_asked(sampan, engine):
-    body = update(sampan, engine, "--replicas", "4", "--publish-add", "81:81")
+def test_service_update_changes_only_what_is_asked(engine, update):
+    body = update("--replicas 4 --publish-add 81:81")
     assert body["Mode"] == {"Replicated": {"Replicas": 4}}
     assert body["EndpointSpec"]["Ports"][0]["PublishedPort"] == 81
     assert body["TaskTemplate"] == SERVICE["Spec"]["TaskTemplate"]
@@ -118,13 +105,9 @@ def test_service_update_changes_only_what_is_asked(sampan, engine):
     assert query == {"version": "10", "registryAuthFrom": "spec"}
 
 
-def test_service_update_adds_and_removes(sampan, engine):
-    body = update(
-        sampan,
-        engine,
-        *("--env-rm", "A", "--env-add", "B=3", "--env-add", "C=4", "--label-rm", "old"),
-        *("--label-add", "new=2", "--force", "--args", "sleep '1 2'"),
-    )
+def test_service_update_adds_and_removes(update):
+    environment = "--env-rm A --env-add B=3 --env-add C=4"
+    body = update(f"{environment} --label-rm old --label-add new=2 --force --args \"sleep '1 2'\"")
     container = body["TaskTemplate"]["ContainerSpec"]
     assert container["Env"] == ["B=3", "C=4"]
     assert container["Args"] == ["sleep", "1 2"]

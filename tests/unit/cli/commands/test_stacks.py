@@ -54,9 +54,8 @@ def test_stack_deploy_makes_what_isnt_there(sampan, engine, registry, stack):
 def test_stack_deploy_refuses_with_file_and_line(sampan, engine, stack, tmp_path):
     text = STACK.replace("    image: nginx\n", "    image: nginx\n    network_mode: host\n")
     (tmp_path / "stack.yml").write_text(text)
-    outcome = sampan("stack", "deploy", "-c", "stack.yml", "st")
-    assert outcome.status == 1
-    assert outcome.err.strip() == (
+    said = sampan.refusal("stack", "deploy", "-c", "stack.yml", "st")
+    assert said.strip() == (
         "services.web.network_mode isn't supported by services of a swarm "
         f"({tmp_path}/stack.yml, line 5)"
     )

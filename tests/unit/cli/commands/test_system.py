@@ -145,14 +145,14 @@ def test_stats_of_nothing(sampan, engine):
 def test_network_create_places_addresses_in_subnets(sampan, engine, words, config):
     engine.on("POST", "/networks/create", {"Id": "n1"}, 201)
     assert sampan("network", "create", *words, "n").out == "n1\n"
-    assert engine.requests[0].json["IPAM"]["Config"] == [
-        {key: config[key] for key in sorted(config, key=list(config).index)}
-    ]
+    assert engine.requests[0].json["IPAM"]["Config"] == [config]
 
 
 def test_network_create_refuses_a_gateway_outside(sampan):
-    outcome = sampan("network", "create", "--subnet", "10.0.0.0/24", "--gateway", "1.2.3.4", "n")
-    assert (outcome.status, outcome.err) == (1, "no matching subnet for gateway 1.2.3.4\n")
+    said = sampan.refusal(
+        "network", "create", "--subnet", "10.0.0.0/24", "--gateway", "1.2.3.4", "n"
+    )
+    assert said == ("no matching subnet for gateway 1.2.3.4\n")
 
 
 def test_login_and_logout_keep_credentials_in_the_file(sampan, engine, tmp_path):

@@ -11,55 +11,14 @@ from sampan.lib.gotemplate.values import GoStruct
 from turns import count_examples
 
 DATA = GoStruct({"Name": "c1", "List": ["a", "b"], "Map": {"x": 1, "y": None}, "N": 12, "F": 1.5})
-WORDS = st.sampled_from(
-    [
-        *(
-            "{{",
-            "}}",
-            "{{-",
-            "-}}",
-            "{{/*",
-            "*/}}",
-            ".",
-            ".Name",
-            ".List",
-            ".Map.x",
-            ".No",
-            "$",
-            "$x",
-        ),
-        *(
-            "range",
-            "end",
-            "if",
-            "else",
-            "with",
-            "break",
-            "continue",
-            "define",
-            "template",
-            ":=",
-            "=",
-        ),
-        *(",", "|", "(", ")", '"s"', '"%s %d %v"', "`r`", "'c'", "1", "-3", "1e9", "0x1f", "nil"),
-        *("json", "index", "slice", "len", "printf", "print", "join", "split", "upper", "lower"),
-        *(
-            "eq",
-            "lt",
-            "and",
-            "or",
-            "not",
-            "pad",
-            "truncate",
-            "title",
-            "html",
-            "js",
-            "urlquery",
-            "\n",
-        ),
-        *("true", '"', "\\", "é", "999999999999"),
-    ]
-)
+SYNTAX = """
+    {{ }} {{- -}} {{/* */}} . .Name .List .Map.x .No $ $x := = , | ( ) " \\ é
+    range end if else with break continue define template
+    "s" `r` 'c' 1 -3 1e9 0x1f 999999999999 nil true
+    json index slice len printf print join split upper lower
+    eq lt and or not pad truncate title html js urlquery
+"""
+WORDS = st.sampled_from([*SYNTAX.split(), '"%s %d %v"', "\n"])
 TEXT = st.one_of(
     st.lists(WORDS, max_size=16).map(" ".join),
     st.lists(WORDS, max_size=10).map(lambda words: "{{" + " ".join(words) + "}}"),
