@@ -264,8 +264,10 @@ def main(arguments: list[str], environment: dict[str, str]) -> int:
 
 def entry() -> int:
     """Run the program on `sys.argv`; end quietly if the reader of its output has gone."""
+    import gc
     import os
 
+    gc.freeze()  # searching what Python's start has made would take a millisecond
     try:
         status = main(sys.argv[1:], dict(os.environ))
         sys.stdout.flush()
