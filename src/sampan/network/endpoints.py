@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address, ip_network
 
-from sampan.errors import Denied, InvalidArgument
+from sampan.errors import Conflict, Denied, InvalidArgument
 from sampan.lib.dataclass import replace
 from sampan.lib.ids import short
 from sampan.network.bridge.interface_settings import parse_settings
@@ -118,10 +118,12 @@ def choose_interface_name(
 ) -> str:
     """Return the requested interface name, or the lowest free one of eth0, eth1, ..."""
     asked = request.driver_opts.get(OPTION_IFNAME)
+    taken = {endpoint.interface for endpoint in endpoints}
+    if asked in taken:
+        raise Conflict(f"error renaming interface to {asked}: the container has one of that name")
     if asked:
         return asked
     prefix = network.options.get(OPTION_IFACE_PREFIX) or _INTERFACE_PREFIX
-    taken = {endpoint.interface for endpoint in endpoints}
     number = 0
     while f"{prefix}{number}" in taken:
         number += 1

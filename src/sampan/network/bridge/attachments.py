@@ -73,6 +73,7 @@ class EndpointDevices:
 
         `announce` hears of it before the kernel does.
         """
+        self._provisioner.get_uplink_index(network)  # a network that isn't set up has no addresses
         before = endpoints.list_default_routes(present)
         with ExitStack() as undo:
             endpoint = self._assign_addresses(undo, network, endpoint, request)

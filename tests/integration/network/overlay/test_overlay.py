@@ -21,12 +21,12 @@ from integration.network.overlay.hosts import (
     resolve,
     served,
 )
-from sampan.errors import NotFound
+from sampan.errors import Conflict, NotFound
 from sampan.linux import namespaces
 from sampan.linux.net import rtmessages, rtneigh, wireguard
 from sampan.linux.net.netlink import Netlink
 from sampan.network.bridge import sandbox
-from sampan.network.model import EndpointRequest, NoSuchNetwork, PortRequest
+from sampan.network.model import OPTION_IFNAME, EndpointRequest, NoSuchNetwork, PortRequest
 from sampan.network.names.dns import AAAA
 from sampan.network.overlay.attacher import OverlayAddress
 from sampan.network.overlay.model import (
@@ -382,3 +382,30 @@ async def test_a_daemon_starts_though_the_devices_of_a_network_are_gone(front):
     await near.service.finish_restore()
     await front.tell(front.front)
     await near.run("e" * 64, "10.77.1.20")
+
+
+async def test_a_daemon_starts_though_its_tunnel_is_taken(swarm):
+    await swarm.tell(swarm.ingress)
+    near = swarm.hosts[0]
+    await near.service.close(remove=True)
+
+    def take_tunnel():
+        with Netlink() as netlink:
+            netlink.execute(rtmessages.create_bridge("theirs"))
+            bridge = netlink.get_link("theirs").index
+            theirs = rtneigh.Vxlan("taken", 4096, near.vtep, 4789, bridge, 1400)
+            netlink.execute(rtneigh.create_vxlan(theirs))
+
+    near.wires.inside(near.number, take_tunnel)
+    near.service = near.new_service()
+    await near.service.start()
+    await near.service.finish_restore()
+    problems = await near.service.apply(swarm.topology(near, swarm.ingress))
+    assert "is in use on this machine" in problems[0]
+
+
+async def test_an_interface_name_that_is_taken_is_refused(front):
+    await front.tell(front.front, front.ingress)
+    request = EndpointRequest("ingress", ipv4="10.78.0.11", driver_opts={OPTION_IFNAME: "eth0"})
+    with pytest.raises(Conflict, match="to eth0: the container has one of that name"):
+        await front.hosts[0].service.join(WEB, "c", request)
