@@ -30,6 +30,7 @@ def test_a_missing_env_file_stops_only_what_needs_it(project):
     project.run("up", "-d", "db")
     for words in (["ps"], ["logs"], ["restart"], ["stop", "db"], ["start"], ["run", "--rm", "db"]):
         project.run(*words, *(["true"] if "run" in words else []))
+    assert project.run("config", "--hash", "db").stdout.startswith("db ")
     assert "web.env not found" in project.run("up", "-d", status=1).stderr
     project.run("down")
     assert project.run("ps", "-aq").stdout == ""
@@ -55,3 +56,11 @@ def test_a_changed_network_leaves_containers_what_they_have(project):
     project.run("up", "-d")
     project.run("exec", "db", "test", "-e", "/kept")
     project.run("exec", "web", "ping", "-c1", "db")  # by its service's name
+
+
+def test_an_image_without_a_name_of_its_own_is_built_and_not_pushed(project):
+    project.write("services: {app: {build: {context: ., dockerfile_inline: FROM busybox}}}")
+    assert "Built" in project.run("build", "--push").stderr
+    project.run("down", "--rmi", "local")
+    project.write("services: {app: {build: {context: ., dockerfile_inline: FOO}}}")
+    assert project.run("build", status=1).stderr.splitlines()[-1].count("failed to solve") == 1

@@ -75,6 +75,19 @@ def test_sync_and_exec_runs_the_command_there(project, lines):
     assert found == "two"
 
 
+def test_a_new_folder_is_synced_through_a_link_of_its_name(project, lines):
+    project.write("one", "src/a")
+    project.write("two", "staged/sub/b")
+    project.write(ACTING % "sync+restart")
+    process = project.spawn("watch")
+    lines(process, "Watch enabled")
+    project.run("exec", "-T", "app", "sh", "-c", "mkdir -p /app /real; ln -s /real /app/sub")
+    (project.folder / "staged/sub").rename(project.folder / "src/sub")
+    lines(process, "restarted")
+    interrupt(process)
+    assert project.run("exec", "-T", "app", "cat", "/real/b").stdout == "two"
+
+
 def test_sync_and_restart_restarts_the_container(project, lines):
     project.write("one", "src/a")
     project.write(ACTING % "sync+restart")

@@ -16,7 +16,6 @@ from sampan.compose.apply.translate import name_image
 from sampan.compose.load.consistency import check_names
 from sampan.compose.load.interpolate import list_variables
 from sampan.compose.load.load import load_project, load_tree
-from sampan.compose.load.selection import NoSuchService
 from sampan.compose.model.encode import to_json, to_yaml
 from sampan.compose.model.hashes import hash_service
 from sampan.compose.model.render import render_for_json, render_for_yaml
@@ -165,11 +164,9 @@ def _print_models(context: ComposeContext, flags: Flags, _names: list[str]) -> N
 
 def _print_hashes(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
     """Print the configuration hash of each service that `--hash` names."""
-    project = _load(context, flags, [])  # with env files, as the containers' labels have it
-    chosen = flags.text("hash").split(",") if flags.text("hash") != "*" else project.services
-    for name in sorted(chosen):
-        if name not in project.services:
-            raise NoSuchService(name)
+    chosen = flags.text("hash").split(",") if flags.text("hash") != "*" else []
+    project = _load(context, flags, chosen)  # with env files, as the containers' labels have it
+    for name in sorted(chosen or project.services):
         context.say(f"{name} {hash_service(project.services[name])}")
 
 

@@ -171,7 +171,23 @@ class Watcher:
                 body = {"Cmd": [*REMOVE, *gone], "AttachStdout": True, "AttachStderr": True}
                 self._context.api.exec(container.id, body, list)
             if archive:
-                self._context.api.put_archive(container.id, "/", archive)
+                self._copy(container, there, archive)
+
+    def _copy(
+        self, container: ObservedContainer, files: Mapping[Path, str], archive: bytes
+    ) -> None:
+        """Unpack the archive of the files there, or else the files without their folders.
+
+        A folder can't replace a link to a folder in the container, but its files go through it.
+        """
+        try:
+            self._context.api.put_archive(container.id, "/", archive)
+        except SampanError:
+            folders = {folder for path in files for folder in path.parents}
+            leaves = {path: target for path, target in files.items() if path not in folders}
+            if leaves == files:
+                raise
+            self._context.api.put_archive(container.id, "/", b"".join(_pack_files(leaves)))
 
     def _rebuild(self, service: str) -> None:
         choices = read_up_options(self._context, Flags(SHARED_FLAGS), [service])

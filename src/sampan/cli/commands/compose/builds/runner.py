@@ -82,7 +82,9 @@ def build_services(
             words = list_build_flags(project, service, inline)
             if platform := choose_platform(project, service, _get_build(service), to_run=to_run):
                 words += ["--platform", platform]
-            flags, rest = parse(BUILD.flags, [*words, *more, _get_build_context(service)])
+            # an image that only has the project's name for it belongs into no registry
+            words += [word for word in more if service.image or word != "--push"]
+            flags, rest = parse(BUILD.flags, [*words, _get_build_context(service)])
             cli = copy(context.cli)
             cli.environment = build_environment(context.environment, project, _get_build(service))
             if kind := LOGS.get(context.progress):
@@ -92,7 +94,8 @@ def build_services(
                     BUILD.run(cli, flags, rest)
             except Exit as error:
                 reporter.failed(detail=error.message)
-                raise Exit(error.status, f"failed to solve: {error.message}") from error
+                why = error.message.removeprefix("ERROR: failed to solve: ")
+                raise Exit(error.status, f"failed to solve: {why}") from error
         reporter.done("Built")
 
 
