@@ -69,6 +69,8 @@ async def make_builds(
     """
     storage, workers = core.storage, core.workers
     limit = core.config.builder.max_parallelism
+    unified = parts.layout.docker_version == "2"
+    cgroupns = core.config.default_cgroupns_mode or ("private" if unified else "host")
     executor = BuildExecutor(
         networks=parts.network,
         find_process=make_finder(core.containers),
@@ -78,7 +80,7 @@ async def make_builds(
         workers=workers,
         root=core.instance.exec_root / "build",
         place=core.paths.step_cgroup,
-        private_cgroupns=parts.layout.docker_version == "2",
+        private_cgroupns=cgroupns == "private",
         userns=parts.remapping.userns,
         tasks=parts.tasks,
         slots=StepSlots(limit) if limit else StepSlots(2 * (os.cpu_count() or 1), _SLOT_S),

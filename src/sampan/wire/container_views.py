@@ -181,6 +181,8 @@ def adapt_inspect(version: Version, container: ContainerInspect) -> ContainerIns
     Before 1.45 a network's aliases include the short id and the hostname. Compose 1 looks for the
     id, and reconnects a container that lacks it.
     """
+    if version < (1, 48):
+        container = structs.replace(container, ImageManifestDescriptor=None)
     if version >= (1, 45):
         return container
     more = [container.Id[:12], *filter(None, [container.Config.Hostname])]

@@ -22,7 +22,9 @@ def compute_totals(usage: Plain, *, verbose: bool) -> Plain:
         size = usage["LayersSize"]
         found["ImageUsage"] = _make_total(images, len(active), size, size - used, verbose)
     if usage["Containers"] is not None:
-        containers = usage["Containers"]
+        containers = [{**one} for one in usage["Containers"]]
+        for one in containers:
+            one.pop("ImageManifestDescriptor", None)
         active = [one for one in containers if one["State"] in _RUNNING]
         sizes = [one.get("SizeRw", 0) for one in containers]
         used = sum(one.get("SizeRw", 0) for one in active)
@@ -60,4 +62,4 @@ def _make_total(
         "Reclaimable": reclaimable,
         "TotalSize": size,
     }
-    return {**found, "Items": listed} if verbose else found
+    return {**found, "Items": listed} if verbose and listed else found

@@ -3,6 +3,7 @@
 import json
 import signal
 import urllib.request
+from pathlib import Path
 
 import pytest
 
@@ -16,6 +17,7 @@ SETTINGS = {
     "default-ulimits": {"core": {"Name": "core", "Soft": 0, "Hard": 0}},
     "no-new-privileges": True,
     "default-ipc-mode": "shareable",
+    "default-cgroupns-mode": "private",
     "experimental": True,
     "live-restore": False,
     "shutdown-timeout": 0,
@@ -36,7 +38,10 @@ def engine(tmp_path):
     made.check_nothing_is_left()
 
 
-def test_containers_get_the_daemons_defaults_and_end_with_it(engine):
+def test_containers_get_the_daemons_defaults_and_end_with_it(engine, tmp_path):
+    step = f"[ $(readlink /proc/self/ns/cgroup) != '{Path('/proc/self/ns/cgroup').readlink()}' ]"
+    (tmp_path / "Dockerfile").write_text(f"FROM busybox\nRUN {step}\n")
+    engine.sampan("build", "-q", tmp_path)
     script = "df -m /dev/shm | tail -1; ulimit -c; grep NoNewPrivs /proc/self/status"
     shm, core, privileges = engine.docker(
         "run", "--rm", "busybox", "sh", "-c", script

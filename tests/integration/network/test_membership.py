@@ -104,3 +104,4 @@ def test_old_clients_find_the_short_id_among_the_aliases(engine: Engine):
             connection.request("GET", f"/v{version}/containers/{identifier}/json")
             found = json.loads(connection.getresponse().read())
             assert found["NetworkSettings"]["Networks"]["net"]["Aliases"] == aliases
+            assert "ImageManifestDescriptor" not in found

@@ -48,3 +48,6 @@ def test_disk_usage_is_added_up():
         "VolumeUsage": {"ActiveCount": 0, "TotalCount": 1, "Reclaimable": 7, "TotalSize": 7},
     }
     assert compute_totals(usage, verbose=True)["VolumeUsage"]["Items"] == usage["Volumes"]
+    bare = {**usage, "Volumes": [], "Containers": [{"State": "", "ImageManifestDescriptor": {}}]}
+    assert "Items" not in compute_totals(bare, verbose=True)["VolumeUsage"]
+    assert compute_totals(bare, verbose=True)["ContainerUsage"]["Items"] == [{"State": ""}]
