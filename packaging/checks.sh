@@ -1,7 +1,7 @@
 #!/bin/bash
 # The checks that scripts/try-packages runs inside its machines: checks.sh FUNCTION
 set -Eeuo pipefail
-trap 'echo "failed in line $LINENO: $BASH_COMMAND" >&2' ERR
+trap 'echo "failed in lines $LINENO ${BASH_LINENO[*]}: $BASH_COMMAND" >&2' ERR
 export DEBIAN_FRONTEND=noninteractive
 
 wait_for() { for _ in {1..600}; do "$@" >/dev/null 2>&1 && return; sleep 0.1; done; "$@"; }
@@ -19,7 +19,7 @@ has_compressed_log() { find /var/lib/sampan/containers -name '*.gz' | grep -q .;
 serve_page() { # TAR: starts a web server from this image
     sampan import "$1" busybox >/dev/null
     sampan run -d --name web --init -p 8080:80 --log-opt max-size=10k --log-opt max-file=3 --log-opt compress=true \
-        busybox sh -c 'mkdir /www && echo hello >/www/index.html && exec httpd -f -h /www' >/dev/null
+        busybox sh -c 'mkdir -p /www && echo hello >/www/index.html && exec httpd -f -h /www' >/dev/null
     wait_for has_page
     web=$(sampan inspect -f '{{.State.Pid}}' web)
 }
@@ -29,7 +29,8 @@ check_survivor() { # the server is the same, and its old monitor can load what i
     [ "$(sampan inspect -f '{{.State.Pid}}' web)" = "$web" ]
     sampan exec web sh -c 'seq 2000 >/proc/1/fd/1'
     wait_for has_compressed_log
-    [ "$(sampan run --rm busybox echo new)" = new ]
+    printf 'FROM busybox\nRUN echo new >/built\n' | sampan build -q -t built - >/dev/null
+    [ "$(sampan run --rm built cat /built)" = new ]
 }
 
 check_hub() {
