@@ -43,7 +43,7 @@ from sampan.oci.mediatypes import DOCKER_LAYER
 from sampan.store.content import ContentStore
 from sampan.store.image_records import LocalLayer
 from sampan.store.leases import Lease
-from sampan.store.snapshots import SnapshotKey, SnapshotNotFound, Snapshotter
+from sampan.store.snapshots import SnapshotKey, SnapshotNotFound, Snapshotter, Usage
 from sampan.store.trees.diff import write_layer
 from sampan.store.unpack import Unpacker
 
@@ -151,17 +151,17 @@ class Workspace:
             return None
         fill = partial(later.fill, upper) if later else None
         with content.writer() as writer:
-            write_layer(upper, writer, latest_ns=self._owner.epoch_ns, is_still=True, fill=fill)
+            epoch_ns = self._owner.epoch_ns
+            usage = Usage(*write_layer(upper, writer, latest_ns=epoch_ns, is_still=True, fill=fill))
             digest = writer.digest
             self._owner.lease.add_content(digest)
             info = writer.commit()
         name = extend_chain(self._state, digest)
         self._owner.lease.add_snapshot(SnapshotKey(name))
-        snapshots.commit(self.key, name)
+        snapshots.commit(self.key, name, usage)
         self._committed = True
-        size_bytes = snapshots.usage(name).size_bytes  # recorded by now
         blob = Descriptor(mediaType=DOCKER_LAYER, digest=digest, size=info.size_bytes)
-        return NewLayer(digest, blob, size_bytes)
+        return NewLayer(digest, blob, usage.size_bytes)
 
 
 def _exists(root: Path, path: str) -> bool:

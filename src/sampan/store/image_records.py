@@ -6,6 +6,7 @@ not), base first, one for each diff id; empty when an image was made without blo
 
 import sqlite3
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -62,8 +63,12 @@ def top_layer(image: Image) -> LocalLayer | None:
 
 def replace_layers(column: bytes, others: Mapping[Digest, Descriptor]) -> bytes:
     """Return the column `layers` with blobs replaced by their counterparts in `others`."""
-    layers = msgspec.json.decode(column, type=tuple[Descriptor, ...])
-    return msgspec.json.encode(tuple(others.get(layer.digest, layer) for layer in layers))
+    return msgspec.json.encode([others.get(one.digest, one) for one in _decode_layers(column)])
+
+
+@lru_cache(32)  # each digest is checked, and a build reads an image for each step
+def _decode_layers(column: bytes) -> tuple[Descriptor, ...]:
+    return msgspec.json.decode(column, type=tuple[Descriptor, ...])
 
 
 def to_row(image: Image) -> tuple[Any, ...]:
@@ -85,7 +90,7 @@ def from_row(row: sqlite3.Row | tuple[Any, ...], spec: ImageSpec) -> Image:
         id=row[0],
         spec=spec,
         manifest=None if row[1] is None else msgspec.json.decode(row[1], type=Descriptor),
-        layers=msgspec.json.decode(row[2], type=tuple[Descriptor, ...]),
+        layers=_decode_layers(row[2]),
         chain_id=row[3],
         size_bytes=row[4],
         parent=row[5],

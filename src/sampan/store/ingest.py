@@ -32,6 +32,8 @@ from sampan.store.trees.apply import Unpacked, extract
 from sampan.store.trees.decompress import Compression
 
 _CAPACITY_BYTES = 4 << 20
+_BATCH_BYTES = 1 << 20
+_BATCH_S = 0.02
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +49,10 @@ class IngestedLayer:
 
 
 class _Pipe:
-    """Chunks from one thread to another, at most a few MiB at a time."""
+    """Chunks from one thread to another, at most a few MiB at a time.
+
+    Waking a thread is costly, so the reader of a fast writer is woken once for each batch.
+    """
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
@@ -56,6 +61,7 @@ class _Pipe:
         self._ended = False
         self._aborted = False
         self._deaf = False
+        self._is_idle = True
 
     @property
     def full(self) -> bool:
@@ -68,12 +74,14 @@ class _Pipe:
             if not self._deaf:
                 self._chunks.append(chunk)
                 self._waiting_bytes += len(chunk)
-                self._changed.notify_all()
+                if self._waiting_bytes >= _BATCH_BYTES or self._is_idle:
+                    self._changed.notify_all()
 
     def read(self, size: int, /) -> Bytes:
         with self._changed:
             while not (self._chunks or self._ended or self._aborted):
-                self._changed.wait()
+                self._changed.wait(None if self._is_idle else _BATCH_S)
+                self._is_idle = not self._chunks
             if self._aborted:
                 raise Cancelled("the transfer was aborted")
             if not self._chunks:
@@ -83,7 +91,8 @@ class _Pipe:
                 self._chunks.appendleft(chunk[size:])
                 chunk = chunk[:size]
             self._waiting_bytes -= len(chunk)
-            self._changed.notify_all()
+            if self._waiting_bytes <= _CAPACITY_BYTES - _BATCH_BYTES:
+                self._changed.notify_all()
             return chunk
 
     @property

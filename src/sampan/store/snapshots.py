@@ -254,12 +254,12 @@ class Snapshotter:
             raise
         self._stages.difference_update(stage.key for stage in stages.values())
 
-    def commit(self, key: SnapshotKey, name: ChainId) -> None:
+    def commit(self, key: SnapshotKey, name: ChainId, usage: Usage | None = None) -> None:
         """Turn an unmounted active snapshot into a layer; delete it if `name` exists already."""
         directory = self._get_directory(key)
         with suppress(FileNotFoundError):  # when done again after a crash in between
             remove_tree(self._root / directory / "work")
-        usage = measure(self._root / directory / "fs")
+        usage = usage or measure(self._root / directory / "fs")
         self._sync()
         with self._database.transaction() as cursor:
             exists = _find_row(cursor, name) is not None

@@ -14,6 +14,7 @@ import posixpath
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from functools import lru_cache
 
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.bases import (
@@ -99,9 +100,9 @@ def lint(
     CopyIgnoredFile; `environment_of` returns a base image's variables, for UndefinedVar.
     """
     checks = choose_checks(file, given or {})
-    defaults = list_global_arguments(file, {})
-    found = [*_check_lines(file), *_check_froms(file, defaults), *_check_shells(file)]
+    found = [*_check_text(file)]
     if environment_of is not None:
+        defaults = list_global_arguments(file, {})
         for rule, where, facts in find_by_values(file, environment_of, given or {}, defaults):
             found.append(make_warning(rule, where, *facts))
     found += _check_workdirs(file)
@@ -115,6 +116,12 @@ def lint(
     ]
     wanted.sort(key=lambda one: one.where.first_line)
     return Linted(tuple(wanted), checks.is_error)
+
+
+@lru_cache(4)
+def _check_text(file: Dockerfile) -> tuple[LintWarning, ...]:
+    defaults = list_global_arguments(file, {})
+    return (*_check_lines(file), *_check_froms(file, defaults), *_check_shells(file))
 
 
 def make_warning(rule: LintRule, where: SourceRange, *facts: object) -> LintWarning:

@@ -2,6 +2,7 @@
 
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.decode import decode
@@ -25,7 +26,7 @@ class DockerfileStage:
         return self.base.stage_name
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Dockerfile:
     """A parsed file. `nodes` are its lines before they became instructions; `gaps` are the ends of
     instructions with empty lines inside; `named` has the indexes of stages by name.
@@ -105,6 +106,7 @@ class NoStage(InvalidArgument):
         super().__init__("no build stage in current context")
 
 
+@lru_cache(4)  # most builds are rebuilds
 def parse_dockerfile(text: str) -> Dockerfile:
     """Parse a Dockerfile's text. Raises DockerfileSyntax, BadInstruction, NoStage."""
     lexed = lex(text)

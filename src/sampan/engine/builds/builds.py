@@ -11,8 +11,7 @@ everything has succeeded.
 import shutil
 import tempfile
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
-from functools import partial
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
 from sampan.builder.build import Builder
@@ -55,10 +54,10 @@ from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.tag import Tagger
 from sampan.errors import InvalidArgument
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.concurrency.thread_streams import stream_to_thread
+from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
-from sampan.lib.ids import short
+from sampan.lib.ids import random_id, short
 from sampan.lib.tar.reader import CorruptTar
 from sampan.linux import mounts
 from sampan.oci.digest import Digest
@@ -132,11 +131,13 @@ class Builds:
         self, request: BuildRequest, body: AsyncIterator[bytes], messages: ClassicProgress
     ) -> None:
         """Run a classic build from the context in `body`, reporting to `messages`."""
-        async with self.scratch_directory() as scratch:
-            downloader = UrlDownloader(scratch, self.workers)
-            context, filename = await self._read_context(request, body, scratch, downloader)
-            with context:
-                dockerfile, visible, rules = await self.workers.run(_read, context, filename)
+        scratch = self.scratch / f"{_PREFIX}{random_id()[:12]}"
+        downloader = UrlDownloader(scratch, self.workers)
+        async with self._removing(scratch):
+            with ExitStack() as stack:
+                dockerfile, visible, rules = await self._read_context(
+                    request, body, scratch, downloader, stack
+                )
                 dockerfile.up_to(request.target)
                 spec = BuildSpec(
                     dockerfile=dockerfile,
@@ -174,18 +175,19 @@ class Builds:
                     scratch=scratch,
                     emit=messages,
                 )
-        identifier = Digest(state.identity)
+        assert state.image is not None
         unused = list_unused_arguments(dockerfile, request.build_args)
-        await self._finish(request, identifier, unused, messages)
+        await self._finish(request, state.image, unused, messages)
 
     async def _finish(
         self,
         request: BuildRequest,
-        identifier: Digest,
+        image: Image,
         unused: list[str],
         messages: ClassicProgress,
     ) -> None:
         """Give the built image its tags, and write the last messages."""
+        identifier = image.id
         if request.quiet:
             messages.put(make_stream_message(f"{identifier}\n"))
         else:
@@ -199,7 +201,6 @@ class Builds:
             messages.put(make_stream_message(f"Successfully built {short(identifier)}\n"))
         if not request.tags:
             await self.keep_result(identifier)
-        image = await self.workers.run(self.images.get, identifier)
         self.tell_of(image)
         for reference in request.tags:
             await self.tagger.give_name(image, reference)
@@ -278,10 +279,15 @@ class Builds:
     async def scratch_directory(self) -> AsyncIterator[Path]:
         """Make a directory that is removed when the context is left."""
         path = Path(await self.workers.run(tempfile.mkdtemp, prefix=_PREFIX, dir=self.scratch))
-        try:
+        async with self._removing(path):
             yield path
+
+    @asynccontextmanager
+    async def _removing(self, path: Path) -> AsyncIterator[None]:
+        try:
+            yield
         finally:
-            await run_shielded(lambda: self.workers.run(shutil.rmtree, path), what="build scratch")
+            await run_shielded(lambda: self.workers.run(_remove, path), what="build scratch")
 
     async def _read_context(
         self,
@@ -289,17 +295,32 @@ class Builds:
         body: AsyncIterator[bytes],
         scratch: Path,
         downloader: UrlDownloader,
-    ) -> tuple[ContextTree, str]:
-        """Read the context from the body or a URL; return it and the Dockerfile's name in it."""
-        name = request.dockerfile
+        stack: ExitStack,
+    ) -> tuple[Dockerfile, ContextTree, IgnoreRules]:
+        """Make `scratch`, and read the context, which `stack` closes, from the body or a URL."""
+
+        def read_body(source: BlockingSource) -> tuple[Dockerfile, ContextTree, IgnoreRules]:
+            scratch.mkdir(0o700)
+            return _read(stack.enter_context(read_context(source, scratch)), request.dockerfile)
+
         if not request.remote:
-            read = partial(read_context, scratch=scratch)
-            return await stream_to_thread(body, read), name
+            return await stream_to_thread(body, read_body)
         async for _ in body:
             pass
+        await self.workers.run(scratch.mkdir, 0o700)
         keep = is_true(request.build_args.get(KEEP_GIT_ARGUMENT))
         path = await downloader.context(request.remote, keep_git_dir=keep)
-        return await self.workers.run(read_remote_context, path, scratch, name)
+        tree, name = await self.workers.run(read_remote_context, path, scratch, request.dockerfile)
+        return await self.workers.run(_read, stack.enter_context(tree), name)
+
+
+def _remove(scratch: Path) -> None:
+    """Remove a scratch directory, if it was made; most are empty by now."""
+    try:
+        scratch.rmdir()
+    except OSError:
+        if scratch.exists():
+            shutil.rmtree(scratch)
 
 
 def read_remote_context(path: Path, scratch: Path, dockerfile: str) -> tuple[ContextTree, str]:

@@ -36,6 +36,7 @@ from sampan.engine.builds.step_output import OutputPump
 from sampan.engine.builds.userns_mounts import ShownFiles, hide_below
 from sampan.engine.containers.create.validate import check_extra_host
 from sampan.engine.containers.spec.mounts import with_locked_options
+from sampan.engine.containers.spec.seccomp_choice import SeccompChoice
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
@@ -89,7 +90,7 @@ class BuildExecutor:
         self._networks = networks
         self._find_process = find_process
         self._facts = facts
-        self._programs = programs
+        self._seccomp = SeccompChoice(facts=facts, programs=programs)
         self._workers = workers
         self._steps = root / "steps"
         self._userns = userns
@@ -200,8 +201,6 @@ class BuildExecutor:
         spec = build_spec(self._make_spec_input(step, host, joined, tuple(mounts)))
         config = bundle / "config.json"
         config.write_bytes(msgspec.json.encode(spec))
-        if self._runtime.name == "crun":
-            self._programs.annotate(config)
         config.chmod(0o600)  # its environment may hold secrets
 
     def describe_process(
@@ -216,6 +215,8 @@ class BuildExecutor:
         user = resolve_user(step.rootfs, step.user)
         hostname = _choose_hostname(step)
         env = {"HOME": user.home, "HOSTNAME": hostname, **step.env}
+        plain = HostSettings(Privileged=host.Privileged)  # steps have no profiles of their own
+        profile, annotations = self._seccomp.of(plain, list_capabilities(host, self._facts))
         return SpecInput(
             host=host,
             args=step.argv,
@@ -239,17 +240,10 @@ class BuildExecutor:
             apparmor=apparmor.apply(
                 None, privileged=host.Privileged, supported=self._facts.apparmor
             ),
-            seccomp=None if host.Privileged else self._resolve_seccomp(host),
+            seccomp=profile,
+            annotations=annotations,
             # a user namespace can't have nodes of its own
             devices=list_insecure_devices() if host.Privileged and not self._userns else (),
-        )
-
-    def _resolve_seccomp(self, host: HostSettings) -> dict[str, Any]:
-        return seccomp.resolve(
-            seccomp.load_default_profile(),
-            machine=self._facts.machine,
-            capabilities=list_capabilities(host, self._facts),
-            kernel=self._facts.kernel,
         )
 
     # --- the process ------------------------------------------------------------------------

@@ -27,6 +27,8 @@ class TarWriter:
 
     def __init__(self, out: Writable) -> None:
         self._out = out
+        self.members = 0
+        self.file_bytes = 0
 
     def add(self, entry: TarEntry, data: Readable | None = None) -> None:
         """Write one member; exactly `size_bytes` are taken from `data`.
@@ -34,6 +36,8 @@ class TarWriter:
         A file that shrinks meanwhile is filled up with zeros: the header is already out. Of a
         sparse one `data` gives only what its runs have.
         """
+        self.members += 1
+        self.file_bytes += entry.size_bytes if entry.kind is TarKind.REGULAR else 0
         if data is not None and entry.sparse is not None:
             runs = _encode_sparse_map(entry.sparse)
             stored = sum(length for _, length in entry.sparse)
@@ -75,7 +79,7 @@ def encode_header(entry: TarEntry, *, stored: int | None = None) -> bytes:
         records |= {"GNU.sparse.major": b"1", "GNU.sparse.minor": b"0"}
         records["GNU.sparse.realsize"] = b"%d" % entry.size_bytes
     name, prefix = _split_name(entry, records)
-    link = os.fsencode(entry.link)
+    link = os.fsencode(entry.link) if entry.link else b""
     if len(link) > 100 or not link.isascii():
         records["linkpath"] = link
         link = link[:100]
@@ -83,12 +87,13 @@ def encode_header(entry: TarEntry, *, stored: int | None = None) -> bytes:
     if nanos or not 0 <= seconds <= _OCTAL_11:
         records["mtime"] = _format_seconds(entry.mtime_ns)
         seconds = min(max(seconds, 0), _OCTAL_11)
-    uid = _fit_number(records, "uid", entry.uid, _OCTAL_7)
-    gid = _fit_number(records, "gid", entry.gid, _OCTAL_7)
     size = entry.size_bytes if stored is None else stored
-    size = size if entry.kind is TarKind.REGULAR else 0
-    size = _fit_number(records, "size", size, _OCTAL_11)
-    for key in sorted(entry.xattrs):
+    uid, gid, size = entry.uid, entry.gid, size if entry.kind is TarKind.REGULAR else 0
+    if uid | gid | size > _OCTAL_7:
+        uid = _fit_number(records, "uid", uid, _OCTAL_7)
+        gid = _fit_number(records, "gid", gid, _OCTAL_7)
+        size = _fit_number(records, "size", size, _OCTAL_11)
+    for key in entry.xattrs:
         records[XATTR_PREFIX + key] = entry.xattrs[key]
     block = _encode_block(
         name,

@@ -92,8 +92,10 @@ class TreeWriter:
         self._fill = fill
         self._links: dict[tuple[int, int], str] = {}
 
-    def finish(self) -> None:
+    def finish(self) -> tuple[int, int]:
+        """End the archive; return the size of its regular files and the number of its members."""
         self._writer.finish()
+        return self._writer.file_bytes, self._writer.members
 
     def add_root(self, root: Path | int) -> None:
         """Write a directory's content, without the directory itself."""

@@ -128,17 +128,17 @@ def write_layer(
     latest_ns: int | None = None,
     is_still: bool = False,
     fill: Fill | None = None,
-) -> None:
+) -> tuple[int, int]:
     """Write a snapshot's directory as a layer archive: whiteouts become `.wh.` files.
 
     `keep` is asked for each path relative to `upper`. Younger files than `latest_ns` get that time.
-    `is_still` and `fill` are TreeWriter's.
+    `is_still`, `fill` and the result are TreeWriter's.
     """
     writer = TreeWriter(
         out, layer=True, keep=keep, latest_ns=latest_ns, is_still=is_still, fill=fill
     )
     writer.add_root(upper)
-    writer.finish()
+    return writer.finish()
 
 
 def write_tree(

@@ -23,6 +23,7 @@ Parts = tuple[str, ...]
 _BAD_NAMES = frozenset({errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.ELOOP, errno.ENAMETOOLONG})
 # what it says about an archive's xattrs, sizes and devices
 _BAD_FACTS = frozenset({errno.EINVAL, errno.E2BIG, errno.ERANGE, errno.EFBIG, errno.EOVERFLOW})
+_NO_NAMES = frozenset({"", ".", ".."})
 _FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 
@@ -84,9 +85,12 @@ def strict_parts(name: str) -> Parts:
 
 def _split(name: str) -> tuple[Parts, bool]:
     """Return the path's parts with `.` and `..` resolved, and whether it climbs above its root."""
+    given = name.split("/")
+    if _NO_NAMES.isdisjoint(given):
+        return tuple(given), False
     parts: list[str] = []
     climbs = False
-    for part in name.split("/"):
+    for part in given:
         if part == "..":
             climbs |= not parts
             del parts[-1:]

@@ -9,7 +9,7 @@ Clients name their build in a header of each call. A frontend has a connection f
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -85,6 +85,13 @@ _BUILD_HEADER = "buildkit-controlapi-buildid"
 Request = TypeVar("Request", bound=Message)
 
 
+@cache
+def _encode_capabilities() -> bytes:
+    frontend = [CapabilityRecord(name, Enabled=True) for name in FRONTEND_CAPABILITIES]
+    llb = [CapabilityRecord(name, Enabled=True) for name in LLB_CAPABILITIES]
+    return encode(PongResponse(frontend, llb))
+
+
 def make_methods(bridge: Bridge, worker: WorkerFacts, reference: str = "") -> Mapping[str, Handler]:
     """Return the handlers by path, for the build `reference` or the one that each call names."""
 
@@ -103,9 +110,8 @@ def make_methods(bridge: Bridge, worker: WorkerFacts, reference: str = "") -> Ma
 
     async def ping(stream: GrpcStream) -> None:
         await read(stream, Empty)
-        capabilities = [CapabilityRecord(name, Enabled=True) for name in FRONTEND_CAPABILITIES]
-        llb = [CapabilityRecord(name, Enabled=True) for name in LLB_CAPABILITIES]
-        await stream.send(encode(PongResponse(capabilities, llb, [worker.record()])))
+        # messages of one type may be joined
+        await stream.send(_encode_capabilities() + encode(PongResponse([], [], [worker.record()])))
 
     async def run_programs(stream: GrpcStream) -> None:
         await ExecProcesses(stream, (await get_calls(stream)).start_program).run()
