@@ -38,7 +38,7 @@ Metadata = Sequence[tuple[str, str]]
 class GrpcExchange(Protocol):
     """One call in progress; messages are encoded protobuf."""
 
-    async def send(self, message: bytes) -> None: ...
+    async def send(self, *messages: bytes) -> None: ...
 
     async def finish(self) -> None:
         """Tell the other side that no more messages follow."""

@@ -148,9 +148,13 @@ class FileReceiver:
             await asyncio.wait([sending])
 
     async def _send(self) -> None:
-        """Send the queued packets to the peer until None is queued."""
-        while (packet := await self._outgoing.get()) is not None:
-            await self._exchange.send(encode(packet))
+        """Send the queued packets, all that wait in one write, until None is queued."""
+        while True:
+            packets = [await self._outgoing.get()]
+            packets += [self._outgoing.get_nowait() for _ in range(self._outgoing.qsize())]
+            await self._exchange.send(*(encode(one) for one in packets if one is not None))
+            if packets[-1] is None:
+                return
 
     async def _receive(self) -> None:
         """Process the peer's packets until the transfer ends; raise SessionLost if it breaks."""

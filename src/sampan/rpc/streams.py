@@ -111,11 +111,9 @@ class GrpcStream:
         self._acknowledge()
         return message
 
-    async def send(self, message: bytes) -> None:
-        """Send a message. Raises SessionLost, or CallFailed if the other side has ended the
-        call.
-        """
-        rest = memoryview(frame(message))
+    async def send(self, *messages: bytes) -> None:
+        """Send messages. Raises SessionLost, or CallFailed if the other side has ended the call."""
+        rest = memoryview(b"".join(map(frame, messages)))
         while rest:
             size = min(await self._link.wait_for_window(self.id), len(rest))
             self._check_writable()

@@ -44,6 +44,11 @@ class _Kind(Enum):
     BOOLEAN = auto()
     MESSAGE = auto()
 
+    __hash__ = object.__hash__  # Enum's own is written in Python
+
+
+_NUMBERS = frozenset({_Kind.INTEGER, _Kind.BOOLEAN})
+
 
 @dataclass(frozen=True, slots=True)
 class _Shape:
@@ -153,7 +158,7 @@ def encode(value: Message) -> bytes:
 
 
 def _write(out: bytearray, number: int, kind: _Kind, value: Any) -> None:
-    if kind in {_Kind.INTEGER, _Kind.BOOLEAN}:
+    if kind in _NUMBERS:
         _write_varint(out, number << 3 | _VARINT)
         _write_varint(out, int(value) & 0xFFFF_FFFF_FFFF_FFFF)
         return
@@ -239,7 +244,7 @@ def _make_default(shape: _Shape) -> Any:
 
 
 def _decode_value(shape: _Shape, raw: int | memoryview, depth: int) -> Any:
-    if isinstance(raw, int) != (shape.kind in {_Kind.INTEGER, _Kind.BOOLEAN}):
+    if isinstance(raw, int) != (shape.kind in _NUMBERS):
         raise BadMessage(f"field {shape.number} has the wrong type")
     if isinstance(raw, int):
         if shape.kind is _Kind.BOOLEAN:
@@ -268,14 +273,13 @@ def _read_value(source: memoryview, position: int, wire_type: int) -> tuple[int 
 
 
 def _read_varint(source: memoryview, position: int) -> tuple[int, int]:
+    if position < len(source) and (value := source[position]) < 0x80:
+        return value, position + 1
     value = shift = 0
-    while position < len(source):
-        byte = source[position]
+    for byte in source[position : position + 10]:
         position += 1
         value |= (byte & 0x7F) << shift
         if byte < 0x80:
             return value & 0xFFFF_FFFF_FFFF_FFFF, position
         shift += 7
-        if shift > 63:
-            break
     raise BadMessage("a number doesn't end")

@@ -35,8 +35,11 @@ class Client:
         self.metadata = list(metadata)
         yield self
 
-    async def send(self, message):
-        packet = decode(Packet, message)
+    async def send(self, *messages):
+        for message in messages:
+            self._answer(decode(Packet, message))
+
+    def _answer(self, packet):
         if packet.type == PacketType.REQ:
             content = self._contents[self._stats[packet.ID].path]
             for piece in (*content, b""):
