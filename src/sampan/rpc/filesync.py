@@ -153,7 +153,7 @@ class FileReceiver:
             packets = [await self._outgoing.get()]
             packets += [self._outgoing.get_nowait() for _ in range(self._outgoing.qsize())]
             await self._exchange.send(*(encode(one) for one in packets if one is not None))
-            if packets[-1] is None:
+            if None in packets:
                 return
 
     async def _receive(self) -> None:

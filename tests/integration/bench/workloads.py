@@ -359,7 +359,7 @@ def tcp_1gb(engine, scratch):
 @workload(0.55, ("dockerd",), rounds=1)
 def idle_memory(engine, scratch):
     """the engine with nothing running, after all of these"""
-    time.sleep(5)
+    time.sleep(16)  # the engine gives free memory back four times a minute
     yield lambda: Figure(engine.memory_mib())
 
 
