@@ -11,7 +11,7 @@ can fail undoes the ones before it; `destroy` may be called at any time, any num
 
 import logging
 import socket
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -80,10 +80,13 @@ class SandboxController:
         vips: VirtualAddresses,
         ways: ReturnWays,
         addresses: NetworkAddresses,
+        find_host_address: Callable[[], str],
     ) -> None:
+        """`find_host_address` returns "" where the bridges' own addresses are the host's."""
         self._settings = settings
         self._table = table
         self._provisioner = provisioner
+        self._find_host_address = find_host_address
         self._attachments = attachments
         self._publisher = publisher
         self._names = names
@@ -306,8 +309,9 @@ class SandboxController:
         for endpoint in found.endpoints.values():
             network = self._table.get(endpoint.network_id)
             if network.driver == BRIDGE:
-                addresses = tuple(pool.gateway for pool in network.live_pools if pool.gateway)
-                return dict.fromkeys(HOST_NAMES, addresses)
+                own = tuple(pool.gateway for pool in network.live_pools if pool.gateway)
+                outer = "" if network.internal else self._find_host_address()
+                return dict.fromkeys(HOST_NAMES, (outer,) if outer else own)
         return {}
 
     def rename(self, container_id: str, name: str) -> None:

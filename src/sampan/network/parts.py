@@ -38,7 +38,7 @@ class NetworkParts:
     netlink: Netlink
     nft: NftTwin
     watch: RulesetWatch
-    firewall: Firewall | NoFirewall
+    firewall: Firewall
     repairs: RuleRepairs
     publisher: PortPublisher
     linking: Linking
@@ -77,10 +77,7 @@ def open_parts(
 ) -> NetworkParts:
     """Create all parts without changing the machine. `call` runs a function on this thread."""
     netlink, nft, watch = _open_sockets(table)
-    kind = Firewall if settings.rules else NoFirewall
-    firewall = kind(settings.table_name, nft, six=settings.rules6)
-    reservations = boundary.ports if boundary else None
-    publisher = PortPublisher(firewall, relay=settings.relay, reservations=reservations)
+    firewall, publisher = _make_publisher(settings, nft, boundary)
     addresses = NetworkAddresses()
     host = boundary.host if boundary else netlink
     provisioner = Provisioner(table, settings, netlink, firewall, addresses, host=host)
@@ -100,6 +97,7 @@ def open_parts(
         vips=vips,
         ways=ways,
         addresses=addresses,
+        find_host_address=boundary.find_host_address if boundary else lambda: "",
     )
     mesh = Mesh(settings=settings, controller=controller, publisher=publisher)
     return NetworkParts(
@@ -128,6 +126,15 @@ def open_parts(
             mesh=mesh,
         ),
     )
+
+
+def _make_publisher(
+    settings: NetworkSettings, nft: NftTwin, boundary: "Boundary | None"
+) -> tuple[Firewall, PortPublisher]:
+    kind = Firewall if settings.rules else NoFirewall
+    firewall = kind(settings.table_name, nft, six=settings.rules6)
+    reservations = boundary.ports if boundary else None
+    return firewall, PortPublisher(firewall, relay=settings.relay, reservations=reservations)
 
 
 def _open_sockets(table: NetworkTable) -> tuple[Netlink, NftTwin, RulesetWatch]:

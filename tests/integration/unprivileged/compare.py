@@ -9,10 +9,10 @@ import subprocess
 import sys
 from contextlib import ExitStack
 
-from integration.harness import BUSYBOX, SAMPAN, busybox_rootfs, running_engine
-from integration.unprivileged.machines import PATH, Account
+from integration.harness import BUSYBOX, SAMPAN, busybox_rootfs
+from integration.unprivileged.machines import KINDS, PATH, Machine
 
-ROUNDS = 12
+ROUNDS = 20
 _FIVE_RUNS = """
 import json, subprocess, sys, time
 def measure():
@@ -32,14 +32,29 @@ events_logger = "file"
 """
 
 
+class Root(Machine):
+    """The machine's own root, whose engine is started as the others are."""
+
+    owner = 0
+
+    def _build(self):
+        self.pidfile = self.home / "pid"
+        self.flags = ("--data-root", self.home / "data", "--exec-root", self.home / "exec")
+        self.flags += ("--pidfile", self.pidfile, "-H", self.host)
+        self.environment["DOCKER_HOST"] = self.host
+
+    def _enter(self):
+        return ["nsenter", "-t", str(self.outer), "--mount", "--net"]
+
+
 def main(conda):
     timing = (sys.executable, "-c", _FIVE_RUNS)
     run = ("run", "--rm", BUSYBOX, "true")
     with ExitStack() as stack:
-        root = stack.enter_context(running_engine())
-        commands = {"with root": [*timing, SAMPAN, "-H", root.host, *run]}
-        for label, delegated in (("rootless with a cgroup", True), ("rootless", False)):
-            account = stack.enter_context(Account(delegated=delegated))
+        commands = {}
+        kinds = {"with root": Root, "delegated": KINDS["delegated"], "rootless": KINDS["rootless"]}
+        for label, kind in kinds.items():
+            account = stack.enter_context(kind())
             account.start()
             account.import_busybox()
             commands[label] = account.command(*timing, SAMPAN, *run)

@@ -148,7 +148,7 @@ class Machine(Engine):
         return done
 
     def start(self, *options, check=True, **environment):
-        words = ("sampan", "daemon", "--detach", "--debug", *self.flags, *options)
+        words = ("sampan", "daemon", "--detach", *self.flags, *options)
         return self.run(*words, check=check, **environment)
 
     def stop(self, number=signal.SIGTERM):

@@ -185,8 +185,9 @@ def test_a_backup_of_subordinate_files_is_restored(rootless):
 
 def test_containers_reach_the_host_but_not_its_loopback(rootless):
     with serving(rootless, f"{ADDRESS}:8001"), serving(rootless, "127.0.0.1:8002"):
-        script = f"wget -qO- http://{ADDRESS}:8001/group; ! nc -w1 192.0.0.130 8002 </dev/null"
-        assert "root:" in run(rootless, script=script)
+        rootless.sampan("network", "create", "named")
+        script = "wget -qO- host.docker.internal:8001/group; ! nc -w1 192.0.0.130 8002 </dev/null"
+        assert "root:" in run(rootless, "--network=named", script=script)
 
 
 def test_a_rolling_update_hands_the_port_over(rootless):
@@ -252,7 +253,14 @@ def test_setup_checks_the_account_and_adds_a_context(rootless):
     assert rootless.host in rootless.run("sampan", "context", "inspect", "sampan-rootless").stdout
 
 
-def test_an_account_without_subordinate_ids_is_told_the_line_to_add():
+def test_an_account_is_told_what_it_lacks_and_needs_no_runtime_folder():
     with Account() as account:
+        del account.environment["XDG_RUNTIME_DIR"]
+        account.pidfile = account.home / ".local/state/sampan/sampan.pid"
+        account.administer("chmod 600 /dev/net/tun")
+        account.start()
+        said = account.run("sampan", "info", check=False).stderr
+        account.stop()
+        assert "can't reach other machines: /dev/net/tun is missing or closed" in said
         (account.home / "etc/subuid").write_text("other:100000:65536\n")
         assert "echo student:165536:65536 >> /etc/subuid" in account.start(check=False).stderr

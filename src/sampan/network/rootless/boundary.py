@@ -7,6 +7,7 @@ namespace can't return, so no other thread may enter a sandbox: `open_socket` do
 
 import os
 import socket
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -25,6 +26,7 @@ class Boundary:
         self._netns = netns
         self._inside = ThreadPoolExecutor(1, "sandboxes", initializer=self.enter)
         self.host = Netlink()
+        self._routes, self._asking = Netlink(), threading.Lock()
         self.ports = KeptPorts(netns)
 
     def enter(self) -> None:
@@ -48,11 +50,11 @@ class Boundary:
         self.ports.close(end=end)
         self._inside.shutdown()
         self.host.close()
+        self._routes.close()
 
-    @staticmethod
-    def find_host_address() -> str:
-        """Return the IPv4 address of the interface with the default route, or ""."""
-        with Netlink() as netlink:
-            ways = [way.index for way in netlink.routes() if way.destination.prefixlen == 0]
-            found = netlink.addresses(ways[0], version=4) if ways else []
+    def find_host_address(self) -> str:
+        """Return the host's IPv4 address on its default route, or "". Any thread may ask."""
+        with self._asking:
+            ways = [way.index for way in self._routes.routes() if way.destination.prefixlen == 0]
+            found = self._routes.addresses(ways[0], version=4) if ways else []
         return str(found[0][1].ip) if found else ""
