@@ -1,11 +1,17 @@
 """Large bodies between an engine and files, standard input and standard output."""
 
+from __future__ import annotations
+
 import os
 import sys
+from _collections_abc import Iterator
 
 from sampan.cli.command import Exit
-from sampan.cli.hints import BinaryIO, Iterator
 from sampan.client.exchange import Response
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import BinaryIO
 
 CHUNK = 1 << 20
 

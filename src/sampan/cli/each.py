@@ -5,8 +5,9 @@ failure makes the exit status 1. Requests that may take seconds (stop, restart) 
 what is printed keeps the order of the names.
 """
 
+from _collections_abc import Callable, Sequence
+
 from sampan.cli.context import Context
-from sampan.cli.hints import Callable, Sequence
 from sampan.errors import SampanError
 
 Act = Callable[[str], object]

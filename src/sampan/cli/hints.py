@@ -1,4 +1,7 @@
-"""Names for annotations, without `typing` and `collections`, which are slow to load."""
+"""Names for annotations, without `typing` and `collections`, which are slow to load.
+
+The modules that `ps`, `rm` and `run` load do without even this one.
+"""
 
 from _collections_abc import Callable, Iterable, Iterator, Mapping, Sequence
 

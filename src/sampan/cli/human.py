@@ -1,8 +1,8 @@
 """Ids, ages, times and texts as listings show them."""
 
 import time
+from _collections_abc import Callable, Mapping
 
-from sampan.cli.hints import Callable, Mapping
 from sampan.lib.units import human_duration, human_size
 
 SHORT_ID = 12

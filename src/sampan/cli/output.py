@@ -8,13 +8,16 @@ table needs neither rows nor the template engine, which are loaded for `--format
 
 from __future__ import annotations
 
+from _collections_abc import Callable, Iterable, Mapping, Sequence
+
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
 from sampan.cli.flags import Flags
-from sampan.cli.hints import Any, Callable, Iterable, Mapping, Sequence
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from typing import Any
+
     from sampan.lib.gotemplate.template import Template
     from sampan.lib.gotemplate.values import TemplateRow
 

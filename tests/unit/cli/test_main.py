@@ -10,7 +10,7 @@ from sampan.cli.verbs import ALIASES, GROUPS, VERBS, list_spellings
 
 HEAVY = (
     "re", "json", "typing", "enum", "dataclasses", "socket", "asyncio", "msgspec", "argparse",
-    "collections", "http",
+    "collections", "http", "sampan.cli.hints",
 )  # fmt: skip
 
 

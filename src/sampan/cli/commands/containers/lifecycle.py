@@ -1,10 +1,11 @@
 """Verbs that move containers between states: stop, kill, restart, pause, rm, rename, wait."""
 
+from _collections_abc import Callable
+
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag, Flags
-from sampan.cli.hints import Callable
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 

@@ -1,9 +1,10 @@
 """`ps`: the list of containers. It is benchmarked, so it imports very little."""
 
+from __future__ import annotations
+
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
-from sampan.cli.hints import Any
 from sampan.cli.human import (
     format_age,
     format_labels,
@@ -18,7 +19,11 @@ from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.lib.jsontext import encode
 
-Item = dict[str, Any]
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+    Item = dict[str, Any]
 
 
 TYPE_NAME = "*formatter.ContainerContext"
