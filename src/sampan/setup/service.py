@@ -112,7 +112,8 @@ def write(init: Init, command: Sequence[str], root: Path = Path("/")) -> list[Pa
     written = []
     for name, place, mode in init.files:
         path, text = root / place, render_file(name, command)
-        if path.exists() and path.read_text() == text:
+        in_force = path if path.exists() else root / place.replace("etc/", "usr/lib/")  # the .deb's
+        if in_force.exists() and in_force.read_text() == text:
             continue
         path.parent.mkdir(parents=True, exist_ok=True)
         write_atomic(path, text.encode(), mode=mode)

@@ -33,6 +33,13 @@ def test_writing_again_changes_nothing(tmp_path):
     assert [path.name for path in moved] == ["sampan.service"]
 
 
+def test_the_units_of_the_deb_are_not_shadowed_by_copies(tmp_path):
+    service.write(SYSTEMD, ["/usr/bin/sampan"], tmp_path)
+    (tmp_path / "usr").mkdir()
+    (tmp_path / "etc").rename(tmp_path / "usr/lib")
+    assert service.write(SYSTEMD, ["/usr/bin/sampan"], tmp_path) == []
+
+
 def test_a_program_of_several_words_is_quoted_for_systemd():
     text = service.render_file("sampan.service", ["/my venv/100%/python", "-m", "sampan.cli"])
     assert '\nExecStart="/my venv/100%%/python" -m sampan.cli daemon -H fd://\n' in text
