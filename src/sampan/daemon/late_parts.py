@@ -32,16 +32,16 @@ from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
 from sampan.server.routers.container_files import ContainerFilesRouter
 from sampan.server.routers.disk_usage import DiskUsageRouter
-from sampan.server.routers.login import LoginRouter
-from sampan.server.routers.networks import NetworksRouter
+from sampan.server.routers.login import make_login_routes
+from sampan.server.routers.networks import make_network_routes
 from sampan.server.routers.replacement import ReplacementRouter
-from sampan.server.routers.services import ServicesRouter
-from sampan.server.routers.swarm import SwarmRouter, refresh_before
-from sampan.server.routers.swarm_files import SwarmFilesRouter
-from sampan.server.routers.trash import TrashRouter
+from sampan.server.routers.services import make_service_routes
+from sampan.server.routers.swarm import make_swarm_routes
+from sampan.server.routers.swarm_files import make_swarm_file_routes
+from sampan.server.routers.trash import make_trash_routes
 from sampan.server.routers.unsupported import make_refusals
-from sampan.server.routers.volumes import VolumeCopiesRouter, VolumesRouter
-from sampan.server.routes import EngineRoute
+from sampan.server.routers.volumes import make_copy_routes, make_volume_routes
+from sampan.server.routes import EngineRoute, refresh_before
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,23 +78,27 @@ async def make_late_parts(
     )
     histories = ProjectHistories(**core.shared, documents=core.storage.documents(HISTORY))
     await histories.load()
+    networks = LocalNetworks(
+        service=parts.network, containers=core.containers, events=core.events, trash=core.trash
+    )
+    network_routes = make_network_routes(swarm.networks(networks), containers.connections)
     routes = [
         *backups.routes(),
         *images.make_routes(histories.list_images),
         *builds.routes,
         *_make_file_routes(core, parts, containers, images.committer),
         *DiskUsageRouter(usage=_make_disk_usage(core, parts, containers, images, builds)).routes(),
-        *LoginRouter(logins=RegistryLogins(registries=registries)).routes(),
-        *VolumesRouter(volumes=parts.volumes, sending=swarm).routes(),
+        *make_login_routes(RegistryLogins(registries=registries)),
+        *make_volume_routes(parts.volumes, swarm),
         *await _start_copier(core, parts, images),
-        *await _start_trash(core, parts, images, containers),
-        *_make_network_routes(core, parts, containers, swarm),
+        *await _start_trash(core, networks, parts, images, containers),
+        *refresh_before(swarm.refresh, network_routes),
         *refresh_before(
             SwarmRouteBackend(swarm).refresh,
             [
-                *SwarmRouter(swarm=swarm).routes(),
-                *ServicesRouter(swarm=swarm).routes(),
-                *SwarmFilesRouter(swarm=swarm).routes(),
+                *make_swarm_routes(swarm),
+                *make_service_routes(swarm),
+                *make_swarm_file_routes(swarm),
             ],
         ),
         *ReplacementRouter(replacer=containers.replacer, histories=histories).routes(),
@@ -114,16 +118,18 @@ async def _start_copier(core: Core, parts: Mechanisms, images: ImageWiring) -> l
         sweeper=images.sweeper,
     )
     await copier.resume_paused()
-    return VolumeCopiesRouter(copier=copier).routes()
+    return make_copy_routes(copier)
 
 
 async def _start_trash(
-    core: Core, parts: Mechanisms, images: ImageWiring, containers: ContainerWiring
+    core: Core,
+    networks: LocalNetworks,
+    parts: Mechanisms,
+    images: ImageWiring,
+    containers: ContainerWiring,
 ) -> list[EngineRoute]:
     """Start sweeping the trash, and return its routes."""
-    verbs = TrashVerbs(
-        **core.shared, trash=core.trash, volumes=parts.volumes, networks=_make_networks(core, parts)
-    )
+    verbs = TrashVerbs(**core.shared, trash=core.trash, volumes=parts.volumes, networks=networks)
     await verbs.settle()
     core.background.spawn(images.sweeper.keep_limits(), what="limits of the trash")
     core.background.spawn(images.sweeper.keep_room(), what="room on the disk")
@@ -135,21 +141,7 @@ async def _start_trash(
         trash=core.trash,
         workers=core.workers,
     )
-    return TrashRouter(trash=verbs, preview=preview).routes()
-
-
-def _make_networks(core: Core, parts: Mechanisms) -> LocalNetworks:
-    return LocalNetworks(
-        service=parts.network, containers=core.containers, events=core.events, trash=core.trash
-    )
-
-
-def _make_network_routes(
-    core: Core, parts: Mechanisms, containers: ContainerWiring, swarm: SwarmSeat
-) -> list[EngineRoute]:
-    networks = _make_networks(core, parts)
-    router = NetworksRouter(networks=swarm.networks(networks), connector=containers.connections)
-    return refresh_before(swarm.refresh, router.routes())
+    return make_trash_routes(verbs, preview)
 
 
 def _make_disk_usage(

@@ -70,6 +70,11 @@ class EngineCall:
 
     # --- what was asked ---------------------------------------------------------------------
 
+    @property
+    def subject(self) -> str:
+        """The id or name in the path, for routes that have one hole."""
+        return next(iter(self.params.values()))
+
     def text(self, name: str, default: str = "") -> str:
         """Return a query parameter."""
         return self.request.query.get(name, default)

@@ -81,6 +81,12 @@ def make_error_response(error: SampanError) -> web.Response:
     )
 
 
+def describe_failure(error: Exception, *, what: str) -> dict[str, object]:
+    """Return a failure as our own streams report it, whose status has been sent already."""
+    failure = convert_error(error, what=what)
+    return {"Status": find_status(failure), "Message": describe_error(failure)}
+
+
 def convert_error(error: Exception, *, what: str) -> SampanError:
     """Convert any exception to a SampanError; log an unforeseen one with its traceback."""
     if isinstance(error, SampanError):

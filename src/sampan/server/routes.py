@@ -8,16 +8,18 @@ access for literals and otherwise a walk over the few rows with the same method 
 
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
 
 from aiohttp import web
 
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, replace
 from sampan.wire.versions import MINIMUM, ApiVersion
 
 if TYPE_CHECKING:
     from sampan.server.call import EngineCall
 
+Body = TypeVar("Body")
 Handler = Callable[["EngineCall"], Awaitable[web.StreamResponse]]
 
 _HOLE = re.compile(r"\{(\w+)(?::(\.\*))?\}")
@@ -31,6 +33,52 @@ class EngineRoute:
     template: str
     handler: Handler
     since: ApiVersion = MINIMUM
+
+
+def answer(
+    endpoint: str,
+    work: Callable[["EngineCall"], object],
+    status: int = 200,
+    since: ApiVersion = MINIMUM,
+) -> EngineRoute:
+    """Return the route `METHOD /template` that answers with the result of `work` as JSON.
+
+    A coroutine is awaited first. For None the answer has no body.
+    """
+
+    async def handle(call: "EngineCall") -> web.StreamResponse:
+        result = await _settle(work(call))
+        return call.empty(status) if result is None else call.reply(result, status=status)
+
+    method, template = endpoint.split()
+    return EngineRoute(method, template, handle, since)
+
+
+def with_body(
+    kind: type[Body], work: Callable[["EngineCall", Body], object]
+) -> Callable[["EngineCall"], object]:
+    """Return work for `answer` that also gets the request's JSON body, as `kind`."""
+
+    async def read(call: "EngineCall") -> object:
+        return await _settle(work(call, await call.body(kind)))
+
+    return read
+
+
+def refresh_before(
+    refresh: Callable[[], Awaitable[None]], routes: Iterable[EngineRoute]
+) -> list[EngineRoute]:
+    """Return routes that call `refresh` first, to see changes just made through other managers."""
+
+    async def handle(handler: Handler, call: "EngineCall") -> web.StreamResponse:
+        await refresh()
+        return await handler(call)
+
+    return [replace(route, handler=partial(handle, route.handler)) for route in routes]
+
+
+async def _settle(result: object) -> object:
+    return await result if isinstance(result, Awaitable) else result
 
 
 def _compile_template(template: str) -> re.Pattern[str]:

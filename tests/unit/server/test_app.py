@@ -4,9 +4,9 @@ import asyncio
 import json
 
 from sampan.errors import Conflict, NotModified
-from sampan.server.routers.services import ServicesRouter
-from sampan.server.routers.swarm import SwarmRouter
-from sampan.server.routers.swarm_files import SwarmFilesRouter
+from sampan.server.routers.services import make_service_routes
+from sampan.server.routers.swarm import make_swarm_routes
+from sampan.server.routers.swarm_files import make_swarm_file_routes
 from sampan.server.routers.unsupported import make_refusals
 from sampan.server.routes import EngineRoute, RouteTable
 from sampan.swarm.node.refusals import NotInSwarm, NotManager
@@ -209,15 +209,9 @@ class Outside:
 
 
 async def test_engine_outside_a_swarm_answers_as_dockerd(served):
-    outside = Outside()
-    routers = (
-        SwarmRouter(swarm=outside),
-        ServicesRouter(swarm=outside),
-        SwarmFilesRouter(swarm=outside),
-    )
-    async with served(
-        [*make_refusals(), *(one for router in routers for one in router.routes())]
-    ) as client:
+    makers = make_swarm_routes, make_service_routes, make_swarm_file_routes
+    routes = [route for make in makers for route in make(Outside())]
+    async with served([*make_refusals(), *routes]) as client:
         for head in ("GET /nodes", "GET /services", "DELETE /services/x", "GET /secrets"):
             answer = await client.ask(head)
             assert answer.status == 503

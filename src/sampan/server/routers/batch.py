@@ -19,7 +19,7 @@ from sampan.engine.containers.run.batch import BatchStarter, BringUpEvent, Reque
 from sampan.lib.dataclass import dataclass
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
-from sampan.server.errors import convert_error, describe_error, find_status
+from sampan.server.errors import describe_failure
 from sampan.server.old_creation import adapt_request, list_port_warnings
 from sampan.server.routes import EngineRoute
 from sampan.wire import codec
@@ -63,6 +63,5 @@ def _describe(news: BringUpEvent) -> dict[str, Any]:
     if news.created is not None:
         return {"Id": news.created.id, "Warnings": news.created.warnings}
     if news.failure is not None:
-        failure = convert_error(news.failure, what=f"bring up {news.name}")
-        return {"Error": {"Status": find_status(failure), "Message": describe_error(failure)}}
+        return {"Error": describe_failure(news.failure, what=f"bring up {news.name}")}
     return {"Started": True}

@@ -3,12 +3,11 @@
 from collections.abc import Sequence
 from typing import Protocol
 
-from aiohttp import web
 from msgspec.structs import replace
 
 from sampan.engine.containers.run.connect import Connections
 from sampan.server.call import EngineCall
-from sampan.server.routes import EngineRoute
+from sampan.server.routes import EngineRoute, answer, with_body
 from sampan.wire.filters import Filters
 from sampan.wire.networks import (
     NetworkConnect,
@@ -33,51 +32,36 @@ class NetworksBackend(Protocol):
     async def prune(self, filters: Filters) -> NetworksPruned: ...
 
 
-class NetworksRouter:
-    def __init__(self, *, networks: NetworksBackend, connector: Connections) -> None:
-        self._networks = networks
-        self._connector = connector
+def make_network_routes(networks: NetworksBackend, connector: Connections) -> list[EngineRoute]:
+    async def create(_call: EngineCall, request: NetworkCreate) -> NetworkCreated:
+        return await networks.create(request)
 
-    def routes(self) -> list[EngineRoute]:
-        return [
-            EngineRoute("GET", "/networks", self.list),
-            EngineRoute("GET", "/networks/", self.list),  # old clients ask with the slash
-            EngineRoute("POST", "/networks/create", self.create),
-            EngineRoute("POST", "/networks/prune", self.prune, ApiVersion(1, 25)),
-            EngineRoute("GET", "/networks/{id}", self.inspect),
-            EngineRoute("DELETE", "/networks/{id}", self.remove),
-            EngineRoute("POST", "/networks/{id}/connect", self.connect),
-            EngineRoute("POST", "/networks/{id}/disconnect", self.disconnect),
-        ]
+    async def inspect(call: EngineCall) -> NetworkView:
+        scope, verbose = call.text("scope"), call.flag("verbose")
+        found = await networks.inspect(call.subject, scope=scope, verbose=verbose)
+        return replace(found, Status=None) if call.version < STATUS_SINCE else found
 
-    async def list(self, call: EngineCall) -> web.Response:
-        return call.reply(await self._networks.list(call.filters()))
-
-    async def inspect(self, call: EngineCall) -> web.Response:
-        found = await self._networks.inspect(
-            call.params["id"], scope=call.text("scope"), verbose=call.flag("verbose")
-        )
-        return call.reply(replace(found, Status=None) if call.version < STATUS_SINCE else found)
-
-    async def create(self, call: EngineCall) -> web.Response:
-        created = await self._networks.create(await call.body(NetworkCreate))
-        return call.reply(created, status=201)
-
-    async def remove(self, call: EngineCall) -> web.Response:
+    async def remove(call: EngineCall) -> None:
         with call.using_trash():
-            await self._networks.remove(call.params["id"])
-        return call.empty()
+            await networks.remove(call.subject)
 
-    async def connect(self, call: EngineCall) -> web.Response:
-        request = await call.body(NetworkConnect)
-        await self._connector.connect(call.params["id"], request.Container, request.EndpointConfig)
-        return call.empty(200)
-
-    async def disconnect(self, call: EngineCall) -> web.Response:
-        request = await call.body(NetworkDisconnect)
-        await self._connector.disconnect(call.params["id"], request.Container, force=request.Force)
-        return call.empty(200)
-
-    async def prune(self, call: EngineCall) -> web.Response:
+    async def prune(call: EngineCall) -> NetworksPruned:
         with call.using_trash():
-            return call.reply(await self._networks.prune(call.filters()))
+            return await networks.prune(call.filters())
+
+    async def connect(call: EngineCall, request: NetworkConnect) -> None:
+        await connector.connect(call.subject, request.Container, request.EndpointConfig)
+
+    async def disconnect(call: EngineCall, request: NetworkDisconnect) -> None:
+        await connector.disconnect(call.subject, request.Container, force=request.Force)
+
+    return [
+        answer("GET /networks", lambda call: networks.list(call.filters())),
+        answer("GET /networks/", lambda call: networks.list(call.filters())),  # old clients
+        answer("POST /networks/create", with_body(NetworkCreate, create), 201),
+        answer("POST /networks/prune", prune, since=ApiVersion(1, 25)),
+        answer("GET /networks/{id}", inspect),
+        answer("DELETE /networks/{id}", remove, 204),
+        answer("POST /networks/{id}/connect", with_body(NetworkConnect, connect)),
+        answer("POST /networks/{id}/disconnect", with_body(NetworkDisconnect, disconnect)),
+    ]

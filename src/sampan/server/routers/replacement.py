@@ -23,7 +23,7 @@ from sampan.errors import Conflict
 from sampan.lib.dataclass import dataclass, field
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
-from sampan.server.errors import convert_error, describe_error, find_status
+from sampan.server.errors import describe_failure
 from sampan.server.old_creation import adapt_request
 from sampan.server.routes import EngineRoute
 from sampan.wire import codec
@@ -86,8 +86,7 @@ class ReplacementRouter:
                 new = await self.replacer.replace(call.params["id"], request, options)
                 news.put_nowait({"Stage": "done", "Id": new.id})
             except Exception as error:  # noqa: BLE001 - the status is sent already
-                failure = convert_error(error, what="replace a container")
-                told = {"Status": find_status(failure), "Message": describe_error(failure)}
+                told = describe_failure(error, what="replace a container")
                 news.put_nowait({"Stage": "done", "Error": told})
 
         self.replacer.background.spawn(run(), what="report a replacement")

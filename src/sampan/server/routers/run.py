@@ -23,7 +23,7 @@ from sampan.engine.containers.run.attended import AttachedRun, Attendance
 from sampan.lib.dataclass import dataclass
 from sampan.server.call import EngineCall
 from sampan.server.connection import NoResponse
-from sampan.server.errors import convert_error, describe_error, find_status
+from sampan.server.errors import describe_failure
 from sampan.server.hijack import bridge, upgrade
 from sampan.server.old_creation import READ_ONLY_BELOW_SINCE, adapt_request, list_port_warnings
 from sampan.server.routes import EngineRoute
@@ -91,9 +91,7 @@ class _RunSession:
         try:
             await run.start()
         except Exception as error:  # noqa: BLE001 - told to the client
-            failure = convert_error(error, what=f"run {run.created.id}")
-            told = {"Status": find_status(failure), "Message": describe_error(failure)}
-            yield _frame_status({"Error": told})
+            yield _frame_status({"Error": describe_failure(error, what=f"run {run.created.id}")})
             return
         yield _frame_status({"Started": True})
         if not self._stays:

@@ -1,6 +1,6 @@
 """/services and /tasks, with their logs."""
 
-from collections.abc import AsyncIterator
+from functools import partial
 from typing import TYPE_CHECKING
 
 from aiohttp import web
@@ -10,88 +10,56 @@ from sampan.server.call import EngineCall
 from sampan.server.hijack import choose_content_type
 from sampan.server.routers.container_io import parse_tail, read_moment_ns
 from sampan.server.routers.swarm import Swarm, read_version
-from sampan.server.routes import EngineRoute
+from sampan.server.routes import EngineRoute, answer, with_body
 from sampan.wire.services import ServiceSpec
 
 if TYPE_CHECKING:
     from sampan.swarm.control.logs import LogRequest
 
 
-class ServicesRouter:
-    def __init__(self, *, swarm: Swarm) -> None:
-        self._swarm = swarm
+def make_service_routes(swarm: Swarm) -> list[EngineRoute]:
+    def list_services(call: EngineCall) -> object:
+        return swarm.control.services.list(call.filters(), status=call.flag("status"))
 
-    def routes(self) -> list[EngineRoute]:
-        return [
-            EngineRoute("GET", "/services", self.list),
-            EngineRoute("POST", "/services/create", self.create),
-            EngineRoute("GET", "/services/{id}", self.inspect),
-            EngineRoute("DELETE", "/services/{id}", self.remove),
-            EngineRoute("POST", "/services/{id}/update", self.update),
-            EngineRoute("POST", "/services/{id}/rebalance", self.rebalance),
-            EngineRoute("GET", "/services/{id}/logs", self.send_logs),
-            EngineRoute("GET", "/tasks", self.list_tasks),
-            EngineRoute("GET", "/tasks/{id}", self.inspect_task),
-            EngineRoute("GET", "/tasks/{id}/logs", self.send_task_logs),
-        ]
-
-    async def list(self, call: EngineCall) -> web.Response:
-        services = self._swarm.control.services
-        return call.reply(services.list(call.filters(), status=call.flag("status")))
-
-    async def create(self, call: EngineCall) -> web.Response:
-        spec = await call.body(ServiceSpec)
+    async def create(call: EngineCall, spec: ServiceSpec) -> object:
         auth = call.request.headers.get("X-Registry-Auth", "")
-        created = await self._swarm.control.services.create(spec, registry_auth=auth)
-        return call.reply(created, status=201)
+        return await swarm.control.services.create(spec, registry_auth=auth)
 
-    async def inspect(self, call: EngineCall) -> web.Response:
-        services = self._swarm.control.services
+    def inspect(call: EngineCall) -> object:
         defaults = call.flag("insertDefaults")
-        return call.reply(services.inspect(call.params["id"], insert_defaults=defaults))
+        return swarm.control.services.inspect(call.subject, insert_defaults=defaults)
 
-    async def update(self, call: EngineCall) -> web.Response:
-        spec = await call.body(ServiceSpec)
-        updated = await self._swarm.control.services.update(
-            call.params["id"],
+    async def update(call: EngineCall, spec: ServiceSpec) -> object:
+        return await swarm.control.services.update(
+            call.subject,
             read_version(call, "service"),
             spec,
             rollback=call.text("rollback"),
             registry_auth=call.request.headers.get("X-Registry-Auth", ""),
             registry_auth_from=call.text("registryAuthFrom"),
         )
-        return call.reply(updated)
 
-    async def rebalance(self, call: EngineCall) -> web.Response:
-        return call.reply(await self._swarm.control.services.rebalance(call.params["id"]))
+    async def rebalance(call: EngineCall) -> object:
+        return await swarm.control.services.rebalance(call.subject)
 
-    async def remove(self, call: EngineCall) -> web.Response:
-        await self._swarm.control.services.remove(call.params["id"])
-        return call.empty(200)
+    async def send_logs(call: EngineCall, *, of_task: bool = False) -> web.StreamResponse:
+        open_logs = swarm.control.logs.of_task if of_task else swarm.control.logs.of_service
+        is_raw, chunks = open_logs(call.subject, _read_log_request(call))
+        kind = choose_content_type(call, tty=is_raw)
+        return await streams.send_bytes(call, chunks, kind, at_once=True)
 
-    async def list_tasks(self, call: EngineCall) -> web.Response:
-        return call.reply(self._swarm.control.tasks.list(call.filters()))
-
-    async def inspect_task(self, call: EngineCall) -> web.Response:
-        return call.reply(self._swarm.control.tasks.inspect(call.params["id"]))
-
-    async def send_logs(self, call: EngineCall) -> web.StreamResponse:
-        opened = self._swarm.control.logs.of_service(call.params["id"], _read_log_request(call))
-        return await _stream_logs(call, *opened)
-
-    async def send_task_logs(self, call: EngineCall) -> web.StreamResponse:
-        opened = self._swarm.control.logs.of_task(call.params["id"], _read_log_request(call))
-        return await _stream_logs(call, *opened)
-
-
-async def _stream_logs(
-    call: EngineCall,
-    is_raw: bool,
-    chunks: AsyncIterator[bytes],
-) -> web.StreamResponse:
-    return await streams.send_bytes(
-        call, chunks, choose_content_type(call, tty=is_raw), at_once=True
-    )
+    return [
+        answer("GET /services", list_services),
+        answer("POST /services/create", with_body(ServiceSpec, create), 201),
+        answer("GET /services/{id}", inspect),
+        answer("DELETE /services/{id}", lambda call: swarm.control.services.remove(call.subject)),
+        answer("POST /services/{id}/update", with_body(ServiceSpec, update)),
+        answer("POST /services/{id}/rebalance", rebalance),
+        EngineRoute("GET", "/services/{id}/logs", send_logs),
+        answer("GET /tasks", lambda call: swarm.control.tasks.list(call.filters())),
+        answer("GET /tasks/{id}", lambda call: swarm.control.tasks.inspect(call.subject)),
+        EngineRoute("GET", "/tasks/{id}/logs", partial(send_logs, of_task=True)),
+    ]
 
 
 def _read_log_request(call: EngineCall) -> "LogRequest":

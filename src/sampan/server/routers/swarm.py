@@ -1,15 +1,10 @@
 """/swarm and /nodes: membership of this node, the swarm's settings, its nodes."""
 
-from collections.abc import Awaitable, Callable, Iterable
-from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
-from aiohttp import web
-
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import replace
 from sampan.server.call import EngineCall
-from sampan.server.routes import EngineRoute, Handler
+from sampan.server.routes import EngineRoute, answer, with_body
 from sampan.wire.swarm import NodeSpec, SwarmSpec
 from sampan.wire.swarm_views import InitRequest, JoinRequest, UnlockKey
 
@@ -29,74 +24,37 @@ class Swarm(Protocol):
     async def unlock(self, key: str) -> None: ...
 
 
-class SwarmRouter:
-    def __init__(self, *, swarm: Swarm) -> None:
-        self._swarm = swarm
-
-    def routes(self) -> list[EngineRoute]:
-        return [
-            EngineRoute("GET", "/swarm", self.inspect),
-            EngineRoute("POST", "/swarm/init", self.init),
-            EngineRoute("POST", "/swarm/join", self.join),
-            EngineRoute("POST", "/swarm/leave", self.leave),
-            EngineRoute("POST", "/swarm/update", self.update),
-            EngineRoute("GET", "/swarm/unlockkey", self.show_unlock_key),
-            EngineRoute("POST", "/swarm/unlock", self.unlock),
-            EngineRoute("GET", "/nodes", self.list_nodes),
-            EngineRoute("GET", "/nodes/{id}", self.inspect_node),
-            EngineRoute("POST", "/nodes/{id}/update", self.update_node),
-            EngineRoute("DELETE", "/nodes/{id}", self.remove_node),
-        ]
-
-    async def inspect(self, call: EngineCall) -> web.Response:
-        return call.reply(self._swarm.control.cluster.inspect())
-
-    async def init(self, call: EngineCall) -> web.Response:
-        return call.reply(await self._swarm.init(await call.body(InitRequest)))
-
-    async def join(self, call: EngineCall) -> web.Response:
-        await self._swarm.join(await call.body(JoinRequest))
-        return call.empty(200)
-
-    async def leave(self, call: EngineCall) -> web.Response:
-        await self._swarm.leave(force=call.flag("force"))
-        return call.empty(200)
-
-    async def update(self, call: EngineCall) -> web.Response:
-        spec = await call.body(SwarmSpec)
+def make_swarm_routes(swarm: Swarm) -> list[EngineRoute]:
+    async def update(call: EngineCall, spec: SwarmSpec) -> None:
         version = read_version(call, "swarm")
-        await self._swarm.control.cluster.update(
+        await swarm.control.cluster.update(
             version,
             spec,
             rotate_worker_token=call.flag("rotateWorkerToken"),
             rotate_manager_token=call.flag("rotateManagerToken"),
             rotate_unlock_key=call.flag("rotateManagerUnlockKey"),
         )
-        return call.empty(200)
 
-    async def show_unlock_key(self, call: EngineCall) -> web.Response:
-        return call.reply(self._swarm.control.cluster.unlock_key())
-
-    async def unlock(self, call: EngineCall) -> web.Response:
-        request = await call.body(UnlockKey)
-        await self._swarm.unlock(request.UnlockKey)
-        return call.empty(200)
-
-    async def list_nodes(self, call: EngineCall) -> web.Response:
-        return call.reply(self._swarm.control.nodes.list(call.filters()))
-
-    async def inspect_node(self, call: EngineCall) -> web.Response:
-        return call.reply(self._swarm.control.nodes.inspect(call.params["id"]))
-
-    async def update_node(self, call: EngineCall) -> web.Response:
-        spec = await call.body(NodeSpec)
+    async def update_node(call: EngineCall, spec: NodeSpec) -> None:
         version = read_version(call, "node")
-        await self._swarm.control.nodes.update(call.params["id"], version, spec)
-        return call.empty(200)
+        await swarm.control.nodes.update(call.subject, version, spec)
 
-    async def remove_node(self, call: EngineCall) -> web.Response:
-        await self._swarm.control.nodes.remove(call.params["id"], force=call.flag("force"))
-        return call.empty(200)
+    async def remove_node(call: EngineCall) -> None:
+        await swarm.control.nodes.remove(call.subject, force=call.flag("force"))
+
+    return [
+        answer("GET /swarm", lambda _: swarm.control.cluster.inspect()),
+        answer("POST /swarm/init", with_body(InitRequest, lambda _, body: swarm.init(body))),
+        answer("POST /swarm/join", with_body(JoinRequest, lambda _, body: swarm.join(body))),
+        answer("POST /swarm/leave", lambda call: swarm.leave(force=call.flag("force"))),
+        answer("POST /swarm/update", with_body(SwarmSpec, update)),
+        answer("GET /swarm/unlockkey", lambda _: swarm.control.cluster.unlock_key()),
+        answer("POST /swarm/unlock", with_body(UnlockKey, lambda _, k: swarm.unlock(k.UnlockKey))),
+        answer("GET /nodes", lambda call: swarm.control.nodes.list(call.filters())),
+        answer("GET /nodes/{id}", lambda call: swarm.control.nodes.inspect(call.subject)),
+        answer("POST /nodes/{id}/update", with_body(NodeSpec, update_node)),
+        answer("DELETE /nodes/{id}", remove_node),
+    ]
 
 
 def read_version(call: EngineCall, kind: str) -> int:
@@ -108,15 +66,3 @@ def read_version(call: EngineCall, kind: str) -> int:
             "invalid syntax"
         )
     return int(text)
-
-
-def refresh_before(
-    refresh: Callable[[], Awaitable[None]], routes: Iterable[EngineRoute]
-) -> list[EngineRoute]:
-    """Return routes that call `refresh` first, to see changes just made through other managers."""
-
-    async def handle(handler: Handler, call: EngineCall) -> web.StreamResponse:
-        await refresh()
-        return await handler(call)
-
-    return [replace(route, handler=partial(handle, route.handler)) for route in routes]

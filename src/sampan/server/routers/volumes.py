@@ -10,7 +10,7 @@ from sampan.engine.volumes import Volumes
 from sampan.errors import Unavailable, Unsupported
 from sampan.server import streams
 from sampan.server.call import EngineCall
-from sampan.server.routes import EngineRoute
+from sampan.server.routes import EngineRoute, answer, with_body
 from sampan.wire.filters import Filters
 from sampan.wire.versions import ApiVersion
 from sampan.wire.volumes import VolumeCreate, VolumeSent
@@ -20,123 +20,82 @@ ANONYMOUS_ONLY_SINCE = ApiVersion(1, 42)
 CLUSTER_VOLUMES_SINCE = ApiVersion(1, 42)
 
 
-class NoClusterVolumes(Unavailable):
-    def __init__(self) -> None:
-        super().__init__("volume update only valid for cluster volumes, but swarm is unavailable")
-
-
-class ClusterVolumeAsked(Unsupported):
-    def __init__(self) -> None:
-        super().__init__("cluster volumes are not supported by this engine")
-
-
 class VolumeSending(Protocol):
     async def send(self, name: str, node: str) -> str:
         """Copy a volume to another node of the swarm; return that node's name."""
         ...
 
 
-class VolumesRouter:
-    def __init__(self, *, volumes: Volumes, sending: VolumeSending) -> None:
-        self._volumes = volumes
-        self._sending = sending
-
-    def routes(self) -> list[EngineRoute]:
-        return [
-            EngineRoute("GET", "/volumes", self.list),
-            EngineRoute("POST", "/volumes/create", self.create),
-            EngineRoute("POST", "/volumes/prune", self.prune, ApiVersion(1, 25)),
-            EngineRoute("POST", "/volumes/{name}/send", self.send),
-            EngineRoute("GET", "/volumes/{name:.*}", self.inspect),
-            EngineRoute("PUT", "/volumes/{name:.*}", self.update, ApiVersion(1, 42)),
-            EngineRoute("DELETE", "/volumes/{name:.*}", self.remove),
-        ]
-
-    async def list(self, call: EngineCall) -> web.Response:
-        return call.reply(await self._volumes.list(call.filters()))
-
-    async def create(self, call: EngineCall) -> web.Response:
-        wanted = await call.body(VolumeCreate)
+def make_volume_routes(volumes: Volumes, sending: VolumeSending) -> list[EngineRoute]:
+    async def create(call: EngineCall, wanted: VolumeCreate) -> object:
         if wanted.ClusterVolumeSpec is not None and call.version >= CLUSTER_VOLUMES_SINCE:
-            raise ClusterVolumeAsked
-        created = await self._volumes.create(wanted)
-        return call.reply(created, status=201)
+            raise Unsupported("cluster volumes are not supported by this engine")
+        return await volumes.create(wanted)
 
-    async def inspect(self, call: EngineCall) -> web.Response:
-        return call.reply(await self._volumes.inspect(call.params["name"]))
-
-    async def send(self, call: EngineCall) -> web.Response:
+    async def send(call: EngineCall) -> VolumeSent:
         """Copy a volume to another node, and answer when it is there. Docker lacks this route."""
-        node = await self._sending.send(call.params["name"], call.text("node"))
-        return call.reply(VolumeSent(Node=node))
+        return VolumeSent(Node=await sending.send(call.subject, call.text("node")))
 
-    async def update(self, call: EngineCall) -> web.Response:
-        """Refuse the request: only cluster volumes can be updated, and there are none."""
-        raise NoClusterVolumes
+    def refuse_update(_call: EngineCall) -> None:
+        raise Unavailable("volume update only valid for cluster volumes, but swarm is unavailable")
 
-    async def remove(self, call: EngineCall) -> web.Response:
+    async def remove(call: EngineCall) -> None:
         with call.using_trash():
-            await self._volumes.remove(call.params["name"], force=call.flag("force"))
-        return call.empty()
+            await volumes.remove(call.subject, force=call.flag("force"))
 
-    async def prune(self, call: EngineCall) -> web.Response:
+    async def prune(call: EngineCall) -> object:
         filters = call.filters()
         if call.version < ANONYMOUS_ONLY_SINCE and "all" not in filters:
             filters = Filters({**filters.values, "all": ("true",)})
         with call.using_trash():
-            return call.reply(await self._volumes.prune(filters))
+            return await volumes.prune(filters)
+
+    return [
+        answer("GET /volumes", lambda call: volumes.list(call.filters())),
+        answer("POST /volumes/create", with_body(VolumeCreate, create), 201),
+        answer("POST /volumes/prune", prune, since=ApiVersion(1, 25)),
+        answer("POST /volumes/{name}/send", send),
+        answer("GET /volumes/{name:.*}", lambda call: volumes.inspect(call.subject)),
+        answer("PUT /volumes/{name:.*}", refuse_update, since=CLUSTER_VOLUMES_SINCE),
+        answer("DELETE /volumes/{name:.*}", remove, 204),
+    ]
 
 
-class VolumeCopiesRouter:
-    """Serves snapshots, clones and archives, which Docker lacks.
+def make_copy_routes(copier: VolumeCopier) -> list[EngineRoute]:
+    """Return the routes of snapshots, clones and archives, which Docker lacks.
 
-    All routes are POST: for other methods, the rest of a path below /volumes is a volume's name.
+    All are POST: for other methods, the rest of a path below /volumes is a volume's name.
     """
 
-    def __init__(self, *, copier: VolumeCopier) -> None:
-        self._copier = copier
-
-    def routes(self) -> list[EngineRoute]:
-        return [
-            EngineRoute("POST", "/volumes/{name}/snapshots/list", self.list),
-            EngineRoute("POST", "/volumes/{name}/snapshots/create", self.snapshot),
-            EngineRoute("POST", "/volumes/{name}/snapshots/remove", self.remove),
-            EngineRoute("POST", "/volumes/{name}/rollback", self.rollback),
-            EngineRoute("POST", "/volumes/{name}/clone", self.clone),
-            EngineRoute("POST", "/volumes/{name}/rename", self.rename),
-            EngineRoute("POST", "/volumes/{name}/export", self.export),
-            EngineRoute("POST", "/volumes/{name}/import", self.import_archive),
-        ]
-
-    async def list(self, call: EngineCall) -> web.Response:
-        return call.reply(await self._copier.list_snapshots(call.params["name"]))
-
-    async def snapshot(self, call: EngineCall) -> web.StreamResponse:
-        names = call.params["name"], call.text("snapshot")
-        work = partial(self._copier.snapshot, *names, pause=call.flag("pause"))
+    async def snapshot(call: EngineCall) -> web.StreamResponse:
+        names = call.subject, call.text("snapshot")
+        work = partial(copier.snapshot, *names, pause=call.flag("pause"))
         return await streams.send_progress(call, report(work))
 
-    async def remove(self, call: EngineCall) -> web.Response:
-        await self._copier.remove_snapshot(call.params["name"], call.text("snapshot"))
-        return call.empty()
+    async def remove_snapshot(call: EngineCall) -> None:
+        await copier.remove_snapshot(call.subject, call.text("snapshot"))
 
-    async def rollback(self, call: EngineCall) -> web.StreamResponse:
-        work = partial(self._copier.rollback, call.params["name"], call.text("snapshot"))
+    async def rollback(call: EngineCall) -> web.StreamResponse:
+        work = partial(copier.rollback, call.subject, call.text("snapshot"))
         return await streams.send_progress(call, report(work))
 
-    async def clone(self, call: EngineCall) -> web.StreamResponse:
-        names, snapshot = (call.params["name"], call.text("to")), call.text("snapshot")
-        work = partial(self._copier.clone, *names, pause=call.flag("pause"), snapshot=snapshot)
+    async def clone(call: EngineCall) -> web.StreamResponse:
+        names, snapshot = (call.subject, call.text("to")), call.text("snapshot")
+        work = partial(copier.clone, *names, pause=call.flag("pause"), snapshot=snapshot)
         return await streams.send_progress(call, report(work))
 
-    async def rename(self, call: EngineCall) -> web.Response:
-        await self._copier.volumes.rename(call.params["name"], call.text("to"))
-        return call.empty()
-
-    async def export(self, call: EngineCall) -> web.StreamResponse:
-        chunks = self._copier.export(call.params["name"], pause=call.flag("pause"))
+    async def export(call: EngineCall) -> web.StreamResponse:
+        chunks = copier.export(call.subject, pause=call.flag("pause"))
         return await streams.send_bytes(call, chunks, "application/x-tar")
 
-    async def import_archive(self, call: EngineCall) -> web.Response:
-        await self._copier.import_archive(call.params["name"], call.chunks())
-        return call.empty()
+    one, volumes = "/volumes/{name}", copier.volumes
+    return [
+        answer(f"POST {one}/snapshots/list", lambda call: copier.list_snapshots(call.subject)),
+        EngineRoute("POST", f"{one}/snapshots/create", snapshot),
+        answer(f"POST {one}/snapshots/remove", remove_snapshot, 204),
+        EngineRoute("POST", f"{one}/rollback", rollback),
+        EngineRoute("POST", f"{one}/clone", clone),
+        answer(f"POST {one}/rename", lambda c: volumes.rename(c.subject, c.text("to")), 204),
+        EngineRoute("POST", f"{one}/export", export),
+        answer(f"POST {one}/import", lambda c: copier.import_archive(c.subject, c.chunks()), 204),
+    ]

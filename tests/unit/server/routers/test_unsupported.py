@@ -4,6 +4,7 @@ import inspect
 import pkgutil
 import re
 from importlib import import_module
+from unittest.mock import Mock
 
 from sampan.server import routers
 from sampan.server.routers.unsupported import make_refusals
@@ -128,9 +129,9 @@ def built():
     """The routes of all routers, whatever they are made of."""
     for found in pkgutil.iter_modules(routers.__path__, f"{routers.__name__}."):
         for name, kind in vars(import_module(found.name)).items():
-            if name.endswith("Router") and kind.__module__ == found.name:
-                parts = dict.fromkeys(inspect.signature(kind).parameters, object())
-                yield from kind(**parts).routes()
+            if re.fullmatch(r"\w+Router|make_\w+_routes", name) and kind.__module__ == found.name:
+                made = kind(**dict.fromkeys(inspect.signature(kind).parameters, Mock()))
+                yield from made if isinstance(made, list) else made.routes()
 
 
 def shape(method, template):
