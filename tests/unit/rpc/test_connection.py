@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from contextlib import asynccontextmanager
 
 import pytest
 
@@ -27,37 +28,25 @@ class Upgraded:
             self.gone.set_result(None)
 
 
-async def pair(methods):
-    """(the end that calls, the end that serves `methods`)"""
-    left, right = socket.socketpair()
-    loop = asyncio.get_running_loop()
+@asynccontextmanager
+async def connected(methods=None):
+    """Yield the end that calls, and the end that serves."""
+    if methods is None:
+        methods = {f"/s/{one.__name__}": one for one in (echo, refuse, sleep)}
     ends = []
-    for end in (left, right):
-        transport, _ = await loop.create_connection(asyncio.Protocol, sock=end)
-        ends.append(Upgraded(transport))
-    calling = GrpcConnection(ends[0], calls_out=True, methods={})
-    serving = GrpcConnection(ends[1], calls_out=False, methods=methods)
-    return calling, serving
-
-
-class Caller:
-    def __init__(self, connection):
-        self.call = connection.call
-
-
-def played(methods, scenario):
-    async def run():
-        calling, serving = await pair(methods)
-        tasks = [asyncio.ensure_future(one.run()) for one in (calling, serving)]
-        try:
-            async with asyncio.timeout(60):
-                return await scenario(calling, serving)
-        finally:
-            calling.close()
-            serving.close()
-            await asyncio.wait(tasks)
-
-    return asyncio.run(run())
+    for end, calls_out in zip(socket.socketpair(), (True, False), strict=True):
+        transport, _ = await asyncio.get_running_loop().create_connection(
+            asyncio.Protocol, sock=end
+        )
+        ends.append(GrpcConnection(Upgraded(transport), calls_out=calls_out, methods=methods))
+    tasks = [asyncio.ensure_future(one.run()) for one in ends]
+    try:
+        async with asyncio.timeout(60):
+            yield ends
+    finally:
+        for one in ends:
+            one.close()
+        await asyncio.wait(tasks)
 
 
 async def echo(stream):
@@ -71,88 +60,55 @@ async def refuse(stream):
 
 
 async def sleep(stream):
-    try:
-        await asyncio.sleep(60)
-    finally:
-        slept.set()
+    sleeping.append(asyncio.current_task())
+    await stream.send(b"asleep")
+    await asyncio.sleep(600)
 
 
-slept = asyncio.Event()
+sleeping = []
 
 
-@pytest.mark.parametrize("size", [0, 5, 3_000_000])
-def test_messages_of_all_sizes(size):
-    async def scenario(calling, _):
-        return await ask(Caller(calling), "/s/echo", b"x" * size)
-
-    assert played({"/s/echo": echo}, scenario) == b"x" * size
-
-
-def test_many_calls_at_once_and_more_than_a_window():
-    async def scenario(calling, _):
-        body = b"y" * 1_000_000
-        replies = await asyncio.gather(*(ask(Caller(calling), "/s/echo", body) for _ in range(20)))
-        return {len(reply) for reply in replies}
-
-    assert played({"/s/echo": echo}, scenario) == {1_000_000}
+@pytest.mark.parametrize(("size", "calls"), [(0, 1), (5, 1), (3_000_000, 1), (1_000_000, 20)])
+async def test_messages_of_all_sizes_also_at_once_and_beyond_a_window(size, calls):
+    async with connected() as (calling, _):
+        asked = (ask(calling, "/s/echo", b"x" * size) for _ in range(calls))
+        assert set(await asyncio.gather(*asked)) == {b"x" * size}
 
 
-def test_failures_arrive_as_they_were():
-    async def scenario(calling, _):
+@pytest.mark.parametrize(
+    ("method", "code", "message"),
+    [
+        ("/s/refuse", Code.INVALID_ARGUMENT, "100% wrong: ü"),
+        ("/s/what", Code.UNIMPLEMENTED, "unknown method what for service s"),
+    ],
+)
+async def test_failures_arrive_as_they_were(method, code, message):
+    async with connected() as (calling, _):
         with pytest.raises(CallFailed) as raised:
-            await ask(Caller(calling), "/s/refuse", b"")
-        return raised.value.status
-
-    status = played({"/s/refuse": refuse}, scenario)
-    assert (status.code, status.message) == (Code.INVALID_ARGUMENT, "100% wrong: ü")
+            await ask(calling, method, b"")
+    assert (raised.value.status.code, raised.value.message) == (code, message)
 
 
-def test_unknown_methods():
-    async def scenario(calling, _):
-        with pytest.raises(CallFailed) as raised:
-            await ask(Caller(calling), "/s/what", b"")
-        return raised.value.status
-
-    status = played({}, scenario)
-    assert status.code == Code.UNIMPLEMENTED
-    assert status.message == "unknown method what for service s"
-
-
-def test_leaving_a_call_cancels_it_at_the_other_end():
-    async def scenario(calling, _):
-        slept.clear()
+async def test_leaving_a_call_cancels_it_at_the_other_end():
+    async with connected() as (calling, _):
         async with calling.call("/s/sleep") as call:
-            await call.send(b"")
-            await asyncio.sleep(0.05)
-        await slept.wait()
-
-    played({"/s/sleep": sleep}, scenario)
+            await call.receive()
+        await asyncio.wait([sleeping.pop()])
 
 
-def test_a_lost_connection_ends_calls_on_both_sides():
-    async def scenario(calling, serving):
-        slept.clear()
-        async with calling.call("/s/sleep") as call:
-            await call.send(b"")
-            await asyncio.sleep(0.05)
-            serving.close()
-            with pytest.raises(SessionLost):
-                await call.receive()
-        await slept.wait()
+async def test_a_lost_connection_ends_calls_on_both_sides():
+    async with connected() as (calling, serving), calling.call("/s/sleep") as call:
+        await call.receive()
+        serving.close()
         with pytest.raises(SessionLost):
-            async with calling.call("/s/echo"):
-                pass
+            await call.receive()
+        await asyncio.wait([sleeping.pop()])
+        with pytest.raises(SessionLost):
+            await ask(calling, "/s/echo", b"")
 
-    played({"/s/sleep": sleep}, scenario)
 
-
-def test_what_is_not_http2_ends_the_connection():
-    async def scenario(_, serving):
+async def test_what_is_not_http2_ends_the_connection():
+    async with connected() as (_, serving):
         serving.data_received(b"GET / HTTP/1.1\r\n\r\n" + b"\0" * 50)
-        for _ in range(100):
-            if serving.lost:
-                return True
-            await asyncio.sleep(0.01)
-        return False
-
-    assert played({}, scenario)
+        await serving.run()
+        assert serving.lost

@@ -1,60 +1,44 @@
 """What the engine borrows and what the client lends, against each other over a socket pair."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import pytest
 
 from sampan.client.buildkit.session import SessionOffer, SessionServices
 from sampan.engine.builds.buildkit.session.attachables import SessionAgents, SessionSecrets
 from sampan.engine.builds.buildkit.session.uploads import take_upload
-from unit.rpc.test_connection import played
+from unit.rpc.test_connection import connected
 
 
-def lent(offer, scenario):
-    """`scenario(caller_of)` runs on the engine's side."""
-    methods = SessionServices(offer).methods()
-
-    async def play(calling, _):
-        class Client:
-            call = staticmethod(calling.call)
-
-            def supports(self, method):
-                return method in methods
+@asynccontextmanager
+async def lent(**offer):
+    """Yield the function by which the engine's side gets the client's services."""
+    methods = SessionServices(SessionOffer(**offer)).methods()
+    async with connected(methods) as (calling, _):
 
         async def caller():
-            return Client()
+            return SimpleNamespace(call=calling.call, supports=methods.__contains__)
 
-        return await scenario(caller)
-
-    return played(methods, play)
+        yield caller
 
 
-def test_secrets_by_id():
-    async def scenario(caller):
+@pytest.mark.parametrize(("offered", "value"), [({"a": lambda: b"value"}, b"value"), ({}, None)])
+async def test_secrets_by_id(offered, value):
+    async with lent(secrets=offered) as caller:
         secrets = SessionSecrets(caller)
-        return await secrets.get("a"), await secrets.get("b")
-
-    assert lent(SessionOffer(secrets={"a": lambda: b"value"}), scenario) == (b"value", None)
+        assert (await secrets.get("a"), await secrets.get("b")) == (value, None)
 
 
-def test_a_client_without_secrets_has_none():
-    async def scenario(caller):
-        return await SessionSecrets(caller).get("a")
-
-    assert lent(SessionOffer(), scenario) is None
-
-
-def test_an_agent_speaks_through_both_sockets(tmp_path):
+async def test_an_agent_speaks_through_both_sockets(tmp_path):
     """step -> engine's socket -> session -> client -> agent's socket, and back."""
 
     async def answer(reader, writer):
         writer.write(b"answer to " + await reader.read(100))
         writer.close()
 
-    async def scenario(caller):
-        with suppress(FileNotFoundError):
-            (tmp_path / "agent").unlink()
+    async with lent(agents={"mine": str(tmp_path / "agent")}) as caller:
         agent = await asyncio.start_unix_server(answer, tmp_path / "agent")
         agents = SessionAgents(caller, tmp_path)
         path = await agents.open("mine")
@@ -68,16 +52,10 @@ def test_an_agent_speaks_through_both_sockets(tmp_path):
         agent.close()
         with pytest.raises(OSError):
             await asyncio.open_unix_connection(path)
-        return said, other != path, missing
-
-    offer = SessionOffer(agents={"mine": str(tmp_path / "agent")})
-    assert lent(offer, scenario) == (b"answer to sign this", True, None)
+    assert (said, other != path, missing) == (b"answer to sign this", True, None)
 
 
-def test_an_upload(tmp_path):
-    async def scenario(caller):
-        url = "http://buildkit-session/abc"
-        await take_upload(await caller(), url, tmp_path / "got")
-
-    lent(SessionOffer(uploads={"abc": lambda: [b"x" * 3_000_000, b"end"]}), scenario)
+async def test_an_upload(tmp_path):
+    async with lent(uploads={"abc": lambda: [b"x" * 3_000_000, b"end"]}) as caller:
+        await take_upload(await caller(), "http://buildkit-session/abc", tmp_path / "got")
     assert (tmp_path / "got").read_bytes() == b"x" * 3_000_000 + b"end"

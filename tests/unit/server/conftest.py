@@ -1,7 +1,9 @@
 """A real server on a unix socket, and a client that speaks raw bytes."""
 
 import asyncio
-from contextlib import asynccontextmanager
+import inspect
+import json
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
 import pytest
@@ -16,16 +18,34 @@ class Answer:
     headers: dict[str, str]
     body: bytes
 
+    @property
+    def json(self):
+        assert self.headers["Content-Type"] == "application/json"
+        return json.loads(self.body)
+
 
 class Client:
     def __init__(self, path, server):
         self.path, self.server, self.writers = path, server, []
 
-    async def connect(self):
-        """Open a connection, which is closed when the server is."""
+    async def send(self, data: bytes):
+        """Send bytes on a new connection, which is closed when the server is."""
         reader, writer = await asyncio.open_unix_connection(self.path)
         self.writers.append(writer)
+        writer.write(data)
         return reader, writer
+
+    async def begin(self, head: str):
+        """Send a request without a body; return the connection once the answer's head has come."""
+        request = f"{head} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
+        reader, writer = await self.send(request.encode())
+        self.head = await reader.readuntil(b"\r\n\r\n")
+        return reader, writer
+
+    async def close(self):
+        for writer in self.writers:
+            writer.transport.abort()
+        await self.server.close()
 
     async def ask(self, head: str, body: bytes = b"", **headers: str) -> Answer:
         """One request on a connection of its own, e.g. `GET /_ping`; a body is JSON."""
@@ -34,8 +54,7 @@ class Client:
         if body:
             headers = {"Content_Type": "application/json", "Content_Length": len(body), **headers}
         lines += [f"{name.replace('_', '-')}: {value}" for name, value in headers.items()]
-        reader, writer = await self.connect()
-        writer.write("\r\n".join([*lines, "", ""]).encode() + body)
+        reader, _ = await self.send("\r\n".join([*lines, "", ""]).encode() + body)
         return parse(await reader.read())
 
 
@@ -46,21 +65,45 @@ def parse(raw: bytes) -> Answer:
     return Answer(int(first.split()[1]), headers, body)
 
 
-@pytest.fixture
-def served(tmp_path):
-    """`async with served(routes) as client` runs a server of `routes`."""
+class Servers(AsyncExitStack):
+    """Starts a test's servers, which end with it: `client = await serve(routes)`."""
 
-    @asynccontextmanager
-    async def run(routes, **options):
-        client = Client(tmp_path / "api.sock", ApiServer(routes, **options))
+    def __init__(self, folder):
+        super().__init__()
+        self._folder = folder
+
+    async def __call__(self, routes, **options):
+        client = Client(self._folder / "api.sock", ApiServer(routes, **options))
         listeners = open_listeners((f"unix://{client.path}",), "0")
-        try:
-            await client.server.listen(listeners.sockets[0])
-            yield client
-        finally:
-            for writer in client.writers:
-                writer.transport.abort()
-            await client.server.close()
-            listeners.close()
+        self.callback(listeners.close)
+        self.push_async_callback(client.close)
+        await client.server.listen(listeners.sockets[0])
+        return client
 
-    return run
+
+@pytest.fixture
+def serve(tmp_path):
+    return Servers(tmp_path)
+
+
+@pytest.fixture
+def client(serve, routes):
+    """Stand for the client of a server of the module's `routes`, which the hook below starts."""
+    return lambda: serve(routes)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem):
+    given = pyfuncitem.funcargs
+    if "serve" not in given:
+        return None
+
+    async def run():
+        async with given["serve"], asyncio.timeout(120):
+            arguments = {name: given[name] for name in inspect.signature(pyfuncitem.obj).parameters}
+            if "client" in arguments:
+                arguments["client"] = await given["client"]()
+            await pyfuncitem.obj(**arguments)
+
+    asyncio.run(run())
+    return True

@@ -1,9 +1,6 @@
-import re
-from pathlib import Path
-
-from sampan.server import metrics as module
 from sampan.server.metrics import ACTIONS, BUILDS, NETWORK_ACTIONS, EngineCounters, EngineMetrics
 from sampan.wire.system import Info, PluginsInfo
+from unit.server.routers.test_unsupported import built
 
 
 def test_dockerds_names_and_what_was_observed():
@@ -29,6 +26,5 @@ def test_dockerds_names_and_what_was_observed():
 
 
 def test_counted_routes_are_routes():
-    texts = (path.read_text() for path in (Path(module.__file__).parent / "routers").glob("*.py"))
-    routes = {found for text in texts for found in re.findall(r'Route\("(\w+)", "([^"]+)"', text)}
+    routes = {(route.method, route.template) for route in built()}
     assert {*ACTIONS, *NETWORK_ACTIONS, *BUILDS} <= routes

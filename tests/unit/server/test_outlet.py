@@ -50,55 +50,52 @@ async def body_of(reader):
 
 @pytest.mark.parametrize("count", [0, 1, 2, 60])
 @pytest.mark.parametrize("size", [10, 1000, len(PIECE)])
-async def test_a_long_answer_is_whole_and_the_connection_serves_on(served, count, size):
+async def test_a_long_answer_is_whole_and_the_connection_serves_on(serve, count, size):
     def write(out):
         for _ in range(count):
             out.write(b"head")
             out.write(memoryview(PIECE)[:size])
 
-    async with served(saving(write)) as client:
-        reader, writer = await client.connect()
-        for _ in range(2):
-            writer.write(GET)
-            assert await body_of(reader) == (b"head" + PIECE[:size]) * count
-
-
-async def test_a_client_that_leaves_ends_the_writer(served):
-    write, ended = write_for_ever()
-    async with served(saving(write)) as client:
-        reader, writer = await client.connect()
+    client = await serve(saving(write))
+    reader, writer = await client.send(b"")
+    for _ in range(2):
         writer.write(GET)
-        await reader.readexactly(1_000_000)
-        writer.close()
-        assert await asyncio.to_thread(ended.wait, 5)
+        assert await body_of(reader) == (b"head" + PIECE[:size]) * count
 
 
-async def test_a_server_that_stops_does_not_wait_for_a_slow_client(served):
+async def test_a_client_that_leaves_ends_the_writer(serve):
     write, ended = write_for_ever()
-    async with served(saving(write)) as client:
-        reader, writer = await client.connect()
-        writer.write(GET)
-        await reader.readexactly(1000)  # and no more
-        async with asyncio.timeout(5):
-            await client.server.close()
-        assert ended.is_set()
+    client = await serve(saving(write))
+    reader, writer = await client.send(GET)
+    await reader.readexactly(1_000_000)
+    writer.close()
+    assert await asyncio.to_thread(ended.wait, 5)
 
 
-async def test_a_failure_on_the_way_cuts_the_answer(served):
+async def test_a_server_that_stops_does_not_wait_for_a_slow_client(serve):
+    write, ended = write_for_ever()
+    client = await serve(saving(write))
+    reader, _ = await client.send(GET)
+    await reader.readexactly(1000)  # and no more
+    async with asyncio.timeout(5):
+        await client.server.close()
+    assert ended.is_set()
+
+
+async def test_a_failure_on_the_way_cuts_the_answer(serve):
     def write(out):
         for _ in range(10):
             out.write(PIECE)
         raise ValueError("broken")
 
-    async with served(saving(write)) as client:
-        reader, writer = await client.connect()
-        writer.write(GET)
-        assert not (await reader.read()).endswith(b"0\r\n\r\n")
+    client = await serve(saving(write))
+    reader, _ = await client.send(GET)
+    assert not (await reader.read()).endswith(b"0\r\n\r\n")
 
 
-async def test_a_failure_before_the_first_byte_is_a_status(served):
+async def test_a_failure_before_the_first_byte_is_a_status(serve):
     def write(out):
         raise FileNotFoundError("gone")
 
-    async with served(saving(write)) as client:
-        assert (await client.ask("GET /save")).status == 500
+    client = await serve(saving(write))
+    assert (await client.ask("GET /save")).status == 500

@@ -70,14 +70,13 @@ class Calls:
 @pytest.mark.parametrize(
     "request_", [UPLOAD, get(b"/download"), get(b"/download?outlet=1"), get(b"/attach")]
 )
-async def test_a_stalled_client_is_disconnected_with_a_line_in_the_log(served, caplog, request_):
+async def test_a_stalled_client_is_disconnected_with_a_line_in_the_log(serve, caplog, request_):
     calls = Calls()
-    async with served(calls.routes()) as client:
-        _, writer = await client.connect()
-        writer.write(request_)
-        while "stalled client disconnected" not in caplog.text:
-            await calls.pass_a_minute()
-        await calls.ended.wait()
+    client = await serve(calls.routes())
+    await client.send(request_)
+    while "stalled client disconnected" not in caplog.text:
+        await calls.pass_a_minute()
+    await calls.ended.wait()
     assert request_.split(b"?")[0].split()[1].decode() in caplog.text
 
 
@@ -85,15 +84,14 @@ async def test_a_stalled_client_is_disconnected_with_a_line_in_the_log(served, c
     "request_",
     [UPLOAD, get(b"/download"), get(b"/download?outlet=1"), get(b"/attach"), get(b"/wait")],
 )
-async def test_a_client_that_is_slow_or_waits_itself_stays(served, request_):
+async def test_a_client_that_is_slow_or_waits_itself_stays(serve, request_):
     calls = Calls()
-    async with served(calls.routes()) as client:
-        reader, writer = await client.connect()
-        writer.write(request_)
-        for _ in range(12):
-            if request_ == UPLOAD:
-                writer.write(b"x")
-            elif b"/wait" not in request_:
-                await reader.readexactly(600_000)  # 10 kB a second
-            await calls.pass_a_minute()
-        assert not calls.ended.is_set()
+    client = await serve(calls.routes())
+    reader, writer = await client.send(request_)
+    for _ in range(12):
+        if request_ == UPLOAD:
+            writer.write(b"x")
+        elif b"/wait" not in request_:
+            await reader.readexactly(600_000)  # 10 kB a second
+        await calls.pass_a_minute()
+    assert not calls.ended.is_set()

@@ -155,12 +155,9 @@ def test_client_without_certificate_never_reaches_the_protocol(context, files):
 
 def test_plain_http_is_answered_in_plain_http(context):
     def client(port):
-        with socket.create_connection(("127.0.0.1", port)) as plain:
-            plain.sendall(b"GET /_ping HTTP/1.1\r\n\r\n")
-            found = b""
-            while data := plain.recv(1000):
-                found += data
-            return found
+        plain = socket.create_connection(("127.0.0.1", port))
+        plain.sendall(b"GET /_ping HTTP/1.1\r\n\r\n")
+        return read_all(plain)
 
     found, made = conversation(context, client)
     assert found.startswith(b"HTTP/1.0 400 ")

@@ -31,30 +31,29 @@ async def answer_of(reader):
     return head.split()[1], (await reader.readexactly(int(length.split()[1]))).strip()
 
 
-async def test_a_reader_that_has_enough_answers_before_the_archives_end(served):
-    async with served(reading(1_000_000)) as client:
-        reader, writer = await client.connect()
-        writer.write(LOAD + b"%x\r\n" % 10_000_000 + bytes(2_000_000))
-        status, _ = await answer_of(reader)
-        assert status == b"200"
-        writer.write(bytes(8_000_000) + b"\r\n0\r\n\r\n" + LOAD + b"1\r\nx\r\n0\r\n\r\n")
-        assert await answer_of(reader) == (b"200", b'{"read":1}')
+async def test_a_reader_that_has_enough_answers_before_the_archives_end(serve):
+    client = await serve(reading(1_000_000))
+    reader, writer = await client.send(LOAD + b"%x\r\n" % 10_000_000 + bytes(2_000_000))
+    status, _ = await answer_of(reader)
+    assert status == b"200"
+    writer.write(bytes(8_000_000) + b"\r\n0\r\n\r\n" + LOAD + b"1\r\nx\r\n0\r\n\r\n")
+    assert await answer_of(reader) == (b"200", b'{"read":1}')
 
 
-async def test_an_archive_that_nobody_wants_is_read_to_its_end(served):
+async def test_an_archive_that_nobody_wants_is_read_to_its_end(serve):
     async def refuse(call):
         call.chunks()
         raise NotFound("no such container")
 
-    async with served([EngineRoute("POST", "/images/load", refuse)]) as client:
-        reader, writer = await client.connect()
-        for _ in range(2):
-            writer.write(LOAD + (b"%x\r\n%b\r\n" % (500_000, bytes(500_000))) * 4 + b"0\r\n\r\n")
-            status, body = await answer_of(reader)
-            assert (status, body) == (b"404", b'{"message":"no such container"}')
+    client = await serve([EngineRoute("POST", "/images/load", refuse)])
+    reader, writer = await client.send(b"")
+    for _ in range(2):
+        writer.write(LOAD + (b"%x\r\n%b\r\n" % (500_000, bytes(500_000))) * 4 + b"0\r\n\r\n")
+        status, body = await answer_of(reader)
+        assert (status, body) == (b"404", b'{"message":"no such container"}')
 
 
-async def test_a_client_that_leaves_in_the_middle_ends_the_reader(served):
+async def test_a_client_that_leaves_in_the_middle_ends_the_reader(serve):
     ended = asyncio.Event()
 
     def read_all(source):
@@ -69,11 +68,9 @@ async def test_a_client_that_leaves_in_the_middle_ends_the_reader(served):
             raise
         return call.empty()
 
-    async with served([EngineRoute("POST", "/images/load", handler)]) as client:
-        _, writer = await client.connect()
-        writer.write(LOAD + b"5\r\nab")
-        await writer.drain()
-        await asyncio.sleep(0.05)
-        writer.close()
-        async with asyncio.timeout(5):
-            await ended.wait()
+    client = await serve([EngineRoute("POST", "/images/load", handler)])
+    _, writer = await client.send(LOAD + b"5\r\nab")
+    await writer.drain()
+    await asyncio.sleep(0.05)
+    writer.close()
+    await ended.wait()

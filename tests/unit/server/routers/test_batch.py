@@ -23,15 +23,15 @@ class Engine:
             yield [one]
 
 
-async def ask(served, *news):
+async def ask(serve, *news):
     engine = Engine(news)
-    async with served(BatchRouter(together=engine).routes()) as client:
-        return engine, await client.ask("POST /sampan/containers", json.dumps(BODY).encode())
+    client = await serve(BatchRouter(together=engine).routes())
+    return engine, await client.ask("POST /sampan/containers", json.dumps(BODY).encode())
 
 
-async def test_news_come_as_json_objects(served):
+async def test_news_come_as_json_objects(serve):
     engine, answer = await ask(
-        served,
+        serve,
         BringUpEvent("web", CreatedContainer("c1", [])),
         BringUpEvent("web"),
         BringUpEvent("web", failure=Conflict("no")),
@@ -45,5 +45,5 @@ async def test_news_come_as_json_objects(served):
     ]
 
 
-async def test_a_refusal_of_the_whole_is_a_status(served):
-    assert (await ask(served, NotFound("No such image: x")))[1].status == 404
+async def test_a_refusal_of_the_whole_is_a_status(serve):
+    assert (await ask(serve, NotFound("No such image: x")))[1].status == 404

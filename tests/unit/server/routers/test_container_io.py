@@ -1,7 +1,6 @@
 """Attach over a WebSocket, with a real client against a real server."""
 
 import asyncio
-from contextlib import asynccontextmanager
 
 import aiohttp
 import pytest
@@ -42,81 +41,78 @@ class Cat:
 
 
 @pytest.fixture
-def attached(served):
-    """`async with attached(cat, query) as socket` opens a WebSocket to the process."""
+def attached(serve):
+    """`await attached(cat, query)` opens a WebSocket to the process."""
 
-    @asynccontextmanager
     async def run(cat, query="stdout=1", version=""):
+        client = await serve(ContainerIoRouter(attacher=cat, logs=None).routes())
+        session = aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(client.path)))
+        await serve.enter_async_context(session)
         url = f"http://engine{version}/containers/one/attach/ws?stream=1&{query}"
-        async with (
-            served(ContainerIoRouter(attacher=cat, logs=None).routes()) as client,
-            aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(client.path))) as session,
-            session.ws_connect(url) as socket,
-        ):
-            yield socket
+        return await serve.enter_async_context(session.ws_connect(url))
 
     return run
 
 
 async def test_messages_are_stdin_and_output_comes_back_in_binary_messages(attached):
-    async with attached(Cat(), "stdin=1&stdout=1") as socket:
-        await socket.send_str("text")
-        assert await socket.receive_bytes() == b"text"
-        await socket.send_bytes(b"\x00\xff")
-        assert await socket.receive_bytes() == b"\x00\xff"
+    socket = await attached(Cat(), "stdin=1&stdout=1")
+    await socket.send_str("text")
+    assert await socket.receive_bytes() == b"text"
+    await socket.send_bytes(b"\x00\xff")
+    assert await socket.receive_bytes() == b"\x00\xff"
 
 
 async def test_output_is_never_framed(attached):
-    async with attached(cat := Cat(tty=False)) as socket:
-        whole = frame(Stream.STDOUT, b"out")
-        await cat.output.put(whole[:5])
-        await cat.output.put(whole[5:] + frame(Stream.STDERR, b"err"))
-        assert await socket.receive_bytes() == b"outerr"
+    socket = await attached(cat := Cat(tty=False))
+    whole = frame(Stream.STDOUT, b"out")
+    await cat.output.put(whole[:5])
+    await cat.output.put(whole[5:] + frame(Stream.STDERR, b"err"))
+    assert await socket.receive_bytes() == b"outerr"
 
 
 async def test_before_1_28_messages_are_text_and_characters_stay_whole(attached):
-    async with attached(cat := Cat(), version="/v1.27") as socket:
-        euro = "€".encode()
-        await cat.output.put(b"a" + euro[:1])
-        assert await socket.receive_str() == "a"
-        await cat.output.put(euro[1:])
-        assert await socket.receive_str() == "€"
+    socket = await attached(cat := Cat(), version="/v1.27")
+    euro = "€".encode()
+    await cat.output.put(b"a" + euro[:1])
+    assert await socket.receive_str() == "a"
+    await cat.output.put(euro[1:])
+    assert await socket.receive_str() == "€"
 
 
 async def test_the_end_of_output_closes_the_socket(attached):
-    async with attached(cat := Cat()) as socket:
-        await cat.output.put(b"last")
-        await cat.output.put(b"")
-        assert await socket.receive_bytes() == b"last"
-        assert (await socket.receive()).type is aiohttp.WSMsgType.CLOSE
-        await cat.left.wait()
+    socket = await attached(cat := Cat())
+    await cat.output.put(b"last")
+    await cat.output.put(b"")
+    assert await socket.receive_bytes() == b"last"
+    assert (await socket.receive()).type is aiohttp.WSMsgType.CLOSE
+    await cat.left.wait()
 
 
 async def test_a_client_that_closes_ends_stdin_and_the_session(attached):
-    async with attached(cat := Cat(), "stdin=1&stdout=1") as socket:
-        await socket.close()
-        await cat.stdin_ended.wait()
-        await cat.left.wait()
+    socket = await attached(cat := Cat(), "stdin=1&stdout=1")
+    await socket.close()
+    await cat.stdin_ended.wait()
+    await cat.left.wait()
 
 
 @pytest.mark.parametrize(("version", "asked"), [("v1.41", True), ("v1.42", False)])
 async def test_from_1_42_on_only_the_streams_asked_for_are_attached(attached, version, asked):
-    async with attached(cat := Cat(), version=f"/{version}"):
-        assert cat.options.stdout
-        assert cat.options.stdin is asked
-        assert cat.options.stderr is asked
+    await attached(cat := Cat(), version=f"/{version}")
+    assert cat.options.stdout
+    assert cat.options.stdin is asked
+    assert cat.options.stderr is asked
 
 
-async def test_an_unknown_container_is_404_and_a_plain_request_400(served):
-    async with served(ContainerIoRouter(attacher=Cat(), logs=None).routes()) as client:
-        assert (await client.ask("GET /containers/none/attach/ws")).status == 404
-        answer = await client.ask("GET /containers/one/attach/ws")
-        assert answer.status == 400
-        assert b"not websocket protocol" in answer.body
+async def test_an_unknown_container_is_404_and_a_plain_request_400(serve):
+    client = await serve(ContainerIoRouter(attacher=Cat(), logs=None).routes())
+    assert (await client.ask("GET /containers/none/attach/ws")).status == 404
+    answer = await client.ask("GET /containers/one/attach/ws")
+    assert answer.status == 400
+    assert b"not websocket protocol" in answer.body
 
 
-async def test_a_refused_attach_is_plain_text_as_dockerds(served):
-    async with served(ContainerIoRouter(attacher=Cat(), logs=None).routes()) as client:
-        answer = await client.ask("POST /containers/x/attach")
-        assert (answer.status, answer.body) == (404, b"No such container: x\r\n")
-        assert answer.headers["Content-Type"] == "application/vnd.docker.raw-stream"
+async def test_a_refused_attach_is_plain_text_as_dockerds(serve):
+    client = await serve(ContainerIoRouter(attacher=Cat(), logs=None).routes())
+    answer = await client.ask("POST /containers/x/attach")
+    assert (answer.status, answer.body) == (404, b"No such container: x\r\n")
+    assert answer.headers["Content-Type"] == "application/vnd.docker.raw-stream"

@@ -56,47 +56,46 @@ def test_container_events_repeat_the_old_fields():
     assert "status" not in network
 
 
-async def test_history_up_to_now_ends_the_answer(served):
-    log = EventLog()
+@pytest.fixture
+def log():
+    return EventLog()
+
+
+@pytest.fixture
+def routes(log):
+    return EventsRouter(events=log).routes()
+
+
+async def test_history_up_to_now_ends_the_answer(client, log):
     log.publish("volume", "create", "v", {"driver": "local"})
-    async with served(EventsRouter(events=log).routes()) as client:
-        answer = await client.ask("GET /events?since=0&until=1s")
-        assert answer.status == 200
-        assert answer.headers["Content-Type"] == "application/json"
-        nothing = await client.ask("GET /events?until=0s")
-        assert b'"create"' in nothing.body
+    answer = await client.ask("GET /events?since=0&until=1s")
+    assert answer.status == 200
+    assert answer.headers["Content-Type"] == "application/json"
+    nothing = await client.ask("GET /events?until=0s")
+    assert b'"create"' in nothing.body
 
 
-async def test_live_events_follow_until_the_log_closes(served):
-    log = EventLog()
-    async with served(EventsRouter(events=log).routes()) as client:
-        reader, writer = await client.connect()
-        writer.write(b"GET /events HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-        await reader.readuntil(b"\r\n\r\n")
-        log.publish("volume", "create", "v", {"driver": "local"})
-        await reader.readuntil(b'"create"')
-        log.close()
-        assert (await reader.read()).endswith(b"0\r\n\r\n")
+async def test_live_events_follow_until_the_log_closes(client, log):
+    reader, _ = await client.begin("GET /events")
+    log.publish("volume", "create", "v", {"driver": "local"})
+    await reader.readuntil(b'"create"')
+    log.close()
+    assert (await reader.read()).endswith(b"0\r\n\r\n")
 
 
-async def test_nothing_is_written_for_a_client_until_it_reads_again(served):
-    log = EventLog()
-    async with served(EventsRouter(events=log).routes()) as client:
-        reader, writer = await client.connect()
-        writer.write(b"GET /events HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-        await reader.readuntil(b"\r\n\r\n")
-        writer.transport.pause_reading()
-        for number in range(200):
-            log.publish("volume", "create", str(number))
-            await asyncio.sleep(0)
-        log.close()
-        writer.transport.resume_reading()
-        body = await reader.read()
+async def test_nothing_is_written_for_a_client_until_it_reads_again(client, log):
+    reader, writer = await client.begin("GET /events")
+    writer.transport.pause_reading()
+    for number in range(200):
+        log.publish("volume", "create", str(number))
+        await asyncio.sleep(0)
+    log.close()
+    writer.transport.resume_reading()
+    body = await reader.read()
     assert body.count(b'"Action"') == 200
     assert body.count(b"\n\r\n") < 30  # chunks
 
 
-async def test_bad_moments_are_refused(served):
-    async with served(EventsRouter(events=EventLog()).routes()) as client:
-        assert (await client.ask("GET /events?since=abc")).status == 400
-        assert (await client.ask("GET /events?since=10&until=5")).status == 400
+async def test_bad_moments_are_refused(client):
+    assert (await client.ask("GET /events?since=abc")).status == 400
+    assert (await client.ask("GET /events?since=10&until=5")).status == 400

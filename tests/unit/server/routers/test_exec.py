@@ -1,7 +1,6 @@
 """Exec start: detached, hijacked, and failing after the upgrade."""
 
 import asyncio
-import json
 
 import pytest
 
@@ -44,8 +43,7 @@ class Execs:
 
 
 async def start(client, body, exec_id="e"):
-    reader, writer = await client.connect()
-    writer.write(
+    reader, writer = await client.send(
         f"POST /exec/{exec_id}/start HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n"
         f"Connection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: {len(body)}\r\n\r\n".encode()
         + body
@@ -57,36 +55,37 @@ async def start(client, body, exec_id="e"):
     return head, rest
 
 
-async def test_output_follows_the_upgrade(served):
+async def test_output_follows_the_upgrade(serve):
     session = Session(b"one", b"two")
-    async with served(ExecRouter(execs=Execs(session)).routes()) as client:
-        head, rest = await start(client, b'{"Detach":false,"Tty":true}')
-        assert head.startswith(b"HTTP/1.1 101 UPGRADED")
-        assert rest == b"onetwo"
+    client = await serve(ExecRouter(execs=Execs(session)).routes())
+    head, rest = await start(client, b'{"Detach":false,"Tty":true}')
+    assert head.startswith(b"HTTP/1.1 101 UPGRADED")
+    assert rest == b"onetwo"
+    await client.close()
     assert session.closed
 
 
-async def test_detached_start_is_a_plain_200(served):
-    async with served(ExecRouter(execs=Execs(Session())).routes()) as client:
-        head, rest = await start(client, b'{"Detach":true}')
-        assert head.startswith(b"HTTP/1.1 200 OK")
-        assert rest == b""
+async def test_detached_start_is_a_plain_200(serve):
+    client = await serve(ExecRouter(execs=Execs(Session())).routes())
+    head, rest = await start(client, b'{"Detach":true}')
+    assert head.startswith(b"HTTP/1.1 200 OK")
+    assert rest == b""
 
 
-async def test_failure_to_start_arrives_in_the_stream(served):
-    async with served(ExecRouter(execs=Execs(InvalidArgument("no such x!"))).routes()) as client:
-        head, rest = await start(client, b"{}")
-        assert head.startswith(b"HTTP/1.1 101")
-        assert rest == b"\x01\0\0\0\0\0\0\x0cno such x\r\n"[:8] + b"no such x!\r\n"
-        _, raw = await start(client, b'{"Tty":true}')
-        assert raw == b"no such x!\r\n"
+async def test_failure_to_start_arrives_in_the_stream(serve):
+    client = await serve(ExecRouter(execs=Execs(InvalidArgument("no such x!"))).routes())
+    head, rest = await start(client, b"{}")
+    assert head.startswith(b"HTTP/1.1 101")
+    assert rest == b"\x01\0\0\0\0\0\0\x0cno such x\r\n"[:8] + b"no such x!\r\n"
+    _, raw = await start(client, b'{"Tty":true}')
+    assert raw == b"no such x!\r\n"
 
 
-async def test_unknown_exec_is_a_404_without_upgrade(served):
-    async with served(ExecRouter(execs=Execs(Session())).routes()) as client:
-        head, rest = await start(client, b"{}", exec_id="nosuch")
-        assert head.startswith(b"HTTP/1.1 404")
-        assert b"No such exec instance: nosuch" in rest
+async def test_unknown_exec_is_a_404_without_upgrade(serve):
+    client = await serve(ExecRouter(execs=Execs(Session())).routes())
+    head, rest = await start(client, b"{}", exec_id="nosuch")
+    assert head.startswith(b"HTTP/1.1 404")
+    assert b"No such exec instance: nosuch" in rest
 
 
 @pytest.mark.parametrize(
@@ -98,8 +97,8 @@ async def test_unknown_exec_is_a_404_without_upgrade(served):
         ("h=24&w=%2B8", 'invalid resize width "+8": invalid syntax'),
     ],
 )
-async def test_a_terminal_size_out_of_range_is_refused(served, query, text):
-    async with served(ExecRouter(execs=Execs(Session())).routes()) as client:
-        answer = await client.ask(f"POST /exec/e/resize?{query}")
-        assert answer.status == 400
-        assert text in json.loads(answer.body)["message"]
+async def test_a_terminal_size_out_of_range_is_refused(serve, query, text):
+    client = await serve(ExecRouter(execs=Execs(Session())).routes())
+    answer = await client.ask(f"POST /exec/e/resize?{query}")
+    assert answer.status == 400
+    assert text in answer.json["message"]

@@ -1,7 +1,5 @@
 """What only the faces of images decide."""
 
-import json
-
 import pytest
 
 from sampan.server.routers.disk_usage import DiskUsageRouter
@@ -11,15 +9,15 @@ from sampan.wire.system import DiskUsage
 
 
 @pytest.mark.parametrize("path", ["/images/", "/images/%20", "/v1.41/images/"])
-async def test_a_blank_name_is_refused_before_anything_is_looked_for(served, path):
+async def test_a_blank_name_is_refused_before_anything_is_looked_for(serve, path):
     names = ("listing", "inspector", "tagger", "remover", "pruner", "searcher", "distribution")
     router = ImagesRouter(**dict.fromkeys(names))
-    async with served(router.routes()) as client:
-        answer = await client.ask(f"DELETE {path}")
-        assert (answer.status, json.loads(answer.body)["message"]) == (
-            400,
-            "image name cannot be blank",
-        )
+    client = await serve(router.routes())
+    answer = await client.ask(f"DELETE {path}")
+    assert (answer.status, answer.json["message"]) == (
+        400,
+        "image name cannot be blank",
+    )
 
 
 class Usage:
@@ -28,13 +26,13 @@ class Usage:
         return DiskUsage(Images=[image] if "image" in kinds else None)
 
 
-async def test_clients_before_docker_25_get_the_size_that_they_reckon_with(served):
+async def test_clients_before_docker_25_get_the_size_that_they_reckon_with(serve):
     router = DiskUsageRouter(usage=Usage())
-    async with served(router.routes()) as client:
+    client = await serve(router.routes())
 
-        async def images(path):
-            return json.loads((await client.ask(f"GET {path}")).body)["Images"]
+    async def images(path):
+        return (await client.ask(f"GET {path}")).json["Images"]
 
-        assert (await images("/v1.41/system/df"))[0]["VirtualSize"] == 7
-        assert "VirtualSize" not in (await images("/v1.44/system/df"))[0]
-        assert await images("/v1.44/system/df?type=volume") is None
+    assert (await images("/v1.41/system/df"))[0]["VirtualSize"] == 7
+    assert "VirtualSize" not in (await images("/v1.44/system/df"))[0]
+    assert await images("/v1.44/system/df?type=volume") is None

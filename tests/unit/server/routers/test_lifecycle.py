@@ -1,25 +1,19 @@
 """Container verbs: what reaches the engine, and what the wire shows."""
 
 import asyncio
-import json
-from dataclasses import dataclass
 
 import pytest
 
+from sampan.engine.containers.create.create import CreatedContainer
+from sampan.engine.containers.live import WaitOutcome
 from sampan.errors import NotFound
 from sampan.server.routers.lifecycle import LifecycleRouter
-
-
-@dataclass
-class Outcome:
-    exit_code: int
-    error: str = ""
 
 
 class Ticket:
     def __init__(self):
         self.done = asyncio.Event()
-        self.outcome = Outcome(0)
+        self.outcome = WaitOutcome(0)
         self.given_up = asyncio.Event()
 
     async def result(self):
@@ -28,12 +22,6 @@ class Ticket:
 
     def cancel(self):
         self.given_up.set()
-
-
-@dataclass
-class Created:
-    id: str
-    warnings: list
 
 
 class Engine:
@@ -45,7 +33,7 @@ class Engine:
 
     async def create(self, request, *, name=None, platform=None, read_only_below=True):
         self.asked.append(("create", request.Image, name, platform))
-        return Created("c" * 64, ["careful"])
+        return CreatedContainer("c" * 64, ["careful"])
 
     async def start(self, text):
         self.asked.append(("start", text))
@@ -92,64 +80,58 @@ def routes(engine):
     return LifecycleRouter(**dict.fromkeys(names, engine)).routes()
 
 
-async def test_create_passes_name_and_platform_and_answers_201(served, routes, engine):
-    async with served(routes) as client:
-        answer = await client.ask(
-            "POST /containers/create?name=web&platform=linux/amd64",
-            b'{"Image":"busybox","Unknown":1}',
-        )
-        assert answer.status == 201
-        assert json.loads(answer.body) == {"Id": "c" * 64, "Warnings": ["careful"]}
+async def test_create_passes_name_and_platform_and_answers_201(client, engine):
+    answer = await client.ask(
+        "POST /containers/create?name=web&platform=linux/amd64",
+        b'{"Image":"busybox","Unknown":1}',
+    )
+    assert answer.status == 201
+    assert answer.json == {"Id": "c" * 64, "Warnings": ["careful"]}
     assert engine.asked == [("create", "busybox", "web", "linux/amd64")]
 
 
-async def test_old_clients_create_with_one_network(served, routes, engine):
+async def test_old_clients_create_with_one_network(client, engine):
     body = b'{"Image":"x","NetworkingConfig":{"EndpointsConfig":{"a":{},"b":{}}}}'
-    async with served(routes) as client:
-        for version, status in (("1.43", 400), ("1.44", 201)):
-            path = f"POST /v{version}/containers/create"
-            answer = await client.ask(path, body)
-            assert answer.status == status
+    for version, status in (("1.43", 400), ("1.44", 201)):
+        path = f"POST /v{version}/containers/create"
+        answer = await client.ask(path, body)
+        assert answer.status == status
 
 
-async def test_older_updates_say_nothing_by_an_empty_list(served, routes, engine):
-    async with served(routes) as client:
-        for version, limits in (("1.54", None), ("1.55", [])):
-            path = f"POST /v{version}/containers/web/update"
-            body = b'{"BlkioDeviceReadBps":[]}'
-            answer = await client.ask(path, body)
-            assert (answer.status, engine.limits) == (200, limits)
+async def test_older_updates_say_nothing_by_an_empty_list(client, engine):
+    for version, limits in (("1.54", None), ("1.55", [])):
+        path = f"POST /v{version}/containers/web/update"
+        body = b'{"BlkioDeviceReadBps":[]}'
+        answer = await client.ask(path, body)
+        assert (answer.status, engine.limits) == (200, limits)
 
 
-async def test_create_with_null_is_refused(served, routes):
-    async with served(routes) as client:
-        answer = await client.ask("POST /containers/create", b"null")
-        assert answer.status == 400
-        assert b"invalid JSON: EOF" in answer.body
+async def test_create_with_null_is_refused(client):
+    answer = await client.ask("POST /containers/create", b"null")
+    assert answer.status == 400
+    assert b"invalid JSON: EOF" in answer.body
 
 
-async def test_a_start_with_settings_is_refused_since_they_would_be_lost(served, routes, engine):
-    async with served(routes) as client:
-        path = "POST /containers/web/start"
-        answer = await client.ask(path, b'{"Binds":["/a:/b"]}')
-        assert answer.status == 400
-        assert b"non-empty request body" in answer.body
-        assert (await client.ask(path, b"{}")).status == 204
+async def test_a_start_with_settings_is_refused_since_they_would_be_lost(client, engine):
+    path = "POST /containers/web/start"
+    answer = await client.ask(path, b'{"Binds":["/a:/b"]}')
+    assert answer.status == 400
+    assert b"non-empty request body" in answer.body
+    assert (await client.ask(path, b"{}")).status == 204
     assert engine.asked == [("start", "web")]
 
 
-async def test_verbs_pass_their_parameters(served, routes, engine):
-    async with served(routes) as client:
-        assert (await client.ask("POST /containers/x/start")).status == 204
-        assert (await client.ask("POST /containers/x/stop?t=3&signal=INT")).status == 204
-        await client.ask("POST /v1.41/containers/x/stop?signal=INT")
-        await client.ask("POST /containers/x/restart")
-        await client.ask("POST /containers/x/kill?signal=HUP")
-        await client.ask("POST /containers/x/rename?name=y")
-        await client.ask("DELETE /containers/x?force=1&v=true")
-        await client.ask("DELETE /containers/x/alias?link=1")
-        bad = await client.ask("POST /containers/x/stop?t=abc")
-        assert bad.status == 400
+async def test_verbs_pass_their_parameters(client, engine):
+    assert (await client.ask("POST /containers/x/start")).status == 204
+    assert (await client.ask("POST /containers/x/stop?t=3&signal=INT")).status == 204
+    await client.ask("POST /v1.41/containers/x/stop?signal=INT")
+    await client.ask("POST /containers/x/restart")
+    await client.ask("POST /containers/x/kill?signal=HUP")
+    await client.ask("POST /containers/x/rename?name=y")
+    await client.ask("DELETE /containers/x?force=1&v=true")
+    await client.ask("DELETE /containers/x/alias?link=1")
+    bad = await client.ask("POST /containers/x/stop?t=abc")
+    assert bad.status == 400
     assert engine.asked == [
         ("start", "x"),
         ("stop", "x", 3, "INT"),
@@ -162,54 +144,38 @@ async def test_verbs_pass_their_parameters(served, routes, engine):
     ]
 
 
-async def test_update_and_prune_answer_in_dockers_shape(served, routes, engine):
-    async with served(routes) as client:
-        answer = await client.ask(
-            "POST /containers/x/update", b'{"Memory":5,"RestartPolicy":{"Name":"always"}}'
-        )
-        assert json.loads(answer.body) == {"Warnings": None}
-        pruned = await client.ask("POST /containers/prune")
-        assert json.loads(pruned.body) == {"ContainersDeleted": ["a"], "SpaceReclaimed": 7}
+async def test_update_and_prune_answer_in_dockers_shape(client, engine):
+    answer = await client.ask(
+        "POST /containers/x/update", b'{"Memory":5,"RestartPolicy":{"Name":"always"}}'
+    )
+    assert answer.json == {"Warnings": None}
+    pruned = await client.ask("POST /containers/prune")
+    assert pruned.json == {"ContainersDeleted": ["a"], "SpaceReclaimed": 7}
     assert engine.asked == [("update", "x", 5, "always")]
 
 
-async def ask_wait(client, path):
-    reader, writer = await client.connect()
-    writer.write(f"POST {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
-    return reader, writer
-
-
-async def test_wait_sends_its_headers_before_the_container_ends(served, routes, engine):
-    async with served(routes) as client:
-        reader, _ = await ask_wait(client, "/containers/x/wait?condition=next-exit")
-        async with asyncio.timeout(60):
-            head = await reader.readuntil(b"\r\n\r\n")
-        assert head.startswith(b"HTTP/1.1 200 OK")
-        assert b"Content-Type: application/json\r\n" in head
-        engine.ticket.outcome = Outcome(137)
-        engine.ticket.done.set()
-        assert b'{"StatusCode":137}\n' in await reader.read()
+async def test_wait_sends_its_headers_before_the_container_ends(client, engine):
+    reader, _ = await client.begin("POST /containers/x/wait?condition=next-exit")
+    assert client.head.startswith(b"HTTP/1.1 200 OK")
+    assert b"Content-Type: application/json\r\n" in client.head
+    engine.ticket.outcome = WaitOutcome(137)
+    engine.ticket.done.set()
+    assert b'{"StatusCode":137}\n' in await reader.read()
     assert engine.asked == [("wait", "x", "next-exit")]
 
 
-async def test_wait_of_an_old_client_has_no_condition(served, routes, engine):
-    async with served(routes) as client:
-        reader, _ = await ask_wait(client, "/v1.29/containers/x/wait?condition=removed")
-        await reader.readuntil(b"\r\n\r\n")
-        engine.ticket.done.set()
-        await reader.read()
+async def test_wait_of_an_old_client_has_no_condition(client, engine):
+    reader, _ = await client.begin("POST /v1.29/containers/x/wait?condition=removed")
+    engine.ticket.done.set()
+    await reader.read()
     assert engine.asked == [("wait", "x", "")]
 
 
-async def test_wait_for_an_unknown_container_is_a_404(served, routes):
-    async with served(routes) as client:
-        assert (await client.ask("POST /containers/nosuch/wait")).status == 404
+async def test_wait_for_an_unknown_container_is_a_404(client):
+    assert (await client.ask("POST /containers/nosuch/wait")).status == 404
 
 
-async def test_waiter_is_given_up_when_its_client_leaves(served, routes, engine):
-    async with served(routes) as client:
-        reader, writer = await ask_wait(client, "/containers/x/wait")
-        await reader.readuntil(b"\r\n\r\n")
-        writer.transport.abort()
-        async with asyncio.timeout(60):
-            await engine.ticket.given_up.wait()
+async def test_waiter_is_given_up_when_its_client_leaves(client, engine):
+    _, writer = await client.begin("POST /containers/x/wait")
+    writer.transport.abort()
+    await engine.ticket.given_up.wait()

@@ -57,17 +57,19 @@ def frames(body: bytes):
         yield json.loads(payload) if stream == 4 else (stream, payload)
 
 
-async def ask(served, run, head=HEAD):
-    async with served(RunRouter(attendance=run).routes()) as client:
-        return await client.ask(head, b'{"Image": "busybox"}', Upgrade="tcp")
+async def ask(serve, run, head=HEAD):
+    client = await serve(RunRouter(attendance=run).routes())
+    answer = await client.ask(head, b'{"Image": "busybox"}', Upgrade="tcp")
+    await client.close()
+    return answer
 
 
 @pytest.mark.parametrize(
     ("tty", "output"), [(False, struct.pack(">BxxxL", 2, 2) + b"hi"), (True, b"hi")]
 )
-async def test_news_and_output_come_in_frames(served, tty, output):
+async def test_news_and_output_come_in_frames(serve, tty, output):
     run = Run(session=Session(output, tty=tty))
-    answer = await ask(served, run)
+    answer = await ask(serve, run)
     assert answer.status == 101
     assert list(frames(answer.body)) == [
         {"Id": "c1", "Warnings": ["careful"]},
@@ -78,29 +80,29 @@ async def test_news_and_output_come_in_frames(served, tty, output):
     assert run.steps == ["make web of busybox", "start", "close"]
 
 
-async def test_a_client_that_detaches_hears_nothing_after_the_start(served):
-    answer = await ask(served, Run(), f"{HEAD}&detach=1")
+async def test_a_client_that_detaches_hears_nothing_after_the_start(serve):
+    answer = await ask(serve, Run(), f"{HEAD}&detach=1")
     assert list(frames(answer.body))[1:] == [{"Started": True}]
 
 
-async def test_a_failed_start_is_the_last_news(served):
+async def test_a_failed_start_is_the_last_news(serve):
     run = Run(start_error=Conflict("port is taken"))
-    told = list(frames((await ask(served, run)).body))
+    told = list(frames((await ask(serve, run)).body))
     assert told[1:] == [{"Error": {"Status": 409, "Message": "port is taken"}}]
     assert run.steps[-1] == "close"
 
 
-async def test_a_removal_that_fails_is_told_with_the_status(served):
+async def test_a_removal_that_fails_is_told_with_the_status(serve):
     run = Run(outcome=WaitOutcome(0, "disk full"))
-    assert list(frames((await ask(served, run)).body))[-1] == {
+    assert list(frames((await ask(serve, run)).body))[-1] == {
         "StatusCode": 0,
         "Error": {"Message": "disk full"},
     }
 
 
-async def test_what_can_not_be_made_is_a_status(served):
+async def test_what_can_not_be_made_is_a_status(serve):
     class Refusing:
         async def make(self, *_, **__):
             raise NotFound("No such image: x")
 
-    assert (await ask(served, Refusing())).status == 404
+    assert (await ask(serve, Refusing())).status == 404

@@ -1,5 +1,3 @@
-import json
-
 import msgspec
 
 from sampan.server.routers.system import SystemRouter
@@ -12,9 +10,9 @@ class Engine:
         return Info(**dict.fromkeys(required, ""))
 
 
-async def test_info_has_the_members_of_older_versions_and_makes_no_client_warn(served):
-    async with served(SystemRouter(system=Engine()).routes()) as client:
-        for minor, filters in ((41, True), (48, False), (49, False), (50, None)):
-            found = json.loads((await client.ask(f"GET /v1.{minor}/info")).body)
-            assert found.get("BridgeNfIptables") is filters
-            assert ("Expected" in found["RuncCommit"]) is (minor < 49)
+async def test_info_has_the_members_of_older_versions_and_makes_no_client_warn(serve):
+    client = await serve(SystemRouter(system=Engine()).routes())
+    for minor, filters in ((41, True), (48, False), (49, False), (50, None)):
+        found = (await client.ask(f"GET /v1.{minor}/info")).json
+        assert found.get("BridgeNfIptables") is filters
+        assert ("Expected" in found["RuncCommit"]) is (minor < 49)

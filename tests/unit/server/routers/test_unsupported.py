@@ -9,120 +9,40 @@ from unittest.mock import Mock
 from sampan.server import routers
 from sampan.server.routers.unsupported import make_refusals
 
-API = """
-GET /containers/json
-POST /containers/create
-POST /containers/prune
-GET /images/json
-POST /build/prune
-POST /images/create
-GET /images/search
-POST /images/prune
-GET /system/df
-GET /images/get
-POST /images/load
-POST /volumes/create
-POST /volumes/prune
-POST /networks/create
-POST /networks/prune
-GET /plugins/privileges
-POST /plugins/pull
-POST /plugins/create
-POST /swarm/init
-POST /swarm/join
-POST /swarm/leave
-POST /swarm/update
-GET /swarm/unlockkey
-POST /swarm/unlock
-POST /services/create
-POST /secrets/create
-POST /configs/create
-POST /build/cancel
-POST /build
-POST /auth
-GET /info
-GET /version
-GET /_ping
-HEAD /_ping
-POST /commit
-GET /events
-GET /volumes
-GET /networks
-GET /plugins
-GET /nodes
-GET /swarm
-GET /services
-GET /tasks
-GET /secrets
-GET /configs
-POST /session
-POST /grpc
-GET /containers/{id}/attach/ws
-DELETE /containers/{id}/checkpoints/{checkpoint}
-GET /containers/{id}/json
-GET /containers/{id}/top
-GET /containers/{id}/logs
-GET /containers/{id}/changes
-GET /containers/{id}/export
-GET /containers/{id}/stats
-POST /containers/{id}/resize
-POST /containers/{id}/start
-POST /containers/{id}/stop
-POST /containers/{id}/restart
-POST /containers/{id}/kill
-POST /containers/{id}/update
-POST /containers/{id}/rename
-POST /containers/{id}/pause
-POST /containers/{id}/unpause
-POST /containers/{id}/attach
-POST /containers/{id}/wait
-HEAD /containers/{id}/archive
-GET /containers/{id}/archive
-PUT /containers/{id}/archive
-POST /containers/{id}/exec
-POST /exec/{id}/start
-POST /exec/{id}/resize
-GET /exec/{id}/json
-POST /networks/{id}/connect
-POST /networks/{id}/disconnect
-POST /nodes/{id}/update
-POST /services/{id}/update
-GET /services/{id}/logs
-GET /tasks/{id}/logs
-POST /secrets/{id}/update
-POST /configs/{id}/update
-GET /containers/{id}/checkpoints
-POST /containers/{id}/checkpoints
-DELETE /containers/{id}
-GET /networks/{id}
-DELETE /networks/{id}
-GET /nodes/{id}
-DELETE /nodes/{id}
-GET /services/{id}
-DELETE /services/{id}
-GET /tasks/{id}
-GET /secrets/{id}
-DELETE /secrets/{id}
-GET /configs/{id}
-DELETE /configs/{id}
-GET /images/{name:.*}/json
-GET /images/{name:.*}/history
-POST /images/{name:.*}/push
-POST /images/{name:.*}/tag
-GET /images/{name:.*}/get
-GET /plugins/{name:.*}/json
-POST /plugins/{name:.*}/enable
-POST /plugins/{name:.*}/disable
-POST /plugins/{name:.*}/upgrade
-POST /plugins/{name:.*}/push
-POST /plugins/{name:.*}/set
-GET /distribution/{name:.*}/json
-DELETE /images/{name:.*}
-GET /volumes/{name:.*}
-PUT /volumes/{name:.*}
-DELETE /volumes/{name:.*}
-DELETE /plugins/{name:.*}
-"""
+API = {
+    "DELETE": """
+        /configs/{} /containers/{} /containers/{}/checkpoints/{} /images/{} /networks/{} /nodes/{}
+        /plugins/{} /secrets/{} /services/{} /volumes/{}
+    """,
+    "GET": """
+        /_ping /configs /configs/{} /containers/json /containers/{}/archive /containers/{}/attach/ws
+        /containers/{}/changes /containers/{}/checkpoints /containers/{}/export /containers/{}/json
+        /containers/{}/logs /containers/{}/stats /containers/{}/top /distribution/{}/json /events
+        /exec/{}/json /images/get /images/json /images/search /images/{}/get /images/{}/history
+        /images/{}/json /info /networks /networks/{} /nodes /nodes/{} /plugins /plugins/privileges
+        /plugins/{}/json /secrets /secrets/{} /services /services/{} /services/{}/logs /swarm
+        /swarm/unlockkey /system/df /tasks /tasks/{} /tasks/{}/logs /version /volumes /volumes/{}
+    """,
+    "HEAD": """
+        /_ping /containers/{}/archive
+    """,
+    "POST": """
+        /auth /build /build/cancel /build/prune /commit /configs/create /configs/{}/update
+        /containers/create /containers/prune /containers/{}/attach /containers/{}/checkpoints
+        /containers/{}/exec /containers/{}/kill /containers/{}/pause /containers/{}/rename
+        /containers/{}/resize /containers/{}/restart /containers/{}/start /containers/{}/stop
+        /containers/{}/unpause /containers/{}/update /containers/{}/wait /exec/{}/resize
+        /exec/{}/start /grpc /images/create /images/load /images/prune /images/{}/push
+        /images/{}/tag /networks/create /networks/prune /networks/{}/connect /networks/{}/disconnect
+        /nodes/{}/update /plugins/create /plugins/pull /plugins/{}/disable /plugins/{}/enable
+        /plugins/{}/push /plugins/{}/set /plugins/{}/upgrade /secrets/create /secrets/{}/update
+        /services/create /services/{}/update /session /swarm/init /swarm/join /swarm/leave
+        /swarm/unlock /swarm/update /volumes/create /volumes/prune
+    """,
+    "PUT": """
+        /containers/{}/archive /volumes/{}
+    """,
+}
 
 
 def built():
@@ -142,4 +62,5 @@ def shape(method, template):
 def test_each_endpoint_of_the_api_is_served_or_refused():
     served = {shape(route.method, route.template) for route in built()}
     refused = {shape(route.method, route.template) for route in make_refusals()}
-    assert refused == {shape(*line.split()) for line in API.split("\n") if line} - served
+    known = {(method, path) for method, paths in API.items() for path in paths.split()}
+    assert refused == known - served
