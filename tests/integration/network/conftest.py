@@ -113,6 +113,19 @@ class Arena:
         client.close()
         return peer[0]
 
+    def refuses(self, path: Path | None, target: tuple[str, int], how=TimeoutError):
+        """Check that a connection from `path` fails; by default, because it's dropped."""
+        client = self.socket_in(path, family=family_of(target[0]))
+        client.settimeout(0.4)
+        with pytest.raises(how):
+            client.connect(target)
+
+    def list_gateways(self, container_id, versions=(4, 6)):
+        """Return the gateways of the sandbox's default routes."""
+        with namespaces.enter_netns_at(self.sandbox(container_id)), Netlink() as inside:
+            ways = [way for version in versions for way in inside.routes(version)]
+        return [str(way.gateway) for way in ways if not way.destination.prefixlen]
+
     def close_sockets(self):
         for made in self.opened:
             made.close()
@@ -208,6 +221,16 @@ def outside(tmp_path):
     made = Outside(tmp_path)
     yield made
     made.remove()
+
+
+@pytest.fixture
+def parent():
+    """An interface of the host with a wire in it that leads nowhere."""
+    name = f"{TAG}pa"
+    with Netlink() as netlink:
+        netlink.execute(*rtmessages.create_veth_pair(name, f"{TAG}wi"))
+        yield name
+        sandbox.detach(netlink, name)
 
 
 @pytest.fixture

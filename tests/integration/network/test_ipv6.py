@@ -8,7 +8,6 @@ import pytest
 
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import replace
-from sampan.linux import namespaces
 from sampan.linux.net import rtroutes
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.nft import Nft
@@ -201,10 +200,7 @@ async def test_networks_and_unpublished_ports_are_closed(arena, outside):
     server = arena.listen(arena.sandbox(B), 80, "::")
     assert arena.reaches(None, (there.ipv6, 80), server) == "fd00:214::1"
     for path in (arena.sandbox(A), outside.path):
-        client = arena.socket_in(path, family=socket.AF_INET6)
-        client.settimeout(0.4)
-        with pytest.raises(TimeoutError):
-            client.connect((there.ipv6, 80))
+        arena.refuses(path, (there.ipv6, 80))
 
 
 async def test_table_is_there_while_a_network_needs_it_and_comes_back_after_a_flush(arena):
@@ -262,16 +258,11 @@ async def test_default_bridge_keeps_its_chosen_subnet(arena):
 
 
 async def test_each_ip_version_goes_its_own_way_out(arena):
-    def ways():
-        with namespaces.enter_netns_at(arena.sandbox(A)), Netlink() as inside:
-            routes = [route for version in (4, 6) for route in inside.routes(version)]
-        return [str(route.gateway) for route in routes if route.destination.prefixlen == 0]
-
     four = await arena.service.create(NetworkSpec("a", pools=(Pool("10.214.8.0/24"),)))
     only_six = {"enable_ipv4": False, "enable_ipv6": True}
     six = await arena.service.create(NetworkSpec("b", pools=(Pool("fd00:214::/64"),), **only_six))
     await arena.join(A, four)
     await arena.service.join(A, "a", EndpointRequest(six.id))
-    assert ways() == ["10.214.8.1", "fd00:214::1"]
+    assert arena.list_gateways(A) == ["10.214.8.1", "fd00:214::1"]
     await arena.service.leave(A, six.id)
-    assert ways() == ["10.214.8.1"]
+    assert arena.list_gateways(A) == ["10.214.8.1"]

@@ -6,7 +6,6 @@ import struct
 import pytest
 
 from sampan.errors import Internal, InvalidArgument, Unsupported
-from sampan.linux import namespaces
 from sampan.linux.net import rtmessages
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtmessages import NetlinkError
@@ -23,29 +22,17 @@ from sampan.network.model import (
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 A, B = "a" * 64, "b" * 64
-TAG = f"st{os.getpid() % 100000}"
-PARENT, WIRE, PROBE = f"{TAG}ip", f"{TAG}iw", f"{TAG}ix"
+PROBE = "probe"
 
 
 @pytest.fixture
-def lan():
-    """An interface of the host with a wire in it that leads nowhere."""
-    with Netlink() as netlink:
-        netlink.execute(*rtmessages.create_veth_pair(PARENT, WIRE))
-        yield PARENT
-        link = netlink.find_link(PARENT)
-        if link:
-            netlink.execute(rtmessages.delete_link(link.index))
-
-
-@pytest.fixture
-def kernel_has_it(lan):
+def kernel_has_it(parent):
     """Asked with the same request that is tested, in the namespace of the test."""
     netns = os.open("/proc/self/ns/net", os.O_RDONLY)
     try:
         with Netlink() as netlink:
-            parent = netlink.get_link(lan).index
-            probe = rtmessages.Ipvlan(name=PROBE, parent=parent, netns=netns)
+            index = netlink.get_link(parent).index
+            probe = rtmessages.Ipvlan(name=PROBE, parent=index, netns=netns)
             netlink.execute(rtmessages.create_ipvlan(probe))
             netlink.execute(rtmessages.delete_link(netlink.get_link(PROBE).index))
             return True
@@ -61,22 +48,14 @@ async def create(arena, name="i", subnet="10.217.0.0/24", **options):
     return await arena.service.create(spec)
 
 
-def routes_in(path):
-    with namespaces.enter_netns_at(path), Netlink() as inside:
-        return [
-            str(way.gateway)
-            for version in (4, 6)
-            for way in inside.routes(version)
-            if not way.destination.prefixlen
-        ]
-
-
 @pytest.mark.parametrize(
     ("mode", "gateways"),
     [("l2", ["10.217.0.1", "fd00:217::1"]), ("l3", ["None", "None"]), ("l3s", ["None", "None"])],
 )
-async def test_containers_on_one_parent_reach_each_other(arena, lan, kernel_has_it, mode, gateways):
-    network = await create(arena, **{OPTION_PARENT: lan, OPTION_IPVLAN_MODE: mode})
+async def test_containers_on_one_parent_reach_each_other(
+    arena, parent, kernel_has_it, mode, gateways
+):
+    network = await create(arena, **{OPTION_PARENT: parent, OPTION_IPVLAN_MODE: mode})
     if not kernel_has_it:
         with pytest.raises(Unsupported, match="failed to create the ipvlan port"):
             await arena.join(A, network, ipv4="10.217.0.9")
@@ -87,12 +66,12 @@ async def test_containers_on_one_parent_reach_each_other(arena, lan, kernel_has_
         assert (first.ipv4, first.mac, first.driver) == ("10.217.0.2", "", "ipvlan")
         server = arena.listen(arena.sandbox(B), 7000)
         assert arena.reaches(arena.sandbox(A), (second.ipv4, 7000), server) == first.ipv4
-        assert routes_in(arena.sandbox(A)) == gateways
+        assert arena.list_gateways(A) == gateways
         await arena.service.leave(A, network.id)
         await arena.service.leave(B, network.id)
     await arena.service.remove(network.id)
     with Netlink() as netlink:
-        assert netlink.find_link(lan)
+        assert netlink.find_link(parent)
 
 
 async def test_without_a_parent_the_network_is_alone(arena):
@@ -104,16 +83,16 @@ async def test_without_a_parent_the_network_is_alone(arena):
         assert netlink.find_link(network.bridge_name) is None
 
 
-async def test_a_parent_has_one_driver_and_one_mode(arena, lan):
-    first = await create(arena, **{OPTION_PARENT: lan, OPTION_IPVLAN_MODE: "l3"})
-    said = f"network di-{first.id[:12]} is already using parent interface {lan}"
+async def test_a_parent_has_one_driver_and_one_mode(arena, parent):
+    first = await create(arena, **{OPTION_PARENT: parent, OPTION_IPVLAN_MODE: "l3"})
+    said = f"network di-{first.id[:12]} is already using parent interface {parent}"
     with pytest.raises(Internal, match=said):
-        await create(arena, "j", "10.218.0.0/24", **{OPTION_PARENT: lan})
+        await create(arena, "j", "10.218.0.0/24", **{OPTION_PARENT: parent})
     with pytest.raises(Internal, match=said):
         pools = (Pool("10.218.0.0/24"),)
-        options = {OPTION_PARENT: lan}
+        options = {OPTION_PARENT: parent}
         await arena.service.create(NetworkSpec("m", driver="macvlan", pools=pools, options=options))
-    await create(arena, "k", "10.219.0.0/24", **{OPTION_PARENT: lan, OPTION_IPVLAN_MODE: "l3"})
+    await create(arena, "k", "10.219.0.0/24", **{OPTION_PARENT: parent, OPTION_IPVLAN_MODE: "l3"})
 
 
 @pytest.mark.parametrize(
@@ -129,8 +108,8 @@ async def test_refused(arena, options, said):
         await create(arena, **options)
 
 
-async def test_a_mac_of_ones_own_is_refused(arena, lan):
-    network = await create(arena, **{OPTION_PARENT: lan})
+async def test_a_mac_of_ones_own_is_refused(arena, parent):
+    network = await create(arena, **{OPTION_PARENT: parent})
     with pytest.raises(InvalidArgument, match="do not support custom mac address"):
         await arena.join(A, network, mac="02:00:00:00:00:01")
 
@@ -141,7 +120,7 @@ async def test_a_way_out_needs_no_gateway(arena):
     network = await arena.service.get("bridge")
     await arena.service.join(A, "a", EndpointRequest(network.id))
     sandbox.set_default_routes(arena.sandbox(A), [("eth0", "0.0.0.0")])
-    assert routes_in(arena.sandbox(A)) == ["None"]
+    assert arena.list_gateways(A) == ["None"]
 
 
 def test_the_request_is_what_the_kernel_reads():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine
+from integration.harness import BUSYBOX, Engine, running_engine
 
 pytestmark = pytest.mark.integration
 SLEEP = (BUSYBOX, "sleep", "60")
@@ -10,12 +10,8 @@ SLEEP = (BUSYBOX, "sleep", "60")
 
 @pytest.fixture
 def closed_engine():
-    engine = Engine("--icc=false")
-    engine.start()
-    engine.import_busybox()
-    yield engine
-    engine.destroy()
-    engine.check_nothing_is_left()
+    with running_engine("--icc=false") as engine:
+        yield engine
 
 
 def reaches(engine, name):

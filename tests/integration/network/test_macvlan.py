@@ -1,12 +1,9 @@
 """Macvlan networks: on an interface of the host, on nothing, and what is refused."""
 
-import os
-
 import pytest
 
 from sampan.errors import Internal, InvalidArgument, SampanError
 from sampan.linux import namespaces
-from sampan.linux.net import rtmessages
 from sampan.linux.net.netlink import Netlink
 from sampan.network.model import (
     OPTION_IFACE_PREFIX,
@@ -21,19 +18,6 @@ from sampan.network.model import (
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 A, B = "a" * 64, "b" * 64
-TAG = f"st{os.getpid() % 100000}"  # as the arena: what is left of it fails the test
-PARENT, WIRE = f"{TAG}mp", f"{TAG}mw"
-
-
-@pytest.fixture
-def lan():
-    """An interface of the host with a wire in it that leads nowhere."""
-    with Netlink() as netlink:
-        netlink.execute(*rtmessages.create_veth_pair(PARENT, WIRE))
-        yield PARENT
-        link = netlink.find_link(PARENT)
-        if link:
-            netlink.execute(rtmessages.delete_link(link.index))
 
 
 async def create(arena, name="m", subnet="10.215.0.0/24", gateway="", **options):
@@ -46,8 +30,8 @@ def exists(name):
         return netlink.find_link(name) is not None
 
 
-async def test_containers_on_one_parent_reach_each_other(arena, lan):
-    network = await create(arena, gateway="10.215.0.1", **{OPTION_PARENT: lan})
+async def test_containers_on_one_parent_reach_each_other(arena, parent):
+    network = await create(arena, gateway="10.215.0.1", **{OPTION_PARENT: parent})
     first, second = [await arena.join(one, network) for one in (A, B)]
     assert (first.ipv4, first.gateway, first.driver) == ("10.215.0.2", "10.215.0.1", "macvlan")
     assert first.mac == "02:42:0a:d7:00:02"
@@ -55,27 +39,25 @@ async def test_containers_on_one_parent_reach_each_other(arena, lan):
     assert arena.reaches(arena.sandbox(A), (second.ipv4, 7000), server) == first.ipv4
     with namespaces.enter_netns_at(arena.sandbox(A)), Netlink() as inside:
         assert inside.get_link("eth0").kind == "macvlan"
-        assert [str(r.gateway) for r in inside.routes() if not r.destination.prefixlen] == [
-            "10.215.0.1"
-        ]
+    assert arena.list_gateways(A) == ["10.215.0.1"]
     assert await arena.service.publish(A, first, [PortRequest("tcp", 80)]) == ()
     await arena.service.leave(A, network.id)
     await arena.service.leave(B, network.id)
     with namespaces.enter_netns_at(arena.sandbox(A)), Netlink() as inside:
         assert inside.find_link("eth0") is None
     await arena.service.remove(network.id)
-    assert exists(lan)
+    assert exists(parent)
 
 
-async def test_without_a_gateway_every_address_is_the_containers(arena, lan):
-    network = await create(arena, **{OPTION_PARENT: lan})
+async def test_without_a_gateway_every_address_is_the_containers(arena, parent):
+    network = await create(arena, **{OPTION_PARENT: parent})
     first = await arena.join(A, network)
     assert (first.ipv4, first.gateway) == ("10.215.0.1", "")
     assert arena.service._controller.view(A).forwards  # names outside resolve all the same
 
 
-async def test_static_address_serves_the_next_container_at_once(arena, lan):
-    network = await create(arena, **{OPTION_PARENT: lan})
+async def test_static_address_serves_the_next_container_at_once(arena, parent):
+    network = await create(arena, **{OPTION_PARENT: parent})
     for _ in range(3):
         assert (await arena.join(A, network, ipv4="10.215.0.9")).ipv4 == "10.215.0.9"
         await arena.service.destroy_sandbox(A)
@@ -94,8 +76,8 @@ async def test_without_a_parent_the_network_is_alone(arena):
     assert not exists(network.bridge_name)
 
 
-async def test_endpoints_survive_a_restart(arena, lan):
-    network = await create(arena, **{OPTION_PARENT: lan})
+async def test_endpoints_survive_a_restart(arena, parent):
+    network = await create(arena, **{OPTION_PARENT: parent})
     endpoint = await arena.join(A, network)
     await arena.restart((A, endpoint, ()))
     assert (await arena.join(B, network)).ipv4 == "10.215.0.2"
@@ -103,16 +85,16 @@ async def test_endpoints_survive_a_restart(arena, lan):
     arena.reaches(arena.sandbox(B), (endpoint.ipv4, 80), server)
 
 
-async def test_second_interface_beside_a_bridge(arena, lan):
-    network = await create(arena, **{OPTION_PARENT: lan, OPTION_IFACE_PREFIX: "lan"})
+async def test_second_interface_beside_a_bridge(arena, parent):
+    network = await create(arena, **{OPTION_PARENT: parent, OPTION_IFACE_PREFIX: "lan"})
     bridge = await arena.join(A, await arena.service.get("bridge"))
     second = await arena.service.join(A, "a", EndpointRequest(network.id, gw_priority=-1))
     assert (bridge.interface, second.interface) == ("eth0", "lan0")
 
 
-async def test_ipv6_on_the_lan(arena, lan):
+async def test_ipv6_on_the_lan(arena, parent):
     pool = Pool("fd00:216::/64")
-    options = {OPTION_PARENT: lan}
+    options = {OPTION_PARENT: parent}
     spec = NetworkSpec("m", driver="macvlan", enable_ipv6=True, pools=(pool,), options=options)
     network = await arena.service.create(spec)
     await arena.join(A, network)
@@ -140,14 +122,14 @@ async def test_refused(arena, options, said):
     ]
 
 
-async def test_passthru_has_its_parent_alone(arena, lan):
-    first = await create(arena, **{OPTION_PARENT: lan, OPTION_MACVLAN_MODE: "passthru"})
+async def test_passthru_has_its_parent_alone(arena, parent):
+    first = await create(arena, **{OPTION_PARENT: parent, OPTION_MACVLAN_MODE: "passthru"})
     with pytest.raises(Internal, match=f"network dm-{first.id[:12]} is already using parent"):
-        await create(arena, "n", "10.216.0.0/24", **{OPTION_PARENT: lan})
+        await create(arena, "n", "10.216.0.0/24", **{OPTION_PARENT: parent})
 
 
-async def test_vlan_interface_is_made_and_removed_where_the_kernel_has_them(arena, lan):
-    name = f"{lan}.7"
+async def test_vlan_interface_is_made_and_removed_where_the_kernel_has_them(arena, parent):
+    name = f"{parent}.7"
     try:
         network = await create(arena, **{OPTION_PARENT: name})
     except SampanError as error:

@@ -9,8 +9,11 @@ import pytest
 from integration.network.conftest import FakeDocuments
 from sampan.errors import Denied, NotFound
 from sampan.lib.dataclass import replace
-from sampan.linux import mounts
+from sampan.linux import mounts, namespaces
+from sampan.linux.net import rtmessages, rtroutes
+from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.nft import Nft
+from sampan.linux.sysctl import write_sysctl
 from sampan.network.model import EndpointRequest, PortRequest
 from sampan.network.ports.portmap import HostPortsExhausted, PortAllocated, PortTaken
 from sampan.network.service import NodeNetworking
@@ -80,8 +83,8 @@ async def test_outside_sees_published_ports_only_and_keeps_its_address(arena, ou
     arena.listen(arena.sandbox(A), 81)
     seen = arena.reaches(outside.path, (outside.router, port.host_port), server)
     assert seen == outside.address
-    with pytest.raises(OSError):  # straight to the container, by a route through the host
-        arena.connect(outside.path, (endpoint.ipv4, 81))
+    # straight to the container, by a route through the host
+    arena.refuses(outside.path, (endpoint.ipv4, 81), OSError)
 
 
 async def test_way_out_is_masqueraded(arena, outside):
@@ -94,30 +97,20 @@ async def test_port_published_on_loopback_is_not_outside(arena, outside):
     _, (port,) = await published(arena, A, PortRequest("tcp", 80, "127.0.0.1"))
     server = arena.listen(arena.sandbox(A), 80)
     arena.reaches(None, ("127.0.0.1", port.host_port), server)
-    with pytest.raises(OSError):
-        arena.connect(outside.path, (outside.router, port.host_port))
+    arena.refuses(outside.path, (outside.router, port.host_port), OSError)
 
 
 async def test_container_never_reaches_the_hosts_loopback(arena):
     endpoint = await joined(arena, A)
     secret = arena.listen(None, 0, "127.0.0.1")
-    sender = arena.socket_in(arena.sandbox(A))
-    sender.settimeout(0.5)
-    sandbox_path = arena.sandbox(A)
     # make the sandbox send 127.0.0.1 to its gateway, as an attacker with NET_ADMIN would
-    from sampan.linux import namespaces
-    from sampan.linux.net import rtmessages, rtroutes
-    from sampan.linux.net.netlink import Netlink
-    from sampan.linux.sysctl import write_sysctl
-
-    with namespaces.enter_netns_at(sandbox_path), Netlink() as inside:
+    with namespaces.enter_netns_at(arena.sandbox(A)), Netlink() as inside:
         write_sysctl("net/ipv4/conf/eth0/route_localnet", "1")
         index = inside.get_link("eth0").index
         inside.execute(rtmessages.set_up(1, up=False))
         route = rtroutes.add_route(ip_network("127.0.0.1/32"), index, ip_address(endpoint.gateway))
         inside.execute(route)
-    with pytest.raises(OSError):
-        sender.connect(("127.0.0.1", secret.getsockname()[1]))
+    arena.refuses(arena.sandbox(A), ("127.0.0.1", secret.getsockname()[1]), OSError)
 
 
 async def test_udp_is_published_and_old_flows_are_forgotten(arena):

@@ -9,6 +9,7 @@ from sampan.errors import AlreadyExists, Denied, InvalidArgument
 from sampan.linux import namespaces
 from sampan.linux.net import rtmessages
 from sampan.linux.net.netlink import Netlink
+from sampan.network.controller import EndpointMissing
 from sampan.network.model import (
     OPTION_BRIDGE_NAME,
     OPTION_ICC,
@@ -35,11 +36,6 @@ async def join(arena, container_id, network, **request):
     return await arena.service.join(
         container_id, container_id[:3], EndpointRequest(network.id, **request)
     )
-
-
-def default_gateway(arena, container_id):
-    with namespaces.enter_netns_at(arena.sandbox(container_id)), Netlink() as inside:
-        return [str(r.gateway) for r in inside.routes() if r.destination.prefixlen == 0]
 
 
 async def test_subnet_gateway_and_range_are_as_asked(arena):
@@ -86,17 +82,15 @@ async def test_default_bridge_has_the_range_and_the_gateway_of_the_settings(aren
     await arena.service.close(remove=True)
     gateway = "10.214.9.66"
     await arena.start_anew(fixed_cidr="10.214.9.64/26", default_gateway=gateway)
-    await sandboxed(arena, A)
-    joined = await join(arena, A, await arena.service.get("bridge"))
+    joined = await arena.join(A, await arena.service.get("bridge"))
     assert (joined.ipv4, joined.gateway) == ("10.214.9.67", gateway)
-    assert default_gateway(arena, A) == [gateway]
+    assert arena.list_gateways(A) == [gateway]
 
 
 async def test_static_address_can_be_reused_at_once(arena):
     network = await arena.service.create(NetworkSpec("n", pools=(POOL,)))
     for _ in range(3):
-        await sandboxed(arena, A)
-        await join(arena, A, network, ipv4="10.214.7.50")
+        await arena.join(A, network, ipv4="10.214.7.50")
         server = arena.listen(arena.sandbox(A), 7000)
         arena.reaches(None, ("10.214.7.50", 7000), server)
         await arena.service.destroy_sandbox(A)
@@ -133,8 +127,7 @@ async def test_chosen_subnets_dodge_routes_of_other_tables(arena, claimed_elsewh
 
 async def test_remove_needs_nobody_connected_and_takes_the_bridge(arena):
     network = await arena.service.create(NetworkSpec("n"))
-    await sandboxed(arena, A)
-    await join(arena, A, network)
+    await arena.join(A, network)
     with pytest.raises(NetworkInUse, match="network n has active endpoints"):
         await arena.service.remove("n")
     await arena.service.leave(A, network.id)
@@ -149,10 +142,7 @@ async def test_networks_are_isolated_from_each_other(arena):
     await join(arena, A, one)
     there = await join(arena, B, two)
     server = arena.listen(arena.sandbox(B), 80)
-    client = arena.socket_in(arena.sandbox(A))
-    client.settimeout(0.5)
-    with pytest.raises(TimeoutError):
-        client.connect((there.ipv4, 80))
+    arena.refuses(arena.sandbox(A), (there.ipv4, 80))
     port, _ = await arena.service.publish(B, there, [PortRequest("tcp", 80)])
     gateway = (await arena.service.get("one")).pools[0].gateway
     arena.reaches(arena.sandbox(A), (gateway, port.host_port), server)
@@ -160,53 +150,43 @@ async def test_networks_are_isolated_from_each_other(arena):
 
 async def test_internal_network_leads_nowhere(arena, outside):
     network = await arena.service.create(NetworkSpec("n", internal=True))
-    await sandboxed(arena, A, B)
-    endpoint, other = await join(arena, A, network), await join(arena, B, network)
+    endpoint, other = await arena.join(A, network), await arena.join(B, network)
     assert endpoint.gateway == ""
-    assert default_gateway(arena, A) == []
+    assert arena.list_gateways(A) == []
     assert await arena.service.publish(A, endpoint, [PortRequest("tcp", 80)]) == ()
     server = arena.listen(arena.sandbox(B), 80)
     assert arena.reaches(arena.sandbox(A), (other.ipv4, 80), server) == endpoint.ipv4
-    with pytest.raises(OSError):
-        arena.connect(outside.path, (other.ipv4, 80))
+    arena.refuses(outside.path, (other.ipv4, 80), OSError)
     await arena.service.leave(B, network.id)
     there = await join(arena, B, await arena.service.create(NetworkSpec("open")))
     port, _ = await arena.service.publish(B, there, [PortRequest("tcp", 80)])
-    client = arena.socket_in(arena.sandbox(A))
-    client.settimeout(0.5)
-    with pytest.raises(TimeoutError):  # not through the host's port either
-        client.connect((network.pools[0].gateway, port.host_port))
+    arena.refuses(arena.sandbox(A), (network.pools[0].gateway, port.host_port))  # the host's port
 
 
 async def test_without_icc_neighbours_are_apart(arena):
     network = await arena.service.create(NetworkSpec("n", options={OPTION_ICC: "false"}))
-    await sandboxed(arena, A, B)
-    endpoint, other = await join(arena, A, network), await join(arena, B, network)
+    endpoint, other = await arena.join(A, network), await arena.join(B, network)
     server = arena.listen(arena.sandbox(B), 80)
-    client = arena.socket_in(arena.sandbox(A))
-    client.settimeout(0.5)
-    with pytest.raises(OSError):
-        client.connect((other.ipv4, 80))
+    arena.refuses(arena.sandbox(A), (other.ipv4, 80), OSError)
     assert arena.reaches(None, (other.ipv4, 80), server) == endpoint.gateway
 
 
 async def test_second_network_of_a_running_container(arena):
     one = await arena.service.create(NetworkSpec("one"))
     two = await arena.service.create(NetworkSpec("two"))
-    await sandboxed(arena, A)
-    first = await join(arena, A, two)
+    first = await arena.join(A, two)
     second = await join(arena, A, one)
     assert (first.interface, second.interface) == ("eth0", "eth1")
-    assert default_gateway(arena, A) == [second.gateway]  # "one" comes first by name
+    assert arena.list_gateways(A) == [second.gateway]  # "one" comes first by name
     port, _ = await arena.service.publish(A, second, [PortRequest("tcp", 80)])
     server = arena.listen(arena.sandbox(A), 80)
     arena.reaches(None, ("127.0.0.1", port.host_port), server)
     await arena.service.leave(A, one.id)
-    assert default_gateway(arena, A) == [first.gateway]
+    assert arena.list_gateways(A) == [first.gateway]
     arena.reaches(None, ("127.0.0.1", port.host_port), server)  # ports moved along
     third = await join(arena, A, one, gw_priority=-1)
     assert third.interface == "eth1"
-    assert default_gateway(arena, A) == [first.gateway]
+    assert arena.list_gateways(A) == [first.gateway]
     with pytest.raises(Denied, match="already exists in network one"):
         await join(arena, A, one)
 
@@ -214,8 +194,6 @@ async def test_second_network_of_a_running_container(arena):
 async def test_leaving_twice_says_not_connected(arena):
     network = await arena.service.create(NetworkSpec("n"))
     await sandboxed(arena, A)
-    from sampan.network.controller import EndpointMissing
-
     with pytest.raises(EndpointMissing, match="is not connected to network n"):
         await arena.service.leave(A, network.id)
 
@@ -223,16 +201,14 @@ async def test_leaving_twice_says_not_connected(arena):
 async def test_ipv6_addresses_on_request(arena):
     pool = Pool("fd00:214::/64")
     network = await arena.service.create(NetworkSpec("n", enable_ipv6=True, pools=(pool,)))
-    await sandboxed(arena, A, B)
-    endpoint, other = await join(arena, A, network), await join(arena, B, network)
+    endpoint, other = await arena.join(A, network), await arena.join(B, network)
     assert endpoint.ipv4 != ""
     assert (endpoint.ipv6, endpoint.prefix6) == ("fd00:214::2", 64)
     assert (endpoint.gateway6, other.ipv6) == ("fd00:214::1", "fd00:214::3")
     with namespaces.enter_netns_at(arena.sandbox(A)), Netlink() as inside:
         addresses = [str(entry) for _, entry in inside.addresses()]
-        ways = [str(r.gateway) for r in inside.routes(6) if r.destination.prefixlen == 0]
     assert "fd00:214::2/64" in addresses
-    assert ways == ["fd00:214::1"]
+    assert arena.list_gateways(A, [6]) == ["fd00:214::1"]
 
 
 async def test_networks_survive_a_restart_and_lost_bridges_are_made_again(arena):
@@ -253,8 +229,7 @@ async def test_networks_survive_a_restart_and_lost_bridges_are_made_again(arena)
 async def test_a_removed_network_takes_interfaces_whose_namespace_lives_on(arena):
     """As it does while the kernel resends what a peer that is gone hasn't acknowledged."""
     network = await arena.service.create(NetworkSpec("n", pools=(POOL,)))
-    await sandboxed(arena, A)
-    endpoint = await join(arena, A, network)
+    endpoint = await arena.join(A, network)
     held = namespaces.open_netns(arena.sandbox(A))
     try:
         await arena.service.destroy_sandbox(A)
