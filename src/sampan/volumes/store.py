@@ -27,31 +27,21 @@ import re
 import threading
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 from weakref import WeakValueDictionary
 
 import msgspec
 
-from sampan.errors import Conflict, Internal, NotFound
+from sampan.errors import Conflict, NotFound
 from sampan.lib.atomicfile import fsync_dir
 from sampan.lib.go import gotime
 from sampan.lib.ids import random_id
 from sampan.lib.log import fields
-from sampan.linux.beneath import open_beneath
-from sampan.linux.idmap import IdMap
-from sampan.linux.mounts import KernelMount, list_mounts_below, mount_all, unmount
 from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
 from sampan.store.removal import remove_tree
-from sampan.volumes.copyup import copy_tree
-from sampan.volumes.drivers import (
-    DRIVERS,
-    NoSuchDriver,
-    check_options,
-    is_host_bind,
-    parse_mount_options,
-)
+from sampan.volumes.drivers import DRIVERS, NoSuchDriver, check_options
 from sampan.volumes.folders import remove_folder
 from sampan.volumes.model import (
     ANONYMOUS_LABEL,
@@ -60,6 +50,7 @@ from sampan.volumes.model import (
     NoSuchVolume,
     check_name,
 )
+from sampan.volumes.mounter import VolumeMounter
 
 log = logging.getLogger(__name__)
 
@@ -77,14 +68,14 @@ class _Document(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VolumeStore:
-    """Creates, lists, mounts and removes volumes. Thread-safe."""
+    """Creates, lists, renames and removes volumes. Thread-safe."""
 
     def __init__(self, *, documents: Documents, root: Path) -> None:
         self._documents = documents
         self._root = root
         self._lock = threading.Lock()
         self._locks: WeakValueDictionary[str, threading.Lock] = WeakValueDictionary()
-        self._users: defaultdict[str, set[str]] = defaultdict(set)  # of volumes with options
+        self.mounter = VolumeMounter(self._get_lock)
         root.mkdir(parents=True, exist_ok=True, mode=0o711)
 
     def create(
@@ -151,10 +142,7 @@ class VolumeStore:
 
     def list(self) -> list[LocalVolume]:
         """Return all volumes, sorted by name."""
-        return [
-            self._make_record(name, msgspec.json.decode(body, type=_Document))
-            for name, body in sorted(self._documents.all())
-        ]
+        return [self._make_record(name, one) for name, one in sorted(self._read_all().items())]
 
     def remove(self, name: str, keep_at: Path | None = None) -> bool:
         """Forget the volume, and delete its data or move its directory to `keep_at`.
@@ -163,7 +151,7 @@ class VolumeStore:
         """
         with self._get_lock(name):
             volume = self.get(name)
-            self._unmount(volume)
+            self.mounter.unmount(volume)
             kept = self._move_out(name, keep_at) if keep_at else None
             aside = kept or self._put_aside(name)
             try:
@@ -230,11 +218,7 @@ class VolumeStore:
 
     def list_owners(self) -> dict[str, str]:
         """Map the names of anonymous volumes to the containers that take them along."""
-        found = (
-            (name, msgspec.json.decode(body, type=_Document))
-            for name, body in self._documents.all()
-        )
-        return {name: document.owner for name, document in found if document.owner}
+        return {name: one.owner for name, one in self._read_all().items() if one.owner}
 
     def _put_aside(self, name: str) -> Path:
         """Move a volume's directory aside for deletion, if possible; return where it is."""
@@ -262,14 +246,12 @@ class VolumeStore:
         volume, _ = self.create(name)
         with self._get_lock(name):
             data, old = volume.mountpoint, self._root / name / _OLD
-            if old.exists():
-                remove_tree(old)
+            remove_folder(old)
             if data.exists():
                 data.rename(old)
             tree.rename(data)
             fsync_dir(data.parent)
-        if old.exists():
-            remove_tree(old)
+        remove_folder(old)
         return volume
 
     def rename(self, name: str, new: str) -> None:
@@ -307,28 +289,27 @@ class VolumeStore:
     def sweep(self, owners: Collection[str], used: Collection[str]) -> None:
         """Remove volumes whose owner isn't among `owners`, unless they are `used`; and directories
         that such volumes left. At start, before anybody makes a volume."""
-        self._finish_renames()
-        rows = self._documents.all()
-        for name, body in rows:
-            owner = msgspec.json.decode(body, type=_Document).owner
-            if owner and owner not in owners and name not in used:
+        known = self._read_all()
+        self._finish_renames(known)
+        for name, document in known.items():
+            if (owner := document.owner) and owner not in owners and name not in used:
                 log.info(fields("volume.orphan_removed", volume=name, owner=owner))
                 self.remove(name)
-        known = {name for name, _ in rows}
         self._finish_removals(known)
         for path in list(self._root.iterdir()):
             if path.name not in known and _RANDOM_NAME.fullmatch(path.name):
                 remove_tree(path)
 
-    def _finish_renames(self) -> None:
+    def _finish_renames(self, known: dict[str, _Document]) -> None:
         """Drop the document without a directory, where an interrupted rename has left two."""
         names: defaultdict[int, set[str]] = defaultdict(set)
-        for name, body in self._documents.all():
-            names[msgspec.json.decode(body, type=_Document).created_ns].add(name)
+        for name, document in known.items():
+            names[document.created_ns].add(name)
         for twins in (one for one in names.values() if len(one) == 2):
             lacking = [name for name in twins if not os.path.lexists(self._root / name)]
             if len(lacking) == 1:
                 self._documents.remove(lacking[0])
+                del known[lacking[0]]
 
     def _finish_removals(self, known: Collection[str]) -> None:
         """Delete the directories that were put aside; put back those whose volume still exists."""
@@ -339,62 +320,16 @@ class VolumeStore:
                 else:
                     remove_folder(aside)
 
-    def acquire(self, volume: LocalVolume, user: str) -> None:
-        """Mount a volume with options, until its last user's `release`.
-
-        Raises Internal for a device that can't be mounted.
-        """
-        if volume.options:
-            with self._get_lock(volume.name):
-                self._mount(volume)
-                self._users[volume.name].add(user)
-
-    def release(self, volume: LocalVolume, user: str, *, is_used: bool = False) -> None:
-        """Undo `acquire`; idempotent. `is_used`: a container of an earlier daemon needs the
-        mount.
-        """
-        if volume.options:
-            with self._get_lock(volume.name):
-                self._users[volume.name].discard(user)
-                if not self._users[volume.name]:
-                    del self._users[volume.name]
-                    if not is_used:
-                        self._unmount(volume)
-
-    def copy_up(
-        self, volume: LocalVolume, source: Path, *, subpath: str = "", ids: IdMap | None = None
-    ) -> bool:
-        """Fill an empty volume with the directory `source`; False when there was nothing to do.
-
-        What a volume's options name is filled as well: a directory of the host, a share. With a
-        `subpath` an empty directory of the volume is filled, and the rest isn't looked at. `ids`:
-        of the user namespace that is going to use it, which counts for what the host has, too.
-        """
-        if not source.is_dir():
-            return False
-        with self._get_lock(volume.name), ExitStack() as after:
-            if self._mount(volume):
-                after.callback(self._unmount, volume)
-            target = volume.mountpoint
-            if subpath:
-                try:
-                    flags = os.O_RDONLY | os.O_DIRECTORY
-                    held = open_beneath(target, subpath, flags, refuse_exits=True)
-                except OSError:  # the start will say so
-                    return False
-                after.callback(os.close, held)
-                target = Path(f"/proc/self/fd/{held}")
-            if any(target.iterdir()):
-                return False
-            copy_tree(source, target, ids if is_host_bind(volume.options) else None)
-            return True
-
     def usage_bytes(self, volume: LocalVolume) -> int:
         """Return the disk space of the volume's content, as `du` counts it.
 
         A volume with options takes none here, and its server may not answer: it isn't measured.
         """
         return 0 if volume.options else measure_allocated(volume.mountpoint, below_only=True)
+
+    def _read_all(self) -> dict[str, _Document]:
+        rows = self._documents.all()
+        return {name: msgspec.json.decode(body, type=_Document) for name, body in rows}
 
     def _find_document(self, name: str) -> _Document | None:
         try:
@@ -412,30 +347,3 @@ class VolumeStore:
             options=document.options,
             labels=document.labels,
         )
-
-    def _mount(self, volume: LocalVolume) -> bool:
-        """Mount a volume with options unless it is mounted; return whether it did."""
-        wanted = parse_mount_options(volume.options)
-        if wanted is None or self._is_mounted(volume):
-            return False
-        _mount_device(wanted, volume.mountpoint)
-        return True
-
-    def _is_mounted(self, volume: LocalVolume) -> bool:
-        return str(volume.mountpoint) in {
-            str(path) for path in list_mounts_below(volume.mountpoint)
-        }
-
-    def _unmount(self, volume: LocalVolume) -> None:
-        if volume.options and self._is_mounted(volume):
-            unmount(volume.mountpoint, lazy=True)
-
-
-def _mount_device(wanted: KernelMount, target: Path) -> None:
-    try:
-        mount_all([wanted], target)
-    except OSError as error:  # the options may have passwords
-        raise Internal(
-            f"error while mounting volume '{target}': failed to mount local volume: "
-            f"mount {wanted.source}:{target}: {(error.strerror or str(error)).lower()}"
-        ) from error

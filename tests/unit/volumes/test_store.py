@@ -117,14 +117,14 @@ def test_copy_up_keeps_owners_modes_links_and_fills_only_empty_volumes(
     (source / "sub").chmod(0o1750)
     os.chown(source, 7, 8)
     volume, _ = store.create("data")
-    assert store.copy_up(volume, source)
+    assert store.mounter.copy_up(volume, source)
     target = volume.mountpoint
     assert (target.stat().st_uid, target.stat().st_gid) == (7, 8)
     assert (target / "sub").stat().st_mode & 0o7777 == 0o1750
     assert (target / "hard").samefile(target / "sub" / "f")
     assert (target / "soft").readlink() == Path("/outside")
     (source / "new").touch()
-    assert not store.copy_up(volume, source)
+    assert not store.mounter.copy_up(volume, source)
     assert not (target / "new").exists()
 
 
@@ -183,10 +183,10 @@ def test_an_empty_directory_of_a_volume_is_filled(store: VolumeStore, tmp_path: 
     volume, _ = store.create("data")
     (volume.mountpoint / "sub").mkdir()
     (volume.mountpoint / "out").symlink_to(tmp_path / "volumes")
-    assert store.copy_up(volume, source, subpath="sub")
-    assert not store.copy_up(volume, source, subpath="sub")
-    assert not store.copy_up(volume, source, subpath="out")
-    assert not store.copy_up(volume, source, subpath="nosuch")
+    assert store.mounter.copy_up(volume, source, subpath="sub")
+    assert not store.mounter.copy_up(volume, source, subpath="sub")
+    assert not store.mounter.copy_up(volume, source, subpath="out")
+    assert not store.mounter.copy_up(volume, source, subpath="nosuch")
     assert [path.name for path in (volume.mountpoint / "sub").iterdir()] == ["file"]
     assert (volume.mountpoint / "sub").stat().st_mode & 0o777 == 0o751
 
@@ -208,7 +208,7 @@ def test_a_renaming_that_was_cut_can_be_repeated(
 def mounted(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     """The mount points there are; nothing is mounted."""
     found: list[Path] = []
-    module = "sampan.volumes.store"
+    module = "sampan.volumes.mounter"
     monkeypatch.setattr(f"{module}.mount_all", lambda _, target: found.append(target))
     monkeypatch.setattr(f"{module}.unmount", lambda target, **_: found.remove(target))
     monkeypatch.setattr(f"{module}.list_mounts_below", lambda _: found)
@@ -219,13 +219,13 @@ def test_a_share_stays_mounted_until_its_last_user_has_gone(
     store: VolumeStore, mounted: list[Path]
 ) -> None:
     volume, _ = store.create("share", options={"type": "tmpfs", "device": "tmpfs"})
-    store.acquire(volume, "ending")
-    store.acquire(volume, "starting")
-    store.release(volume, "ending")
+    store.mounter.acquire(volume, "ending")
+    store.mounter.acquire(volume, "starting")
+    store.mounter.release(volume, "ending")
     assert mounted == [volume.mountpoint]
-    store.release(volume, "starting", is_used=True)  # by one that an earlier daemon started
+    store.mounter.release(volume, "starting", is_used=True)  # by one that an earlier daemon started
     assert mounted == [volume.mountpoint]
-    store.release(volume, "from before")
+    store.mounter.release(volume, "from before")
     assert mounted == []
 
 
@@ -238,14 +238,14 @@ def test_a_server_that_does_not_answer_holds_up_no_other_volume(
         asked.set()
         answers.wait()
 
-    monkeypatch.setattr("sampan.volumes.store.mount_all", mount)
+    monkeypatch.setattr("sampan.volumes.mounter.mount_all", mount)
     dead, _ = store.create("dead", options={"type": "nfs", "device": ":/", "o": "addr=127.0.0.1"})
     with ThreadPoolExecutor(2) as threads:
-        hanging = threads.submit(store.acquire, dead, "one")
+        hanging = threads.submit(store.mounter.acquire, dead, "one")
         asked.wait()
         try:
             other, _ = threads.submit(store.create, "other").result(10)
-            threads.submit(store.acquire, other, "two").result(10)
+            threads.submit(store.mounter.acquire, other, "two").result(10)
             found = threads.submit(store.list).result(10)
         finally:
             answers.set()

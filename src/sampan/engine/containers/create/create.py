@@ -364,7 +364,7 @@ class Creator(ContainerVerb):
                 volume = self.volume_store.get(point.name)
                 own = self.remapping.of(container.host)
                 ids = own.ids if own else None
-                self.volume_store.copy_up(volume, source, subpath=point.subpath, ids=ids)
+                self.volume_store.mounter.copy_up(volume, source, subpath=point.subpath, ids=ids)
 
 
 def _warn_of_platform(image: Image, *, is_asked: bool) -> list[str]:

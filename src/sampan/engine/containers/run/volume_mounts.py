@@ -57,8 +57,8 @@ class VolumeMounts(ContainerVerb):
         with ExitStack() as undo:
             for point in points:
                 volume = self.store.get(point.name)
-                undo.callback(self.store.release, volume, container.id)
-                self.store.acquire(volume, container.id)
+                undo.callback(self.store.mounter.release, volume, container.id)
+                self.store.mounter.acquire(volume, container.id)
             undo.pop_all()
 
     def _release_all(
@@ -66,7 +66,7 @@ class VolumeMounts(ContainerVerb):
     ) -> None:
         for point in points:
             if volume := self.store.find(point.name):
-                self.store.release(volume, container.id, is_used=point.name in busy)
+                self.store.mounter.release(volume, container.id, is_used=point.name in busy)
 
 
 def _list_volumes(container: Container) -> Iterator[MountPoint]:

@@ -1,0 +1,101 @@
+"""Make volumes ready for containers: mount those with options, and fill empty ones from an image.
+
+All methods block. They hold only the volume's own lock, as its server may not answer.
+"""
+
+import os
+from collections import defaultdict
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack
+from pathlib import Path
+
+from sampan.errors import Internal
+from sampan.linux.beneath import open_beneath
+from sampan.linux.idmap import IdMap
+from sampan.linux.mounts import KernelMount, list_mounts_below, mount_all, unmount
+from sampan.volumes.copyup import copy_tree
+from sampan.volumes.drivers import is_host_bind, parse_mount_options
+from sampan.volumes.model import LocalVolume
+
+
+class VolumeMounter:
+    def __init__(self, get_lock: Callable[[str], AbstractContextManager[object]]) -> None:
+        self._get_lock = get_lock
+        self._users: defaultdict[str, set[str]] = defaultdict(set)  # of volumes with options
+
+    def acquire(self, volume: LocalVolume, user: str) -> None:
+        """Mount a volume with options, until its last user's `release`.
+
+        Raises Internal for a device that can't be mounted.
+        """
+        if volume.options:
+            with self._get_lock(volume.name):
+                self._mount(volume)
+                self._users[volume.name].add(user)
+
+    def release(self, volume: LocalVolume, user: str, *, is_used: bool = False) -> None:
+        """Undo `acquire`; idempotent. `is_used`: a container of an earlier daemon needs the
+        mount.
+        """
+        if volume.options:
+            with self._get_lock(volume.name):
+                self._users[volume.name].discard(user)
+                if not self._users[volume.name]:
+                    del self._users[volume.name]
+                    if not is_used:
+                        self.unmount(volume)
+
+    def copy_up(
+        self, volume: LocalVolume, source: Path, *, subpath: str = "", ids: IdMap | None = None
+    ) -> bool:
+        """Fill an empty volume with the directory `source`; False when there was nothing to do.
+
+        What a volume's options name is filled as well: a directory of the host, a share. With a
+        `subpath` an empty directory of the volume is filled, and the rest isn't looked at. `ids`:
+        of the user namespace that is going to use it, which counts for what the host has, too.
+        """
+        if not source.is_dir():
+            return False
+        with self._get_lock(volume.name), ExitStack() as after:
+            if self._mount(volume):
+                after.callback(self.unmount, volume)
+            target = volume.mountpoint
+            if subpath:
+                try:
+                    flags = os.O_RDONLY | os.O_DIRECTORY
+                    held = open_beneath(target, subpath, flags, refuse_exits=True)
+                except OSError:  # the start will say so
+                    return False
+                after.callback(os.close, held)
+                target = Path(f"/proc/self/fd/{held}")
+            if any(target.iterdir()):
+                return False
+            copy_tree(source, target, ids if is_host_bind(volume.options) else None)
+            return True
+
+    def _mount(self, volume: LocalVolume) -> bool:
+        """Mount a volume with options unless it is mounted; return whether it did."""
+        wanted = parse_mount_options(volume.options)
+        if wanted is None or _is_mounted(volume):
+            return False
+        _mount_device(wanted, volume.mountpoint)
+        return True
+
+    def unmount(self, volume: LocalVolume) -> None:
+        """Unmount a volume if it is mounted. The caller holds its lock."""
+        if volume.options and _is_mounted(volume):
+            unmount(volume.mountpoint, lazy=True)
+
+
+def _is_mounted(volume: LocalVolume) -> bool:
+    return str(volume.mountpoint) in map(str, list_mounts_below(volume.mountpoint))
+
+
+def _mount_device(wanted: KernelMount, target: Path) -> None:
+    try:
+        mount_all([wanted], target)
+    except OSError as error:  # the options may have passwords
+        raise Internal(
+            f"error while mounting volume '{target}': failed to mount local volume: "
+            f"mount {wanted.source}:{target}: {(error.strerror or str(error)).lower()}"
+        ) from error
