@@ -5,7 +5,6 @@ This runs only after a body was refused: clients show these words, and people se
 
 import re
 import types
-from enum import Enum, auto
 from typing import Annotated, Any, Union, get_args, get_origin
 
 import msgspec
@@ -14,6 +13,7 @@ _BLANK = re.compile(r"[ \t\r\n]*")
 _PLAIN = re.compile(r'[^"\\\x00-\x1f]*')
 _DIGITS = re.compile(r"[0-9]*")
 _LITERALS = {"t": "true", "f": "false", "n": "null"}
+_CLOSERS = {"{": "}", "[": "]"}
 _LONGEST_BYTES = 64 << 10  # longer ones would hold up whoever else waits for the daemon
 _HEX = frozenset("0123456789abcdefABCDEF")
 _COMPLAINT = re.compile(
@@ -30,15 +30,6 @@ class _Fault(Exception):
         self.character, self.where = text[at : at + 1], where
 
 
-class _Next(Enum):
-    VALUE = auto()
-    VALUE_OR_END = auto()
-    KEY = auto()
-    KEY_OR_END = auto()
-    COLON = auto()
-    AFTER_VALUE = auto()
-
-
 TRAILING = "after top-level value"
 
 
@@ -50,7 +41,11 @@ def find_fault(data: bytes) -> str | None:
     if not text.strip():
         return "EOF"
     try:
-        _scan(text)
+        end = _skip(_BLANK, text, _skip_value(text, 0))
+        if text[end:]:
+            raise _Fault(text, end, TRAILING)  # noqa: TRY301 - worded like the others
+    except RecursionError:
+        return "exceeded max depth"
     except _Fault as fault:
         if not fault.character:
             return "unexpected EOF"
@@ -59,48 +54,33 @@ def find_fault(data: bytes) -> str | None:
     return None
 
 
-def _scan(text: str) -> None:
-    """Raise _Fault at the first syntax error."""
-    closers: list[str] = []
-    following, at = _Next.VALUE, 0
-    while True:
-        at = _skip(_BLANK, text, at)
-        character = text[at : at + 1]
-        if following is _Next.AFTER_VALUE and not closers:
-            if character:
-                raise _Fault(text, at, TRAILING)
-            return
-        if following in {_Next.VALUE_OR_END, _Next.KEY_OR_END} and character == closers[-1]:
-            closers.pop()
-            following, at = _Next.AFTER_VALUE, at + 1
-        elif following in {_Next.VALUE, _Next.VALUE_OR_END}:
-            if character in {"{", "["}:
-                closers.append("}" if character == "{" else "]")
-                following = _Next.KEY_OR_END if character == "{" else _Next.VALUE_OR_END
-                at += 1
-            else:
-                following, at = _Next.AFTER_VALUE, _skip_scalar(text, at)
-        elif following in {_Next.KEY, _Next.KEY_OR_END}:
-            if character != '"':
-                raise _Fault(text, at, "looking for beginning of object key string")
-            following, at = _Next.COLON, _skip_string(text, at)
-        elif following is _Next.COLON:
-            if character != ":":
-                raise _Fault(text, at, "after object key")
-            following, at = _Next.VALUE, at + 1
-        else:
-            following, at = _read_separator(text, at, closers), at + 1
+def _skip_value(text: str, at: int) -> int:
+    """Return the end of the value that follows `at`; raise _Fault at its first syntax error."""
+    at = _skip(_BLANK, text, at)
+    closer = _CLOSERS.get(text[at : at + 1])
+    if closer is None:
+        return _skip_scalar(text, at)
+    first = _skip(_BLANK, text, at + 1)
+    if text[first : first + 1] == closer:
+        return first + 1
+    while True:  # `at` is the bracket or comma before a member
+        at = _skip_key(text, at + 1) if closer == "}" else at + 1
+        at = _skip(_BLANK, text, _skip_value(text, at))
+        if text[at : at + 1] == closer:
+            return at + 1
+        if text[at : at + 1] != ",":
+            member = "object key:value pair" if closer == "}" else "array element"
+            raise _Fault(text, at, f"after {member}")
 
 
-def _read_separator(text: str, at: int, closers: list[str]) -> _Next:
-    """Read the comma or closing bracket after an element; a bracket is popped from `closers`."""
-    is_object = closers[-1] == "}"
-    if text[at : at + 1] == ",":
-        return _Next.KEY if is_object else _Next.VALUE
-    if text[at : at + 1] != closers[-1]:
-        raise _Fault(text, at, f"after {'object key:value pair' if is_object else 'array element'}")
-    closers.pop()
-    return _Next.AFTER_VALUE
+def _skip_key(text: str, at: int) -> int:
+    at = _skip(_BLANK, text, at)
+    if text[at : at + 1] != '"':
+        raise _Fault(text, at, "looking for beginning of object key string")
+    at = _skip(_BLANK, text, _skip_string(text, at))
+    if text[at : at + 1] != ":":
+        raise _Fault(text, at, "after object key")
+    return at + 1
 
 
 def _skip(pattern: re.Pattern[str], text: str, at: int) -> int:

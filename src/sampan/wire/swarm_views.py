@@ -20,6 +20,15 @@ from sampan.wire.services import (
 from sampan.wire.swarm import ConfigSpec, NodeSpec, ObjectVersion, SecretSpec, SwarmSpec
 
 
+class StoredView(Wire, frozen=True, kw_only=True):
+    """The members that all objects of a swarm begin with."""
+
+    ID: str
+    Version: ObjectVersion
+    CreatedAt: str
+    UpdatedAt: str
+
+
 class JoinTokens(Wire, frozen=True, kw_only=True):
     Worker: str
     Manager: str
@@ -34,13 +43,9 @@ class TLSInfo(Wire, frozen=True, kw_only=True):
     CertIssuerPublicKey: str = ""
 
 
-class ClusterInfo(Wire, frozen=True, kw_only=True):
+class ClusterInfo(StoredView, frozen=True, kw_only=True):
     """The swarm without its tokens: what /info shows."""
 
-    ID: str
-    Version: ObjectVersion
-    CreatedAt: str
-    UpdatedAt: str
     Spec: SwarmSpec
     TLSInfo: TLSInfo
     RootRotationInProgress: bool = False
@@ -122,12 +127,8 @@ class ManagerStatusView(Wire, frozen=True, kw_only=True):
     Addr: str = ""
 
 
-class NodeView(Wire, frozen=True, kw_only=True):
+class NodeView(StoredView, frozen=True, kw_only=True):
     OMITNONE = frozenset({"ManagerStatus"})
-    ID: str
-    Version: ObjectVersion
-    CreatedAt: str
-    UpdatedAt: str
     Spec: NodeSpec
     Description: NodeDescriptionView
     Status: NodeStatusView
@@ -183,14 +184,10 @@ class ScalingView(Wire, frozen=True, kw_only=True):
     Reason: str
 
 
-class ServiceView(Wire, frozen=True, kw_only=True):
+class ServiceView(StoredView, frozen=True, kw_only=True):
     OMITNONE = frozenset(
         {"PreviousSpec", "UpdateStatus", "ServiceStatus", "JobStatus", "Scaling", "Load"}
     )
-    ID: str
-    Version: ObjectVersion
-    CreatedAt: str
-    UpdatedAt: str
     Spec: ServiceSpec
     PreviousSpec: ServiceSpec | None = None
     Endpoint: EndpointView = EndpointView()
@@ -261,14 +258,10 @@ class SwarmIPAM(Wire, frozen=True, kw_only=True):
     Configs: list[IPAMConfig] | None = None
 
 
-class SwarmNetworkView(Wire, frozen=True, kw_only=True):
+class SwarmNetworkView(StoredView, frozen=True, kw_only=True):
     """A network inside a task's attachments; elsewhere networks have their own view."""
 
     OMITEMPTY = frozenset({"DriverState", "IPAMOptions"})
-    ID: str
-    Version: ObjectVersion
-    CreatedAt: str
-    UpdatedAt: str
     Spec: SwarmNetworkSpec
     DriverState: DriverConfig | None = None
     IPAMOptions: SwarmIPAM | None = None
@@ -280,15 +273,11 @@ class AttachmentView(Wire, frozen=True, kw_only=True):
     Addresses: list[str] | None = None
 
 
-class TaskView(Wire, frozen=True, kw_only=True):
+class TaskView(StoredView, frozen=True, kw_only=True):
     OMITEMPTY = frozenset(
         {"Name", "ServiceID", "Slot", "NodeID", "NetworksAttachments", "GenericResources"}
     )
     OMITNONE = frozenset({"JobIteration"})
-    ID: str
-    Version: ObjectVersion
-    CreatedAt: str
-    UpdatedAt: str
     Name: str = ""
     Labels: dict[str, str] = {}
     Spec: TaskSpec
@@ -316,24 +305,16 @@ class EditionView(Wire, frozen=True, kw_only=True):
     CreatedAt: str
 
 
-class SecretView(Wire, frozen=True, kw_only=True):
+class SecretView(StoredView, frozen=True, kw_only=True):
     """A secret, always without `Spec.Data`. `Editions` lists the present and earlier contents."""
 
     OMITEMPTY = frozenset({"Editions"})
-    ID: str
-    Version: ObjectVersion
-    CreatedAt: str
-    UpdatedAt: str
     Spec: SecretSpec
     Editions: list[EditionView] | None = None
 
 
-class ConfigView(Wire, frozen=True, kw_only=True):
+class ConfigView(StoredView, frozen=True, kw_only=True):
     OMITEMPTY = frozenset({"Editions"})
-    ID: str
-    Version: ObjectVersion
-    CreatedAt: str
-    UpdatedAt: str
     Spec: ConfigSpec
     Editions: list[EditionView] | None = None
 

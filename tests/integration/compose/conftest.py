@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from integration.harness import ROOT, SAMPAN, Engine
 
@@ -34,6 +35,12 @@ class ComposeProject:
         path = self.folder / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
+
+    def define(self, rest: str = "", **services: str) -> None:
+        """Write a file whose services sleep in busybox and stop at once, but for the keys given."""
+        usual = {"image": "busybox", "command": "sleep 300", "stop_grace_period": "0s"}
+        found = {name: usual | yaml.safe_load(f"{{{keys}}}") for name, keys in services.items()}
+        self.write(yaml.safe_dump({"services": found}) + rest)
 
     def run(self, *words: str, status: int = 0, **more: str) -> "subprocess.CompletedProcess[str]":
         return self._run([str(SAMPAN), "compose", *words], status, more)

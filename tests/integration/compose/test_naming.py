@@ -1,18 +1,10 @@
 """Which project a command is about: by option, variable, or the folder's own name."""
 
-ONE = """
-services:
-  db: {image: busybox, command: sleep 300, stop_grace_period: 0s}
-  web:
-    image: busybox
-    command: sleep 300
-    stop_grace_period: 0s
-    depends_on: {db: {condition: service_started, restart: true}}
-"""
+WEB = "depends_on: {db: {condition: service_started, restart: true}}"
 
 
 def test_a_named_project_is_found_by_its_labels_whatever_the_folder_has(project):
-    project.write(ONE)
+    project.define(db="", web=WEB)
     project.run("up", "-d")
     for other in ("services: {other: {image: busybox}}", "services: ["):
         project.write(other)
@@ -26,7 +18,7 @@ def test_a_named_project_is_found_by_its_labels_whatever_the_folder_has(project)
 
 
 def test_a_missing_env_file_stops_only_what_needs_it(project):
-    project.write(ONE.replace("  web:\n", "  web:\n    env_file: web.env\n"))
+    project.define(db="", web=f"{WEB}, env_file: web.env")
     project.run("up", "-d", "db")
     for words in (["ps"], ["logs"], ["restart"], ["stop", "db"], ["start"], ["run", "--rm", "db"]):
         project.run(*words, *(["true"] if "run" in words else []))
@@ -37,22 +29,21 @@ def test_a_missing_env_file_stops_only_what_needs_it(project):
 
 
 def test_a_renamed_service_keeps_its_container_name(project):
-    text = ONE.replace("db: {", "db: {container_name: proj-box, ", 1)
-    project.write(text)
+    box = "container_name: proj-box"
+    project.define(db=box)
     project.run("up", "-d", "db")
-    project.write(text.replace("db:", "store:"))
+    project.define(store=box)
     project.run("up", "-d", "--remove-orphans", "store")
     assert project.run("ps", "--services").stdout == "store\n"
-    project.write(text.replace("web:\n", "web:\n    container_name: proj-box\n"))
+    project.define(db=box, web=box)
     assert "already in use by service" in project.run("up", "-d", status=1).stderr
 
 
 def test_a_changed_network_leaves_containers_what_they_have(project):
-    text = ONE + "networks: {default: {labels: {a: 'OLD'}}}\n"
-    project.write(text)
+    project.define("networks: {default: {labels: {a: old}}}", db="", web=WEB)
     project.run("up", "-d")
     project.run("exec", "db", "touch", "/kept")
-    project.write(text.replace("OLD", "NEW"))
+    project.define("networks: {default: {labels: {a: new}}}", db="", web=WEB)
     project.run("up", "-d")
     project.run("exec", "db", "test", "-e", "/kept")
     project.run("exec", "web", "ping", "-c1", "db")  # by its service's name

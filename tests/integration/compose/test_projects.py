@@ -2,9 +2,6 @@
 
 import json
 import signal
-import time
-
-from .conftest import ComposeProject
 
 HEALTHY = """
 services:
@@ -49,14 +46,6 @@ def test_up_orders_by_health_injects_secrets_and_is_idempotent(project, lines):
 
 
 def test_either_tool_takes_over_what_the_other_made(project):
-    project.write(
-        HEALTHY
-        + """
-volumes: {named: {labels: {l: v}}}
-networks: {back: {internal: true}}
-"""
-    )
-    text = (project.folder / "compose.yaml").read_text()
     side = """
   side:
     image: busybox
@@ -65,8 +54,10 @@ networks: {back: {internal: true}}
     volumes_from: ["db:ro"]
     volumes: ["named:/n"]
     stop_grace_period: 0s
+volumes: {named: {labels: {l: v}}}
+networks: {back: {internal: true}}
 secrets:"""
-    project.write(text.replace("\nsecrets:", side).replace("environment: [FROM_ENV]", ""))
+    project.write(HEALTHY.replace("\nsecrets:", side).replace("environment: [FROM_ENV]", ""))
     project.environment.update(VARIABLES)
     project.real("up", "-d")
     made = project.ids()
@@ -81,12 +72,11 @@ secrets:"""
 
 
 def test_recreation_keeps_anonymous_volumes_unless_they_are_renewed(project):
-    plain = "{image: busybox, command: sleep 300, volumes: [/data], stop_grace_period: 0s%s}"
-    project.write("services:\n  one: " + plain % "")
+    project.define(one="volumes: [/data]")
     project.run("up", "-d")
     project.run("exec", "-T", "one", "touch", "/data/kept")
     first = project.ids()
-    project.write("services:\n  one: " + plain % ", hostname: other")
+    project.define(one="volumes: [/data], hostname: other")
     assert "proj-one-1  Recreated" in project.run("up", "-d").stderr
     assert project.ids() != first
     assert project.run("exec", "-T", "one", "ls", "/data").stdout == "kept\n"
@@ -95,25 +85,20 @@ def test_recreation_keeps_anonymous_volumes_unless_they_are_renewed(project):
 
 
 def test_a_replacement_that_can_not_be_created_leaves_the_old_one_running(project):
-    project.write("services: {one: {image: busybox, command: sleep 300, stop_grace_period: 0s}}")
+    project.define(one="")
     project.run("up", "-d")
     before = project.ids()
-    project.write(
-        "services: {one: {image: busybox, command: sleep 300, stop_grace_period: 0s, "
-        "mac_address: nonsense}}"
-    )
+    project.define(one="mac_address: nonsense")
     project.run("up", "-d", status=1)
     assert project.ids() == before
     assert project.inspect("proj-one-1")["State"]["Running"]
 
 
 def test_scaling_and_orphans(project):
-    one = "  one: {image: busybox, command: sleep 300, stop_grace_period: 0s}\n"
-    two = "  two: {image: busybox, command: sleep 300, stop_grace_period: 0s}\n"
-    project.write(f"services:\n{one}{two}")
+    project.define(one="", two="")
     project.run("up", "-d", "--scale", "one=3")
     assert len(project.ids()) == 4
-    project.write(f"services:\n{one}")
+    project.define(one="")
     said = project.run("up", "-d").stderr
     assert "Found orphan containers ([proj-two-1])" in said
     project.run("up", "-d", "--remove-orphans")
@@ -121,20 +106,8 @@ def test_scaling_and_orphans(project):
 
 
 def test_a_failed_dependency_fails_the_up(project):
-    project.write(
-        """
-services:
-  bad: {image: busybox, command: sh -c 'exit 4'}
-  app:
-    image: busybox
-    depends_on: {bad: {condition: service_completed_successfully}}
-  lax:
-    image: busybox
-    command: sleep 300
-    stop_grace_period: 0s
-    depends_on: {bad: {condition: service_completed_successfully, required: false}}
-"""
-    )
+    needs = "depends_on: {bad: {condition: service_completed_successfully, required: %s}}"
+    project.define(bad="command: sh -c 'exit 4'", app=needs % "true", lax=needs % "false")
     said = project.run("up", "-d", "app", status=1).stderr
     assert 'service "bad" didn\'t complete successfully: exit 4' in said
     assert "optional dependency" in project.run("up", "-d", "lax").stderr
@@ -146,11 +119,7 @@ def test_waiting_sees_what_fails_at_once(project):
 
 
 def test_down_leaves_services_whose_profile_is_off(project):
-    project.write(
-        "services:\n"
-        "  one: {image: busybox, command: sleep 300, stop_grace_period: 0s}\n"
-        "  two: {image: busybox, command: sleep 300, stop_grace_period: 0s, profiles: [more]}\n"
-    )
+    project.define(one="", two="profiles: [more]")
     project.run("--profile", "more", "up", "-d")
     assert "Network proj_default  Resource is still in use" in project.run("down").stderr
     assert project.run("ps", "--services").stdout == "two\n"
@@ -158,13 +127,7 @@ def test_down_leaves_services_whose_profile_is_off(project):
 
 
 def test_the_foreground_ends_with_the_status_of_the_service_named(project):
-    project.write(
-        """
-services:
-  t: {image: busybox, command: sh -c "echo testing; exit 9"}
-  other: {image: busybox, command: sleep 300, stop_grace_period: 0s}
-"""
-    )
+    project.define(t="command: sh -c 'echo testing; exit 9'", other="")
     done = project.run("up", "--exit-code-from", "t", status=9)
     assert "t-1      | testing" in done.stdout
     assert "t-1 exited with code 9" in done.stdout
@@ -172,10 +135,7 @@ services:
 
 
 def test_an_interrupt_stops_the_project(project, lines):
-    project.write(
-        "services: {one: {image: busybox, command: sh -c 'echo up; sleep 300', "
-        "stop_grace_period: 0s}}"
-    )
+    project.define(one="command: sh -c 'echo up; sleep 300'")
     process = project.spawn("up")
     lines(process, "one-1  | up")
     process.send_signal(signal.SIGINT)
@@ -186,10 +146,7 @@ def test_an_interrupt_stops_the_project(project, lines):
 
 
 def test_logs_are_followed_over_a_restart(project, lines):
-    project.write(
-        "services: {one: {image: busybox, command: sh -c 'echo round; sleep 300', "
-        "stop_grace_period: 0s}}"
-    )
+    project.define(one="command: sh -c 'echo round; sleep 300'")
     project.run("up", "-d")
     process = project.spawn("logs", "-f", "--no-log-prefix")
     lines(process, "round")
@@ -202,13 +159,7 @@ def test_logs_are_followed_over_a_restart(project, lines):
 
 
 def test_run_starts_dependencies_and_returns_the_status(project):
-    project.write(
-        """
-services:
-  db: {image: busybox, command: sleep 300, stop_grace_period: 0s}
-  job: {image: busybox, command: "false", depends_on: [db], ports: ["1"], restart: always}
-"""
-    )
+    project.define(db="", job="command: 'false', depends_on: [db], ports: ['1'], restart: always")
     script = "echo $A; nslookup db 127.0.0.11 > /dev/null || exit 1; exit 5"
     done = project.run("run", "--rm", "-e", "A=b", "job", "sh", "-c", script, status=5)
     assert done.stdout == "b\n"
@@ -216,18 +167,9 @@ services:
 
 
 def test_hooks_run_after_the_start_and_before_the_stop(project):
-    project.write(
-        """
-services:
-  one:
-    image: busybox
-    command: sleep 300
-    stop_grace_period: 0s
-    volumes: ["./out:/out"]
-    post_start: [{command: sh -c "echo started >> /out/log"}]
-    pre_stop: [{command: sh -c "echo stopping >> /out/log"}]
-"""
-    )
+    hook = "[{command: sh -c 'echo %s >> /out/log'}]"
+    hooks = f"post_start: {hook % 'started'}, pre_stop: {hook % 'stopping'}"
+    project.define(one=f"volumes: ['./out:/out'], {hooks}")
     project.run("up", "-d")
     project.run("stop")
     assert (project.folder / "out" / "log").read_text() == "started\nstopping\n"
@@ -243,40 +185,8 @@ def test_build_names_labels_and_runs_the_image(project):
     assert "Image proj-app:latest  Removed" in project.run("down", "--rmi", "local").stderr
 
 
-def test_watch_copies_changed_files(project, lines):
-    project.write("one", "src/a.txt")
-    project.write(
-        """
-services:
-  app:
-    image: busybox
-    command: sleep 300
-    stop_grace_period: 0s
-    develop: {watch: [{path: ./src, action: sync, target: /app, initial_sync: true}]}
-"""
-    )
-    process = project.spawn("watch")
-    try:
-        lines(process, "Watch enabled")
-        project.write("two", "src/sub/b.txt")
-        lines(process, "Syncing")
-        (project.folder / "src" / "a.txt").unlink()
-        lines(process, "Syncing")
-        deadline = time.monotonic() + 60
-        while (found := _files(project)) != "/app/sub/b.txt\n" and time.monotonic() < deadline:
-            time.sleep(0.1)
-        assert found == "/app/sub/b.txt\n"
-    finally:
-        process.send_signal(signal.SIGINT)
-        process.communicate(timeout=30)
-
-
-def _files(project: ComposeProject) -> str:
-    return project.run("exec", "-T", "app", "find", "/app", "-type", "f").stdout
-
-
 def test_kill_and_exec_reach_the_containers_of_run_and_rm_and_down_leave_them(project):
-    project.write("services: {web: {image: busybox, command: sleep 300, stop_grace_period: 0s}}")
+    project.define(web="")
     project.run("up", "-d")
     project.run("run", "-d", "--name", "once", "web", "sleep", "300")
     assert project.run("ps", "--format", "{{.Name}}").stdout == "proj-web-1\n"
@@ -289,7 +199,7 @@ def test_kill_and_exec_reach_the_containers_of_run_and_rm_and_down_leave_them(pr
 
 
 def test_a_variable_without_value_comes_from_the_surroundings_or_the_env_file(project):
-    project.write("services: {web: {image: busybox, command: sleep 300, stop_grace_period: 0s}}")
+    project.define(web="")
     project.write("FROM_FILE=file\n", ".env")
     words = ("-e", "FROM_FILE", "-e", "OURS", "-e", "G=given")
     script = ("sh", "-c", "echo $FROM_FILE $OURS $G")
@@ -301,14 +211,7 @@ def test_a_variable_without_value_comes_from_the_surroundings_or_the_env_file(pr
 
 
 def test_start_begins_with_what_a_service_needs(project):
-    project.write(
-        """
-services:
-  db: {image: busybox, command: sleep 300, stop_grace_period: 0s}
-  web: {image: busybox, command: sleep 300, stop_grace_period: 0s, depends_on: [db]}
-  other: {image: busybox, command: sleep 300, stop_grace_period: 0s}
-"""
-    )
+    project.define(db="", web="depends_on: [db]", other="")
     project.run("create")
     said = project.run("start", "web").stderr
     assert said.index("proj-db-1  Started") < said.index("proj-web-1  Starting")

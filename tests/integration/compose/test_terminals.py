@@ -11,26 +11,12 @@ from .terminals import Terminal
 
 Open = Callable[..., Terminal]
 
-ONE = """
-services:
-  one:
-    image: busybox
-    command: sh
-    tty: true
-    stdin_open: true
-    stop_grace_period: 0s
-"""
-STUBBORN = """
-services:
-  one:
-    image: busybox
-    command: sh -c "trap '' TERM; echo up; while true; do sleep 0.1; done"
-    stop_grace_period: 60s
-"""
+STUBBORN = """command: sh -c "trap '' TERM; echo up; while true; do sleep 0.1; done" """
 
 
 @pytest.fixture
 def terminal(project: ComposeProject) -> Iterator[Open]:
+    project.define(one="command: sh, tty: true, stdin_open: true")
     opened = []
 
     def start(*words: str) -> Terminal:
@@ -44,7 +30,6 @@ def terminal(project: ComposeProject) -> Iterator[Open]:
 
 
 def test_exec_has_a_terminal_and_returns_the_status(project, terminal):
-    project.write(ONE)
     project.run("up", "-d")
     shell = terminal("exec", "one", "sh")
     shell.until("# ")
@@ -56,7 +41,6 @@ def test_exec_has_a_terminal_and_returns_the_status(project, terminal):
 
 
 def test_run_has_a_terminal_and_removes_its_container(project, terminal):
-    project.write(ONE)
     shell = terminal("run", "--rm", "one")
     shell.until("# ")
     shell.type("test -t 0 && echo term''inal; exit 5\n")
@@ -66,7 +50,6 @@ def test_run_has_a_terminal_and_removes_its_container(project, terminal):
 
 
 def test_attach_detaches_and_leaves_the_program_running(project, terminal):
-    project.write(ONE)
     project.run("up", "-d")
     shell = terminal("attach", "one")
     shell.type("echo he''re\n")
@@ -77,7 +60,6 @@ def test_attach_detaches_and_leaves_the_program_running(project, terminal):
 
 
 def test_attach_ends_with_the_programs_status(project, terminal):
-    project.write(ONE)
     project.run("up", "-d")
     shell = terminal("attach", "one")
     shell.type("exit 9\n")
@@ -85,7 +67,6 @@ def test_attach_ends_with_the_programs_status(project, terminal):
 
 
 def test_progress_is_drawn_in_place(project, terminal):
-    project.write(ONE)
     up = terminal("up", "-d")
     up.until("[+] Running 2/2")
     up.until("Started")
@@ -93,7 +74,7 @@ def test_progress_is_drawn_in_place(project, terminal):
 
 
 def test_a_second_interrupt_kills_what_would_not_stop(project, terminal):
-    project.write(STUBBORN)
+    project.define(one=f"{STUBBORN}, stop_grace_period: 60s")
     up = terminal("up")
     up.until("up\r\n")
     up.type("\x03")

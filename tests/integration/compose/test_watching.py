@@ -2,38 +2,38 @@
 
 import signal
 import subprocess
-import time
 
 import pytest
 
+from integration.engine.polling import eventually
+
 from .conftest import ComposeProject
 
-BUILT = """
-services:
-  app:
-    build: {context: ., dockerfile_inline: "FROM busybox\\nCOPY src /app\\n"}
-    command: sleep 300
-    stop_grace_period: 0s
-    develop: {watch: [{path: ./src, action: rebuild}]}
-"""
-ACTING = """
-services:
-  app:
-    image: busybox
-    command: sh -c "echo begun; sleep 300"
-    stop_grace_period: 0s
-    develop: {watch: [{path: ./src, action: %s, target: /app, exec: {command: cp /app/a /b}}]}
-"""
+BUILD = 'image: "", build: {context: ., dockerfile_inline: "FROM busybox\\nCOPY src /app\\n"}'
+ACTING = "target: /app, exec: {command: cp /app/a /b}"
+
+
+@pytest.fixture
+def watch(project, lines):
+    """Begin to watch src, which has the file `a`, by a rule with these keys."""
+
+    def begin(rule, *words, keys="command: sh -c 'echo begun; sleep 300'"):
+        project.write("one", "src/a")
+        project.define(app=f"{keys}, develop: {{watch: [{{path: ./src, {rule}}}]}}")
+        process = project.spawn(*words or ["watch"])
+        return process, lines(process, "Watch enabled")
+
+    return begin
+
+
+def read(project, script):
+    return project.run("exec", "-T", "app", "sh", "-c", f"{script} || true").stdout
 
 
 def interrupt(process: "subprocess.Popen[str]") -> str:
     process.send_signal(signal.SIGINT)
     rest, _ = process.communicate(timeout=30)
     return rest
-
-
-def container(project: ComposeProject) -> str:
-    return project.run("ps", "-q", "app").stdout.strip()
 
 
 def dangling(project: ComposeProject) -> list[str]:
@@ -43,44 +43,30 @@ def dangling(project: ComposeProject) -> list[str]:
 
 
 @pytest.mark.parametrize("prune", [True, False])
-def test_rebuild_makes_image_and_container_new(project, lines, prune):
-    project.write("one", "src/a")
-    project.write(BUILT)
-    process = project.spawn("watch", f"--prune={str(prune).lower()}")
-    lines(process, "Watch enabled")
-    before = container(project)
+def test_rebuild_makes_image_and_container_new(project, watch, lines, prune):
+    process, _ = watch("action: rebuild", "watch", f"--prune={str(prune).lower()}", keys=BUILD)
+    before = project.ids()
     project.write("two", "src/a")
     lines(process, "successfully built")
     interrupt(process)
-    assert container(project) != before
-    assert project.run("exec", "-T", "app", "cat", "/app/a").stdout == "two"
+    assert project.ids() != before
+    assert read(project, "cat /app/a") == "two"
     assert bool(dangling(project)) is not prune
     project.run("down", "--rmi", "local")
     project.engine.docker("image", "prune", "-f")
 
 
-def test_sync_and_exec_runs_the_command_there(project, lines):
-    project.write("one", "src/a")
-    project.write(ACTING % "sync+exec")
-    process = project.spawn("watch")
-    lines(process, "Watch enabled")
-    project.write("two", "src/a")
+def test_sync_copies_changed_files_and_removes_those_that_are_gone(project, watch, lines):
+    process, _ = watch("action: sync, target: /app, initial_sync: true")
+    project.write("two", "src/sub/b")
     lines(process, "Syncing")
-    deadline = time.monotonic() + 60
-    found = ""
-    while found != "two" and time.monotonic() < deadline:
-        time.sleep(0.1)
-        found = project.run("exec", "-T", "app", "sh", "-c", "cat /b || true").stdout
-    interrupt(process)
-    assert found == "two"
+    (project.folder / "src" / "a").unlink()
+    eventually(lambda: read(project, "find /app -type f") == "/app/sub/b\n")
 
 
-def test_a_new_folder_is_synced_through_a_link_of_its_name(project, lines):
-    project.write("one", "src/a")
+def test_a_new_folder_is_synced_through_a_link_of_its_name(project, watch, lines):
+    process, _ = watch(f"action: sync+restart, {ACTING}")
     project.write("two", "staged/sub/b")
-    project.write(ACTING % "sync+restart")
-    process = project.spawn("watch")
-    lines(process, "Watch enabled")
     project.run("exec", "-T", "app", "sh", "-c", "mkdir -p /app /real; ln -s /real /app/sub")
     (project.folder / "staged/sub").rename(project.folder / "src/sub")
     lines(process, "restarted")
@@ -88,26 +74,26 @@ def test_a_new_folder_is_synced_through_a_link_of_its_name(project, lines):
     assert project.run("exec", "-T", "app", "cat", "/real/b").stdout == "two"
 
 
-def test_sync_and_restart_restarts_the_container(project, lines):
-    project.write("one", "src/a")
-    project.write(ACTING % "sync+restart")
-    process = project.spawn("watch")
-    lines(process, "Watch enabled")
+def test_sync_and_exec_runs_the_command_there(project, watch):
+    watch(f"action: sync+exec, {ACTING}")
+    project.write("two", "src/a")
+    eventually(lambda: read(project, "cat /b") == "two")
+
+
+def test_sync_and_restart_restarts_the_container(project, watch, lines):
+    process, _ = watch(f"action: sync+restart, {ACTING}")
     before = project.inspect("proj-app-1")["State"]["StartedAt"]
     project.write("two", "src/a")
     lines(process, "restarted")
     interrupt(process)
     assert project.inspect("proj-app-1")["State"]["StartedAt"] > before
-    assert project.run("exec", "-T", "app", "cat", "/app/a").stdout == "two"
+    assert read(project, "cat /app/a") == "two"
 
 
-def test_up_watches_beside_the_logs(project, lines):
-    project.write("one", "src/a")
-    project.write(ACTING % "sync+restart")
-    process = project.spawn("up", "--watch")
-    seen = lines(process, "begun")
-    if not any("Watch enabled" in line for line in seen):
-        lines(process, "Watch enabled")
+def test_up_watches_beside_the_logs(project, watch, lines):
+    process, seen = watch(f"action: sync+restart, {ACTING}", "up", "--watch")
+    if not any("begun" in line for line in seen):
+        lines(process, "begun")
     project.write("two", "src/a")
     lines(process, "begun")  # again, after the restart
     assert "Gracefully Stopping" in interrupt(process)

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.model.encode import to_json, to_yaml
 from sampan.compose.model.hashes import hash_service
-from sampan.compose.model.render import render_for_json, render_for_yaml
+from sampan.compose.model.render import render_project
 from sampan.errors import SampanError
 from turns import count_examples
 
@@ -91,8 +91,8 @@ def use(options):
         project = load_project(options)
     except SampanError:
         return
-    json.loads(to_json(render_for_json(project)))
-    assert to_yaml(render_for_yaml(project))
+    json.loads(to_json(render_project(project, json=True)))
+    assert to_yaml(render_project(project))
     for service in project.services.values():
         assert len(hash_service(service)) == 64
 

@@ -1,10 +1,11 @@
 import pytest
 
-from sampan.compose.load.canonical import BadPort, parse_ports
-from sampan.compose.load.shellwords import BadCommandLine, split
+from sampan.compose.load.canonical import parse_ports
+from sampan.compose.load.shellwords import split
 from sampan.compose.model.scalars import Bytes, Duration, FileMode, Float32
 from sampan.compose.model.volume_spec import BadVolume, parse_volume
 from sampan.errors import InvalidArgument
+from sampan.lib.portspec import BadPort
 
 
 def port(target, published="", protocol="tcp", host_ip=""):
@@ -30,15 +31,6 @@ def port(target, published="", protocol="tcp", host_ip=""):
 )
 def test_ports(spec, expected):
     assert parse_ports(spec) == expected
-
-
-@pytest.mark.parametrize(
-    "spec",
-    ["", "x", "80/foo", "1.2.3:80:80", "80-70", "70000", "80-90:1-2", "-1", "1:", "8 0", "+5"],
-)
-def test_bad_ports(spec):
-    with pytest.raises(BadPort):
-        parse_ports(spec)
 
 
 @pytest.mark.parametrize(
@@ -72,12 +64,6 @@ def test_volumes(spec, expected):
     assert parse_volume(spec) == expected
 
 
-@pytest.mark.parametrize("spec", ["", "aa::b", "abc:", "aa:bb:cc:dd", ":/abc"])
-def test_bad_volumes(spec):
-    with pytest.raises(BadVolume):
-        parse_volume(spec)
-
-
 @pytest.mark.parametrize(
     ("text", "words"),
     [
@@ -95,12 +81,6 @@ def test_bad_volumes(spec):
 )
 def test_command_lines(text, words):
     assert split(text) == words
-
-
-@pytest.mark.parametrize("text", ["'a", '"a', "a\\", "a(b)", "`a", "$(a"])
-def test_bad_command_lines(text):
-    with pytest.raises(BadCommandLine):
-        split(text)
 
 
 @pytest.mark.parametrize(
@@ -128,22 +108,34 @@ def test_durations(text, nanoseconds, shown):
     assert (Duration.read(text), str(Duration.read(text))) == (nanoseconds, shown)
 
 
-@pytest.mark.parametrize(
-    ("kind", "text"),
-    [
-        (Bytes, "5x"),
-        (Bytes, ""),
-        (Bytes, 1.5),
-        (Duration, "5"),
-        (Duration, ""),
-        (Duration, "1y"),
-        (FileMode, "9"),
-        (Float32, "x"),
-    ],
+BAD_PORTS = (
+    "",
+    "x",
+    "80/foo",
+    "1.2.3:80:80",
+    "80-70",
+    "70000",
+    "80-90:1-2",
+    "-1",
+    "1:",
+    "8 0",
+    "+5",
 )
-def test_bad_scalars(kind, text):
-    with pytest.raises(InvalidArgument):
-        kind.read(text)
+BAD = {
+    parse_ports: BAD_PORTS,
+    parse_volume: ("", "aa::b", "abc:", "aa:bb:cc:dd", ":/abc"),
+    split: ("'a", '"a', "a\\", "a(b)", "`a", "$(a"),
+    Bytes.read: ("5x", "", 1.5),
+    Duration.read: ("5", "", "1y"),
+    FileMode.read: ("9",),
+    Float32.read: ("x",),
+}
+
+
+@pytest.mark.parametrize(("read", "text"), [(read, text) for read in BAD for text in BAD[read]])
+def test_bad_values_are_refused(read, text):
+    with pytest.raises({parse_ports: BadPort, parse_volume: BadVolume}.get(read, InvalidArgument)):
+        read(text)
 
 
 def test_fractions_keep_single_precision():

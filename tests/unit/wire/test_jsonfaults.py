@@ -32,7 +32,7 @@ from turns import count_examples
         ('"a\nb"', "invalid character '\\n' in string literal"),
         (r'"\x"', "invalid character 'x' in string escape code"),
         (r'"\u12x4"', r"invalid character 'x' in \u hexadecimal character escape"),
-        ("[" * 5000, "unexpected EOF"),
+        ("[" * 5000, "exceeded max depth"),
     ],
 )
 def test_faults_are_named(text, words):

@@ -51,8 +51,8 @@ def _make_log_config(flags: Flags) -> Document:
     return {"Type": driver, "Config": options}
 
 
-def _none_if_empty(items: list[str]) -> list[str] | None:
-    return items or None
+def _drop_empty(**members: object) -> Document:
+    return {name: value for name, value in members.items() if value}
 
 
 def _choose_streams(flags: Flags) -> tuple[bool, bool, bool]:
@@ -64,10 +64,6 @@ def _choose_streams(flags: Flags) -> tuple[bool, bool, bool]:
         return flags.on("interactive"), True, True
     stdin = "stdin" in streams or flags.on("interactive")
     return stdin, "stdout" in streams, "stderr" in streams
-
-
-def _read_entrypoint(flags: Flags) -> list[str] | None:
-    return [flags.text("entrypoint")] if flags.given("entrypoint") else None
 
 
 def _list_labels(flags: Flags) -> list[str]:
@@ -85,6 +81,7 @@ def _make_config(flags: Flags, image: str, command: list[str], env: list[str]) -
     stdin, stdout, stderr = _choose_streams(flags)
     exposed, _ = read_ports(flags.items("publish"), flags.items("expose"))
     _, anonymous = split_volumes(flags.items("volume"))
+    open_stdin = flags.on("interactive")
     config: Document = {
         "Hostname": flags.text("hostname"),
         "Domainname": flags.text("domainname"),
@@ -92,31 +89,23 @@ def _make_config(flags: Flags, image: str, command: list[str], env: list[str]) -
         "AttachStdin": stdin,
         "AttachStdout": stdout,
         "AttachStderr": stderr,
-    }
-    if exposed:
-        config["ExposedPorts"] = exposed
-    open_stdin = flags.on("interactive")
-    config |= {
         "Tty": flags.on("tty"),
         "OpenStdin": open_stdin,
         "StdinOnce": open_stdin and stdin,
-        "Env": _none_if_empty(env),
+        "Env": env or None,
         "Cmd": command or None,
-    }
-    if check := read_healthcheck(flags):
-        config["Healthcheck"] = check
-    config |= {
         "Image": image,
         "Volumes": anonymous,
         "WorkingDir": flags.text("workdir"),
-        "Entrypoint": _read_entrypoint(flags),
-    }
-    config |= {
+        "Entrypoint": [flags.text("entrypoint")] if flags.given("entrypoint") else None,
         "OnBuild": None,
         "Labels": read_labels(flags.items("label-file"), _list_labels(flags)),
     }
-    if flags.text("stop-signal"):
-        config["StopSignal"] = flags.text("stop-signal")
+    config |= _drop_empty(
+        ExposedPorts=exposed,
+        Healthcheck=read_healthcheck(flags),
+        StopSignal=flags.text("stop-signal"),
+    )
     if flags.given("stop-timeout"):
         config["StopTimeout"] = flags.number("stop-timeout")
     return config
@@ -137,7 +126,7 @@ def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Documen
     binds, _ = split_volumes(flags.items("volume"))
     security, unmasked = read_security_options(flags.items("security-opt"))
     host: Document = {
-        "Binds": _none_if_empty(binds),
+        "Binds": binds or None,
         "ContainerIDFile": flags.text("cidfile"),
         "LogConfig": _make_log_config(flags),
         "NetworkMode": networks[0].name,
@@ -145,7 +134,7 @@ def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Documen
         "RestartPolicy": parse_restart_policy(flags.text("restart")),
         "AutoRemove": flags.on("rm"),
         "VolumeDriver": flags.text("volume-driver"),
-        "VolumesFrom": _none_if_empty(flags.items("volumes-from")),
+        "VolumesFrom": flags.items("volumes-from") or None,
         "ConsoleSize": [0, 0],
         "CapAdd": _normalise_capabilities(flags.items("cap-add")),
         "CapDrop": _normalise_capabilities(flags.items("cap-drop")),
@@ -153,33 +142,33 @@ def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Documen
         "Dns": flags.items("dns"),
         "DnsOptions": flags.items("dns-option"),
         "DnsSearch": flags.items("dns-search"),
-        "ExtraHosts": _none_if_empty(flags.items("add-host")),
-        "GroupAdd": _none_if_empty(flags.items("group-add")),
+        "ExtraHosts": flags.items("add-host") or None,
+        "GroupAdd": flags.items("group-add") or None,
         "IpcMode": flags.text("ipc"),
         "Cgroup": "",
-        "Links": _none_if_empty(flags.items("link")),
+        "Links": flags.items("link") or None,
         "OomScoreAdj": flags.number("oom-score-adj"),
         "PidMode": flags.text("pid"),
         "Privileged": flags.on("privileged"),
         "PublishAllPorts": flags.on("publish-all"),
         "ReadonlyRootfs": flags.on("read-only"),
-        "SecurityOpt": _none_if_empty(security),
-    }
-    _add_optional(host, flags)
-    host |= {
+        "SecurityOpt": security or None,
         "UTSMode": flags.text("uts"),
         "UsernsMode": flags.text("userns"),
         "ShmSize": flags.number("shm-size"),
+        "Isolation": flags.text("isolation"),
+        "MaskedPaths": [] if unmasked else None,
+        "ReadonlyPaths": [] if unmasked else None,
     }
-    if sysctls := flags.mapping("sysctl"):
-        host["Sysctls"] = sysctls
-    if flags.text("runtime"):
-        host["Runtime"] = flags.text("runtime")
-    host["Isolation"] = flags.text("isolation")
+    host |= _drop_empty(
+        StorageOpt=parse_storage_options(flags.items("storage-opt")),
+        Tmpfs=parse_tmpfs(flags.items("tmpfs")),
+        Annotations=flags.mapping("annotation"),
+        Sysctls=flags.mapping("sysctl"),
+        Runtime=flags.text("runtime"),
+        Mounts=flags.objects("mount"),
+    )
     host |= _make_resources(flags)
-    if mounts := flags.objects("mount"):
-        host["Mounts"] = mounts
-    host |= {"MaskedPaths": [] if unmasked else None, "ReadonlyPaths": [] if unmasked else None}
     if flags.given("umask"):
         host["Umask"] = flags.number("umask")
     if flags.given("init"):
@@ -187,21 +176,11 @@ def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Documen
     return host
 
 
-def _add_optional(host: Document, flags: Flags) -> None:
-    """Add StorageOpt, Tmpfs and Annotations to the host config, if their flags are set."""
-    if options := flags.items("storage-opt"):
-        host["StorageOpt"] = parse_storage_options(options)
-    if specs := flags.items("tmpfs"):
-        host["Tmpfs"] = parse_tmpfs(specs)
-    if annotations := flags.mapping("annotation"):
-        host["Annotations"] = annotations
-
-
 def _make_resources(flags: Flags) -> Document:
     """Build the host config's resource limits and devices from the flags."""
     mappings, requests = split_devices(flags.items("device"))
     device_requests = [*flags.objects("gpus"), *requests]
-    resources: Document = {
+    return {
         "CpuShares": flags.number("cpu-shares"),
         "Memory": flags.number("memory"),
         "NanoCpus": flags.number("cpus"),
@@ -219,7 +198,7 @@ def _make_resources(flags: Flags) -> Document:
         "CpusetCpus": flags.text("cpuset-cpus"),
         "CpusetMems": flags.text("cpuset-mems"),
         "Devices": mappings,
-        "DeviceCgroupRules": _none_if_empty(flags.items("device-cgroup-rule")),
+        "DeviceCgroupRules": flags.items("device-cgroup-rule") or None,
         "DeviceRequests": device_requests or None,
         "MemoryReservation": flags.number("memory-reservation"),
         "MemorySwap": flags.number("memory-swap"),
@@ -232,7 +211,6 @@ def _make_resources(flags: Flags) -> Document:
         "IOMaximumIOps": flags.number("io-maxiops"),
         "IOMaximumBandwidth": flags.number("io-maxbandwidth"),
     }
-    return resources
 
 
 def make_body(flags: Flags, words: list[str], proxies: dict[str, str]) -> Document:

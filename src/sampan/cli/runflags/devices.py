@@ -48,18 +48,7 @@ def split_devices(specs: list[str]) -> tuple[list[dict[str, str]], list[dict[str
     """Split `--device` values into mappings and requests for the Container Device Interface."""
     mappings = [parse_device(spec) for spec in specs if not is_cdi(spec)]
     names = [spec for spec in specs if is_cdi(spec)]
-    requests: list[dict[str, object]] = []
-    if names:
-        requests.append(
-            {
-                "Driver": "cdi",
-                "Count": 0,
-                "DeviceIDs": names,
-                "Capabilities": None,
-                "Options": None,
-            }
-        )
-    return mappings, requests
+    return mappings, [{"Driver": "cdi", "DeviceIDs": names}] if names else []
 
 
 def parse_gpus(text: str) -> dict[str, object]:

@@ -44,16 +44,10 @@ def read_lines(path: str) -> list[str]:
 
 def read_environment(files: list[str], given: list[str]) -> list[str]:
     """Return the files' variables followed by the given ones, which therefore win."""
-    found: list[str] = []
-    for path in files:
-        found += read_lines(path)
-    return found + given
+    return [line for path in files for line in read_lines(path)] + given
 
 
 def read_labels(files: list[str], given: list[str]) -> dict[str, str]:
     """Merge the `key=value` lines of label files with the `given` labels, which win."""
-    lines: list[str] = []
-    for path in files:
-        lines += read_lines(path)
-    pairs = (line.partition("=") for line in [*lines, *given])
+    pairs = (line.partition("=") for line in read_environment(files, given))
     return dict(sorted((name, value) for name, _, value in pairs))

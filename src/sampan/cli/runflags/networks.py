@@ -50,15 +50,6 @@ class RequestedNetwork:
             "MacAddress": self.mac,
             "DriverOpts": self.driver_opts or None,
             "GwPriority": self.priority,
-            "NetworkID": "",
-            "EndpointID": "",
-            "Gateway": "",
-            "IPAddress": "",
-            "IPPrefixLen": 0,
-            "IPv6Gateway": "",
-            "GlobalIPv6Address": "",
-            "GlobalIPv6PrefixLen": 0,
-            "DNSNames": None,
         }
 
 

@@ -14,7 +14,6 @@ from sampan.compose.api import EngineApi, Json
 from sampan.compose.apply.batch import Pair, find_pairs, follow
 from sampan.compose.apply.conditions import ConditionWaiter, is_waited_for
 from sampan.compose.apply.containers import ProjectContainers
-from sampan.compose.apply.create_inputs import CreateInputs, Inherited
 from sampan.compose.apply.hooks import Heard, run_hooks, stop
 from sampan.compose.apply.injection import inject
 from sampan.compose.apply.mounts import name_images_by_id
@@ -23,9 +22,9 @@ from sampan.compose.apply.progress import Progress, StepReporter, name_container
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
 from sampan.compose.apply.resources import make_network_body, make_volume_body
 from sampan.compose.apply.rolling import plan_pauses, record_change, replace_container
-from sampan.compose.apply.translate import make_create_body, name_image
+from sampan.compose.apply.translate import CreateInputs, make_create_body, name_image
 from sampan.compose.model.model import ComposeService, Project
-from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject
+from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
 from sampan.errors import SampanError
 from sampan.lib.records import LightRecord
@@ -65,19 +64,15 @@ class Apply:
         self._gone: set[str] = set()
         self._stopped: set[str] = set()
         self._replaced: frozenset[str] = frozenset()
-        self._heard: Heard | None = None
+        self.heard: Heard | None = None  # gets the output of hooks
         self._failed_update: SampanError | None = None
-        self.containers = ProjectContainers(observed)
+        self.containers = ProjectContainers(observed.containers)
         self.warnings: list[str] = []
 
     def progress_to(self, progress: Progress) -> None:
         """Send further reports to this display."""
         self._progress = progress
         self._waiting = ConditionWaiter(self._api, progress, self._options.wait_timeout_s)
-
-    def hear(self, heard: Heard) -> None:
-        """Send further output of hooks to this function."""
-        self._heard = heard
 
     def run(self, plan: ProjectPlan) -> None:
         """Carry out the plan. Raises the first failure once the running steps have ended."""
@@ -131,8 +126,8 @@ class Apply:
 
     def _make_step(self, action: PlanAction) -> ParallelStep:
         """Wrap a plan's action as a step that runs after the actions it depends on."""
-        act = _ACTS[action.subject, action.kind]
-        return ParallelStep(action.id, lambda: act(self, action), action.after)
+        act = getattr(self, f"{action.kind}_{action.subject}")  # such as `create_network`
+        return ParallelStep(action.id, partial(act, action), action.after)
 
     def _add_waits(self, plan: ProjectPlan, steps: list[ParallelStep]) -> list[ParallelStep]:
         """Return the steps with a service's dependencies and hooks awaited before its starts."""
@@ -165,7 +160,7 @@ class Apply:
             from sampan.compose.apply.start_hooks import StartHooks
 
             hooks = StartHooks(
-                self._api, self._project, self.containers, self._progress, self._heard
+                self._api, self._project, self.containers, self._progress, self.heard
             )
             hooks.run(service, is_rolled=is_rolled)
 
@@ -235,9 +230,9 @@ class Apply:
             except SampanError:
                 with suppress(SampanError):
                     self._api.remove_container(new, force=True)
-                self.containers.drop(action.key, new)
+                self.containers.drop(new)
                 raise
-            self.containers.drop(action.key, old.id)
+            self.containers.drop(old.id)
             self._api.rename_container(new, action.name)
             self.containers.put(action.key, new, action.name)
 
@@ -262,7 +257,7 @@ class Apply:
         except SampanError as error:
             self._failed_update = error
             return
-        self.containers.drop(action.key, old.id)
+        self.containers.drop(old.id)
         self.containers.put(action.key, new, action.name)
 
     def restart_container(self, action: PlanAction) -> None:
@@ -306,19 +301,15 @@ class Apply:
         service: ComposeService,
         image_volumes: frozenset[str],
         replaced: ObservedContainer | None,
-    ) -> Sequence[Inherited]:
+    ) -> Sequence[Json]:
         """Return the replaced container's volumes, so that anonymous ones carry over."""
         anonymous = any(v.type == "volume" and not v.source for v in service.volumes)
         if replaced is None or self._options.renew_volumes or not (anonymous or image_volumes):
             return ()
         mounts = self._api.inspect_container(replaced.id).get("Mounts") or ()
         return [
-            Inherited(
-                target=mount["Destination"],
-                type=mount["Type"],
-                source=str(mount.get("Name") or mount.get("Source") or ""),
-                read_only=not mount.get("RW", True),
-            )
+            {"Type": "volume", "Source": mount["Name"], "Target": mount["Destination"]}
+            | ({} if mount.get("RW", True) else {"ReadOnly": True})
             for mount in mounts
             if mount["Type"] == "volume"
         ]
@@ -330,7 +321,7 @@ class Apply:
         with report_step(self._progress, name_container(action.name), "Starting", "Started"):
             inject(self._api, self._project, service, container)
             self._api.start_container(container)
-            run_hooks(self._api, service.name, container, service.post_start, self._heard)
+            run_hooks(self._api, service.name, container, service.post_start, self.heard)
 
     def stop_container(self, action: PlanAction) -> None:
         assert action.container is not None
@@ -354,7 +345,7 @@ class Apply:
         with report_step(self._progress, name_container(container.name), "Removing", "Removed"):
             self._api.remove_container(container.id, force=True)
         self._gone.add(container.id)
-        self.containers.drop(container.service, container.id)
+        self.containers.drop(container.id)
 
     def rename_container(self, action: PlanAction) -> None:
         assert action.container is not None
@@ -365,20 +356,3 @@ class Apply:
         """Report a container that needs no change as running."""
         if action.container is not None and action.container.running:
             StepReporter(self._progress, name_container(action.name)).done("Running")
-
-
-_ACTS = {
-    (Subject.NETWORK, ActionKind.CREATE): Apply.create_network,
-    (Subject.NETWORK, ActionKind.RECREATE): Apply.recreate_network,
-    (Subject.VOLUME, ActionKind.CREATE): Apply.create_volume,
-    (Subject.VOLUME, ActionKind.RECREATE): Apply.recreate_volume,
-    (Subject.CONTAINER, ActionKind.CREATE): Apply.create_container,
-    (Subject.CONTAINER, ActionKind.RECREATE): Apply.recreate_container,
-    (Subject.CONTAINER, ActionKind.REPLACE): Apply.replace_container,
-    (Subject.CONTAINER, ActionKind.RESTART): Apply.restart_container,
-    (Subject.CONTAINER, ActionKind.START): Apply.start_container,
-    (Subject.CONTAINER, ActionKind.STOP): Apply.stop_container,
-    (Subject.CONTAINER, ActionKind.REMOVE): Apply.remove_container,
-    (Subject.CONTAINER, ActionKind.RENAME): Apply.rename_container,
-    (Subject.CONTAINER, ActionKind.KEEP): Apply.keep_container,
-}

@@ -52,38 +52,19 @@ class Unhealthy(DependencyFailed):
         super().__init__(f"container {name} is unhealthy{why}")
 
 
-class ContainerExited(DependencyFailed):
-    def __init__(self, name: str, status: int) -> None:
-        super().__init__(f"container {name} exited ({status})")
-
-
-class KeepsExiting(DependencyFailed):
-    """A container that has exited `times` since the wait began."""
-
-    def __init__(self, name: str, times: int, lines: Sequence[str]) -> None:
-        super().__init__(
-            append_last_lines(f"container {name} keeps exiting: {times} times by now", lines)
-        )
-
-
 class NotCompleted(DependencyFailed):
     def __init__(self, service: str, status: int) -> None:
         super().__init__(f'service "{service}" didn\'t complete successfully: exit {status}')
 
 
-def append_last_lines(text: str, lines: Sequence[str]) -> str:
-    """Append a container's last log lines, if there are any, to an error message."""
+def append_last_lines(text: str, api: EngineApi, container: str) -> str:
+    """Append a container's last ten log lines, if there are any, to an error message."""
+    from sampan.compose.apply.logs import copy_logs, make_logs_query
+
+    lines: list[str] = []
+    with suppress(SampanError):  # drivers that keep nothing
+        copy_logs(api, container, make_logs_query(tail="10"), lines.append)
     return "\n  ".join([f"{text}{LAST_LINES}", *lines]) if lines else text
-
-
-class WaitedTooLong(Unavailable):
-    def __init__(self, timeout_s: float) -> None:
-        super().__init__(f"timeout of {timeout_s:g}s exceeded while waiting for services")
-
-
-class DependencyMissing(Conflict):
-    def __init__(self, service: str, dependency: str) -> None:
-        super().__init__(f"{service} is missing dependency {dependency}")
 
 
 class AwaitedContainer(LightRecord, frozen=True):
@@ -105,7 +86,7 @@ def is_condition_met(member: AwaitedContainer, inspected: Json, condition: str) 
             raise NotCompleted(member.service, int(state["ExitCode"]))
         return True
     if status in {"exited", "dead", "removing"}:
-        raise ContainerExited(member.name, int(state.get("ExitCode") or 0))
+        raise DependencyFailed(f"container {member.name} exited ({state.get('ExitCode') or 0})")
     checked = _has_health_check(inspected)
     if not checked:
         if condition == HEALTHY:
@@ -150,9 +131,7 @@ class RestartWatch:
             if state["Status"] != "restarting":
                 raise
             text = f": it exited ({state['ExitCode']}) and restarts"
-            raise Unhealthy(
-                member.name, append_last_lines(text, read_last_lines(self._api, member.id))
-            ) from error
+            raise Unhealthy(member.name, append_last_lines(text, self._api, member.id)) from error
         if not held:
             self._count_restarts(member, inspected, reporter)
         return held
@@ -160,7 +139,7 @@ class RestartWatch:
     def _count_restarts(
         self, member: AwaitedContainer, inspected: Json, reporter: StepReporter
     ) -> None:
-        """Report repeated exits. Raises KeepsExiting if they go on for too long."""
+        """Report repeated exits. Raises DependencyFailed if they go on for too long."""
         count = int(inspected.get("RestartCount") or 0)
         times = count - self._first.setdefault(member.id, count)
         again = count > self._last.get(member.id, count)
@@ -168,19 +147,10 @@ class RestartWatch:
         if not again or times < TOLD_EXITS:
             return
         if time.monotonic() - self._since > EXITING_S:
-            raise KeepsExiting(member.name, times, read_last_lines(self._api, member.id))
+            text = f"container {member.name} keeps exiting: {times} times by now"
+            raise DependencyFailed(append_last_lines(text, self._api, member.id))
         if times == TOLD_EXITS:
             reporter.working(f"Waiting, has exited {times} times")
-
-
-def read_last_lines(api: EngineApi, container: str) -> list[str]:
-    """Return the container's last ten log lines, if its log can be read."""
-    from sampan.compose.apply.logs import copy_logs, make_logs_query
-
-    lines: list[str] = []
-    with suppress(SampanError):  # drivers that keep nothing
-        copy_logs(api, container, make_logs_query(tail="10"), lines.append)
-    return lines
 
 
 class ConditionWaiter:
@@ -193,42 +163,29 @@ class ConditionWaiter:
         self._deadline = time.monotonic() + timeout_s if timeout_s else float("inf")
 
     def until(self, members: Sequence[AwaitedContainer], condition: str) -> None:
-        """Poll until all containers meet the condition. Raises DependencyFailed or
-        WaitedTooLong.
-        """
-        reporters = {
-            member.id: StepReporter(self._progress, name_container(member.name))
-            for member in members
-        }
-        for reporter in reporters.values():
+        """Poll until all containers meet the condition. Raises DependencyFailed, Unavailable."""
+        left = [(one, StepReporter(self._progress, name_container(one.name))) for one in members]
+        for _, reporter in left:
             reporter.working("Waiting")
-        left = list(members)
         exits = RestartWatch(self._api)
         if condition == RUNNING_OR_HEALTHY:
             time.sleep(SETTLE_S)
         pause_s = FIRST_PAUSE_S
         while left:
-            left = [
-                member
-                for member in left
-                if not self._check_once(member, condition, reporters, exits)
-            ]
+            left = [pair for pair in left if not self._check_once(*pair, condition, exits)]
             if not left:
                 return
             if time.monotonic() > self._deadline:
-                raise WaitedTooLong(self._timeout_s)
+                raise Unavailable(
+                    f"timeout of {self._timeout_s:g}s exceeded while waiting for services"
+                )
             time.sleep(pause_s)
             pause_s = min(pause_s * 1.5, LONGEST_PAUSE_S)
 
     def _check_once(
-        self,
-        member: AwaitedContainer,
-        condition: str,
-        reporters: Mapping[str, StepReporter],
-        exits: "RestartWatch",
+        self, member: AwaitedContainer, reporter: StepReporter, condition: str, exits: RestartWatch
     ) -> bool:
         """Inspect a container, tell whether the condition holds, and report the outcome."""
-        reporter = reporters[member.id]
         try:
             inspected = self._api.inspect_container(member.id)
             held = exits.judge(member, inspected, condition, reporter)
@@ -252,7 +209,7 @@ class ConditionWaiter:
             found = members.get(other)
             if not found:
                 if how.required:
-                    raise DependencyMissing(service, other)
+                    raise Conflict(f"{service} is missing dependency {other}")
                 continue
             try:
                 self.until(found, how.condition)

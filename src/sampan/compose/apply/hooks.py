@@ -15,12 +15,6 @@ from sampan.errors import SampanError
 Heard = Callable[[str, str], None]  # a container's id, and a line that its hook printed
 
 
-class HookFailed(SampanError):
-    def __init__(self, service: str, status: int, output: str) -> None:
-        text = f"\n{output}" if output else ""
-        super().__init__(f"{service} hook exited with status {status}{text}")
-
-
 def run_hooks(
     api: EngineApi,
     service: str,
@@ -28,7 +22,7 @@ def run_hooks(
     hooks: Sequence[LifecycleHook],
     heard: Heard | None = None,
 ) -> None:
-    """Run hooks in the container in turn; `heard` gets each line of output. Raises HookFailed."""
+    """Run hooks in the container in turn; `heard` gets each line of output. Raises SampanError."""
     for hook in hooks:
         lines: list[str] = []
 
@@ -53,7 +47,8 @@ def run_hooks(
             read,
         )
         if status:
-            raise HookFailed(service, status, "\n".join(lines).strip())
+            output = "\n".join(lines).strip()
+            raise SampanError(f"{service} hook exited with status {status}\n{output}".rstrip())
 
 
 def stop(

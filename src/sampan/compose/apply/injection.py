@@ -15,21 +15,6 @@ from sampan.errors import InvalidArgument, Unsupported
 DEFAULT_MODE = 0o444
 
 
-class FileVariableMissing(InvalidArgument):
-    def __init__(self, kind: str, file: FileObject) -> None:
-        super().__init__(
-            f'environment variable "{file.environment}" required by {kind} "{file.name}" is not set'
-        )
-
-
-class ReadOnlyRoot(Unsupported):
-    def __init__(self, kind: str, file: FileObject, service: str) -> None:
-        super().__init__(
-            f'cannot create {kind} "{file.name}" in read-only service {service}: '
-            "`file` is the sole supported option"
-        )
-
-
 def list_injected(
     project: Project, service: ComposeService
 ) -> list[tuple[str, FileObject, FileReference, str]]:
@@ -41,15 +26,16 @@ def list_injected(
 
 
 def inject(api: EngineApi, project: Project, service: ComposeService, container: str) -> None:
-    """Copy the secrets and configs that aren't bound files into the container.
-
-    Raises VariableMissing or ReadOnlyRoot.
-    """
+    """Copy the secrets and configs that aren't bound files into the container."""
     for kind, file, reference, target in list_injected(project, service):
         if file.environment and not file.content and file.environment not in project.environment:
-            raise FileVariableMissing(kind, file)
+            variable = f'environment variable "{file.environment}"'
+            raise InvalidArgument(f'{variable} required by {kind} "{file.name}" is not set')
         if service.read_only:
-            raise ReadOnlyRoot(kind, file, service.name)
+            raise Unsupported(
+                f'cannot create {kind} "{file.name}" in read-only service {service.name}: '
+                "`file` is the sole supported option"
+            )
         archive = pack_file(target, file.content.encode("utf-8", "surrogateescape"), reference)
         api.put_archive(container, "/", archive, copy_owner=bool(reference.uid or reference.gid))
 

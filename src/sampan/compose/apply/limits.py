@@ -1,16 +1,10 @@
 """Limits and devices of a service; `deploy.resources` wins over the keys of the service."""
 
-from __future__ import annotations
+from collections.abc import Sequence
 
-from typing import TYPE_CHECKING, Any
+from sampan.compose.model.attributes import BlkioRate, ComposeResourceAmounts, Deploy, Json
+from sampan.compose.model.model import ComposeService
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from sampan.compose.model.attributes import BlkioRate
-    from sampan.compose.model.model import ComposeService
-
-Json = dict[str, Any]  # a request's body: the engine's API, not ours
 NANO = 1_000_000_000
 CDI_SEPARATOR = "="
 
@@ -33,31 +27,17 @@ def translate_limits(service: ComposeService) -> Json:
         "OomScoreAdj": service.oom_score_adj,
         "ShmSize": int(service.shm_size),
     }
-    if service.mem_swappiness:
-        found["MemorySwappiness"] = int(service.mem_swappiness)
-    if service.oom_kill_disable:
-        found["OomKillDisable"] = True
-    if service.pids_limit:
-        found["PidsLimit"] = service.pids_limit
-    found.update(_translate_deploy_limits(service))
-    return found
-
-
-def _translate_deploy_limits(service: ComposeService) -> Json:
-    found: Json = {}
-    if service.deploy is None:
-        return found
-    most, least = service.deploy.resources.limits, service.deploy.resources.reservations
-    if most is not None:
-        if most.cpus:
-            found["NanoCpus"] = round(float(str(most.cpus)) * NANO)
-        if most.memory:
-            found["Memory"] = int(most.memory)
-        if most.pids:
-            found["PidsLimit"] = most.pids
-    if least is not None and least.memory:
-        found["MemoryReservation"] = int(least.memory)
-    return found
+    resources = (service.deploy or Deploy()).resources
+    most = resources.limits or ComposeResourceAmounts()
+    if_set = {
+        "MemorySwappiness": int(service.mem_swappiness),
+        "OomKillDisable": service.oom_kill_disable,
+        "PidsLimit": most.pids or service.pids_limit,
+        "NanoCpus": round(float(str(most.cpus)) * NANO),
+        "Memory": int(most.memory),
+        "MemoryReservation": int((resources.reservations or ComposeResourceAmounts()).memory),
+    }
+    return found | {key: value for key, value in if_set.items() if value}
 
 
 def translate_blkio(service: ComposeService) -> Json:
@@ -79,13 +59,6 @@ def translate_blkio(service: ComposeService) -> Json:
 def _translate_rates(devices_: Sequence[BlkioRate]) -> list[Json]:
     """Convert block I/O rate limits to the API's `Path` and `Rate` objects."""
     return [{"Path": device.path, "Rate": int(device.rate)} for device in devices_]
-
-
-def translate_ulimits(service: ComposeService) -> list[Json]:
-    return [
-        {"Name": name, "Soft": limit.single or limit.soft, "Hard": limit.single or limit.hard}
-        for name, limit in service.ulimits.items()
-    ]
 
 
 def translate_devices(service: ComposeService) -> list[Json]:

@@ -6,38 +6,31 @@ those with other content are copied in before the start (see `injection`). Volum
 that is replaced come along where the service or the image wants an anonymous one.
 """
 
-from __future__ import annotations
+from collections.abc import Mapping, Sequence
 
-from typing import TYPE_CHECKING, Any
-
+from sampan.compose.model.attributes import (
+    BindOptions,
+    FileReference,
+    Json,
+    VolumeMount,
+    VolumeOptions,
+)
+from sampan.compose.model.model import ComposeService, FileObject, Project
 from sampan.errors import Unsupported
 from sampan.lib.records import LightRecord, replace
 
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from sampan.compose.apply.create_inputs import Inherited
-    from sampan.compose.model.attributes import BindOptions, FileReference, VolumeMount
-    from sampan.compose.model.model import ComposeService, FileObject, Project
-
-Json = dict[str, Any]  # a request's body: the engine's API, not ours
 BIND, VOLUME, TMPFS, IMAGE = "bind", "volume", "tmpfs", "image"
 SECRETS_DIRECTORY = "/run/secrets/"
+_RECURSION = {
+    "disabled": "NonRecursive",
+    "writable": "ReadOnlyNonRecursive",
+    "readonly": "ReadOnlyForceRecursive",
+}
 
 
 class Mounts(LightRecord, frozen=True):
     binds: tuple[str, ...]
     mounts: tuple[Json, ...]
-
-
-class ExternalFile(Unsupported):
-    def __init__(self, kind: str, name: str) -> None:
-        super().__init__(f"unsupported external {kind} {name}")
-
-
-class UnknownVolumeType(Unsupported):
-    def __init__(self, service: str, kind: str) -> None:
-        super().__init__(f'service "{service}": volumes of type "{kind}" are not supported')
 
 
 def get_secret_target(reference: FileReference) -> str:
@@ -56,19 +49,19 @@ def translate_mounts(
     project: Project,
     service: ComposeService,
     image_volumes: frozenset[str],
-    inherited: Sequence[Inherited],
+    inherited: Sequence[Json],
 ) -> Mounts:
     """Return a service's binds and mounts. Raises Unsupported for those of swarms or Windows."""
     binds: list[str] = []
     mounts: dict[str, Json] = {}
-    carried = {volume.target: volume for volume in inherited}
+    carried = {mount["Target"]: mount for mount in inherited}
     targets = {volume.target for volume in service.volumes}
     for target in sorted(image_volumes - targets):
         if target in carried:
-            mounts[target] = _make_inherited_mount(carried[target])
+            mounts[target] = carried[target]
     for volume in service.volumes:
         if volume.type == VOLUME and not volume.source and volume.target in carried:
-            mounts[volume.target] = _make_inherited_mount(carried[volume.target])
+            mounts[volume.target] = carried[volume.target]
         elif text := _format_bind(project, volume):
             binds.append(text)
         else:
@@ -80,18 +73,10 @@ def translate_mounts(
     return Mounts(tuple(binds), tuple(mounts.values()))
 
 
-def _make_inherited_mount(volume: Inherited) -> Json:
-    """Build the API mount for a volume taken over from a replaced container."""
-    mount: Json = {"Type": volume.type, "Source": volume.source, "Target": volume.target}
-    if volume.read_only:
-        mount["ReadOnly"] = True
-    return mount
-
-
 def _add_file(mounts: dict[str, Json], kind: str, file: FileObject, target: str) -> None:
     """Add a read-only bind for a secret or config that is a file; refuse external ones."""
     if file.external:
-        raise ExternalFile(kind, file.name)
+        raise Unsupported(f"unsupported external {kind} {file.name}")
     if file.file:
         mounts[target] = {
             "Type": BIND,
@@ -153,7 +138,9 @@ def _make_mount(project: Project, service: ComposeService, volume: VolumeMount) 
     elif volume.type == VOLUME:
         if volume.source:
             mount["Source"] = get_volume_name(project, volume.source)
-        mount["VolumeOptions"] = _make_volume_options(volume)
+        given = volume.volume or VolumeOptions()
+        options = {"NoCopy": given.nocopy, "Subpath": given.subpath, "Labels": dict(given.labels)}
+        mount["VolumeOptions"] = {key: value for key, value in options.items() if value}
     elif volume.type == TMPFS:
         if volume.tmpfs is not None:
             mount["TmpfsOptions"] = {
@@ -164,7 +151,8 @@ def _make_mount(project: Project, service: ComposeService, volume: VolumeMount) 
         mount["Source"] = volume.source
         mount["ImageOptions"] = {"Subpath": volume.image.subpath if volume.image else ""}
     else:
-        raise UnknownVolumeType(service.name, volume.type)
+        problem = f'volumes of type "{volume.type}" are not supported'
+        raise Unsupported(f'service "{service.name}": {problem}')
     return mount
 
 
@@ -174,24 +162,6 @@ def _make_bind_options(bind: BindOptions | None) -> Json:
     options: Json = {"CreateMountpoint": bind.create_host_path}
     if bind.propagation:
         options["Propagation"] = bind.propagation
-    if bind.recursive == "disabled":
-        options["NonRecursive"] = True
-    elif bind.recursive == "writable":
-        options["ReadOnlyNonRecursive"] = True
-    elif bind.recursive == "readonly":
-        options["ReadOnlyForceRecursive"] = True
-    return options
-
-
-def _make_volume_options(volume: VolumeMount) -> Json:
-    given = volume.volume
-    if given is None:
-        return {}
-    options: Json = {}
-    if given.nocopy:
-        options["NoCopy"] = True
-    if given.subpath:
-        options["Subpath"] = given.subpath
-    if given.labels:
-        options["Labels"] = dict(given.labels)
+    if bind.recursive in _RECURSION:
+        options[_RECURSION[bind.recursive]] = True
     return options

@@ -9,12 +9,11 @@ from os.path import normpath
 from pathlib import Path
 from typing import Any
 
-from sampan.compose.apply.create_inputs import CreateInputs
-from sampan.compose.apply.translate import Json, make_create_body
+from sampan.compose.apply.translate import CreateInputs, make_create_body
 from sampan.compose.load.canonical import parse_ports
 from sampan.compose.load.decode import decode
 from sampan.compose.load.shellwords import split
-from sampan.compose.model.attributes import ServicePort, VolumeMount
+from sampan.compose.model.attributes import Json, ServicePort, VolumeMount
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.volume_spec import parse_volume
 from sampan.lib.records import LightRecord, replace

@@ -21,47 +21,28 @@ _SHARED = {
 }
 
 
-class NothingToShare(NotFound):
-    def __init__(self, key: str, other: str) -> None:
-        super().__init__(f"cannot share {_SHARED[key]} with service {other}: container missing")
-
-
 def resolve_references(
     service: ComposeService, containers: Mapping[str, Sequence[str]]
 ) -> ComposeService:
-    """Replace references to other services by their containers' ids. Raises NothingToShare."""
-    return replace(
-        service,
-        network_mode=_resolve_mode(service, "network_mode", containers),
-        ipc=_resolve_mode(service, "ipc", containers),
-        pid=_resolve_mode(service, "pid", containers),
-        volumes_from=tuple(
-            _resolve_volumes_from(entry, containers) for entry in service.volumes_from
-        ),
-    )
+    """Replace references to other services by their containers' ids. Raises NotFound."""
 
+    def find(key: str, other: str) -> str:
+        if not containers.get(other):
+            raise NotFound(f"cannot share {_SHARED[key]} with service {other}: container missing")
+        return containers[other][0]
 
-def _resolve_mode(
-    service: ComposeService, key: str, containers: Mapping[str, Sequence[str]]
-) -> str:
-    """Return the service's mode `key`, with `service:NAME` turned into `container:ID`."""
-    mode: str = getattr(service, key)
-    if not mode.startswith(SERVICE_MODE):
-        return mode
-    other = mode.removeprefix(SERVICE_MODE)
-    if not containers.get(other):
-        raise NothingToShare(key, other)
-    return CONTAINER_MODE + containers[other][0]
+    def resolve_source(entry: str) -> str:
+        if entry.startswith(CONTAINER_MODE):
+            return entry.removeprefix(CONTAINER_MODE)
+        other, colon, mode = entry.partition(":")
+        return find("volumes_from", other) + colon + mode
 
-
-def _resolve_volumes_from(entry: str, containers: Mapping[str, Sequence[str]]) -> str:
-    """Convert a `volumes_from` entry to the API's `CONTAINER[:mode]` form."""
-    if entry.startswith(CONTAINER_MODE):
-        return entry.removeprefix(CONTAINER_MODE)
-    other, colon, mode = entry.partition(":")
-    if not containers.get(other):
-        raise NothingToShare("volumes_from", other)
-    return containers[other][0] + colon + mode
+    modes = {
+        key: CONTAINER_MODE + find(key, mode.removeprefix(SERVICE_MODE))
+        for key in ("network_mode", "ipc", "pid")
+        if (mode := getattr(service, key)).startswith(SERVICE_MODE)
+    }
+    return replace(service, **modes, volumes_from=tuple(map(resolve_source, service.volumes_from)))
 
 
 def hash_resolved_service(service: ComposeService) -> str:

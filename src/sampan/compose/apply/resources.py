@@ -1,12 +1,9 @@
 """A project's networks and volumes as create requests."""
 
-from typing import Any
-
+from sampan.compose.model.attributes import Json
 from sampan.compose.model.hashes import hash_network, hash_volume
 from sampan.compose.model.labels import NETWORK, VOLUME, make_resource_labels
 from sampan.compose.model.model import ComposeNetwork, ComposeVolume, Project
-
-Json = dict[str, Any]  # a request's body: the engine's API, not ours
 
 
 def make_network_body(project: Project, key: str, network: ComposeNetwork) -> Json:

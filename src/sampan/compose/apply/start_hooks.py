@@ -6,15 +6,14 @@ The container of a hook that failed stays for inspection, until the next attempt
 from contextlib import suppress
 
 from sampan.compose.api import EngineApi
-from sampan.compose.apply.conditions import DependencyFailed, append_last_lines, read_last_lines
+from sampan.compose.apply.conditions import DependencyFailed, append_last_lines
 from sampan.compose.apply.containers import ProjectContainers
-from sampan.compose.apply.create_inputs import CreateInputs
 from sampan.compose.apply.hooks import Heard
 from sampan.compose.apply.injection import inject
 from sampan.compose.apply.logs import copy_logs, make_logs_query
 from sampan.compose.apply.progress import Progress, name_container, report_step
 from sampan.compose.apply.references import resolve_references
-from sampan.compose.apply.translate import make_create_body
+from sampan.compose.apply.translate import CreateInputs, make_create_body
 from sampan.compose.load.environment import resolve_environment, resolve_labels
 from sampan.compose.load.start_hooks import list_hook_containers
 from sampan.compose.model import labels
@@ -46,8 +45,7 @@ class StartHooks(LightRecord, frozen=True):
                 container = self._create(name, hook, replicas[0].id)
                 if status := self._await_end(container, replicas[0].id):
                     text = f"{service.name} pre_start[{index}] hook exited with status {status}"
-                    lines = read_last_lines(self.api, container)
-                    raise DependencyFailed(append_last_lines(text, lines))
+                    raise DependencyFailed(append_last_lines(text, self.api, container))
                 self.api.remove_container(container, volumes=True)
 
     def _create(self, name: str, hook: ComposeService, replica: str) -> str:

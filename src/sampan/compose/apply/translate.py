@@ -5,26 +5,49 @@ carry over) is an argument. Keys that can't be honoured outside a swarm or on th
 refused here by name.
 """
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Mapping, Sequence
 
-from sampan.compose.apply.create_inputs import CreateInputs
-from sampan.compose.apply.endpoints import list_links, make_endpoints
 from sampan.compose.apply.limits import (
     translate_blkio,
     translate_device_requests,
     translate_devices,
     translate_limits,
-    translate_ulimits,
 )
 from sampan.compose.apply.mounts import Mounts, translate_mounts
+from sampan.compose.model.attributes import Healthcheck, Json, NetworkAttachment
 from sampan.compose.model.labels import REPLACE, make_container_labels
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.updates import make_update_labels
 from sampan.errors import InvalidArgument, Unsupported
+from sampan.lib.records import LightRecord
 
-Json = dict[str, Any]  # a request's body: the engine's API, not ours
 NONE_MODE = "none"
+_REFUSED = {
+    "provider": "is not supported: no plugins are run",
+    "use_api_socket": "is not supported: mount the engine's socket as a volume where that is meant",
+    "models": "is not supported: there is no model runner",
+    "credential_spec": "is for Windows containers only",
+}
+
+
+class CreateInputs(LightRecord, frozen=True, kw_only=True):
+    """The inputs of a create request besides the project.
+
+    `links` are names of containers by service. `image` is the image's id, `image_volumes` the paths
+    it declares. `replaces` names the container whose place this one takes, and `slug` marks a
+    one-off container. `aliases` says whether the service's names on its networks lead to it.
+    """
+
+    number: int = 1
+    slug: str = ""
+    name: str = ""
+    config_hash: str = ""
+    image: str = ""
+    image_volumes: frozenset[str] = frozenset()
+    inherited: Sequence[Json] = ()  # the mounts of the volumes of the container that is replaced
+    links: Mapping[str, Sequence[str]] = {}
+    replaces: str = ""
+    aliases: bool = True
 
 
 class NotHonoured(Unsupported):
@@ -39,20 +62,11 @@ def check_supported(service: ComposeService) -> None:
         raise InvalidArgument(
             "healthcheck.start_interval requires healthcheck.start_period to be set"
         )
-    if service.provider is not None:
-        raise NotHonoured(service.name, "provider", "is not supported: no plugins are run")
-    if service.use_api_socket:
-        raise NotHonoured(
-            service.name,
-            "use_api_socket",
-            "is not supported: mount the engine's socket as a volume where that is meant",
-        )
-    if service.models:
-        raise NotHonoured(service.name, "models", "is not supported: there is no model runner")
+    for key, why in _REFUSED.items():
+        if getattr(service, key):
+            raise NotHonoured(service.name, key, why)
     if any(hook.per_replica for hook in service.pre_start):
         raise NotHonoured(service.name, "pre_start.per_replica", "is not supported")
-    if service.credential_spec is not None:
-        raise NotHonoured(service.name, "credential_spec", "is for Windows containers only")
 
 
 def name_image(project: Project, service: ComposeService) -> str:
@@ -115,7 +129,7 @@ def _translate_process(project: Project, service: ComposeService) -> Json:
     if service.stop_signal:
         body["StopSignal"] = service.stop_signal
     if service.healthcheck is not None:
-        body["Healthcheck"] = _translate_healthcheck(service)
+        body["Healthcheck"] = translate_healthcheck(service.healthcheck)
     return body
 
 
@@ -124,20 +138,16 @@ def format_environment(variables: Mapping[str, str | None]) -> list[str]:
     return [key if value is None else f"{key}={value}" for key, value in variables.items()]
 
 
-def _translate_healthcheck(service: ComposeService) -> Json:
-    given = service.healthcheck
-    assert given is not None
-    found: Json = {"Test": ["NONE"] if given.disable else list(given.test)}
-    for key, value in (
-        ("Interval", given.interval),
-        ("Timeout", given.timeout),
-        ("StartPeriod", given.start_period),
-        ("StartInterval", given.start_interval),
-        ("Retries", given.retries),
-    ):
-        if value is not None:
-            found[key] = int(value)
-    return found
+def translate_healthcheck(given: Healthcheck) -> Json:
+    found = {
+        "Test": ["NONE"] if given.disable else list(given.test),
+        "Interval": given.interval,
+        "Timeout": given.timeout,
+        "StartPeriod": given.start_period,
+        "StartInterval": given.start_interval,
+        "Retries": given.retries,
+    }
+    return {key: value for key, value in found.items() if value is not None}
 
 
 def _translate_ports(service: ComposeService) -> tuple[Json, Json]:
@@ -190,7 +200,7 @@ def _translate_host_config(
             for address in addresses
         ],
         "Links": list_links(project, service, around),
-        "Ulimits": translate_ulimits(service),
+        "Ulimits": [limit.translate(name) for name, limit in service.ulimits.items()],
         "Devices": translate_devices(service),
         "DeviceRequests": translate_device_requests(service),
         "Tmpfs": {
@@ -232,4 +242,70 @@ def _translate_isolation(service: ComposeService) -> Json:
         "UTSMode": service.uts,
         "UsernsMode": service.userns_mode,
         "VolumesFrom": list(service.volumes_from),
+    }
+
+
+def list_links(project: Project, service: ComposeService, around: CreateInputs) -> list[str]:
+    """Return "container:alias" entries for the service's `links` and `external_links`."""
+    found: list[str] = []
+    for link in service.links:
+        target, _, alias = link.partition(":")
+        for name in around.links.get(target, ()):
+            short = name.removeprefix(f"{project.name}-")
+            found += [f"{name}:{alias or target}", f"{name}:{short}", f"{name}:{name}"]
+    for link in service.external_links:
+        target, _, alias = link.partition(":")
+        found.append(f"{target}:{alias or target}")
+    return found
+
+
+def make_endpoints(project: Project, service: ComposeService, around: CreateInputs) -> Json:
+    """Return the endpoint settings by real network name; none if `network_mode` is set.
+
+    The service's `mac_address` belongs to the network with the highest priority.
+    """
+    if service.network_mode:
+        return {}
+    links = list_links(project, service, around)
+    found: Json = {}
+    for position, key in enumerate(service.networks_by_priority()):
+        attachment = service.networks[key]
+        endpoint: Json = {"Aliases": _list_aliases(service, attachment, around)}
+        if links:
+            endpoint["Links"] = links
+        if attachment is not None:
+            endpoint.update(_make_settings(attachment))
+        if position == 0 and service.mac_address:
+            endpoint["MacAddress"] = service.mac_address
+        found[project.networks[key].name] = endpoint
+    return found
+
+
+def _list_aliases(
+    service: ComposeService, attachment: NetworkAttachment | None, around: CreateInputs
+) -> list[str]:
+    """Return a container's DNS names on a network: its own, its service's and aliases."""
+    names = [around.name] if around.name else []
+    if around.aliases:
+        if attachment is None or attachment.use_service_name_alias is not False:
+            names.append(service.name)
+        names += attachment.aliases if attachment else ()
+    return list(dict.fromkeys(names))
+
+
+def _make_settings(attachment: NetworkAttachment) -> Json:
+    """Convert a network attachment's addresses and options to endpoint settings."""
+    addresses = {
+        "IPv4Address": attachment.ipv4_address,
+        "IPv6Address": attachment.ipv6_address,
+        "LinkLocalIPs": list(attachment.link_local_ips),
+    }
+    options = dict(attachment.driver_opts)
+    if attachment.interface_name:
+        options["com.docker.network.endpoint.ifname"] = attachment.interface_name
+    return {
+        "IPAMConfig": {key: value for key, value in addresses.items() if value} or None,
+        "MacAddress": attachment.mac_address,
+        "DriverOpts": options or None,
+        "GwPriority": attachment.gw_priority,
     }

@@ -37,25 +37,6 @@ EPHEMERAL = IgnoreRules(
 )
 
 
-class NoRules(InvalidArgument):
-    def __init__(self) -> None:
-        super().__init__(
-            "none of the selected services is configured for watch, see `develop.watch`"
-        )
-
-
-class BadAction(InvalidArgument):
-    def __init__(self, service: str, action: str) -> None:
-        super().__init__(f'service "{service}": unknown watch action "{action}"')
-
-
-class NothingToBuild(InvalidArgument):
-    def __init__(self, service: str) -> None:
-        super().__init__(
-            f'can\'t watch service "{service}" with action rebuild without a build context'
-        )
-
-
 class ServiceWatchRule(LightRecord, frozen=True):
     """One watch rule of a service, with its build context's ignore rules."""
 
@@ -98,10 +79,7 @@ class ServiceWatchRule(LightRecord, frozen=True):
 
 def _make_relative(path: Path, root: Path) -> str | None:
     """Return the path relative to `root`, or None if it lies outside."""
-    try:
-        return path.relative_to(root).as_posix()
-    except ValueError:
-        return None
+    return path.relative_to(root).as_posix() if path.is_relative_to(root) else None
 
 
 class WatchReaction:
@@ -115,22 +93,24 @@ class WatchReaction:
 
 
 def list_rules(project: Project, ignore_texts: Mapping[str, str]) -> list[ServiceWatchRule]:
-    """Return all services' rules; `ignore_texts` are their .dockerignore files.
-
-    Raises NoRules, BadAction, NothingToBuild.
-    """
+    """Return all services' rules; `ignore_texts` are their .dockerignore files."""
     found = []
     for service in project.services.values():
         for rule in service.develop.watch if service.develop else ():
             if rule.action not in ACTIONS:
-                raise BadAction(service.name, rule.action)
+                raise InvalidArgument(
+                    f'service "{service.name}": unknown watch action "{rule.action}"'
+                )
             if rule.action == REBUILD and service.build is None:
-                raise NothingToBuild(service.name)
+                problem = "with action rebuild without a build context"
+                raise InvalidArgument(f'can\'t watch service "{service.name}" {problem}')
             context = Path(service.build.context) if service.build else None
             ignore = IgnoreRules(ignore_texts.get(service.name, ""))
             found.append(ServiceWatchRule(service.name, rule, context, ignore))
     if not found:
-        raise NoRules
+        raise InvalidArgument(
+            "none of the selected services is configured for watch, see `develop.watch`"
+        )
     return found
 
 

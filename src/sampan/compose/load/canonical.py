@@ -11,14 +11,13 @@ from collections.abc import Callable
 from typing import Any
 
 from sampan.compose.load.failures import BadKey, Path
-from sampan.compose.load.rules import PathRules, format_scalar, list_children
+from sampan.compose.load.rules import PathRules, format_scalar
 from sampan.compose.model.volume_spec import BadVolume, parse_volume
 from sampan.lib.portspec import BadPort, parse_published
 
 MAX_PORTS = 32_768  # of a file, ranges counted port by port: each one costs time and memory
 
 Step = Callable[[Any, Path, "Canonical"], Any]
-__all__ = ["BadPort", "parse_ports"]
 
 
 class Canonical:
@@ -29,23 +28,11 @@ class Canonical:
         self.port_count = 0
         self.warnings: list[str] = []
 
-    def tree(self, value: Any, path: Path = ()) -> Any:
-        """Return `value` in long syntax, changing it in place where possible. Raises BadKey."""
-        step, deeper = _STEPS.look(path)
-        if step is not None:
-            return step(value, path, self)
-        return self.below(value, path) if deeper else value
-
-    def below(self, value: Any, path: Path) -> Any:
-        """Convert the children of a mapping or list in place, and return it."""
-        for key, text, child in list_children(value):
-            value[key] = self.tree(child, (*path, text))
+    def below(self, value: Any, path: Path = ()) -> Any:
+        """Convert the members of a value to long syntax in place, and return it. Raises BadKey."""
+        for step, parent, key, here in _STEPS.walk(value, path):
+            parent[key] = step(parent[key], here, self)
         return value
-
-
-def _expand_children(value: Any, path: Path, run: Canonical) -> Any:
-    """Convert the members below a value from Compose's short syntax to the long one."""
-    return run.below(value, path)
 
 
 def _wrap_text(key: str) -> Step:
@@ -196,7 +183,6 @@ def _expand_external(value: Any, path: Path, run: Canonical) -> Any:
 
 _STEPS: PathRules[Step] = PathRules(
     {
-        "services.*": _expand_children,
         "services.*.build": _wrap_text("context"),
         "services.*.build.secrets.*": _wrap_text("source"),
         "services.*.build.provenance": _expand_text,
@@ -236,48 +222,25 @@ def drop_empty(tree: dict[str, Any]) -> None:
             service["dns"] = [entry for entry in service["dns"] if entry not in ("", None)]
 
 
-def set_defaults(value: Any, path: Path = ()) -> None:
-    """Add, in place, the defaults that Docker Compose writes for builds, secrets, ports,
-    devices.
-    """
-    step, deeper = _DEFAULTS.look(path)
-    if step is not None:
-        if isinstance(value, dict):
-            step(value)
-        return
-    for _, text, child in list_children(value) if deeper else ():
-        set_defaults(child, (*path, text))
+def set_defaults(tree: Any) -> None:
+    """Add, in place, the defaults that Docker Compose writes."""
+    for list_defaults, parent, key, _ in _DEFAULTS.walk(tree):
+        value = parent[key]
+        for name, default in list_defaults(value).items() if isinstance(value, dict) else ():
+            value.setdefault(name, default)
 
 
-def _set_default_build(value: dict[str, Any]) -> None:
-    """Set a build section's `context` to "." if it is missing."""
-    value.setdefault("context", ".")
+def _choose_count(request: dict[str, Any]) -> dict[str, str]:
+    return {} if "device_ids" in request else {"count": "all"}
 
 
-def _set_default_secret(value: dict[str, Any]) -> None:
-    """Set a secret's `target` to `/run/secrets/SOURCE` if it is missing."""
-    value.setdefault("target", f"/run/secrets/{value.get('source')}")
-
-
-def _set_default_port(value: dict[str, Any]) -> None:
-    """Give a port the protocol tcp and the mode ingress where they are missing."""
-    value.setdefault("protocol", "tcp")
-    value.setdefault("mode", "ingress")
-
-
-def _set_default_device(value: dict[str, Any]) -> None:
-    """Set a device request's `count` to "all" unless it has a count or device ids."""
-    if "count" not in value and "device_ids" not in value:
-        value["count"] = "all"
-
-
-_DEFAULTS: PathRules[Callable[[dict[str, Any]], None]] = PathRules(
+_DEFAULTS: PathRules[Callable[[dict[str, Any]], dict[str, str]]] = PathRules(
     {
-        "services.*.build": _set_default_build,
-        "services.*.secrets.*": _set_default_secret,
-        "services.*.ports.*": _set_default_port,
-        "services.*.deploy.resources.reservations.devices.*": _set_default_device,
-        "services.*.gpus.*": _set_default_device,
+        "services.*.build": lambda _: {"context": "."},
+        "services.*.secrets.*": lambda secret: {"target": f"/run/secrets/{secret.get('source')}"},
+        "services.*.ports.*": lambda _: {"protocol": "tcp", "mode": "ingress"},
+        "services.*.deploy.resources.reservations.devices.*": _choose_count,
+        "services.*.gpus.*": _choose_count,
     }
 )
 

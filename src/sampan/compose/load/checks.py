@@ -4,17 +4,13 @@ from collections.abc import Callable
 from typing import Any
 
 from sampan.compose.load.failures import BadKey, Path
-from sampan.compose.load.rules import PathRules, list_children
+from sampan.compose.load.rules import PathRules
 
 
-def check_tree(value: Any, path: Path = ()) -> None:
+def check_tree(tree: Any) -> None:
     """Raise BadKey for the first keys in the tree that exclude or need each other."""
-    step, deeper = _CHECKS.look(path)
-    if step is not None:
-        step(value, path)
-        return
-    for _, text, child in list_children(value) if deeper else ():
-        check_tree(child, (*path, text))
+    for check, parent, key, path in _CHECKS.walk(tree):
+        check(parent[key], path)
 
 
 def _check_volume(value: Any, path: Path) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from sampan.compose.load.failures import BadKey
 from sampan.compose.load.start_hooks import list_hook_containers
 from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.plan.ordering import DependencyCycle, order_services
 
 _TESTS = {"CMD", "CMD-SHELL", "NONE"}
 _WITHOUT_TARGET = {"rebuild", "restart"}
@@ -28,7 +29,10 @@ def check_project(project: Project) -> None:
         if not (secret.external or secret.file or secret.environment):
             problem = f'secret "{name}" must declare either `file` or `environment`: {_INVALID}'
             raise BadKey(("secrets", name), problem, whole=True)
-    check_cycles(project)
+    try:
+        order_services(dict(sorted(project.services.items())))
+    except DependencyCycle as error:
+        raise BadKey(("services", error.last, "depends_on"), error.message, whole=True) from error
 
 
 def _list_faults(project: Project, service: ComposeService) -> Iterator[tuple[str, str]]:
@@ -168,29 +172,6 @@ def _list_mount_faults(service: ComposeService) -> Iterator[tuple[str, str]]:
         if target in seen:
             yield f"{key}.{index}", f"{where}: target {target} already mounted as {seen[target]}"
         seen[target] = where
-
-
-def check_cycles(project: Project) -> None:
-    """Raise BadKey, naming the services, for the first dependency cycle."""
-    done: set[str] = set()
-    for start in sorted(project.services):
-        trail: list[str] = []
-        _walk(project, start, trail, done)
-
-
-def _walk(project: Project, name: str, trail: list[str], done: set[str]) -> None:
-    """Follow a service's dependencies depth first; raise BadKey on a cycle."""
-    if name in trail:
-        circle = " -> ".join([*trail[trail.index(name) :], name])
-        path = ("services", trail[-1], "depends_on")
-        raise BadKey(path, f"dependency cycle detected: {circle}", whole=True)
-    if name in done or name not in project.services:
-        return
-    trail.append(name)
-    for other in sorted(project.services[name].depends_on):
-        _walk(project, other, trail, done)
-    trail.pop()
-    done.add(name)
 
 
 def check_names(project: Project) -> None:

@@ -20,28 +20,18 @@ from sampan.compose.load.template import (
     substitute,
 )
 from sampan.errors import InvalidArgument
+from sampan.lib.latepattern import compile_late
 
-_EXPORT = re.compile(r"export[ \t\v\f\r]+")
-_ESCAPE = re.compile(r'\\(?:[abcfnrtv$"\\]|0\d{0,3})')
-_ESCAPED = {
-    "a": "\a",
-    "b": "\b",
-    "f": "\f",
-    "n": "\n",
-    "r": "\r",
-    "t": "\t",
-    "v": "\v",
-    '"': '"',
-    "\\": "\\",
-    "$": "$$",
-}
-_SPACES = " \t\v\f\r\x85\xa0"
-_KEY_SIGNS = "_.-[]"
-
-
-class BadEnvFile(InvalidArgument):
-    def __init__(self, file: str, problem: str) -> None:
-        super().__init__(f"failed to read {file}: {problem}")
+_EXPORT = compile_late(r"export[ \t\v\f\r]+")
+_ESCAPE = compile_late(r'\\(?:[abcfnrtv$"\\]|0\d{0,3})')
+_CONTROLS = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
+_ESCAPED = {**_CONTROLS, '"': '"', "\\": "\\", "$": "$$"}
+_IGNORED = compile_late(r"(?:\s+|#[^\n]*)*")
+_NAME = compile_late(r"[\w.\[\] \t\v\f\r\x85\xa0-]*")
+_SPACES = compile_late(r"[ \t\v\f\r\x85\xa0]*")
+_REST = compile_late(r"[^\n]*")
+_PAIR = compile_late(r"\\(.)", re.DOTALL)
+_QUOTED = {mark: compile_late(rf"{mark}(?:[^{mark}\\]|\\.)*{mark}", re.DOTALL) for mark in "'\""}
 
 
 class BadLine(InvalidArgument):
@@ -49,21 +39,16 @@ class BadLine(InvalidArgument):
         super().__init__(f"line {line}: {problem}")
 
 
-def find_nothing(name: str) -> str | None:
-    """Return None for every name, as the variable lookup of an empty environment."""
-    return None
-
-
 def read(
     text: str,
     file: str,
     values: dict[str, str],
-    lookup: Lookup = find_nothing,
+    lookup: Lookup = lambda _name: None,
     *,
     form: str = "",
     unset: Report | None = None,
 ) -> None:
-    """Add an env file's variables to `values`. Raises BadEnvFile.
+    """Add an env file's variables to `values`. Raises InvalidArgument.
 
     Later lines see earlier ones, and `lookup` wins over them. `unset` is called with each unknown
     variable.
@@ -77,7 +62,7 @@ def read(
         else:
             _Parser(text, values, lookup, unset).parse()
     except (BadLine, BadInterpolation, RequiredVariableMissing) as error:
-        raise BadEnvFile(file, error.message) from error
+        raise InvalidArgument(f"failed to read {file}: {error.message}") from error
 
 
 def _parse_raw(text: str, values: dict[str, str], lookup: Lookup) -> None:
@@ -91,12 +76,8 @@ def _parse_raw(text: str, values: dict[str, str], lookup: Lookup) -> None:
             raise BadLine(number, f"no variable name on line '{stripped}'")
         if any(c in " \t" for c in name):
             raise BadLine(number, f"variable '{name}' contains whitespaces")
-        if sign:
-            values[name] = value
-        else:
-            found = lookup(name)
-            if found is not None:
-                values[name] = found
+        if (found := value if sign else lookup(name)) is not None:
+            values[name] = found
 
 
 class _Parser:
@@ -121,90 +102,47 @@ class _Parser:
 
     def parse(self) -> None:
         """Parse all assignments of the `.env` text into the parser's values."""
-        while self._skip_to_statement():
-            export = _EXPORT.match(self._text, self._at)
-            if export:
-                self._at = export.end()
-            name, inherited = self._read_name()
-            if inherited:
-                value = self._lookup(name)
-                if value is not None:
-                    self._values[name] = value
-                continue
-            self._values[name] = self._read_value()
+        self._take(_IGNORED)
+        while self._at < len(self._text):
+            self._take(_EXPORT)
+            name, is_bare = self._read_name()
+            value = self._lookup(name) if is_bare else self._read_value()
+            if value is not None:
+                self._values[name] = value
+            self._take(_IGNORED)
 
-    def _skip_to_statement(self) -> bool:
-        """Skip blank lines and comments, and return false at the end of the text."""
-        while True:
-            rest = self._text[self._at :]
-            self._at += len(rest) - len(rest.lstrip())
-            if self._at >= len(self._text):
-                return False
-            if self._text[self._at] != "#":
-                return True
-            end = self._text.find("\n", self._at)
-            self._at = len(self._text) if end < 0 else end
+    def _take(self, pattern: re.Pattern[str]) -> str:
+        """Consume and return what the pattern matches at the current position, if anything."""
+        match = pattern.match(self._text, self._at)
+        self._at = match.end() if match else self._at
+        return match[0] if match else ""
 
     def _read_name(self) -> tuple[str, bool]:
         """Read a variable's name; return it, and whether it stands alone, without a value."""
-        text, start = self._text, self._at
-        for index in range(start, len(text)):
-            sign = text[index]
-            if sign in "=:\n":
-                name = text[start:index].rstrip()
-                self._check_name(name)
-                self._at = index + 1
-                return name, sign == "\n"
-            if not (sign in _SPACES or sign in _KEY_SIGNS or sign.isalnum()):
-                line = text[start:].split("\n")[0]
-                problem = f'unexpected character "{sign}" in variable name "{line}"'
-                raise BadLine(self._line, problem)
-        name = text[start:].rstrip()
-        self._check_name(name)
-        self._at = len(text)
-        return name, True
-
-    def _check_name(self, name: str) -> None:
-        """Raise BadLine if a variable's name contains a space."""
+        start, name = self._at, self._take(_NAME).rstrip()
+        sign = self._text[self._at : self._at + 1]
+        if sign not in "=:\n":
+            line = self._text[start:].partition("\n")[0]
+            raise BadLine(self._line, f'unexpected character "{sign}" in variable name "{line}"')
         if " " in name:
             raise BadLine(self._line, "key cannot contain a space")
+        self._at += len(sign)
+        return name, sign in {"", "\n"}
 
     def _read_value(self) -> str:
         """Consume a `.env` value, quoted or not, and return it with variables expanded."""
-        text = self._text
-        while self._at < len(text) and text[self._at] in _SPACES:
-            self._at += 1
-        quote = text[self._at : self._at + 1]
-        if quote in {"'", '"'} and quote:
-            return self._read_quoted(quote)
-        end = text.find("\n", self._at)
-        end = len(text) if end < 0 else end
-        value = text[self._at : end].split(" #", 1)[0].rstrip()
-        self._at = end
-        return substitute(value, self._look_up, self._unset)
-
-    def _read_quoted(self, quote: str) -> str:
-        text, found, escaped = self._text, [], False
-        for index in range(self._at + 1, len(text)):
-            sign = text[index]
-            if sign != quote:
-                if not escaped and sign == "\\":
-                    escaped = True
-                    continue
-                if escaped:
-                    found.append("\\")
-                    escaped = False
-                found.append(sign)
-            elif escaped:
-                found.append(sign)
-                escaped = False
-            else:
-                self._at = index + 1
-                value = "".join(found)
-                if quote == "'":
-                    return value
-                return substitute(_ESCAPE.sub(_unescape, value), self._look_up, self._unset)
-        raise BadLine(self._line, f"unterminated quoted value {text[self._at :].split(chr(10))[0]}")
+        self._take(_SPACES)
+        quote = self._text[self._at : self._at + 1]
+        if quote not in _QUOTED:
+            value = self._take(_REST).split(" #", 1)[0].rstrip()
+            return substitute(value, self._look_up, self._unset)
+        quoted = self._take(_QUOTED[quote])
+        if not quoted:
+            raise BadLine(self._line, f"unterminated quoted value {self._take(_REST)}")
+        value = _PAIR.sub(lambda pair: quote if pair[1] == quote else pair[0], quoted[1:-1])
+        if quote == "'":
+            return value
+        return substitute(_ESCAPE.sub(_unescape, value), self._look_up, self._unset)
 
 
 def _unescape(match: re.Match[str]) -> str:

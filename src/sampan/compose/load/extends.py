@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from sampan.compose.load.failures import BadKey, FileMissing, Path
-from sampan.compose.load.merge import merge_service
+from sampan.compose.load.merge import merge
 from sampan.lib.records import LightRecord
 
 Services = dict[str, Any]
@@ -54,31 +54,20 @@ def _extend_service(name: str, here: Base, load: LoadBase, trail: Trail) -> Any:
     if "extends" not in service:
         return service
     reference, file = _parse_reference(service["extends"], name)
-    if file is None:
-        base = here
-        if reference not in base.services:
-            problem = (
-                f'cannot extend service "{name}" in {here.file}: service "{reference}" not found'
-            )
-            raise BadKey((*path, "extends"), problem, whole=True)
-    else:
-        try:
-            base = load(file)
-        except FileMissing as error:
-            raise BadKey((*path, "extends"), error.message, whole=True) from error
-        if reference not in base.services:
-            problem = (
-                f'cannot extend service "{name}" in {here.file}: service "{reference}" '
-                f"not found in {file}"
-            )
-            raise BadKey((*path, "extends"), problem, whole=True)
+    try:
+        base = here if file is None else load(file)
+    except FileMissing as error:
+        raise BadKey((*path, "extends"), error.message, whole=True) from error
+    if reference not in base.services:
+        problem = f'cannot extend service "{name}" in {here.file}: service "{reference}" not found'
+        raise BadKey((*path, "extends"), problem + (f" in {file}" if file else ""), whole=True)
     trail = _extend_trail(trail, base.file, reference, path)
     source = _extend_service(reference, base, load, trail)
     if source is None:
         return service
     source = copy.deepcopy(source)
     reset({"services": {name: source}}, here.resets)
-    merged = merge_service(source, service, name)
+    merged = merge(source, service, path)
     merged.pop("extends", None)
     here.services[name] = merged
     return merged

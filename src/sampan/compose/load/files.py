@@ -10,6 +10,7 @@ from sampan.compose.load.failures import FileMissing
 from sampan.errors import InvalidArgument, NotFound, Unsupported
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.lib.records import LightRecord
+from sampan.lib.workdir import find_current_directory
 
 DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 OVERRIDE_FILES = (
@@ -19,19 +20,6 @@ OVERRIDE_FILES = (
     "docker-compose.override.yaml",
 )
 _REMOTE = ("https://", "http://", "git@", "git://", "ssh://", "oci://", "github.com/")
-
-
-class NoComposeFile(NotFound):
-    def __init__(self) -> None:
-        super().__init__("no configuration file provided: not found")
-
-
-class BadProjectName(InvalidArgument):
-    def __init__(self, name: str) -> None:
-        super().__init__(
-            f'invalid project name "{name}": must consist only of lowercase alphanumeric '
-            "characters, hyphens, and underscores as well as start with a letter or number"
-        )
 
 
 def refuse_remote(path: str) -> None:
@@ -49,86 +37,62 @@ class ProjectFiles(LightRecord, frozen=True):
     warnings: tuple[str, ...]
 
 
-def find_project_files(
-    *,
-    files: Sequence[str],
-    project_directory: str,
-    env_files: Sequence[str],
-    environment: Mapping[str, str],
-    working_directory: Path,
-) -> ProjectFiles:
-    """Find a project's files and variables. Raises NoComposeFile, FileMissing, Unsupported."""
-    for file in files:
+class FileChoices(LightRecord, frozen=True, kw_only=True):
+    """The options that say where a project's files are; `environment` is the process's own."""
+
+    files: Sequence[str] = ()
+    project_directory: str = ""
+    env_files: Sequence[str] = ()
+    environment: Mapping[str, str] = {}
+    working_directory: Path | None = None  # None: the process's own
+
+    @property
+    def base(self) -> Path:
+        return self.working_directory or Path(find_current_directory())
+
+    def make_absolute(self, names: Sequence[str]) -> tuple[str, ...]:
+        """Return absolute paths, resolving `..` without following links; `-` stays."""
+        return tuple(name if name == "-" else os.path.normpath(self.base / name) for name in names)
+
+    def list_env_files(self) -> tuple[str, ...]:
+        """Return the given env files, or else those that COMPOSE_ENV_FILES names."""
+        named = self.environment.get("COMPOSE_ENV_FILES", "").split(",")
+        return tuple(self.env_files) or tuple(filter(None, named))
+
+    def choose_directory(self, files: Sequence[str]) -> Path:
+        """Return the project directory: the given one, the first file's, or the working one."""
+        if self.project_directory:
+            return Path(*self.make_absolute([self.project_directory]))
+        return next((Path(file).parent for file in files if file != "-"), self.base)
+
+    def add_variables(self, variables: Mapping[str, str], files: Sequence[str]) -> dict[str, str]:
+        """Return `variables` plus what the env files, or else the directory's `.env`, add."""
+        paths = self.make_absolute(self.list_env_files())
+        if not paths and not BOOLEANS.get(variables.get("COMPOSE_DISABLE_ENV_FILE", "")):
+            default = self.choose_directory(self.make_absolute(files)) / ".env"
+            paths = (str(default),) if default.is_file() else ()
+        return {**read_env_files(paths, variables), **variables}
+
+
+def find_project_files(given: FileChoices) -> ProjectFiles:
+    """Find a project's files and variables. Raises NotFound, Unsupported."""
+    for file in given.files:
         refuse_remote(file)
-    wanted = _make_absolute(working_directory, project_directory) if project_directory else None
-    found = tuple(_make_absolute(working_directory, file) for file in files)
+    found = given.make_absolute(given.files)
     warnings: list[str] = []
-
-    def directory() -> Path:
-        return _choose_directory(found, wanted, working_directory)
-
-    given = _list_env_files(env_files, environment)
-    paths = [_make_absolute(working_directory, file) for file in given]
-    variables = {"PWD": str(working_directory), **environment}
-    add_env_files(variables, paths, directory())
+    variables = given.add_variables({"PWD": str(given.base), **given.environment}, found)
     if not found and "COMPOSE_FILE" in variables:
         separator = variables.get("COMPOSE_PATH_SEPARATOR") or ":"
-        names = variables["COMPOSE_FILE"].split(separator)
-        found = tuple(_make_absolute(working_directory, name) for name in names)
+        found = given.make_absolute(variables["COMPOSE_FILE"].split(separator))
+    found = found or _search(given.choose_directory(found), warnings)
     if not found:
-        found = _search(directory(), warnings)
-    if not found:
-        raise NoComposeFile
-    add_env_files(variables, paths, directory())
+        raise NotFound("no configuration file provided: not found")
+    variables = given.add_variables(variables, found)
     for file in found:
         if file != "-" and not Path(file).exists():
             raise FileMissing(f"open {file}: no such file or directory")
-    return ProjectFiles(found, directory(), variables, given, tuple(warnings))
-
-
-def find_variables(
-    *,
-    files: Sequence[str],
-    project_directory: str,
-    env_files: Sequence[str],
-    environment: Mapping[str, str],
-    working_directory: Path,
-) -> dict[str, str]:
-    """Return `environment` plus what the env files set, without reading a Compose file."""
-    wanted = _make_absolute(working_directory, project_directory) if project_directory else None
-    found = tuple(_make_absolute(working_directory, file) for file in files)
-    paths = [
-        _make_absolute(working_directory, file) for file in _list_env_files(env_files, environment)
-    ]
-    variables = dict(environment)
-    add_env_files(variables, paths, _choose_directory(found, wanted, working_directory))
-    return variables
-
-
-def _list_env_files(given: Sequence[str], environment: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the given env files, or else those that COMPOSE_ENV_FILES names."""
-    named = environment.get("COMPOSE_ENV_FILES", "").split(",")
-    return tuple(given) or tuple(filter(None, named))
-
-
-def _choose_directory(files: Sequence[str], wanted: str | None, working_directory: Path) -> Path:
-    """Return the project directory: `wanted`, the first file's, or the working one."""
-    first = next((file for file in files if file != "-"), None)
-    return Path(wanted or (str(Path(first).parent) if first else working_directory))
-
-
-def add_env_files(variables: dict[str, str], paths: Sequence[str], directory: Path) -> None:
-    """Add the variables that aren't set yet from `paths`, or else from the directory's `.env`."""
-    if not paths and not BOOLEANS.get(variables.get("COMPOSE_DISABLE_ENV_FILE", "")):
-        default = directory / ".env"
-        paths = [str(default)] if default.is_file() else []
-    for name, value in read_env_files(paths, variables).items():
-        variables.setdefault(name, value)
-
-
-def _make_absolute(base: Path, name: str) -> str:
-    """Return an absolute path, resolving `..` without following links; `-` stays."""
-    return name if name == "-" else os.path.normpath(base / name)
+    directory = given.choose_directory(found)
+    return ProjectFiles(found, directory, variables, given.list_env_files(), tuple(warnings))
 
 
 def _search(start: Path, warnings: list[str]) -> tuple[str, ...]:
@@ -137,17 +101,13 @@ def _search(start: Path, warnings: list[str]) -> tuple[str, ...]:
         main = _list_existing(folder, DEFAULT_FILES)
         if not main:
             continue
-        if len(main) > 1:
-            warnings += [
-                f"Found multiple config files with supported names: {', '.join(main)}",
-                f"Using {main[0]}",
-            ]
         over = _list_existing(folder, OVERRIDE_FILES)
-        if len(over) > 1:
-            warnings += [
-                f"Found multiple override files with supported names: {', '.join(over)}",
-                f"Using {over[0]}",
-            ]
+        for kind, files in (("config", main), ("override", over)):
+            if len(files) > 1:
+                warnings.append(
+                    f"Found multiple {kind} files with supported names: {', '.join(files)}"
+                )
+                warnings.append(f"Using {files[0]}")
         return (main[0], *over[:1])
     return ()
 
@@ -162,7 +122,10 @@ def normalise_name(text: str) -> str:
 
 
 def check_name(name: str) -> str:
-    """Return a project name unchanged; raise BadProjectName if it isn't valid."""
+    """Return a project name unchanged; raise InvalidArgument if it isn't valid."""
     if normalise_name(name) != name:
-        raise BadProjectName(name)
+        raise InvalidArgument(
+            f'invalid project name "{name}": must consist only of lowercase alphanumeric '
+            "characters, hyphens, and underscores as well as start with a letter or number"
+        )
     return name

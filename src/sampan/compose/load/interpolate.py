@@ -24,10 +24,6 @@ _YES = {"y", "yes", "on", "true"}
 _NO = {"n", "no", "off", "false"}
 
 
-def to_int(text: str) -> int:
-    return int(text, 10)
-
-
 def to_bool(text: str) -> bool:
     if text.lower() in _YES:
         return True
@@ -36,42 +32,25 @@ def to_bool(text: str) -> bool:
     raise ValueError(f"invalid boolean: {text}")
 
 
-_SERVICE_CASTS: dict[str, Callable[[str], Any]] = {
-    "cpu_count": to_int,
-    "cpu_percent": float,
-    "cpu_period": to_int,
-    "cpu_quota": to_int,
-    "cpu_rt_period": to_int,
-    "cpu_rt_runtime": to_int,
-    "cpus": float,
-    "cpu_shares": to_int,
-    "init": to_bool,
-    "deploy.replicas": to_int,
-    "deploy.update_config.parallelism": to_int,
-    "deploy.update_config.max_failure_ratio": float,
-    "deploy.rollback_config.parallelism": to_int,
-    "deploy.rollback_config.max_failure_ratio": float,
-    "deploy.restart_policy.max_attempts": to_int,
-    "deploy.placement.max_replicas_per_node": to_int,
-    "healthcheck.retries": to_int,
-    "healthcheck.disable": to_bool,
-    "oom_kill_disable": to_bool,
-    "oom_score_adj": to_int,
-    "pids_limit": to_int,
-    "ports.*.target": to_int,
-    "privileged": to_bool,
-    "read_only": to_bool,
-    "scale": to_int,
-    "stdin_open": to_bool,
-    "tty": to_bool,
-    "ulimits.*": to_int,
-    "ulimits.*.hard": to_int,
-    "ulimits.*.soft": to_int,
-    "volumes.*.read_only": to_bool,
-    "volumes.*.volume.nocopy": to_bool,
+_SERVICE_CASTS: dict[Callable[[str], Any], tuple[str, ...]] = {
+    int: (
+        *("cpu_count", "cpu_period", "cpu_quota", "cpu_rt_period", "cpu_rt_runtime", "cpu_shares"),
+        *("deploy.update_config.parallelism", "deploy.rollback_config.parallelism"),
+        *("deploy.replicas", "scale", "deploy.placement.max_replicas_per_node"),
+        *("deploy.restart_policy.max_attempts", "healthcheck.retries", "ports.*.target"),
+        *("oom_score_adj", "pids_limit", "ulimits.*", "ulimits.*.hard", "ulimits.*.soft"),
+    ),
+    float: (
+        *("cpu_percent", "cpus"),
+        *("deploy.update_config.max_failure_ratio", "deploy.rollback_config.max_failure_ratio"),
+    ),
+    to_bool: (
+        *("init", "oom_kill_disable", "privileged", "read_only", "stdin_open", "tty"),
+        *("healthcheck.disable", "volumes.*.read_only", "volumes.*.volume.nocopy"),
+    ),
 }
 _CASTS: PathRules[Callable[[str], Any]] = PathRules(
-    {f"services.*.{key}": cast for key, cast in _SERVICE_CASTS.items()}
+    {f"services.*.{key}": cast for cast, keys in _SERVICE_CASTS.items() for key in keys}
     | {
         f"networks.*.{key}": to_bool
         for key in ("external", "internal", "attachable", "enable_ipv4", "enable_ipv6")

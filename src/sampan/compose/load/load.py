@@ -8,14 +8,19 @@ order. Everything that is wrong with a file raises a `ComposeError` with file, l
 """
 
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import Any
 
 from sampan.compose.load.consistency import check_project
 from sampan.compose.load.decode import decode
 from sampan.compose.load.environment import resolve_environment, resolve_labels
 from sampan.compose.load.failures import BadKey, BadSyntax, ComposeError
-from sampan.compose.load.files import ProjectFiles, check_name, find_project_files, normalise_name
+from sampan.compose.load.files import (
+    FileChoices,
+    ProjectFiles,
+    check_name,
+    find_project_files,
+    normalise_name,
+)
 from sampan.compose.load.normalise import normalise
 from sampan.compose.load.selection import (
     apply_profiles,
@@ -35,7 +40,6 @@ from sampan.compose.model.model import (
 )
 from sampan.errors import InvalidArgument
 from sampan.lib.records import LightRecord, replace
-from sampan.lib.workdir import find_current_directory
 
 _KINDS: tuple[tuple[str, type], ...] = (
     ("networks", ComposeNetwork),
@@ -46,7 +50,7 @@ _KINDS: tuple[tuple[str, type], ...] = (
 )
 
 
-class LoadOptions(LightRecord, frozen=True, kw_only=True):
+class LoadOptions(FileChoices, frozen=True, kw_only=True):
     """The options for loading a project; empty ones are found out as Compose does.
 
     `environment` is the process's own and is read for COMPOSE_FILE, COMPOSE_PROJECT_NAME,
@@ -55,16 +59,11 @@ class LoadOptions(LightRecord, frozen=True, kw_only=True):
     are those of `up`.
     """
 
-    files: Sequence[str] = ()
-    project_directory: str = ""
     project_name: str = ""
-    env_files: Sequence[str] = ()
     profiles: Sequence[str] = ()
     services: Sequence[str] = ()
     dependencies: bool = True  # of the selected services
     all_resources: bool = False  # also those that no service uses
-    environment: Mapping[str, str] = {}
-    working_directory: Path | None = None  # None: the process's own
     stdin: str | None = None
     interpolate: bool = True
     normalise: bool = True
@@ -94,13 +93,10 @@ def load_project(options: LoadOptions) -> Project:
         if options.check_consistency:
             check_project(project)
             project = _unify_replicas(project)
-    except BadKey as error:
-        raise loaded.notes.located(error) from error
-    project = enable_services(project, options.services)
-    project = select_services(project, options.services, dependencies=options.dependencies)
-    if not options.all_resources:
-        project = drop_unused_resources(project)
-    try:
+        project = enable_services(project, options.services)
+        project = select_services(project, options.services, dependencies=options.dependencies)
+        if not options.all_resources:
+            project = drop_unused_resources(project)
         services = _resolve_service_files(project, options, loaded.notes)
     except BadKey as error:
         raise loaded.notes.located(error) from error
@@ -115,13 +111,7 @@ def load_project(options: LoadOptions) -> Project:
 
 def load_tree(options: LoadOptions) -> LoadedTree:
     """Load the files into one canonical tree, which may still contain variables."""
-    places = find_project_files(
-        files=options.files,
-        project_directory=options.project_directory,
-        env_files=options.env_files,
-        environment=options.environment,
-        working_directory=options.working_directory or Path(find_current_directory()),
-    )
+    places = find_project_files(options)
     notes = Notes()
     for warning in places.warnings:
         notes.warn(warning)
@@ -184,7 +174,7 @@ def _decode_project(loaded: LoadedTree) -> Project:
             if name in services:
                 raise BadKey((kind, name), "has the name of a service", joint=" ")
             services[name] = decode(ComposeService, service or {}, (kind, name), name=name)
-    parts: dict[str, dict[str, Any]] = {
+    parts: dict[str, Any] = {
         kind: {
             key: decode(record, value or {}, (kind, key))
             for key, value in sorted((tree.get(kind) or {}).items())
@@ -203,11 +193,7 @@ def _decode_project(loaded: LoadedTree) -> Project:
         environment=loaded.environment,
         services=services,
         extensions={key: value for key, value in tree.items() if key.startswith("x-")},
-        networks=parts["networks"],
-        volumes=parts["volumes"],
-        secrets=parts["secrets"],
-        configs=parts["configs"],
-        models=parts["models"],
+        **parts,
     )
 
 

@@ -25,24 +25,18 @@ def merge(base: dict[str, Any], over: dict[str, Any], path: Path = ()) -> dict[s
     return base
 
 
-def merge_service(base: dict[str, Any], over: dict[str, Any], name: str) -> dict[str, Any]:
-    return merge(base, over, ("services", name))
-
-
 def _merge_value(base: Any, over: Any, path: Path) -> Any:
     special = _SPECIAL.find(path)
     if special is not None:
         return special(base, over, path)
     if over is None:
         return base
-    if isinstance(base, dict):
-        if not isinstance(over, dict):
-            raise BadKey(path, f"cannot override {'.'.join(path)}", whole=True)
+    if isinstance(base, dict) and isinstance(over, dict):
         return merge(base, over, path)
-    if isinstance(base, list):
-        if not isinstance(over, list):
-            raise BadKey(path, f"cannot override {'.'.join(path)}", whole=True)
+    if isinstance(base, list) and isinstance(over, list):
         return base + over
+    if isinstance(base, dict | list):
+        raise BadKey(path, f"cannot override {'.'.join(path)}", whole=True)
     return over
 
 
@@ -136,38 +130,28 @@ def _merge_ipam(base: Any, over: Any, path: Path) -> Any:
     return found
 
 
+_SEQUENCES = (  # of services: lists, or mappings that stand for lists of `key=value`
+    *("annotations", "build.args", "build.additional_contexts", "build.labels", "deploy.labels"),
+    *("dns", "dns_opt", "dns_search", "environment", "labels", "sysctls", "tmpfs"),
+)
+_REPLACED = ("command", "entrypoint", "healthcheck.test", "triggers.schedule", "ulimits.*")
 _SPECIAL: PathRules[Merger] = PathRules(
-    {
+    {f"services.*.{key}": _merge_sequences for key in _SEQUENCES}
+    | {f"services.*.{key}": _replace for key in _REPLACED}
+    | {
         "networks.*.ipam.config": _merge_ipam,
         "networks.*.labels": _merge_sequences,
         "volumes.*.labels": _merge_sequences,
-        "services.*.annotations": _merge_sequences,
         "services.*.build": _merge_build,
-        "services.*.build.args": _merge_sequences,
-        "services.*.build.additional_contexts": _merge_sequences,
         "services.*.build.extra_hosts": _merge_hosts,
-        "services.*.build.labels": _merge_sequences,
-        "services.*.command": _replace,
         "services.*.depends_on": _merge_dependencies,
-        "services.*.deploy.labels": _merge_sequences,
-        "services.*.dns": _merge_sequences,
-        "services.*.dns_opt": _merge_sequences,
-        "services.*.dns_search": _merge_sequences,
-        "services.*.entrypoint": _replace,
         "services.*.env_file": _merge_sequences,
         "services.*.label_file": _merge_sequences,
-        "services.*.environment": _merge_sequences,
         "services.*.extra_hosts": _merge_hosts,
-        "services.*.healthcheck.test": _replace,
-        "services.*.labels": _merge_sequences,
         "services.*.volumes.*.volume.labels": _merge_sequences,
         "services.*.logging": _merge_logging,
         "services.*.models": _merge_mappings,
         "services.*.networks": _merge_mappings,
-        "services.*.sysctls": _merge_sequences,
-        "services.*.tmpfs": _merge_sequences,
-        "services.*.triggers.schedule": _replace,
-        "services.*.ulimits.*": _replace,
     }
 )
 
@@ -267,26 +251,9 @@ def _identify_by_path(entry: Any, path: Path) -> Hashable:
 
 
 _NAMED = (
-    "annotations",
-    "build.args",
-    "build.additional_contexts",
-    "build.platform",
-    "build.tags",
-    "build.labels",
-    "cap_add",
-    "cap_drop",
-    "deploy.labels",
-    "dns",
-    "dns_opt",
-    "dns_search",
-    "environment",
-    "labels",
-    "links",
-    "networks.*.aliases",
-    "networks.*.link_local_ips",
-    "profiles",
-    "sysctls",
-    "tmpfs",
+    *_SEQUENCES,
+    *("build.platform", "build.tags", "cap_add", "cap_drop", "links", "profiles"),
+    *("networks.*.aliases", "networks.*.link_local_ips"),
 )
 _UNIQUE: PathRules[Callable[[Any, Path], Hashable]] = PathRules(
     {"networks.*.labels": _identify_by_name, "networks.*.ipam.options": _identify_by_name}

@@ -6,7 +6,7 @@ from pathlib import Path as FilePath
 from typing import Any
 
 from sampan.compose.load.failures import BadKey, Path
-from sampan.compose.load.rules import PathRules, list_children
+from sampan.compose.load.rules import PathRules
 
 _REMOTE = ("https://", "http://", "git://", "ssh://", "github.com/", "git@")
 _WINDOWS = 3  # C:\
@@ -19,14 +19,9 @@ class PathResolver:
         self._base = base
         self._home = home
 
-    def resolve(self, value: Any, path: Path = ()) -> Any:
-        """Resolve the file paths in `value`, which lies at the keys `path`, in place."""
-        step, deeper = _PLACES.look(path)
-        if step is not None:
-            return step(self, value, path)
-        for key, text, child in list_children(value) if deeper else ():
-            value[key] = self.resolve(child, (*path, text))
-        return value
+    def resolve(self, tree: Any) -> None:
+        for step, parent, key, path in _PLACES.walk(tree):
+            parent[key] = step(self, parent[key], path)
 
     def absolute(self, value: Any, path: Path) -> Any:
         """Return a path with `~` expanded, resolved against the base."""

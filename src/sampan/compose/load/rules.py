@@ -38,6 +38,15 @@ class PathRules(Generic[T]):
         """Return the rule whose pattern matches this path of keys, or None."""
         return self.look(path)[0]
 
+    def walk(self, value: Any, path: Path = ()) -> Iterator[tuple[T, Any, Any, Path]]:
+        """Yield rule, parent, key and path of each place with a rule, but of none below those."""
+        for key, text, child in list_children(value):
+            rule, deeper = self.look((*path, text))
+            if rule is not None:
+                yield rule, value, key, (*path, text)
+            elif deeper:
+                yield from self.walk(child, (*path, text))
+
     def look(self, path: Path) -> tuple[T | None, bool]:
         """Return the rule at a path, or None, and whether there are rules below it."""
         node = self._root

@@ -87,24 +87,19 @@ def drop_unused_resources(project: Project) -> Project:
     """Keep only the networks, volumes, secrets, configs and models that enabled services use."""
     services = list(project.services.values())
     services += [hook for service in services for hook in list_hook_containers(service)]
-    volumes = {
-        mount.source
-        for service in services
-        for mount in service.volumes
-        if mount.type == "volume" and mount.source
+    builds = [service.build for service in services if service.build]
+    used = {
+        "networks": {key for service in services for key in service.networks},
+        "volumes": {
+            one.source for each in services for one in each.volumes if one.type == "volume"
+        },
+        "secrets": {one.source for each in services for one in each.secrets}
+        | {one.source for build in builds for one in build.secrets},
+        "configs": {one.source for service in services for one in service.configs},
+        "models": {key for service in services for key in service.models},
     }
-    secrets = {each.source for service in services for each in service.secrets}
-    secrets |= {
-        each.source for service in services if service.build for each in service.build.secrets
+    kept = {
+        kind: {key: each for key, each in getattr(project, kind).items() if key in keys}
+        for kind, keys in used.items()
     }
-    configs = {each.source for service in services for each in service.configs}
-    networks = {key for service in services for key in service.networks}
-    models = {key for service in services for key in service.models}
-    return replace(
-        project,
-        networks={key: each for key, each in project.networks.items() if key in networks},
-        volumes={key: each for key, each in project.volumes.items() if key in volumes},
-        secrets={key: each for key, each in project.secrets.items() if key in secrets},
-        configs={key: each for key, each in project.configs.items() if key in configs},
-        models={key: each for key, each in project.models.items() if key in models},
-    )
+    return replace(project, **kept)

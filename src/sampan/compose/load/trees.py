@@ -207,7 +207,7 @@ class TreeLoader:
     def _make_canonical(self, tree: dict[str, Any]) -> dict[str, Any]:
         """Expand a tree's short syntax, and drop empty and redefined entries."""
         run = Canonical(lenient=not self._options.interpolate)
-        tree = run.tree(tree)
+        tree = run.below(tree)
         for warning in run.warnings:
             self._notes.warn(warning)
         drop_empty(tree)

@@ -12,6 +12,8 @@ from typing import Any
 from sampan.compose.model.scalars import Bytes, Duration, FileMode, Float32
 from sampan.lib.records import LightRecord as BaseRecord
 
+Json = dict[str, Any]  # a request's body: the engine's API, not ours
+
 
 class ModelRecord(BaseRecord, frozen=True, kw_only=True):
     """The base of all records of the model."""
@@ -25,6 +27,10 @@ class ServiceUlimit(ModelRecord, frozen=True, kw_only=True):
     single: int = 0
     soft: int = 0
     hard: int = 0
+
+    def translate(self, name: str) -> Json:
+        """Return the limit in the API's form."""
+        return {"Name": name, "Soft": self.single or self.soft, "Hard": self.single or self.hard}
 
 
 class FileReference(ModelRecord, frozen=True, kw_only=True):

@@ -51,29 +51,14 @@ _TITLED_JSON = (BlkioWeight, BlkioRate)  # Docker Compose names no keys for thei
 _RESOURCES = ("jobs", "networks", "volumes", "secrets", "configs")
 
 
-def render_for_json(project: Project) -> dict[str, Any]:
-    """Return the project as plain values in the shape of Docker Compose's JSON, keys sorted."""
-    found: dict[str, Any] = {
-        "name": project.name,
-        "services": _render_value(project.services, True),
-    }
-    for kind in _RESOURCES:
+def render_project(project: Project, *, json: bool = False) -> dict[str, Any]:
+    """Return the project as plain values in the shape of Docker Compose's YAML or JSON."""
+    found = {"name": project.name, "services": _render_value(project.services, json)}
+    for kind in _RESOURCES if json else (*_RESOURCES, "models"):
         if getattr(project, kind):
-            found[kind] = _render_value(getattr(project, kind), True)
-    found |= _render_value(project.extensions, True)
-    return dict(sorted(found.items()))
-
-
-def render_for_yaml(project: Project) -> dict[str, Any]:
-    found: dict[str, Any] = {
-        "name": project.name,
-        "services": _render_value(project.services, False),
-    }
-    for kind in (*_RESOURCES, "models"):
-        if getattr(project, kind):
-            found[kind] = _render_value(getattr(project, kind), False)
-    found |= _render_value(project.extensions, False)
-    return found
+            found[kind] = _render_value(getattr(project, kind), json)
+    found |= _render_value(project.extensions, json)
+    return dict(sorted(found.items())) if json else found
 
 
 def render_record(record: ModelRecord) -> dict[str, Any]:

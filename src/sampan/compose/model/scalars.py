@@ -19,11 +19,6 @@ _STEPS_NS = {**UNITS_NS, "d": 24 * UNITS_NS["h"], "w": 7 * 24 * UNITS_NS["h"]}
 _DURATION = compile_late(r"^[-+]?(?:\d+(?:\.\d*)?(?:ns|us|µs|μs|ms|s|m|h|d|w))+$")
 
 
-class BadSize(InvalidArgument):
-    def __init__(self, text: str) -> None:
-        super().__init__(f"invalid size: '{text}'")
-
-
 class BadDuration(InvalidArgument):
     def __init__(self, text: str) -> None:
         super().__init__(f'time: invalid duration "{text}"')
@@ -35,7 +30,7 @@ class Bytes(int):
     @classmethod
     def read(cls, value: object) -> "Bytes":
         if isinstance(value, float) and not value.is_integer():
-            raise BadSize(str(value))
+            raise InvalidArgument(f"invalid size: '{value}'")
         if isinstance(value, int | float):
             return cls(int(value))
         text = str(value).strip()
@@ -43,7 +38,7 @@ class Bytes(int):
             return cls(int(text))
         match = _SIZE.match(text)
         if match is None:
-            raise BadSize(text)
+            raise InvalidArgument(f"invalid size: '{text}'")
         return cls(int(float(match[1]) * _UNITS[match[2].lower()]))
 
 

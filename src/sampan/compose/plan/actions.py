@@ -9,7 +9,7 @@
 lists every container.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from enum import StrEnum
 
 from sampan.compose.plan.observe import ObservedContainer
@@ -58,6 +58,10 @@ class PlanAction(LightRecord, frozen=True, kw_only=True):
     def id(self) -> str:
         return f"{self.kind} {self.subject} {self.name}"
 
+    def __str__(self) -> str:
+        """Return the action's line in a dry run."""
+        return f"{self.kind:<8} {self.subject:<9} {self.name}: {self.reason}"
+
 
 class ProjectPlan(LightRecord, frozen=True, kw_only=True):
     """Actions in an order in which they could be done one by one, and the orphans that stay."""
@@ -69,11 +73,6 @@ class ProjectPlan(LightRecord, frozen=True, kw_only=True):
     @property
     def changes(self) -> tuple[PlanAction, ...]:
         return tuple(action for action in self.actions if action.kind is not ActionKind.KEEP)
-
-    def lines(self) -> Iterator[str]:
-        """Yield one line for each action, as a dry run shows them."""
-        for action in self.actions:
-            yield f"{action.kind:<8} {action.subject:<9} {action.name}: {action.reason}"
 
 
 def collect_ids(actions: Iterable[PlanAction]) -> frozenset[str]:

@@ -10,9 +10,9 @@ from functools import partial
 
 from sampan.client.errors import EngineError
 from sampan.compose.api import EngineApi, Json
-from sampan.compose.apply.lifecycle import ProjectContainerVerbs, act_in_order, map_dependencies
+from sampan.compose.apply.lifecycle import ProjectContainerVerbs
 from sampan.compose.apply.parallel import UNLIMITED, gather
-from sampan.compose.apply.progress import Progress, StepReporter
+from sampan.compose.apply.progress import StepReporter
 from sampan.compose.apply.translate import name_image
 from sampan.compose.model.labels import HOOK, ONEOFF, PROJECT, SERVICE
 from sampan.compose.model.model import Project
@@ -153,43 +153,32 @@ def _make_removal(
     )
 
 
-class Down:
+class Down(LightRecord, frozen=True):
     """The execution of a plan of removals."""
 
-    def __init__(
-        self,
-        api: EngineApi,
-        progress: Progress,
-        project: Project | None,
-        options: DownOptions,
-    ) -> None:
-        self._api = api
-        self._progress = progress
-        self._project = project
-        self._options = options
-        self._verbs = ProjectContainerVerbs(api, progress, project, timeout_s=options.timeout_s)
+    verbs: ProjectContainerVerbs
+    options: DownOptions
 
     def run(self, plan: ProjectPlan) -> None:
         """Remove the containers, then the other objects. Raises the first failure."""
         containers = [action.container for action in plan.actions if action.container is not None]
-        needs = map_dependencies(self._project, containers)
-        limit = self._options.parallel
-        act_in_order(containers, needs, self._remove_container, reverse=True, limit=limit)
+        limit = self.options.parallel
+        self.verbs.act_in_order(containers, self._remove_container, reverse=True, limit=limit)
         removals: Mapping[Subject, tuple[str, Callable[[str], None]]] = {
-            Subject.NETWORK: ("Network", self._api.remove_network),
-            Subject.VOLUME: ("Volume", self._api.remove_volume),
-            Subject.IMAGE: ("Image", self._api.remove_image),
+            Subject.NETWORK: ("Network", self.verbs.api.remove_network),
+            Subject.VOLUME: ("Volume", self.verbs.api.remove_volume),
+            Subject.IMAGE: ("Image", self.verbs.api.remove_image),
         }
         rest: Sequence[PlanAction] = [a for a in plan.actions if a.container is None]
         gather([partial(self._remove, *removals[a.subject], a.name) for a in rest], limit)
 
     def _remove_container(self, container: ObservedContainer) -> None:
-        self._verbs.stop(container)
-        self._verbs.remove(container, volumes=self._options.volumes)
+        self.verbs.stop(container)
+        self.verbs.remove(container, volumes=self.options.volumes)
 
     def _remove(self, kind: str, remove: Callable[[str], None], name: str) -> None:
         """Remove a network, volume or image; only warn if it is missing or still in use."""
-        reporter = StepReporter(self._progress, f"{kind} {name}")
+        reporter = StepReporter(self.verbs.progress, f"{kind} {name}")
         reporter.working("Removing")
         try:
             remove(name)

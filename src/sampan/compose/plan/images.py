@@ -21,11 +21,6 @@ _PERIODS_S = {"daily": 86_400, "weekly": 7 * 86_400}
 _EVERY = "every_"
 
 
-class BadPullPolicy(InvalidArgument):
-    def __init__(self, service: str, policy: str) -> None:
-        super().__init__(f'service "{service}": unknown pull_policy "{policy}"')
-
-
 class ImageChoice(LightRecord, frozen=True, kw_only=True):
     """The flags on images; `pull` overrides the services' policies unless it is empty."""
 
@@ -38,7 +33,7 @@ class ImageChoice(LightRecord, frozen=True, kw_only=True):
 def plan_images(
     project: Project, images: Mapping[str, ObservedImage], choice: ImageChoice
 ) -> list[PlanAction]:
-    """Return the pulls and builds that the services need. Raises BadPullPolicy."""
+    """Return the pulls and builds that the services need. Raises InvalidArgument."""
     found: dict[str, PlanAction] = {}
     services = project.services.values()
     builders = [each for each in services if each.build is not None and not choice.no_build]
@@ -140,7 +135,7 @@ def _get_refresh_period_s(service: ComposeService, policy: str) -> float:
         return Duration.read(service.pull_refresh_after).seconds
     if policy.startswith(_EVERY):
         return Duration.read(policy.removeprefix(_EVERY)).seconds
-    raise BadPullPolicy(service.name, policy)
+    raise InvalidArgument(f'service "{service.name}": unknown pull_policy "{policy}"')
 
 
 def _get_pull_time_s(image: ObservedImage) -> float:

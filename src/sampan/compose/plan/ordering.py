@@ -13,6 +13,7 @@ SERVICE_MODE = "service:"
 class DependencyCycle(InvalidArgument):
     def __init__(self, path: Sequence[str]) -> None:
         super().__init__(f"dependency cycle detected: {' -> '.join(path)}")
+        self.last = path[-2]  # the service that closes the cycle
 
 
 def list_references(service: ComposeService) -> list[str]:

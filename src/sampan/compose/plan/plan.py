@@ -12,7 +12,7 @@ comes after its dependencies; replicas follow each other.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
 
 from sampan.compose.apply.translate import name_replica
@@ -39,15 +39,6 @@ class Recreate(StrEnum):
     NEVER = "never"
 
 
-class FixedNameScaled(InvalidArgument):
-    def __init__(self, service: ComposeService) -> None:
-        super().__init__(
-            f'WARNING: The "{service.name}" service is using the custom container name '
-            f'"{service.container_name}". Docker requires each container to have a unique name. '
-            "Remove the custom name to scale the service"
-        )
-
-
 class PlanOptions(LightRecord, frozen=True, kw_only=True):
     """Options of a plan. `selected` are the named services (empty: all), the rest dependencies.
 
@@ -65,7 +56,7 @@ class PlanOptions(LightRecord, frozen=True, kw_only=True):
 
 
 def plan_up(project: Project, observed: ObservedProject, options: PlanOptions) -> ProjectPlan:
-    """Plan the actions that bring the project up. Raises NameTaken, and as `plan_resources`."""
+    """Plan the actions that bring the project up. Raises as `plan_resources` does."""
     resources = plan_resources(project, observed, recreate_volumes=options.recreate_volumes)
     orphans = find_orphans(project, observed)
     maker = _Maker(project, observed, options, resources.actions)
@@ -74,10 +65,8 @@ def plan_up(project: Project, observed: ObservedProject, options: PlanOptions) -
             maker.add_service(project.services[name])
     stops = maker.stop_dependents()
     gone = orphans if options.remove_orphans else ()
-    removals = [_make_removal(container, "its service is gone") for container in gone]
-    actions = list(removals)
-    first = [action for action in maker.actions if action.id in stops]
-    actions += first
+    removals = [_act_on(container, ActionKind.REMOVE, "its service is gone") for container in gone]
+    actions = [*removals, *(action for action in maker.actions if action.id in stops)]
     actions += [replace(action, after=action.after | stops) for action in resources.actions]
     actions += [action for action in maker.actions if action.id not in stops]
     actions = _wait_for_names(actions)
@@ -86,6 +75,13 @@ def plan_up(project: Project, observed: ObservedProject, options: PlanOptions) -
     left = () if options.remove_orphans else orphans
     warnings = (*resources.warnings, *dict.fromkeys(maker.warnings))
     return ProjectPlan(actions=tuple(actions), orphans=left, warnings=warnings)
+
+
+def plan_starts(project: Project, idle: Sequence[ObservedContainer]) -> ProjectPlan:
+    """Plan only the starts of these containers, dependencies first."""
+    maker = _Maker(project, ObservedProject(), PlanOptions(), ())
+    maker.actions = [_act_on(container, ActionKind.KEEP, "") for container in idle]
+    return ProjectPlan(actions=tuple(maker.starts(frozenset())))
 
 
 def _wait_for_names(actions: list[PlanAction]) -> list[PlanAction]:
@@ -135,13 +131,17 @@ def find_orphans(project: Project, observed: ObservedProject) -> tuple[ObservedC
     )
 
 
-def _make_removal(container: ObservedContainer, reason: str) -> PlanAction:
+def _act_on(
+    container: ObservedContainer, kind: ActionKind, reason: str, name: str = ""
+) -> PlanAction:
+    """Return an action on an existing container; `name` is the one that it has afterwards."""
     return PlanAction(
-        kind=ActionKind.REMOVE,
+        kind=kind,
         subject=Subject.CONTAINER,
-        name=container.name,
+        name=name or container.name,
         reason=reason,
         key=container.service,
+        number=container.number,
         container=container,
     )
 
@@ -181,14 +181,20 @@ class _Maker:
         """Plan to keep, recreate, remove and create containers for a service's replicas."""
         wanted = service.replicas
         if wanted > 1 and service.container_name:
-            raise FixedNameScaled(service)
+            raise InvalidArgument(
+                f'WARNING: The "{service.name}" service is using the custom container name '
+                f'"{service.container_name}". Docker requires each container to have a unique '
+                "name. Remove the custom name to scale the service"
+            )
         existing = self._observed.of_service(service.name)
         reasons = {
             container.id: self._explain_recreation(service, container) for container in existing
         }
         existing.sort(key=lambda container: (bool(reasons[container.id]), container.number))
         scaled = f"the service is scaled to {wanted}"
-        removals = [_make_removal(container, scaled) for container in existing[wanted:]]
+        removals = [
+            _act_on(container, ActionKind.REMOVE, scaled) for container in existing[wanted:]
+        ]
         self.actions += removals
         for container in existing[:wanted]:
             self._add_existing(service, container, reasons[container.id], collect_ids(removals))
@@ -219,22 +225,18 @@ class _Maker:
         """Plan to recreate a container if there is a `reason`, or else to keep it."""
         name = name_replica(self._project, service, container.number)
         if reason and self._choose_rolling(service, container, name):
-            rolled = replace(
-                _make_removal(container, reason), kind=ActionKind.REPLACE, number=container.number
-            )
+            rolled = _act_on(container, ActionKind.REPLACE, reason)
             self._rolled.setdefault(service.name, []).append(rolled)
             return
         if reason:
             self._add_creation(service, ActionKind.RECREATE, name, reason, container=container)
             return
-        if _is_interim(container.name, name):
-            reason = "a replacement was broken off"
-            rename = self._add_action(ActionKind.RENAME, name, reason, container)
+        if re.fullmatch(rf"[0-9a-f]{{12}}_{re.escape(name)}", container.name):  # an interim name
+            rename = _act_on(container, ActionKind.RENAME, "a replacement was broken off", name)
             # the one that it replaces may still be there, with the name
-            self.actions[-1] = replace(rename, after=removals)
-        kept = self._add_action(
-            ActionKind.KEEP, name, f"it is up to date and {container.state}", container
-        )
+            self.actions.append(replace(rename, after=removals))
+        kept = _act_on(container, ActionKind.KEEP, f"it is up to date and {container.state}", name)
+        self.actions.append(kept)
         self._kept.setdefault(service.name, []).append(kept)
 
     def _choose_rolling(
@@ -260,16 +262,6 @@ class _Maker:
         if why:
             self.warnings.append(f"{service.name} is recreated without a rolling update: {why}")
         return not why
-
-    def _add_action(
-        self, kind: ActionKind, name: str, reason: str, container: ObservedContainer
-    ) -> PlanAction:
-        """Append an action on an existing container to the plan, and return it."""
-        action = replace(
-            _make_removal(container, reason), kind=kind, name=name, number=container.number
-        )
-        self.actions.append(action)
-        return action
 
     def _add_creation(
         self,
@@ -409,8 +401,3 @@ def _needs_start(action: PlanAction) -> bool:
     if action.kind is ActionKind.KEEP:
         return action.container is not None and not action.container.running
     return action.kind in {ActionKind.CREATE, ActionKind.RECREATE, ActionKind.STOP}
-
-
-def _is_interim(name: str, wanted: str) -> bool:
-    """Return whether the name is that of a replacement that was broken off before its renaming."""
-    return bool(re.fullmatch(rf"[0-9a-f]{{12}}_{re.escape(wanted)}", name))

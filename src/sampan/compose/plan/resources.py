@@ -7,30 +7,13 @@ on demand, because its content is lost.
 
 from sampan.compose.model.hashes import hash_network, hash_volume
 from sampan.compose.model.labels import CONFIG_HASH, NETWORK, PROJECT
-from sampan.compose.model.model import ComposeNetwork, ComposeVolume, Project
+from sampan.compose.model.model import Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, Subject
 from sampan.compose.plan.observe import ObservedNetwork, ObservedProject, ObservedVolume
 from sampan.errors import Conflict, NotFound
 from sampan.lib.records import LightRecord
 
 BUILT_IN = frozenset({"none", "host", "bridge", "default"})
-
-
-class ExternalMissing(NotFound):
-    def __init__(self, kind: str, name: str) -> None:
-        found = "could not be found" if kind == "network" else "not found"
-        if kind == "network":
-            super().__init__(f"network {name} declared as external, but {found}")
-        else:
-            super().__init__(f'external volume "{name}" {found}')
-
-
-class WrongNetworkLabel(Conflict):
-    def __init__(self, name: str, label: str, found: str, wanted: str) -> None:
-        super().__init__(
-            f"network {name} was found but has incorrect label {label} set to "
-            f'"{found}" (expected: "{wanted}")'
-        )
 
 
 class ResourcePlan(LightRecord, frozen=True):
@@ -41,93 +24,72 @@ class ResourcePlan(LightRecord, frozen=True):
 def plan_resources(
     project: Project, observed: ObservedProject, *, recreate_volumes: bool
 ) -> ResourcePlan:
-    """Plan all networks and volumes of the project. Raises ExternalMissing, WrongNetworkLabel."""
+    """Plan all networks and volumes of the project. Raises NotFound, Conflict."""
     actions: list[PlanAction] = []
     warnings: list[str] = []
     for key, network in project.networks.items():
         found = observed.networks.get(network.name)
-        action = _plan_network(project, key, network, found, warnings)
-        actions += [action] if action else []
+        if network.external:
+            if found is None and network.name not in BUILT_IN:
+                raise NotFound(
+                    f"network {network.name} declared as external, but could not be found"
+                )
+        elif found and (warning := _check_network_owner(project, key, found)):
+            warnings.append(warning)
+        else:
+            actions += _plan(Subject.NETWORK, key, network.name, found, hash_network(network))
     for key, volume in project.volumes.items():
         existing = observed.volumes.get(volume.name)
-        action = _plan_volume(project, key, volume, existing, warnings)
-        if action is not None and (action.kind is ActionKind.CREATE or recreate_volumes):
-            actions.append(action)
+        if volume.external:
+            if existing is None:
+                raise NotFound(f'external volume "{volume.name}" not found')
+        elif existing and (warning := _check_volume_owner(project, existing)):
+            warnings.append(warning)
+        elif existing is None or recreate_volumes:
+            actions += _plan(Subject.VOLUME, key, volume.name, existing, hash_volume(volume))
     return ResourcePlan(tuple(actions), tuple(warnings))
 
 
-def _plan_network(
-    project: Project,
+def _plan(
+    subject: Subject,
     key: str,
-    network: ComposeNetwork,
-    found: ObservedNetwork | None,
-    warnings: list[str],
-) -> PlanAction | None:
-    """Plan to create or recreate a network, if needed; warn of a foreign one."""
+    name: str,
+    found: ObservedNetwork | ObservedVolume | None,
+    hashed: str,
+) -> list[PlanAction]:
+    """Plan to create a network or volume, or to recreate it if its hash is another."""
     if found is None:
-        if network.external:
-            if network.name in BUILT_IN:
-                return None
-            raise ExternalMissing("network", network.name)
-        return _make_action(
-            ActionKind.CREATE, Subject.NETWORK, network.name, key, "it doesn't exist"
-        )
-    if network.external:
-        return None
-    owner, label = found.labels.get(PROJECT), found.labels.get(NETWORK)
-    if owner is None or owner != project.name:
+        kind, reason = ActionKind.CREATE, "it doesn't exist"
+    elif found.labels.get(CONFIG_HASH, hashed) != hashed:
+        kind, reason = ActionKind.RECREATE, "its configuration changed"
+    else:
+        return []
+    return [PlanAction(kind=kind, subject=subject, name=name, key=key, reason=reason)]
+
+
+def _check_network_owner(project: Project, key: str, found: ObservedNetwork) -> str:
+    """Return a warning if the network isn't the project's; refuse that of another key."""
+    owner, label = found.labels.get(PROJECT), found.labels.get(NETWORK, "")
+    if owner != project.name:
         made = f'for project "{project.name}"' if owner else "by compose"
-        warnings.append(
-            f"a network with name {network.name} exists but was not created {made}.\n"
+        return (
+            f"a network with name {found.name} exists but was not created {made}.\n"
             "Set `external: true` to use an existing network"
         )
-        return None
     if label != key:
-        raise WrongNetworkLabel(network.name, NETWORK, label or "", key)
-    known = found.labels.get(CONFIG_HASH)
-    if known is None or known == hash_network(network):
-        return None
-    return _make_action(
-        ActionKind.RECREATE, Subject.NETWORK, network.name, key, "its configuration changed"
-    )
+        raise Conflict(
+            f"network {found.name} was found but has incorrect label {NETWORK} set to "
+            f'"{label}" (expected: "{key}")'
+        )
+    return ""
 
 
-def _plan_volume(
-    project: Project,
-    key: str,
-    volume: ComposeVolume,
-    found: ObservedVolume | None,
-    warnings: list[str],
-) -> PlanAction | None:
-    """Plan to create or recreate a volume, if needed; warn of a foreign one."""
-    if found is None:
-        if volume.external:
-            raise ExternalMissing("volume", volume.name)
-        return _make_action(ActionKind.CREATE, Subject.VOLUME, volume.name, key, "it doesn't exist")
-    if volume.external:
-        return None
+def _check_volume_owner(project: Project, found: ObservedVolume) -> str:
+    """Return a warning if the volume isn't the project's."""
     owner = found.labels.get(PROJECT)
+    if owner == project.name:
+        return ""
+    other = f'created for project "{owner}" (expected "{project.name}")'
+    made = "not created by Docker Compose" if owner is None else other
     hint = "Use `external: true` to use an existing volume"
-    if owner is None:
-        warnings.append(
-            f'volume "{volume.name}" already exists but was not created by Docker Compose. {hint}'
-        )
-        return None
-    if owner != project.name:
-        warnings.append(
-            f'volume "{volume.name}" already exists but was created for project "{owner}" '
-            f'(expected "{project.name}"). {hint}'
-        )
-        return None
-    known = found.labels.get(CONFIG_HASH)
-    if known is None or known == hash_volume(volume):
-        return None
-    return _make_action(
-        ActionKind.RECREATE, Subject.VOLUME, volume.name, key, "its configuration changed"
-    )
-
-
-def _make_action(
-    kind: ActionKind, subject: Subject, name: str, key: str, reason: str
-) -> PlanAction:
-    return PlanAction(kind=kind, subject=subject, name=name, key=key, reason=reason)
+    return f'volume "{found.name}" already exists but was {made}. {hint}'

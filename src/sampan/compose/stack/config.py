@@ -7,7 +7,7 @@ Nothing has a name but what is external: stacks give their own.
 from typing import Any
 
 from sampan.compose.model.model import Project
-from sampan.compose.model.render import render_for_yaml
+from sampan.compose.model.render import render_project
 
 VERSION = "3.13"  # the newest schema, which has all that a file can say
 SECRETS = "/run/secrets"
@@ -16,7 +16,7 @@ Tree = dict[str, Any]  # what is about to be YAML
 
 def render_stack(project: Project, version: str) -> Tree:
     """Return the project in the shapes of a stack file; `version` is the file's own, or ""."""
-    found = render_for_yaml(project)
+    found = render_project(project)
     found.pop("name", None)
     for service in found["services"].values():
         _reshape_service(service)

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from sampan.compose.apply.translate import format_environment
+from sampan.compose.apply.translate import format_environment, translate_healthcheck
 from sampan.compose.model.attributes import Healthcheck, VolumeMount
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
@@ -65,10 +65,7 @@ def make_container_spec(
         "Sysctls": dict(service.sysctls) or None,
         "CapabilityAdd": sorted(service.cap_add),
         "CapabilityDrop": sorted(service.cap_drop),
-        "Ulimits": [
-            {"Name": name, "Soft": limit.single or limit.soft, "Hard": limit.single or limit.hard}
-            for name, limit in sorted(service.ulimits.items())
-        ],
+        "Ulimits": [limit.translate(name) for name, limit in sorted(service.ulimits.items())],
         "OomScoreAdj": service.oom_score_adj or None,
         "Privileged": service.privileged or None,
         "Devices": [
@@ -96,15 +93,7 @@ def _translate_health(check: Healthcheck | None) -> Json | None:
         return None
     if check.disable:
         return {"Test": ["NONE"]}
-    found: Json = {
-        "Test": list(check.test),
-        "Interval": check.interval,
-        "Timeout": check.timeout,
-        "StartPeriod": check.start_period,
-        "StartInterval": check.start_interval,
-        "Retries": check.retries,
-    }
-    return {key: value for key, value in found.items() if value}
+    return {key: value for key, value in translate_healthcheck(check).items() if value}
 
 
 def _translate_privileges(service: ComposeService) -> Json | None:

@@ -64,11 +64,6 @@ UNSUPPORTED = (
 )
 
 
-class NoImage(InvalidArgument):
-    def __init__(self, service: str) -> None:
-        super().__init__(f"invalid image reference for service {service}: no image specified")
-
-
 def find_unsupported_key(tree: Mapping[str, Any]) -> BadKey | None:
     """Return an error for the first key that a swarm's services can't have, or None."""
     if tree.get("jobs"):
@@ -89,7 +84,9 @@ def make_service_spec(
     `files` returns the id of a secret or config for its kind and real name.
     """
     if not service.image:
-        raise NoImage(service.name)
+        raise InvalidArgument(
+            f"invalid image reference for service {service.name}: no image specified"
+        )
     deploy = service.deploy
     labels = {**(deploy.labels if deploy else {}), IMAGE: service.image}
     spec: Json = {
@@ -141,14 +138,9 @@ def _translate_amounts(amounts: ComposeResourceAmounts | None) -> Json:
         "MemoryBytes": int(amounts.memory),
         "Pids": amounts.pids,
         "GenericResources": [
-            {
-                "DiscreteResourceSpec": {
-                    "Kind": each.discrete_resource_spec.kind,
-                    "Value": each.discrete_resource_spec.value,
-                }
-            }
+            {"DiscreteResourceSpec": {"Kind": amount.kind, "Value": amount.value}}
             for each in amounts.generic_resources
-            if each.discrete_resource_spec is not None
+            if (amount := each.discrete_resource_spec)
         ],
     }
     return {key: value for key, value in found.items() if value}
@@ -215,18 +207,13 @@ def _translate_log_driver(service: ComposeService) -> Json | None:
 def _translate_mode(service: ComposeService) -> Json:
     deploy = service.deploy
     word = deploy.mode if deploy else ""
-    if word == "global":
-        return {"Global": {}}
-    if word == "global-job":
-        return {"GlobalJob": {}}
-    if word == "replicated-job":
-        return {
-            "ReplicatedJob": {
-                "MaxConcurrent": service.replicas,
-                "TotalCompletions": service.replicas,
-            }
-        }
-    return {"Replicated": {"Replicas": service.replicas}}
+    job = {"MaxConcurrent": service.replicas, "TotalCompletions": service.replicas}
+    modes: dict[str, Json] = {
+        "global": {"Global": {}},
+        "global-job": {"GlobalJob": {}},
+        "replicated-job": {"ReplicatedJob": job},
+    }
+    return modes.get(word, {"Replicated": {"Replicas": service.replicas}})
 
 
 def _translate_policy(config: UpdateConfig | None) -> Json | None:

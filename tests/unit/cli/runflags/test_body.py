@@ -93,6 +93,8 @@ def test_combinations_that_are_refused(words, message):
         (["-a", "foo"], "valid streams are STDIN, STDOUT and STDERR"),
         (["--sysctl", "kernel.panic=1"], "sysctl 'kernel.panic=1' is not allowed"),
         (["--device-read-bps", "x"], "bad format: x"),
+        (["--gpus", "all,count=1"], "'count' can be specified only once"),
+        (["--umask", "8"], "an octal number"),
     ],
 )
 def test_values_that_are_refused_name_the_flag(words, message):

@@ -1,35 +1,17 @@
 """Which plans the engine carries out at one request, and what is told of it."""
 
-from pathlib import Path
-
 import pytest
 
 from sampan.client.errors import EngineError
 from sampan.compose.apply.batch import find_pairs, follow
 from sampan.compose.apply.containers import ProjectContainers
 from sampan.compose.model.attributes import DependsOn, FileReference
-from sampan.compose.model.model import ComposeNetwork, ComposeService, FileObject, Project
+from sampan.compose.model.model import FileObject
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
 from sampan.compose.plan.plan import PlanOptions, plan_up
-from sampan.lib.records import replace
+from unit.compose.plan.test_plan import project_of, service_of
 
 STARTED = DependsOn(condition="service_started")
-
-
-def project_of(*services, **changes):
-    found = Project(
-        name="p",
-        working_dir=Path("/w"),
-        services={service.name: service for service in services},
-        networks={"default": ComposeNetwork(name="p_default")},
-    )
-    return replace(found, **changes)
-
-
-def service_of(name, **changes):
-    return replace(
-        ComposeService(name=name, image="busybox", networks={"default": None}), **changes
-    )
 
 
 def pairs_of(project, observed=None, **options):
@@ -97,7 +79,7 @@ def pairs():
 
 
 def test_progress_is_told_as_step_by_step(pairs):
-    progress, containers = Progress(), ProjectContainers(ObservedProject())
+    progress, containers = Progress(), ProjectContainers(())
     rows = [("p-db-1", "id"), ("p-web-1", "id"), ("p-db-1",), ("p-web-1",)]
     assert follow(news_of(*rows), pairs, progress, containers) == ["careful", "careful"]
     assert progress.said == [
@@ -114,7 +96,7 @@ def test_progress_is_told_as_step_by_step(pairs):
 
 
 def test_a_failure_is_raised_after_all_has_ended(pairs):
-    progress, containers = Progress(), ProjectContainers(ObservedProject())
+    progress, containers = Progress(), ProjectContainers(())
     rows = [("p-db-1", "id"), ("p-db-1", "error"), ("p-web-1", "id")]
     with pytest.raises(EngineError, match="no"):
         follow(news_of(*rows), pairs, progress, containers)

@@ -10,9 +10,7 @@ from sampan.compose.apply.conditions import (
     RUNNING_OR_HEALTHY,
     AwaitedContainer,
     ConditionWaiter,
-    ContainerExited,
     DependencyFailed,
-    DependencyMissing,
     NoHealthcheck,
     NotCompleted,
     Unhealthy,
@@ -20,6 +18,7 @@ from sampan.compose.apply.conditions import (
 )
 from sampan.compose.apply.progress import StepEvent, StepPhase
 from sampan.compose.model.attributes import DependsOn
+from sampan.errors import Conflict
 
 DB = AwaitedContainer("id", "p-db-1", "db")
 
@@ -54,7 +53,7 @@ def test_verdicts(found, condition, holds):
     [
         (inspected("running"), HEALTHY, NoHealthcheck, "p-db-1 has no healthcheck configured"),
         (inspected("running", health="unhealthy"), HEALTHY, Unhealthy, "p-db-1 is unhealthy"),
-        (inspected("exited", code=3), HEALTHY, ContainerExited, r"p-db-1 exited \(3\)"),
+        (inspected("exited", code=3), HEALTHY, DependencyFailed, r"p-db-1 exited \(3\)"),
         (inspected("exited", code=4), COMPLETED, NotCompleted, "complete successfully: exit 4"),
     ],
 )
@@ -118,7 +117,7 @@ def test_a_started_dependency_is_not_asked_about():
 
 
 def test_a_dependency_without_containers_is_missing():
-    with pytest.raises(DependencyMissing, match="web is missing dependency db"):
+    with pytest.raises(Conflict, match="web is missing dependency db"):
         ConditionWaiter(Answers(), Seen()).dependencies(  # type: ignore[arg-type]
             "web", {"db": DependsOn(condition=HEALTHY)}, {}
         )

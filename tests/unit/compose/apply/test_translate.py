@@ -1,114 +1,99 @@
 """A service as a create request's body, as Docker Compose 2.40 sends it."""
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from sampan.compose.apply.create_inputs import CreateInputs, Inherited
-from sampan.compose.apply.limits import translate_device_requests
-from sampan.compose.apply.mounts import ExternalFile
 from sampan.compose.apply.oneoff import OneOff, apply_choices, make_oneoff_body
-from sampan.compose.apply.references import (
-    NothingToShare,
-    hash_resolved_service,
-    resolve_references,
-)
-from sampan.compose.apply.translate import NotHonoured, make_create_body
-from sampan.compose.model.attributes import (
-    BindOptions,
-    ComposeResourceAmounts,
-    DependsOn,
-    Deploy,
-    DeployResources,
-    FileReference,
-    Healthcheck,
-    NetworkAttachment,
-    RequestedDevices,
-    RestartPolicy,
-    ServiceDevice,
-    ServicePort,
-    ServiceProvider,
-    ServiceUlimit,
-    StartHook,
-    TmpfsSettings,
-    VolumeMount,
-    VolumeOptions,
-)
-from sampan.compose.model.model import (
-    ComposeNetwork,
-    ComposeService,
-    ComposeVolume,
-    FileObject,
-    Project,
-)
-from sampan.compose.model.scalars import Bytes, Duration, Float32
+from sampan.compose.apply.references import hash_resolved_service, resolve_references
+from sampan.compose.apply.translate import CreateInputs, NotHonoured, make_create_body
+from sampan.compose.load.load import LoadOptions, load_project
+from sampan.errors import NotFound, Unsupported
 from sampan.lib.records import replace
 
 AROUND = CreateInputs(name="p-web-1", config_hash="h", image="sha256:1")
+REST = """
+name: p
+networks: {back: }
+volumes: {named: }
+secrets: {s: {file: s.txt}, e: {external: true}}
+configs: {c: {file: c.txt}, i: {content: x}}
+"""
 
 
-def body_of(around: CreateInputs = AROUND, **changes: Any) -> Any:
-    service = replace(
-        ComposeService(name="web", image="busybox", networks={"default": None}), **changes
-    )
-    return make_create_body(project(), service, around)
+def load(keys):
+    """Return a project and its service `web`, which has these keys."""
+    text = f"services: {{web: {{image: busybox, {keys}}}}}{REST}"
+    options = LoadOptions(files=["-"], stdin=text, working_directory=Path("/w"))
+    project = load_project(replace(options, check_consistency=False))
+    return project, project.services["web"]
 
 
-def project() -> Project:
-    return Project(
-        name="p",
-        working_dir=Path("/w"),
-        files=(Path("/w/compose.yaml"),),
-        networks={
-            "default": ComposeNetwork(name="p_default"),
-            "back": ComposeNetwork(name="p_back"),
-        },
-        volumes={"named": ComposeVolume(name="p_named")},
-        secrets={"s": FileObject(name="p_s", file="/w/s.txt"), "e": FileObject(external=True)},
-        configs={"c": FileObject(name="p_c", file="/w/c.txt"), "i": FileObject(content="x")},
-    )
+def body_of(keys="", **around):
+    return make_create_body(*load(keys), replace(AROUND, **around))
+
+
+def host_of(keys, **around):
+    return body_of(keys, **around)["HostConfig"]
 
 
 def test_labels_are_those_of_docker_compose():
-    depends = {"db": DependsOn(condition="service_healthy", restart=True)}
-    labels = body_of(labels={"my": "label"}, depends_on=depends)["Labels"]
-    assert labels == {
+    keys = "labels: {my: label}, depends_on: {db: {condition: service_healthy, restart: true}}"
+    assert body_of(keys)["Labels"] == {
         "my": "label",
         "com.docker.compose.project": "p",
         "com.docker.compose.service": "web",
         "com.docker.compose.version": "2.40.3",
         "com.docker.compose.project.working_dir": "/w",
-        "com.docker.compose.project.config_files": "/w/compose.yaml",
+        "com.docker.compose.project.config_files": "-",
         "com.docker.compose.oneoff": "False",
         "com.docker.compose.container-number": "1",
         "com.docker.compose.config-hash": "h",
         "com.docker.compose.image": "sha256:1",
         "com.docker.compose.depends_on": "db:service_healthy:true",
     }
+    assert body_of(replaces="web-1")["Labels"]["com.docker.compose.replace"] == "web-1"
 
 
-def test_a_replacement_says_what_it_replaces():
-    around = replace(AROUND, replaces="web-1")
-    assert body_of(around)["Labels"]["com.docker.compose.replace"] == "web-1"
-
-
-def test_commands_tell_absent_from_empty():
-    assert (body_of()["Cmd"], body_of(command=())["Cmd"]) == (None, [])
-    assert body_of(entrypoint=("sh", "-c"))["Entrypoint"] == ["sh", "-c"]
-
-
-def test_a_variable_without_value_stands_alone():
-    assert body_of(environment={"A": "b", "N": None, "E": ""})["Env"] == ["A=b", "N", "E="]
+@pytest.mark.parametrize(
+    ("keys", "member", "value"),
+    [
+        ("", "Cmd", None),
+        ("command: []", "Cmd", []),
+        ("entrypoint: sh -c", "Entrypoint", ["sh", "-c"]),
+        ("environment: {A: b, E: '', N: }", "Env", ["A=b", "E=", "N"]),
+        ("stop_grace_period: 90s", "StopTimeout", 90),
+        ("healthcheck: {disable: true}", "Healthcheck", {"Test": ["NONE"]}),
+        (
+            "healthcheck: {test: [CMD, 'true'], interval: 5ns, retries: 2}",
+            "Healthcheck",
+            {"Test": ["CMD", "true"], "Interval": 5, "Retries": 2},
+        ),
+        ("volumes: [named:/a, '/h:/b:ro,z']", "Binds", ["p_named:/a:rw", "/h:/b:ro,z"]),
+        ("network_mode: host", "NetworkMode", "host"),
+        ("network_mode: host", "NetworkingConfig", {"EndpointsConfig": {}}),
+        ("restart: on-failure:3", "RestartPolicy", {"Name": "on-failure", "MaximumRetryCount": 3}),
+        (
+            "restart: unless-stopped",
+            "RestartPolicy",
+            {"Name": "unless-stopped", "MaximumRetryCount": 0},
+        ),
+        ("", "RestartPolicy", {"Name": "", "MaximumRetryCount": 0}),
+        ("ulimits: {nofile: 5}", "Ulimits", [{"Name": "nofile", "Soft": 5, "Hard": 5}]),
+        (
+            "ulimits: {nproc: {soft: 1, hard: 2}}",
+            "Ulimits",
+            [{"Name": "nproc", "Soft": 1, "Hard": 2}],
+        ),
+    ],
+)
+def test_keys_become_members(keys, member, value):
+    body = body_of(keys)
+    assert (body | body["HostConfig"])[member] == value
 
 
 def test_ports_bind_and_expose():
-    ports = (
-        ServicePort(target=80, published="8080", protocol="tcp"),
-        ServicePort(target=80, published="8081", host_ip="127.0.0.1", protocol="tcp"),
-        ServicePort(target=53, protocol="udp"),
-    )
-    body = body_of(ports=ports, expose=("99",))
+    body = body_of("ports: [8080:80, 127.0.0.1:8081:80, 53/udp], expose: [99]")
     assert sorted(body["ExposedPorts"]) == ["53/udp", "80/tcp", "99"]
     assert body["HostConfig"]["PortBindings"] == {
         "80/tcp": [{"HostIp": "", "HostPort": "8080"}, {"HostIp": "127.0.0.1", "HostPort": "8081"}],
@@ -116,98 +101,46 @@ def test_ports_bind_and_expose():
     }
 
 
-def test_the_short_mount_form_is_used_where_it_says_all():
-    volumes = (
-        VolumeMount(type="volume", source="named", target="/a"),
-        VolumeMount(
-            type="bind",
-            source="/h",
-            target="/b",
-            read_only=True,
-            bind=BindOptions(create_host_path=True, selinux="z"),
-        ),
-    )
-    assert body_of(volumes=volumes)["HostConfig"]["Binds"] == ["p_named:/a:rw", "/h:/b:ro,z"]
-
-
 @pytest.mark.parametrize(
-    ("volume", "mount"),
+    ("kind", "keys", "source", "options"),
     [
-        (
-            VolumeMount(type="bind", source="/h", target="/b", bind=BindOptions()),
-            {"Type": "bind", "Source": "/h", "BindOptions": {"CreateMountpoint": False}},
-        ),
-        (
-            VolumeMount(
-                type="volume",
-                source="named",
-                target="/b",
-                volume=VolumeOptions(nocopy=True, subpath="d"),
-            ),
-            {
-                "Type": "volume",
-                "Source": "p_named",
-                "VolumeOptions": {"NoCopy": True, "Subpath": "d"},
-            },
-        ),
-        (VolumeMount(type="volume", target="/b"), {"Type": "volume", "VolumeOptions": {}}),
-        (
-            VolumeMount(type="tmpfs", target="/b", tmpfs=TmpfsSettings(size=Bytes(5), mode=448)),
-            {"Type": "tmpfs", "TmpfsOptions": {"SizeBytes": 5, "Mode": 448}},
-        ),
-        (
-            VolumeMount(type="image", source="busybox", target="/b"),
-            {"Type": "image", "Source": "busybox", "ImageOptions": {"Subpath": ""}},
-        ),
+        ("bind", "source: /h, bind: {}", "/h", {"CreateMountpoint": False}),
+        ("volume", "source: named, volume: {nocopy: true}", "p_named", {"NoCopy": True}),
+        ("volume", "source: named, volume: {subpath: d}", "p_named", {"Subpath": "d"}),
+        ("volume", "", None, {}),
+        ("tmpfs", "tmpfs: {size: 5, mode: 448}", None, {"SizeBytes": 5, "Mode": 448}),
+        ("image", "source: busybox", "busybox", {"Subpath": ""}),
     ],
 )
-def test_the_long_mount_form(volume, mount):
-    (found,) = body_of(volumes=(volume,))["HostConfig"]["Mounts"]
-    given = {key: value for key, value in found.items() if key in mount}
-    assert (given, found["Target"]) == (mount, "/b")
+def test_the_long_mount_form(kind, keys, source, options):
+    (found,) = host_of(f"volumes: [{{type: {kind}, target: /b, {keys}}}]")["Mounts"]
+    assert (found["Type"], found.get("Source"), found["Target"]) == (kind, source, "/b")
+    assert found[f"{kind.title()}Options"] == options
 
 
 def test_anonymous_volumes_come_along():
-    volumes = (VolumeMount(type="volume", target="/anon"),)
-    around = replace(
-        AROUND,
-        image_volumes=frozenset({"/img"}),
-        inherited=[
-            Inherited(target="/anon", type="volume", source="v1"),
-            Inherited(target="/img", type="volume", source="v2"),
-            Inherited(target="/gone", type="volume", source="v3"),
-        ],
-    )
-    mounts = body_of(around, volumes=volumes)["HostConfig"]["Mounts"]
-    assert sorted((m["Target"], m["Source"]) for m in mounts) == [("/anon", "v1"), ("/img", "v2")]
+    old = [
+        {"Type": "volume", "Source": one, "Target": f"/{one}"} for one in ("img", "anon", "gone")
+    ]
+    host = host_of("volumes: [/anon]", image_volumes=frozenset({"/img"}), inherited=old)
+    assert host["Mounts"] == old[:2]
 
 
 def test_files_of_secrets_and_configs_are_bound_read_only():
-    body = body_of(
-        secrets=(FileReference(source="s"), FileReference(source="s", target="/abs")),
-        configs=(FileReference(source="c", target="/etc/c"), FileReference(source="i")),
-    )
-    mounts = body["HostConfig"]["Mounts"]
-    assert [(m["Source"], m["Target"], m["ReadOnly"]) for m in mounts] == [
+    keys = "secrets: [s, {source: s, target: /abs}], configs: [{source: c, target: /etc/c}, i]"
+    assert [(m["Source"], m["Target"], m["ReadOnly"]) for m in host_of(keys)["Mounts"]] == [
         ("/w/s.txt", "/run/secrets/s", True),
         ("/w/s.txt", "/abs", True),
         ("/w/c.txt", "/etc/c", True),
     ]
-
-
-def test_external_secrets_need_a_swarm():
-    with pytest.raises(ExternalFile, match="unsupported external secret"):
-        body_of(secrets=(FileReference(source="e"),))
+    with pytest.raises(Unsupported, match="unsupported external secret"):
+        body_of("secrets: [e]")
 
 
 def test_networks_by_priority_with_aliases_and_links():
-    back = NetworkAttachment(aliases=("api",), ipv4_address="10.0.0.9", priority=10, gw_priority=3)
-    body = body_of(
-        replace(AROUND, links={"db": ["p-db-1"]}),
-        networks={"default": None, "back": back},
-        mac_address="02:00:00:00:00:01",
-        links=("db:store",),
-    )
+    back = "{aliases: [api], ipv4_address: 10.0.0.9, priority: 10, gw_priority: 3}"
+    keys = f"networks: {{default: , back: {back}}}, mac_address: '02:00:00:00:00:01'"
+    body = body_of(f"{keys}, links: [db:store]", links={"db": ["p-db-1"]})
     points = body["NetworkingConfig"]["EndpointsConfig"]
     assert body["HostConfig"]["NetworkMode"] == "p_back"
     assert points["p_back"]["Aliases"] == ["p-web-1", "web", "api"]
@@ -218,105 +151,53 @@ def test_networks_by_priority_with_aliases_and_links():
     assert body["HostConfig"]["Links"] == points["p_default"]["Links"] == links
 
 
-def test_a_network_mode_has_no_endpoints():
-    body = body_of(network_mode="host", networks={})
-    assert body["HostConfig"]["NetworkMode"] == "host"
-    assert body["NetworkingConfig"]["EndpointsConfig"] == {}
-
-
 def test_limits_of_deploy_win():
-    resources = DeployResources(
-        limits=ComposeResourceAmounts(cpus=Float32(0.5), memory=Bytes(64), pids=7),
-        reservations=ComposeResourceAmounts(memory=Bytes(32)),
+    resources = "{limits: {cpus: 0.5, memory: '64', pids: 7}, reservations: {memory: '32'}}"
+    deploy = (
+        f"{{resources: {resources}, restart_policy: {{condition: on-failure, max_attempts: 3}}}}"
     )
-    deploy = Deploy(
-        resources=resources, restart_policy=RestartPolicy(condition="on-failure", max_attempts=3)
-    )
-    host = body_of(deploy=deploy, restart="always", mem_limit=Bytes(1))["HostConfig"]
+    host = host_of(f"deploy: {deploy}, restart: always, mem_limit: 1")
     assert (host["NanoCpus"], host["Memory"], host["PidsLimit"]) == (500_000_000, 64, 7)
     assert host["MemoryReservation"] == 32
     assert host["RestartPolicy"] == {"Name": "on-failure", "MaximumRetryCount": 3}
 
 
-@pytest.mark.parametrize(
-    ("restart", "policy"),
-    [
-        ("on-failure:3", {"Name": "on-failure", "MaximumRetryCount": 3}),
-        ("unless-stopped", {"Name": "unless-stopped", "MaximumRetryCount": 0}),
-        ("", {"Name": "", "MaximumRetryCount": 0}),
-    ],
-)
-def test_restart_policies(restart, policy):
-    assert body_of(restart=restart)["HostConfig"]["RestartPolicy"] == policy
-
-
-def test_devices_and_limits_of_processes():
-    host = body_of(
-        devices=(
-            ServiceDevice(source="/dev/null", target="/dev/x", permissions="rw"),
-            ServiceDevice(source="v.com/c=all", target="v.com/c=all"),
-        ),
-        ulimits={"nofile": ServiceUlimit(single=5), "nproc": ServiceUlimit(soft=1, hard=2)},
-    )["HostConfig"]
+def test_devices_are_paths_or_requests():
+    host = host_of("devices: [/dev/null:/dev/x:rw, v.com/c=all], gpus: [{capabilities: [video]}]")
     assert [device["PathOnHost"] for device in host["Devices"]] == ["/dev/null"]
-    assert host["DeviceRequests"] == [{"Driver": "cdi", "DeviceIDs": ["v.com/c=all"]}]
-    assert host["Ulimits"] == [
-        {"Name": "nofile", "Soft": 5, "Hard": 5},
-        {"Name": "nproc", "Soft": 1, "Hard": 2},
-    ]
-
-
-def test_health_checks_and_grace_periods():
-    check = Healthcheck(test=("CMD", "true"), interval=Duration(5), retries=2)
-    body = body_of(healthcheck=check, stop_grace_period=Duration(90_000_000_000))
-    assert body["Healthcheck"] == {"Test": ["CMD", "true"], "Interval": 5, "Retries": 2}
-    assert body["StopTimeout"] == 90
-    assert body_of(healthcheck=Healthcheck(disable=True))["Healthcheck"]["Test"] == ["NONE"]
+    named, gpus = host["DeviceRequests"]
+    assert named == {"Driver": "cdi", "DeviceIDs": ["v.com/c=all"]}
+    assert (gpus["Count"], gpus["Capabilities"]) == (-1, [["video", "gpu"]])
 
 
 @pytest.mark.parametrize(
-    ("change", "key"),
-    [
-        ({"provider": ServiceProvider(type="x")}, "provider"),
-        ({"pre_start": (StartHook(per_replica=True),)}, "pre_start.per_replica"),
-        ({"use_api_socket": True}, "use_api_socket"),
-    ],
+    "keys", ["provider: {type: x}", "pre_start: [{per_replica: true}]", "use_api_socket: true"]
 )
-def test_what_can_not_be_honoured_is_refused_by_name(change, key):
-    with pytest.raises(NotHonoured, match=f'service "web": {key} is not supported'):
-        body_of(**change)
+def test_what_can_not_be_honoured_is_refused_by_name(keys):
+    key = keys.partition(":")[0]
+    with pytest.raises(NotHonoured, match=rf'service "web": {key}\S* is not supported'):
+        body_of(keys)
 
 
 def test_references_are_resolved_before_hashing():
-    service = ComposeService(name="side", network_mode="service:main", volumes_from=("main:ro",))
+    _, service = load("network_mode: service:main, volumes_from: [main:ro]")
     known = resolve_references(service, {"main": ["abc"]})
     assert (known.network_mode, known.volumes_from) == ("container:abc", ("abc:ro",))
-    assert hash_resolved_service(known) == hash_resolved_service(
-        replace(known, volumes_from=("abc",))
-    )
-    with pytest.raises(
-        NothingToShare, match="cannot share network namespace with service main: container missing"
-    ):
+    without_mode = replace(known, volumes_from=("abc",))
+    assert hash_resolved_service(known) == hash_resolved_service(without_mode)
+    with pytest.raises(NotFound, match="network namespace with service main: container missing"):
         resolve_references(service, {})
 
 
 def test_a_one_off_container_has_its_own_command_and_no_ports():
-    service = ComposeService(
-        name="web",
-        image="busybox",
-        restart="always",
-        container_name="fixed",
-        command=("serve",),
-        networks={"default": None},
-        ports=(ServicePort(target=80, published="80", protocol="tcp"),),
-        volumes=(VolumeMount(type="volume", source="named", target="/v"),),
+    project, service = load(
+        "restart: always, container_name: box, command: serve, ports: [80:80], volumes: [named:/v]"
     )
     choices = OneOff(
         command=["env"], environment={"Z": "9"}, volumes=["./x:/v:ro"], ports=["81:81"], remove=True
     )
-    changed = apply_choices(service, choices, "/w")
     around = CreateInputs(slug="a" * 64, name="p-web-run-aaaaaaaaaaaa", aliases=False)
-    body = make_oneoff_body(project(), changed, choices, around)
+    body = make_oneoff_body(project, apply_choices(service, choices, "/w"), choices, around)
     host = body["HostConfig"]
     assert (body["Cmd"], body["Env"], body["StdinOnce"]) == (["env"], ["Z=9"], True)
     assert (host["AutoRemove"], host["RestartPolicy"]["Name"]) == (True, "no")
@@ -329,12 +210,5 @@ def test_a_one_off_container_has_its_own_command_and_no_ports():
 
 
 def test_an_entrypoint_from_the_command_line_drops_the_command():
-    service = ComposeService(name="web", command=("serve",))
-    changed = apply_choices(service, OneOff(entrypoint="sh -c 'a b'"), "/w")
+    changed = apply_choices(load("command: serve")[1], OneOff(entrypoint="sh -c 'a b'"), "/w")
     assert (changed.entrypoint, changed.command) == (("sh", "-c", "a b"), ())
-
-
-def test_gpus_are_device_requests_with_that_capability():
-    service = ComposeService(name="a", gpus=(RequestedDevices(count=-1, capabilities=("video",)),))
-    (request,) = translate_device_requests(service)
-    assert (request["Count"], request["Capabilities"]) == (-1, [["video", "gpu"]])

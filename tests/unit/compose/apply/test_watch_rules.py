@@ -5,14 +5,12 @@ from pathlib import Path
 import pytest
 
 from sampan.compose.apply.watch_rules import (
-    BadAction,
-    NoRules,
-    NothingToBuild,
     list_rules,
     plan_reactions,
 )
 from sampan.compose.model.attributes import BuildSection, Develop, LifecycleHook, WatchRule
 from sampan.compose.model.model import ComposeService, Project
+from sampan.errors import InvalidArgument
 
 BUILD = BuildSection(context="/w")
 
@@ -72,9 +70,9 @@ def test_rebuild_is_seen_beside_other_rules():
 
 
 def test_what_can_not_be_watched_is_refused():
-    with pytest.raises(NoRules):
+    with pytest.raises(InvalidArgument, match="none of the selected"):
         list_rules(project_of(), {})
-    with pytest.raises(BadAction, match="paint"):
+    with pytest.raises(InvalidArgument, match="paint"):
         list_rules(project_of(WatchRule(path="/w", action="paint")), {})
-    with pytest.raises(NothingToBuild):
+    with pytest.raises(InvalidArgument, match="without a build context"):
         list_rules(project_of(WatchRule(path="/w", action="rebuild"), build=None), {})

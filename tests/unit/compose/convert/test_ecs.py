@@ -8,6 +8,8 @@ from sampan.compose.convert.source import load_source
 from sampan.compose.load.load import LoadOptions
 from sampan.compose.model.model import ComposeService
 
+from .test_kubernetes import keys_of
+
 
 @pytest.fixture
 def convert(tmp_path):
@@ -22,10 +24,6 @@ def convert(tmp_path):
 def one(convert, keys):
     task, report = convert(f"services: {{web: {{image: a, mem_limit: 64m, {keys}}}}}")
     return task["containerDefinitions"][0], report
-
-
-def keys_of(report, kind="dropped"):
-    return {(each.service, each.key) for each in report.entries if each.kind == kind}
 
 
 def test_every_handled_and_explained_key_is_a_key():

@@ -1,6 +1,7 @@
 import pytest
 
 from sampan.compose.load import dotenv
+from sampan.errors import InvalidArgument
 
 OUTSIDE = {"OUT": "outside", "BOTH": "outer"}
 
@@ -46,7 +47,7 @@ def test_grammar(text, expected):
     ],
 )
 def test_faults_name_the_line(text, message):
-    with pytest.raises(dotenv.BadEnvFile) as caught:
+    with pytest.raises(InvalidArgument) as caught:
         read(text)
     assert message in caught.value.message
 

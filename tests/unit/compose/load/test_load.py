@@ -3,7 +3,6 @@
 import pytest
 
 from sampan.compose.load.failures import ComposeError
-from sampan.compose.load.files import NoComposeFile
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.load.schema import COMPOSE, load_schema
 from sampan.compose.load.selection import NoSuchService
@@ -15,8 +14,8 @@ from sampan.compose.model.model import (
     FileObject,
     Model,
 )
-from sampan.compose.model.render import render_for_yaml
-from sampan.errors import InvalidArgument, Unsupported
+from sampan.compose.model.render import render_project
+from sampan.errors import InvalidArgument, NotFound, Unsupported
 
 
 @pytest.fixture
@@ -35,102 +34,42 @@ def load(tmp_path):
     return run
 
 
-FAULTS = {
-    "unknown key": (
-        "services:\n  web:\n    image: a\n    prots: []\n",
-        2,
-        "services.web additional properties 'prots' not allowed",
-    ),
-    "wrong type": (
-        "services:\n  web:\n    image: a\n    ports: 80\n",
+WEB = "services:\n  web:\n    image: a\n    "
+FAULTS = [  # a file, the line of its fault, and part of the message
+    (WEB + "prots: []", 2, "services.web additional properties 'prots' not allowed"),
+    (WEB + "ports: 80", 4, "services.web.ports must be a array"),
+    (WEB + "deploy:\n      replicas: [1]", 5, "web.deploy.replicas must be a integer or string"),
+    (WEB + "ports:\n      - '80'\n      - 'abc:80'", 6, "invalid hostPort: abc"),
+    (
+        WEB + "volumes: [data:/d]",
         4,
-        "services.web.ports must be a array",
+        '"web" refers to undefined volume data: invalid compose project',
     ),
-    "deep": (
-        "services:\n  web:\n    image: a\n    deploy:\n      replicas: [1]\n",
-        5,
-        "services.web.deploy.replicas must be a integer or string",
-    ),
-    "port": (
-        "services:\n  web:\n    image: a\n    ports:\n      - '80'\n      - 'abc:80'\n",
-        6,
-        "invalid hostPort: abc",
-    ),
-    "volume": (
-        "services:\n  web:\n    image: a\n    volumes: [data:/d]\n",
+    (WEB + "depends_on: [b]\n  b: {image: x, depends_on: [web]}", 4, "detected: b -> web -> b"),
+    (WEB + "user: ${U:?who}", 4, "services.web.user: required variable U is missing a value: who"),
+    (WEB + "user: ${U", 4, "invalid interpolation format for services.web.user."),
+    (WEB + "stop_grace_period: 5 pc", 4, 'web.stop_grace_period: time: invalid duration "5 pc"'),
+    (WEB + " ports:\n      - '5'", 4, "yaml: line 4, column 11: mapping values are not allowed"),
+    (WEB + "extends: {file: no.yaml, service: x}", 4, "/no.yaml: no such file or directory"),
+    (WEB + "env_file: no.env", 4, "/no.env: no such file or directory"),
+    (WEB + "container_name: xx\n    scale: 2", 5, "container name must be unique: invalid compose"),
+    (
+        WEB + "cpus: 1\n    deploy: {resources: {limits: {cpus: 2}}}",
         4,
-        'service "web" refers to undefined volume data: invalid compose project',
-    ),
-    "cycle": (
-        "services:\n  a: {image: x, depends_on: [b]}\n  b: {image: x, depends_on: [a]}\n",
-        3,
-        "dependency cycle detected: a -> b -> a",
-    ),
-    "variable": (
-        "services:\n  web:\n    image: ${IMAGE:?which image}\n",
-        3,
-        (
-            "error while interpolating services.web.image: required variable IMAGE is "
-            "missing a value: which image"
-        ),
-    ),
-    "braces": (
-        "services:\n  web:\n    image: ${IMAGE\n",
-        3,
-        "invalid interpolation format for services.web.image.",
-    ),
-    "duration": (
-        "services:\n  web:\n    image: a\n    stop_grace_period: 5 parsecs\n",
-        4,
-        'services.web.stop_grace_period: time: invalid duration "5 parsecs"',
-    ),
-    "indentation": (
-        "version: '2'\nservices:\n  web:\n    build: .\n     ports:\n      - '5000:5000'\n",
-        5,
-        "yaml: line 5, column 11: mapping values are not allowed in this context",
-    ),
-    "extends": (
-        "services:\n  web:\n    extends: {file: no.yaml, service: x}\n",
-        3,
-        "/no.yaml: no such file or directory",
-    ),
-    "include": ("include:\n  - no.yaml\n", 2, "/no.yaml: no such file or directory"),
-    "env file": (
-        "services:\n  web:\n    image: a\n    env_file: no.env\n",
-        4,
-        "/no.env: no such file or directory",
-    ),
-    "neither image nor build": (
-        "services:\n  web:\n    command: x\n",
-        2,
-        (
-            'service "web" has neither an image nor a build context specified: invalid '
-            "compose project"
-        ),
-    ),
-    "secret": ("secrets:\n  s: {}\n", 2, "secrets.s: one of file|environment must be set"),
-    "scale": (
-        "services:\n  web: {image: a, container_name: xx, scale: 2}\n",
-        2,
-        "container name must be unique: invalid compose project",
-    ),
-    "limits": (
-        (
-            "services:\n  web:\n    cpus: 1\n    image: a\n    deploy: {resources: "
-            "{limits: {cpus: 2}}}\n"
-        ),
-        3,
         "can't set distinct values on 'cpus' and 'deploy.resources.limits.cpus'",
     ),
-    "target twice": (
-        "services:\n  web:\n    image: a\n    tmpfs: /x\n    volumes: [/x, ./y:/y]\n",
+    (
+        WEB + "tmpfs: /x\n    volumes: [/x, ./y:/y]",
         5,
         "services.web.volumes[0]: target /x already mounted as services.web.tmpfs[0]",
     ),
-}
+    ("include:\n  - no.yaml", 2, "/no.yaml: no such file or directory"),
+    ("services:\n  web:\n    command: x", 2, '"web" has neither an image nor a build context'),
+    ("secrets:\n  s: {}", 2, "secrets.s: one of file|environment must be set"),
+]
 
 
-@pytest.mark.parametrize(("text", "line", "message"), FAULTS.values(), ids=FAULTS)
+@pytest.mark.parametrize(("text", "line", "message"), FAULTS)
 def test_faults_say_where_they_are(load, text, line, message):
     with pytest.raises(ComposeError) as caught:
         load(text)
@@ -172,7 +111,7 @@ def test_remote_files_are_refused(load):
 
 
 def test_no_file_anywhere(load):
-    with pytest.raises(NoComposeFile, match="no configuration file provided: not found"):
+    with pytest.raises(NotFound, match="no configuration file provided: not found"):
         load(files={"compose.yaml": None})
 
 
@@ -344,7 +283,7 @@ jobs:
 volumes: {vol: {}}
 """)
     assert (list(project.services), list(project.volumes)) == (["web"], ["vol"])
-    (shown,) = render_for_yaml(project)["jobs"].values()
+    (shown,) = render_project(project)["jobs"].values()
     assert (shown["umask"], shown["networks"]) == (0o27, {"default": None})
     assert shown["triggers"] == {"schedule": [{"cron": "0 3 * * *"}]}
 

@@ -1,21 +1,15 @@
 """What `down` takes away."""
 
-from pathlib import Path
-
 from sampan.compose.model.labels import SERVICE
-from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.model.model import Project
 from sampan.compose.plan.down import DownOptions, Present, list_removable_images, plan_down
 from sampan.compose.plan.observe import ObservedContainer
 from sampan.lib.records import replace
 
+from .test_plan import project_of, service_of
 
-def project() -> Project:
-    return Project(
-        name="p",
-        working_dir=Path("/p"),
-        services={"web": ComposeService(name="web")},
-        disabled_services={"debug": ComposeService(name="debug", profiles=("dev",))},
-    )
+DEBUG = service_of("debug", profiles=("dev",))
+PROJECT = project_of(service_of("web", image=""), disabled_services={"debug": DEBUG})
 
 
 PRESENT = Present(
@@ -32,12 +26,12 @@ def removed(known: Project | None, **options: object) -> list[str]:
 
 
 def test_services_whose_profile_is_off_stay():
-    assert removed(project()) == ["web"]
-    assert removed(project(), remove_orphans=True) == ["web", "gone"]
+    assert removed(PROJECT) == ["web"]
+    assert removed(PROJECT, remove_orphans=True) == ["web", "gone"]
 
 
 def test_a_service_that_is_named_goes_whatever_its_profile():
-    assert removed(project(), services=frozenset({"debug"})) == ["debug"]
+    assert removed(PROJECT, services=frozenset({"debug"})) == ["debug"]
 
 
 def test_without_files_everything_goes():
@@ -46,19 +40,13 @@ def test_without_files_everything_goes():
 
 def test_the_last_services_that_are_named_take_the_network_along():
     present = replace(PRESENT, networks=("p_default",))
-    plan = plan_down(project(), present, DownOptions(services=frozenset({"web"})))
+    plan = plan_down(PROJECT, present, DownOptions(services=frozenset({"web"})))
     assert [action.name for action in plan.actions] == ["p-web-1", "p_default"]
-    assert not plan_down(project(), present, DownOptions(services=frozenset({"x"}))).actions
+    assert not plan_down(PROJECT, present, DownOptions(services=frozenset({"x"}))).actions
 
 
 def test_local_images_are_those_that_were_built_whatever_their_name():
-    known = replace(
-        project(),
-        services={
-            "web": ComposeService(name="web"),
-            "app": ComposeService(name="app", image="reg:5000/app"),
-        },
-    )
+    known = project_of(service_of("web", image=""), service_of("app", image="reg:5000/app"))
     built = [
         {"RepoTags": ["reg:5000/app:latest"], "Labels": {SERVICE: "app"}},
         {"RepoTags": ["old:1"], "Labels": {SERVICE: "gone"}},

@@ -4,8 +4,9 @@ import pytest
 
 from sampan.compose.model.attributes import BuildSection, VolumeMount
 from sampan.compose.plan.actions import PlanAction
-from sampan.compose.plan.images import BadPullPolicy, ImageChoice, plan_images
+from sampan.compose.plan.images import ImageChoice, plan_images
 from sampan.compose.plan.observe import ObservedImage
+from sampan.errors import InvalidArgument
 from sampan.lib.records import replace
 
 from .test_plan import project_of, service_of
@@ -53,7 +54,7 @@ def test_periods_count_from_the_last_pull(policy, days, pulls):
 
 
 def test_unknown_policies_are_refused():
-    with pytest.raises(BadPullPolicy, match="sometimes"):
+    with pytest.raises(InvalidArgument, match="sometimes"):
         planned(HERE, ImageChoice(), pull_policy="sometimes")
 
 

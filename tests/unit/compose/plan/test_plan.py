@@ -19,28 +19,23 @@ from sampan.compose.plan.observe import (
     ObservedVolume,
 )
 from sampan.compose.plan.ordering import DependencyCycle
-from sampan.compose.plan.plan import FixedNameScaled, PlanOptions, Recreate, plan_up
-from sampan.compose.plan.resources import ExternalMissing, WrongNetworkLabel
-from sampan.errors import InvalidArgument
+from sampan.compose.plan.plan import PlanOptions, Recreate, plan_up
+from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.records import replace
 
 IMAGE, OTHER = "sha256:1", "sha256:2"
 DEFAULT = ComposeNetwork(name="p_default")
 
 
-def project_of(*services: ComposeService, **changes: object) -> Project:
-    found = Project(
-        name="p",
-        working_dir=Path("/w"),
-        services={service.name: service for service in services},
-        networks={"default": DEFAULT},
+def project_of(*services, **changes):
+    found = {"services": {one.name: one for one in services}, "networks": {"default": DEFAULT}}
+    return Project(name="p", working_dir=Path("/w"), **found | changes)
+
+
+def service_of(name, **changes):
+    return ComposeService(
+        name=name, **{"image": "busybox", "networks": {"default": None}} | changes
     )
-    return replace(found, **changes)
-
-
-def service_of(name: str, **changes: object) -> ComposeService:
-    plain = ComposeService(name=name, image="busybox", networks={"default": None})
-    return replace(plain, **changes)
 
 
 def container_of(service: ComposeService, number: int = 1, **changes: object) -> ObservedContainer:
@@ -68,24 +63,28 @@ def observed_of(*containers: ObservedContainer, **changes: object) -> ObservedPr
     return replace(plain, **changes)
 
 
-def steps(plan: ProjectPlan) -> list[tuple[str, str]]:
-    return [(str(action.kind), action.name) for action in plan.actions]
+def up(project, observed, **options):
+    return plan_up(project, observed, PlanOptions(**options))
+
+
+def steps(plan):
+    return ", ".join(f"{action.kind} {action.name}" for action in plan.actions)
 
 
 def reason(plan: ProjectPlan, kind: ActionKind) -> str:
     return next(action.reason for action in plan.actions if action.kind is kind)
 
 
+WEB = service_of("web")
+
+
 def test_everything_is_created_before_anything_starts():
     web = service_of("web", depends_on={"db": DependsOn(condition="service_started")})
-    plan = plan_up(project_of(web, service_of("db")), ObservedProject(), PlanOptions())
-    assert steps(plan) == [
-        ("create", "p_default"),
-        ("create", "p-db-1"),
-        ("create", "p-web-1"),
-        ("start", "p-db-1"),
-        ("start", "p-web-1"),
-    ]
+    plan = up(project_of(web, service_of("db")), ObservedProject())
+    assert (
+        steps(plan)
+        == "create p_default, create p-db-1, create p-web-1, start p-db-1, start p-web-1"
+    )
     start = plan.actions[-1]
     assert {"create container p-db-1", "start container p-db-1"} <= start.after
 
@@ -105,16 +104,14 @@ def test_starts_wait_for_what_may_hold_their_ports():
 
 
 def test_nothing_to_do_is_told_and_no_change():
-    web = service_of("web")
-    plan = plan_up(project_of(web), observed_of(container_of(web)), PlanOptions())
-    assert steps(plan) == [("keep", "p-web-1")]
+    plan = up(project_of(WEB), observed_of(container_of(WEB)))
+    assert steps(plan) == "keep p-web-1"
     assert plan.changes == ()
 
 
 def test_a_stopped_container_is_started_as_it_is():
-    web = service_of("web")
-    plan = plan_up(project_of(web), observed_of(container_of(web, state="exited")), PlanOptions())
-    assert [kind for kind, _ in steps(plan)] == ["keep", "start"]
+    plan = up(project_of(WEB), observed_of(container_of(WEB, state="exited")))
+    assert steps(plan) == "keep p-web-1, start p-web-1"
     assert reason(plan, ActionKind.START) == "it is exited"
 
 
@@ -127,9 +124,8 @@ def test_a_stopped_container_is_started_as_it_is():
     ],
 )
 def test_a_difference_recreates(change, told):
-    web = service_of("web")
-    plan = plan_up(project_of(web), observed_of(container_of(web, **change)), PlanOptions())
-    assert [kind for kind, _ in steps(plan)] == ["recreate", "start"]
+    plan = up(project_of(WEB), observed_of(container_of(WEB, **change)))
+    assert steps(plan) == "recreate p-web-1, start p-web-1"
     assert reason(plan, ActionKind.RECREATE) == told
 
 
@@ -138,7 +134,7 @@ def test_a_volume_that_is_not_mounted_recreates():
     web = service_of("web", volumes=(mount,))
     project = project_of(web, volumes={"v": ComposeVolume(name="p_v")})
     volumes = {"p_v": ObservedVolume(name="p_v", labels={PROJECT: "p"})}
-    plan = plan_up(project, observed_of(container_of(web), volumes=volumes), PlanOptions())
+    plan = up(project, observed_of(container_of(web), volumes=volumes))
     assert reason(plan, ActionKind.RECREATE) == "volume v isn't mounted"
 
 
@@ -148,20 +144,19 @@ def test_a_container_is_replaced_when_an_image_that_it_mounts_was_built_anew():
 
     def plan(*mounted: str) -> ProjectPlan:
         found = observed_of(container_of(web, volumes=frozenset(mounted)), images=images)
-        return plan_up(project_of(web), found, PlanOptions())
+        return up(project_of(web), found)
 
     assert reason(plan("sha256:0"), ActionKind.RECREATE) == "image site, which it mounts, changed"
-    assert steps(plan(OTHER)) == [("keep", "p-web-1")]
-    assert steps(plan("site")) == [("keep", "p-web-1")]  # its client didn't say which build
+    assert steps(plan(OTHER)) == "keep p-web-1"
+    assert steps(plan("site")) == "keep p-web-1"  # its client didn't say which build
 
 
 def test_no_recreate_keeps_what_differs_and_force_replaces_what_does_not():
-    web = service_of("web")
-    other = observed_of(container_of(web, config_hash="other"))
-    never = plan_up(project_of(web), other, PlanOptions(recreate=Recreate.NEVER))
-    assert steps(never) == [("keep", "p-web-1")]
-    same = observed_of(container_of(web))
-    forced = plan_up(project_of(web), same, PlanOptions(recreate=Recreate.FORCE))
+    other = observed_of(container_of(WEB, config_hash="other"))
+    never = up(project_of(WEB), other, recreate=Recreate.NEVER)
+    assert steps(never) == "keep p-web-1"
+    same = observed_of(container_of(WEB))
+    forced = up(project_of(WEB), same, recreate=Recreate.FORCE)
     assert reason(forced, ActionKind.RECREATE) == "recreation is forced"
 
 
@@ -170,8 +165,8 @@ def test_force_spares_dependencies_of_the_services_named():
     web = service_of("web", depends_on={"db": DependsOn(condition="service_started")})
     options = PlanOptions(selected=frozenset({"web"}), recreate=Recreate.FORCE)
     plan = plan_up(project_of(db, web), observed_of(container_of(db), container_of(web)), options)
-    assert ("keep", "p-db-1") in steps(plan)
-    assert ("recreate", "p-web-1") in steps(plan)
+    assert "keep p-db-1" in steps(plan)
+    assert "recreate p-web-1" in steps(plan)
 
 
 def test_scaling_down_removes_outdated_and_high_numbers_first():
@@ -179,22 +174,22 @@ def test_scaling_down_removes_outdated_and_high_numbers_first():
     found = observed_of(
         container_of(web, 1, config_hash="old"), container_of(web, 2), container_of(web, 3)
     )
-    plan = plan_up(project_of(web), found, PlanOptions())
-    assert steps(plan) == [("remove", "p-web-3"), ("remove", "p-web-1"), ("keep", "p-web-2")]
+    plan = up(project_of(web), found)
+    assert steps(plan) == "remove p-web-3, remove p-web-1, keep p-web-2"
 
 
 def test_scaling_up_goes_on_after_the_highest_number():
     web = service_of("web", scale=3)
-    plan = plan_up(project_of(web), observed_of(container_of(web, 4)), PlanOptions(start=False))
-    assert steps(plan) == [("keep", "p-web-4"), ("create", "p-web-5"), ("create", "p-web-6")]
+    plan = up(project_of(web), observed_of(container_of(web, 4)), start=False)
+    assert steps(plan) == "keep p-web-4, create p-web-5, create p-web-6"
 
 
 def test_a_container_name_allows_one_container():
     web = service_of("web", scale=2, container_name="only")
     with pytest.raises(
-        FixedNameScaled, match='"web" service is using the custom container name "only"'
+        InvalidArgument, match='"web" service is using the custom container name "only"'
     ):
-        plan_up(project_of(web), observed_of(), PlanOptions())
+        up(project_of(web), observed_of())
 
 
 def test_sharing_a_namespace_recreates_only_with_a_replaced_container():
@@ -203,9 +198,9 @@ def test_sharing_a_namespace_recreates_only_with_a_replaced_container():
     known = resolve_references(side, {"main": [container_of(main).id]})
     beside = container_of(side, config_hash=hash_resolved_service(known))
     project = project_of(main, side)
-    assert plan_up(project, observed_of(container_of(main), beside), PlanOptions()).changes == ()
+    assert up(project, observed_of(container_of(main), beside)).changes == ()
     found = observed_of(container_of(main, config_hash="old"), beside)
-    plan = plan_up(project, found, PlanOptions(start=False))
+    plan = up(project, found, start=False)
     side_action = next(action for action in plan.actions if action.key == "side")
     assert side_action.reason == "it shares with main, which is replaced"
     assert "recreate container p-main-1" in side_action.after
@@ -216,49 +211,40 @@ def test_restart_true_stops_before_and_starts_after_the_replacement():
     how = DependsOn(condition="service_started", restart=True)
     web = service_of("web", depends_on={"db": how})
     found = observed_of(container_of(db, config_hash="old"), container_of(web))
-    plan = plan_up(project_of(db, web), found, PlanOptions())
-    assert steps(plan) == [
-        ("stop", "p-web-1"),
-        ("recreate", "p-db-1"),
-        ("start", "p-db-1"),
-        ("start", "p-web-1"),
-    ]
+    plan = up(project_of(db, web), found)
+    assert steps(plan) == "stop p-web-1, recreate p-db-1, start p-db-1, start p-web-1"
     assert "stop container p-web-1" in plan.actions[1].after
 
 
 def test_orphans_are_told_of_or_removed():
     web, gone = service_of("web"), service_of("gone")
     found = observed_of(container_of(web), container_of(gone))
-    left = plan_up(project_of(web), found, PlanOptions())
+    left = up(project_of(web), found)
     assert [container.name for container in left.orphans] == ["p-gone-1"]
-    removed = plan_up(project_of(web), found, PlanOptions(remove_orphans=True))
-    assert ("remove", "p-gone-1") in steps(removed)
+    removed = up(project_of(web), found, remove_orphans=True)
+    assert "remove p-gone-1" in steps(removed)
     assert removed.orphans == ()
 
 
 def test_a_service_of_another_profile_is_no_orphan():
     web, hidden = service_of("web"), service_of("hidden")
     project = project_of(web, disabled_services={"hidden": hidden})
-    plan = plan_up(project, observed_of(container_of(web), container_of(hidden)), PlanOptions())
+    plan = up(project, observed_of(container_of(web), container_of(hidden)))
     assert plan.orphans == ()
 
 
 def test_containers_stop_while_their_network_is_replaced():
-    web = service_of("web")
     side = service_of("side", network_mode="service:web", networks={})
-    known = container_of(web)
+    known = container_of(WEB)
     beside = container_of(side, networks=frozenset())
     shared = resolve_references(side, {"web": [known.id]})
     beside = replace(beside, config_hash=hash_resolved_service(shared))
-    project = project_of(web, side, networks={"default": replace(DEFAULT, internal=True)})
-    plan = plan_up(project, observed_of(known, beside), PlanOptions())
-    assert steps(plan) == [
-        ("stop", "p-web-1"),
-        ("stop", "p-side-1"),
-        ("recreate", "p_default"),
-        ("start", "p-web-1"),
-        ("start", "p-side-1"),
-    ]
+    project = project_of(WEB, side, networks={"default": replace(DEFAULT, internal=True)})
+    plan = up(project, observed_of(known, beside))
+    assert (
+        steps(plan)
+        == "stop p-web-1, stop p-side-1, recreate p_default, start p-web-1, start p-side-1"
+    )
     assert plan.actions[2].after == {"stop container p-web-1", "stop container p-side-1"}
     assert plan.actions[2].id in plan.actions[3].after
 
@@ -272,48 +258,44 @@ def test_a_changed_volume_is_replaced_on_demand_only():
         container_of(web, volumes=frozenset({"p_v"})),
         volumes={"p_v": ObservedVolume(name="p_v", labels=labels)},
     )
-    assert plan_up(project, found, PlanOptions()).changes == ()
-    plan = plan_up(project, found, PlanOptions(recreate_volumes=True))
-    assert ("recreate", "p_v") in steps(plan)
+    assert up(project, found).changes == ()
+    plan = up(project, found, recreate_volumes=True)
+    assert "recreate p_v" in steps(plan)
 
 
 def test_foreign_networks_are_used_with_a_warning_and_wrong_ones_refused():
-    web = service_of("web")
     foreign = ObservedNetwork(name="p_default", id="net-id", labels={})
-    plan = plan_up(
-        project_of(web), ObservedProject(networks={"p_default": foreign}), PlanOptions(start=False)
-    )
+    plan = up(project_of(WEB), ObservedProject(networks={"p_default": foreign}), start=False)
     assert "was not created by compose" in plan.warnings[0]
     wrong = ObservedNetwork(name="p_default", id="x", labels={PROJECT: "p", NETWORK: "other"})
-    with pytest.raises(WrongNetworkLabel, match='set to "other"'):
-        plan_up(project_of(web), ObservedProject(networks={"p_default": wrong}), PlanOptions())
+    with pytest.raises(Conflict, match='set to "other"'):
+        up(project_of(WEB), ObservedProject(networks={"p_default": wrong}))
 
 
 def test_external_networks_must_exist():
     network = ComposeNetwork(name="ext", external=True)
     project = project_of(service_of("web"), networks={"default": network})
-    with pytest.raises(ExternalMissing, match="network ext declared as external, but could not be"):
-        plan_up(project, ObservedProject(), PlanOptions())
+    with pytest.raises(NotFound, match="network ext declared as external, but could not be"):
+        up(project, ObservedProject())
 
 
 def test_a_replacement_broken_off_is_renamed():
-    web = service_of("web")
-    found = observed_of(container_of(web, name="0123456789ab_p-web-1"))
-    plan = plan_up(project_of(web), found, PlanOptions())
-    assert ("rename", "p-web-1") in steps(plan)
+    found = observed_of(container_of(WEB, name="0123456789ab_p-web-1"))
+    plan = up(project_of(WEB), found)
+    assert "rename p-web-1" in steps(plan)
 
 
 def test_services_that_wait_for_each_other_are_refused():
     one = service_of("one", depends_on={"two": DependsOn()})
     two = service_of("two", depends_on={"one": DependsOn()})
     with pytest.raises(DependencyCycle, match="one -> two -> one"):
-        plan_up(project_of(one, two), observed_of(), PlanOptions())
+        up(project_of(one, two), observed_of())
 
 
 def test_untouched_services_only_get_their_networks():
     options = PlanOptions(untouched=frozenset({"web"}))
     plan = plan_up(project_of(service_of("web")), ObservedProject(), options)
-    assert steps(plan) == [("create", "p_default")]
+    assert steps(plan) == "create p_default"
 
 
 def test_down_takes_containers_before_the_rest_and_leaves_orphans():
@@ -324,7 +306,7 @@ def test_down_takes_containers_before_the_rest_and_leaves_orphans():
         volumes=("p_v",),
     )
     plan = plan_down(project_of(web), present, DownOptions())
-    assert steps(plan) == [("remove", "p-web-1"), ("remove", "p_default")]
+    assert steps(plan) == "remove p-web-1, remove p_default"
     assert plan.actions[1].after == {"remove container p-web-1"}
     every = plan_down(project_of(web), present, DownOptions(volumes=True, remove_orphans=True))
     assert {action.subject for action in every.actions} == {
@@ -332,14 +314,14 @@ def test_down_takes_containers_before_the_rest_and_leaves_orphans():
         Subject.NETWORK,
         Subject.VOLUME,
     }
-    assert ("remove", "p-gone-1") in steps(every)
+    assert "remove p-gone-1" in steps(every)
 
 
 def test_a_container_waits_for_the_name_of_one_that_goes():
     new = service_of("new", container_name="box")
     gone = container_of(service_of("old"), name="box")
-    plan = plan_up(project_of(new), observed_of(gone), PlanOptions(remove_orphans=True))
-    assert steps(plan)[:2] == [("remove", "box"), ("create", "box")]
+    plan = up(project_of(new), observed_of(gone), remove_orphans=True)
+    assert steps(plan).startswith("remove box, create box")
     assert "remove container box" in plan.actions[1].after
 
 
@@ -347,17 +329,16 @@ def test_a_name_goes_over_from_one_service_to_another():
     before = [service_of("a", container_name="box"), service_of("b", container_name="old")]
     there = [container_of(s, name=s.container_name) for s in before]
     after = [service_of("a", container_name="new"), service_of("b", container_name="box")]
-    plan = plan_up(project_of(*after), observed_of(*there), PlanOptions())
+    plan = up(project_of(*after), observed_of(*there))
     a, b = (action for action in plan.actions if action.kind is ActionKind.RECREATE)
     assert a.id in b.after
     assert not a.after & {b.id}
 
 
 def test_a_broken_off_replacement_gets_the_name_once_the_old_container_is_gone():
-    web = service_of("web")
-    old = container_of(web, config_hash="another")
-    interim = container_of(web, id="e" * 64, name=f"{12 * 'c'}_p-web-1", state="created")
-    plan = plan_up(project_of(web), observed_of(old, interim), PlanOptions())
+    old = container_of(WEB, config_hash="another")
+    interim = container_of(WEB, id="e" * 64, name=f"{12 * 'c'}_p-web-1", state="created")
+    plan = up(project_of(WEB), observed_of(old, interim))
     removal, rename, _, start = plan.actions
     assert (removal.kind, removal.container) == (ActionKind.REMOVE, old)
     assert (rename.kind, rename.container, rename.name) == (ActionKind.RENAME, interim, "p-web-1")
@@ -370,7 +351,7 @@ def test_what_a_project_has_is_made_though_no_service_uses_it():
     project = project_of(
         networks={"lone": ComposeNetwork(name="p_lone")}, volumes={"v": ComposeVolume(name="v")}
     )
-    plan = plan_up(project, ObservedProject(), PlanOptions())
+    plan = up(project, ObservedProject())
     assert [(action.subject, action.name) for action in plan.actions] == [
         (Subject.NETWORK, "p_lone"),
         (Subject.VOLUME, "v"),
@@ -386,11 +367,7 @@ def test_replicas_roll_one_by_one_and_dependents_restart_afterwards():
     old = [container_of(web, number, image_label=OTHER) for number in (1, 2)]
     plan = plan_up(project_of(web, proxy), observed_of(*old, container_of(proxy)), ROLLING)
     first, second, restart = plan.actions
-    assert [one.id for one in plan.actions] == [
-        "replace container p-web-1",
-        "replace container p-web-2",
-        "restart container p-proxy-1",
-    ]
+    assert steps(plan) == "replace p-web-1, replace p-web-2, restart p-proxy-1"
     assert first.id in second.after
     assert second.id in restart.after
 
@@ -410,7 +387,7 @@ def test_the_files_say_which_services_roll(top, own, state, kind):
     web = service_of("web", extensions={"x-sampan": {"update": own}})
     project = project_of(web, extensions={"x-sampan": {"update": top}})
     observed = observed_of(container_of(web, image_label=OTHER, state=state))
-    assert plan_up(project, observed, PlanOptions()).actions[0].kind == kind
+    assert up(project, observed).actions[0].kind == kind
 
 
 @pytest.mark.parametrize("update", ["roling", True, {"drian": "1s"}, {"drain": 30}])

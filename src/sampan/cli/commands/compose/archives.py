@@ -1,21 +1,15 @@
 """`commit`, `export` and `cp`: an image, a tar archive or files from a service's container."""
 
-from __future__ import annotations
-
 from sampan.cli.archive import save_body
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.context import ComposeContext
+from sampan.cli.commands.compose.main import INDEX, Verb
 from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.containers.cp import CP as CONTAINER_CP
 from sampan.cli.commands.containers.cp_paths import split_spec
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
 from sampan.compose.apply.progress import StepReporter
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
-    from sampan.compose.plan.observe import ObservedContainer
+from sampan.compose.plan.observe import ObservedContainer
 
 
 def _find_container(context: ComposeContext, service: str, index: int) -> ObservedContainer:
@@ -63,7 +57,6 @@ def run_compose_export(context: ComposeContext, flags: Flags, words: list[str]) 
     return 0
 
 
-INDEX = Flag("index", "", "int", "index of the container if service has multiple replicas")
 COMMIT = Verb(
     run_compose_commit,
     "[OPTIONS] SERVICE [REPOSITORY[:TAG]]",
@@ -130,7 +123,7 @@ CP = Verb(
         Flag("all", "", "bool", "Include containers created by the run command"),
         Flag("archive", "a", "bool", "Archive mode (copy all uid/gid information)"),
         Flag("follow-link", "L", "bool", "Always follow symbol link in SRC_PATH"),
-        Flag("index", "", "int", "Index of the container if service has multiple replicas"),
+        INDEX,
         Flag("quiet", "", "bool", "Never report", default=True, hidden=True),
     ),
     least=2,

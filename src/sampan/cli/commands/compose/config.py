@@ -12,20 +12,21 @@ from typing import Any
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.main import Verb
 from sampan.cli.flags import Flag
+from sampan.cli.output import align
 from sampan.compose.apply.translate import name_image
 from sampan.compose.load.consistency import check_names
 from sampan.compose.load.interpolate import list_variables
 from sampan.compose.load.load import load_project, load_tree
 from sampan.compose.model.encode import to_json, to_yaml
 from sampan.compose.model.hashes import hash_service
-from sampan.compose.model.render import render_for_json, render_for_yaml
+from sampan.compose.model.render import render_project
 from sampan.compose.plan.ordering import order_services
 from sampan.lib.jsontext import decode
 from sampan.lib.records import replace
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable
 
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.context import Context
@@ -34,13 +35,20 @@ if TYPE_CHECKING:
     from sampan.compose.model.model import ComposeService, Project
 
 COLUMN = 20
+_LISTS = (  # the first that is asked for counts
+    *("services", "volumes", "networks", "models", "hash"),
+    *("profiles", "images", "variables", "environment"),
+)
 
 
 def run_compose_config(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    for name, show in _LISTS.items():
-        if flags.on(name) or (name == "hash" and flags.text(name)):
-            show(context, flags, names)
-            return 0
+    asked = next((name for name in _LISTS if flags.value(name)), "")
+    if asked == "variables":
+        _print_variables(context, flags, names)
+    elif asked:
+        context.cli.out("".join(f"{line}\n" for line in _list_lines(context, flags, names, asked)))
+    if asked:
+        return 0
     kind = flags.text("format") or "yaml"
     if kind not in {"yaml", "json"}:
         raise Exit(1, f'unsupported format "{kind}"')
@@ -102,7 +110,7 @@ def _format_project(context: ComposeContext, flags: Flags, names: list[str], kin
     only = flags.on("lock-image-digests")
     if only or flags.on("resolve-image-digests"):
         project = pin_project(project, context.cli)
-    found = render_for_json(project) if kind == "json" else render_for_yaml(project)
+    found = render_project(project, json=kind == "json")
     if only:
         found = {
             "services": {name: _keep_image_only(each) for name, each in found["services"].items()}
@@ -137,48 +145,32 @@ def _sort_keys(value: Any) -> Any:
     return [_sort_keys(each) for each in value] if isinstance(value, list) else value
 
 
-def _print_lines(context: ComposeContext, lines: Iterable[str]) -> None:
-    context.cli.out("".join(f"{line}\n" for line in lines))
-
-
-def _print_services(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
-    if flags.on("no-interpolate"):
-        tree = load_tree(_make_load_options(context, flags, [])).tree
-        _print_lines(context, sorted(tree.get("services") or {}))
-        return
-    _print_lines(context, order_services(_load(context, flags, [], environment=False).services))
-
-
-def _print_volumes(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
-    _print_lines(context, sorted(_load(context, flags, [], environment=False).volumes))
-
-
-def _print_networks(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
-    _print_lines(context, sorted(_load(context, flags, [], environment=False).networks))
-
-
-def _print_models(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
-    models = _load(context, flags, [], environment=False).models
-    _print_lines(context, (each.model for _, each in sorted(models.items()) if each.model))
-
-
-def _print_hashes(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
-    """Print the configuration hash of each service that `--hash` names."""
-    chosen = flags.text("hash").split(",") if flags.text("hash") != "*" else []
-    project = _load(context, flags, chosen)  # with env files, as the containers' labels have it
-    for name in sorted(chosen or project.services):
-        context.say(f"{name} {hash_service(project.services[name])}")
-
-
-def _print_profiles(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    project = _load(context, flags, names, environment=False)
+def _list_lines(context: ComposeContext, flags: Flags, names: list[str], asked: str) -> list[str]:
+    """Return the list that the flag `asked` stands for."""
+    if asked == "services" and flags.on("no-interpolate"):
+        return sorted(load_tree(_make_load_options(context, flags, [])).tree.get("services") or {})
+    selected = names if asked in {"profiles", "images", "environment"} else []
+    if asked == "hash" and flags.text("hash") != "*":
+        selected = flags.text("hash").split(",")
+    # hashes are made with the env files, as the containers' labels have them
+    project = _load(context, flags, selected, environment=asked in {"hash", "environment"})
     every = project.all_services().values()
-    _print_lines(context, sorted({profile for service in every for profile in service.profiles}))
-
-
-def _print_images(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    project = _load(context, flags, names, environment=False)
-    _print_lines(context, (name_image(project, each) for each in project.list_enabled()))
+    enabled = sorted(project.list_enabled(), key=lambda each: each.name)
+    lists: dict[str, Callable[[], list[str]]] = {
+        "services": lambda: order_services(project.services),
+        "volumes": lambda: sorted(project.volumes),
+        "networks": lambda: sorted(project.networks),
+        "models": lambda: [each.model for each in project.models.values() if each.model],
+        "hash": lambda: [
+            f"{each.name} {hash_service(each)}"
+            for each in enabled
+            if not selected or each.name in selected
+        ],
+        "profiles": lambda: sorted({profile for service in every for profile in service.profiles}),
+        "images": lambda: [name_image(project, each) for each in enabled],
+        "environment": lambda: sorted(f"{key}={text}" for key, text in project.environment.items()),
+    }
+    return lists[asked]()
 
 
 def _print_variables(context: ComposeContext, flags: Flags, names: list[str]) -> None:
@@ -201,42 +193,12 @@ def _print_variables(context: ComposeContext, flags: Flags, names: list[str]) ->
             low = {name: {k.lower(): v for k, v in each.items()} for name, each in found.items()}
             context.cli.out(to_yaml(low, step=4))
         case _:
-            rows = [("NAME", "REQUIRED", "DEFAULT VALUE", "ALTERNATE VALUE")]
-            rows += [
-                (
-                    name,
-                    str(each["Required"]).lower(),
-                    str(each["DefaultValue"]),
-                    str(each["PresenceValue"]),
-                )
-                for name, each in found.items()
-            ]
-            _print_table(context, rows)
+            rows = [["NAME", "REQUIRED", "DEFAULT VALUE", "ALTERNATE VALUE"]]
+            for name, row in found.items():
+                values = (str(row[key]) for key in ("DefaultValue", "PresenceValue"))
+                rows.append([name, str(row["Required"]).lower(), *values])
+            context.cli.out(align(rows, least=COLUMN, gap=3))
 
-
-def _print_table(context: ComposeContext, rows: Sequence[tuple[str, ...]]) -> None:
-    widths = [max(COLUMN, *(len(row[i]) + 3 for row in rows)) for i in range(len(rows[0]) - 1)]
-    for row in rows:
-        cells = [cell.ljust(width) for cell, width in zip(row, widths, strict=False)]
-        context.say("".join(cells) + row[-1])
-
-
-def _print_environment(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    environment = _load(context, flags, names).environment
-    _print_lines(context, sorted(f"{name}={value}" for name, value in environment.items()))
-
-
-_LISTS: dict[str, Callable[[ComposeContext, Flags, list[str]], None]] = {
-    "services": _print_services,
-    "volumes": _print_volumes,
-    "networks": _print_networks,
-    "models": _print_models,
-    "hash": _print_hashes,
-    "profiles": _print_profiles,
-    "images": _print_images,
-    "variables": _print_variables,
-    "environment": _print_environment,
-}
 
 CONFIG = Verb(
     run_compose_config,

@@ -17,8 +17,9 @@ from sampan.errors import SampanError
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+    from typing import Any
 
-    from sampan.cli.commands.compose.display import Display
+    from sampan.cli.commands.compose.display import StepDisplay
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
     from sampan.compose.api import EngineApi
@@ -37,6 +38,7 @@ class ComposeContext:
         self.cli = cli
         self.flags = flags
         self.environment = cli.environment
+        self.say, self.err = cli.say, cli.err
         self._projects: dict[tuple[tuple[str, ...], bool, bool], Project] = {}
 
     @cached_property
@@ -48,19 +50,11 @@ class ComposeContext:
     @cached_property
     def variables(self) -> Mapping[str, str]:
         """Return the environment plus the project's `.env`, for `-e NAME` and COMPOSE_ settings."""
-        from pathlib import Path
+        from sampan.compose.load.files import FileChoices
 
-        from sampan.compose.load.files import find_variables
-        from sampan.lib.workdir import find_current_directory
-
+        given = FileChoices(**self._read_file_choices())
         try:
-            return find_variables(
-                files=self.flags.items("file"),
-                project_directory=self._get_directory(),
-                env_files=self.flags.items("env-file"),
-                environment=self.environment,
-                working_directory=Path(find_current_directory()),
-            )
+            return given.add_variables(self.environment, given.files)
         except SampanError:
             return self.environment  # the error is reported when the files are loaded
 
@@ -68,26 +62,26 @@ class ComposeContext:
         """Return whether a COMPOSE_ variable is true."""
         return self.variables.get(name, "").lower() in TRUE
 
-    def _get_directory(self) -> str:
-        """Return the project directory that the flags give, or ""."""
-        return self.flags.text("project-directory") or self.flags.text("workdir")
+    def _read_file_choices(self) -> dict[str, Any]:
+        return {
+            "files": self.flags.items("file"),
+            "project_directory": self.flags.text("project-directory") or self.flags.text("workdir"),
+            "env_files": self.flags.items("env-file"),
+            "environment": self.environment,
+        }
 
     def load_options(self, names: Sequence[str] = (), *, needed: bool = True) -> LoadOptions:
         """Build the options to load the named services, with dependencies if `needed`."""
         from sampan.compose.load.load import LoadOptions
 
-        files = self.flags.items("file")
         return LoadOptions(
-            files=files,
-            project_directory=self._get_directory(),
+            **self._read_file_choices(),
             project_name=self.flags.text("project-name"),
-            env_files=self.flags.items("env-file"),
             profiles=self.flags.items("profile"),
             services=names,
             dependencies=needed,
             all_resources=self.flags.on("all-resources"),
-            environment=self.environment,
-            stdin=self._stdin if "-" in files else None,
+            stdin=self._stdin if "-" in self.flags.items("file") else None,
         )
 
     @cached_property
@@ -140,9 +134,7 @@ class ComposeContext:
 
     def project_name(self) -> str:
         project = self.project_if_any()
-        if project is not None:
-            return project.name
-        return self._get_given_name()
+        return project.name if project else self._get_given_name()
 
     @property
     def dry_run(self) -> bool:
@@ -172,7 +164,7 @@ class ComposeContext:
             return False
         return os.isatty(descriptor)
 
-    def display(self, title: str = "Running") -> Display:
+    def display(self, title: str = "Running") -> StepDisplay:
         """Return a context manager that shows progress, by default on standard error."""
         from sampan.cli.commands.compose.display import make_display
 
@@ -199,10 +191,3 @@ class ComposeContext:
         moment = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         quoted = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
         self.cli.err(f'time="{moment}" level={level} msg="{quoted}"\n')
-
-    def say(self, text: str) -> None:
-        """Print a line to stdout."""
-        self.cli.say(text)
-
-    def err(self, text: str) -> None:
-        self.cli.err(text)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
+from sampan.cli.commands.compose.main import CHANGES_STATUS
 from sampan.cli.flags import Flag, Flags
 from sampan.compose.apply.apply import Apply, ApplyOptions
 from sampan.compose.load.consistency import check_names
@@ -16,12 +17,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.commands.compose.display import Display
+    from sampan.cli.commands.compose.display import StepDisplay
     from sampan.cli.flags import Flags
     from sampan.compose.model.model import Project
     from sampan.compose.plan.actions import ProjectPlan
 
-CHANGES_STATUS = 2
 PULL_POLICIES = frozenset({"always", "missing", "never", "build", "policy", ""})
 RECORDED = {"compose up": "up", "compose scale": "scale"}  # in the project's history
 REMOVE_ORPHANS = "COMPOSE_REMOVE_ORPHANS"
@@ -119,7 +119,11 @@ def load_scaled_project(
 
 
 def _make_convergence(
-    context: ComposeContext, project: Project, display: Display, choices: UpOptions, flags: Flags
+    context: ComposeContext,
+    project: Project,
+    display: StepDisplay,
+    choices: UpOptions,
+    flags: Flags,
 ) -> Convergence:
     """Create the object that brings a project's containers to their desired state."""
     from sampan.cli.commands.compose.image_provider import CliImages
@@ -131,7 +135,11 @@ def _make_convergence(
 
 
 def prepare_plan(
-    context: ComposeContext, project: Project, display: Display, choices: UpOptions, flags: Flags
+    context: ComposeContext,
+    project: Project,
+    display: StepDisplay,
+    choices: UpOptions,
+    flags: Flags,
 ) -> tuple[Apply, ProjectPlan]:
     """Pull and build the images, then return the plan and its runner; print the plan's warnings."""
     apply, plan = _make_convergence(context, project, display, choices, flags).plan()
@@ -140,7 +148,11 @@ def prepare_plan(
 
 
 def converge(
-    context: ComposeContext, project: Project, display: Display, choices: UpOptions, flags: Flags
+    context: ComposeContext,
+    project: Project,
+    display: StepDisplay,
+    choices: UpOptions,
+    flags: Flags,
 ) -> Apply:
     """Bring the project to the wanted state; return the runner, which knows its containers."""
     apply, plan = prepare_plan(context, project, display, choices, flags)
@@ -150,7 +162,7 @@ def converge(
 
 def plan_jobs(
     context: ComposeContext, project: Project, choices: UpOptions
-) -> Callable[[Apply, Display], None]:
+) -> Callable[[Apply, StepDisplay], None]:
     """Check the project's jobs; return the step that schedules them once the services are there."""
     scheduled = [job for job in project.jobs.values() if job.schedule]
     for name in sorted(project.jobs.keys() - {job.name for job in scheduled}):
@@ -165,7 +177,7 @@ def plan_jobs(
     keys = jobs.list_keys(needed=bool(scheduled))
     lost = [key for key in keys if key not in known or not known[key].schedule]
 
-    def schedule(apply: Apply, display: Display) -> None:
+    def schedule(apply: Apply, display: StepDisplay) -> None:
         for key in lost:
             if choices.plan.remove_orphans:
                 jobs.remove(key, display)
@@ -182,7 +194,7 @@ def print_dry_run(context: ComposeContext, project: Project, choices: UpOptions)
     with context.display() as display:
         foreseen = _make_convergence(context, project, display, choices, Flags(())).foresee()
     for action in (*foreseen.images, *foreseen.plan.actions):
-        context.say(f"{action.kind:<8} {action.subject:<9} {action.name}: {action.reason}")
+        context.say(str(action))
     _print_warnings(context, foreseen.plan)
     return CHANGES_STATUS if foreseen.images or foreseen.plan.changes else 0
 

@@ -6,37 +6,17 @@ plain                          on a terminal
                                 ⠋ Container x-web-1  Starting  0.0s
 """
 
-from __future__ import annotations
-
 import time
+from collections.abc import Iterator
 from contextlib import contextmanager
 from threading import Event as Flag
 from threading import Lock, Thread
+from typing import Self, TextIO
 
 from sampan.cli.command import Exit
 from sampan.compose.apply.progress import StepEvent, StepPhase
 from sampan.lib.jsontext import encode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from contextlib import AbstractContextManager
-    from types import TracebackType
-    from typing import Protocol, Self, TextIO
-
-    class Display(Protocol):
-        """Gets events from any thread, between enter and exit; `suspended` lets others print."""
-
-        def report(self, event: StepEvent) -> None: ...
-        def suspended(self) -> AbstractContextManager[None]: ...
-        def __enter__(self) -> Self: ...
-        def __exit__(
-            self,
-            kind: type[BaseException] | None,
-            error: BaseException | None,
-            traceback: TracebackType | None,
-        ) -> None: ...
-
+from sampan.lib.records import LightRecord
 
 REDRAW_S = 0.1
 SPINNER = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
@@ -55,18 +35,16 @@ def format_event(event: StepEvent) -> str:
     return f"{event.text} {event.detail}".rstrip()
 
 
-class _Scoped:
-    """The base of displays: a context manager that does nothing."""
+class StepDisplay:
+    """A display that shows nothing. It gets events from any thread, between enter and exit."""
+
+    def report(self, event: StepEvent) -> None:
+        """Show an event."""
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_failure: object) -> None:
         self.close()
 
     def close(self) -> None:
@@ -78,7 +56,7 @@ class _Scoped:
         yield
 
 
-class PlainProgress(_Scoped):
+class PlainProgress(StepDisplay):
     """One line for each event."""
 
     def __init__(self, out: TextIO) -> None:
@@ -86,48 +64,36 @@ class PlainProgress(_Scoped):
         self._lock = Lock()
 
     def report(self, event: StepEvent) -> None:
-        if event.near:
-            detail = event.detail.removeprefix("Error response from daemon: ")
-            words = f" {event.subject} {event.text} {detail}"
-        else:
-            words = f" {event.subject}  {format_event(event)}"
         with self._lock:
-            self._out.write(words + "\n")
+            self._out.write(self._format(event) + "\n")
             self._out.flush()
+
+    def _format(self, event: StepEvent) -> str:
+        if not event.near:
+            return f" {event.subject}  {format_event(event)}"
+        detail = event.detail.removeprefix("Error response from daemon: ")
+        return f" {event.subject} {event.text} {detail}"
 
 
 class Json(PlainProgress):
     """One JSON object for each event."""
 
-    def report(self, event: StepEvent) -> None:
-        """Print a progress event as one line of JSON."""
+    def _format(self, event: StepEvent) -> str:
         found: dict[str, object] = {"id": event.subject, "status": event.text}
         if event.detail:
             found["text"] = event.detail
         if event.phase is StepPhase.ERROR:
             found["error"] = True
-        with self._lock:
-            self._out.write(encode(found) + "\n")
-            self._out.flush()
+        return encode(found)
 
 
-class QuietProgress(_Scoped):
-    """No output."""
-
-    def report(self, event: StepEvent) -> None:
-        """Ignore the event."""
-
-
-class _Row:
-    __slots__ = ("began_s", "ended_s", "event")
-
-    def __init__(self, event: StepEvent, now_s: float) -> None:
-        self.event = event
-        self.began_s = now_s
-        self.ended_s = 0.0
+class _Row(LightRecord):
+    event: StepEvent
+    began_s: float
+    ended_s: float = 0.0
 
 
-class TerminalProgress(_Scoped):
+class TerminalProgress(StepDisplay):
     """Rows by subject, drawn again ten times a second by a thread of its own."""
 
     def __init__(self, out: TextIO, title: str, *, columns: int, rows: int) -> None:
@@ -218,7 +184,9 @@ class TerminalProgress(_Scoped):
         )
 
 
-def make_display(kind: str, title: str, out: TextIO, *, terminal: bool, coloured: bool) -> Display:
+def make_display(
+    kind: str, title: str, out: TextIO, *, terminal: bool, coloured: bool
+) -> StepDisplay:
     """Return the display for a `--progress` value. Raises Exit for an unknown one."""
     if kind in {"auto", ""}:
         kind = "tty" if terminal and out.isatty() else "plain"
@@ -232,5 +200,5 @@ def make_display(kind: str, title: str, out: TextIO, *, terminal: bool, coloured
     if kind in {"json", "rawjson"}:
         return Json(out)
     if kind in {"quiet", "none"}:
-        return QuietProgress()
+        return StepDisplay()
     raise Exit(1, f'unsupported --progress value "{kind}"')

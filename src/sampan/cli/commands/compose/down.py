@@ -1,12 +1,13 @@
 """`down`: removes containers and networks, and on demand volumes and images."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.convergence import CHANGES_STATUS, should_remove_orphans
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.context import ComposeContext
+from sampan.cli.commands.compose.convergence import should_remove_orphans
+from sampan.cli.commands.compose.main import CHANGES_STATUS, Verb
 from sampan.cli.commands.compose.selection import check_services
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
+from sampan.compose.apply.lifecycle import ProjectContainerVerbs
+from sampan.compose.model.model import Project
 from sampan.compose.plan.down import (
     ALL,
     LOCAL,
@@ -16,12 +17,6 @@ from sampan.compose.plan.down import (
     is_selected,
     plan_down,
 )
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
-    from sampan.compose.model.model import Project
 
 
 def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) -> int:
@@ -42,13 +37,14 @@ def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) ->
         _remove_jobs(context, project, options)
     plan = plan_down(project, find_present(context.api, name, project, options), options)
     if context.dry_run:
-        for line in plan.lines():
-            context.say(line)
+        for action in plan.actions:
+            context.say(str(action))
         return CHANGES_STATUS if plan.changes else 0
     if not plan.actions and not names and project is None:
         context.warn(f'Warning: No resource found to remove for project "{name}".')
     with context.display() as display:
-        Down(context.api, display, project, options).run(plan)
+        verbs = ProjectContainerVerbs(context.api, display, project, options.timeout_s)
+        Down(verbs, options).run(plan)
     return 0
 
 

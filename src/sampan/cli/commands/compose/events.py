@@ -1,25 +1,18 @@
 """`events`: the events of a project's containers."""
 
-from __future__ import annotations
-
 import sys
 import time
+from typing import Any
 
+from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import check_services
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
 from sampan.client.api import encode_filters
 from sampan.compose.model.labels import ONEOFF, PROJECT, SERVICE
 from sampan.lib.jsontext import encode
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
-
-    Event = dict[str, Any]
+Event = dict[str, Any]
 
 HIDDEN = "com.docker.compose."
 NANOS = 10**9

@@ -1,19 +1,13 @@
 """`exec` and `attach`: our streams with a running container of a service."""
 
-from __future__ import annotations
-
 import sys
 
 from sampan.cli.attachment import AttachSession, Detached, stay_attached
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.context import ComposeContext
+from sampan.cli.commands.compose.main import INDEX, Verb
 from sampan.cli.commands.compose.selection import find_running_container
-from sampan.cli.flags import Flag
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
+from sampan.cli.flags import Flag, Flags
 
 
 def run_compose_exec(context: ComposeContext, flags: Flags, words: list[str]) -> int:
@@ -76,8 +70,6 @@ def run_compose_attach(context: ComposeContext, flags: Flags, words: list[str]) 
     except Detached:
         return 0
 
-
-INDEX = Flag("index", "", "int", "Index of the container if service has multiple replicas")
 
 EXEC = Verb(
     run_compose_exec,

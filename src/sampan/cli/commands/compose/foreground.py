@@ -6,39 +6,38 @@ is lost. A container that starts again is followed through its log from that mom
 interrupt stops gracefully, a second one kills.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from functools import partial
 from queue import Empty
+from types import FrameType
 
+from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import plan_jobs, prepare_plan
+from sampan.cli.commands.compose.main import INTERRUPTED
+from sampan.cli.flags import Flags
+from sampan.client.api import Hijacked
 from sampan.compose.api import Query
-from sampan.compose.apply.lifecycle import ProjectContainerVerbs, act_in_order, map_dependencies
+from sampan.compose.apply.apply import Apply
+from sampan.compose.apply.conditions import AwaitedContainer
+from sampan.compose.apply.lifecycle import ProjectContainerVerbs
 from sampan.compose.apply.logs import STDERR, LogPrinter, copy_logs, make_logs_query, read_streams
-from sampan.compose.apply.monitor import ENDED, STARTED, ProjectMonitor, has_ended_for_good
+from sampan.compose.apply.monitor import (
+    ENDED,
+    STARTED,
+    ContainerChange,
+    ProjectMonitor,
+    has_ended_for_good,
+)
+from sampan.compose.apply.parallel import gather
+from sampan.compose.model.model import Project
 from sampan.compose.plan.actions import ActionKind, ProjectPlan
-from sampan.compose.plan.observe import list_containers, strip_project
+from sampan.compose.plan.convergence import UpOptions
+from sampan.compose.plan.observe import ObservedContainer, list_containers, strip_project
 from sampan.errors import SampanError
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
-    from types import FrameType
-
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
-    from sampan.client.api import Hijacked
-    from sampan.compose.apply.apply import Apply
-    from sampan.compose.apply.conditions import AwaitedContainer
-    from sampan.compose.apply.monitor import ContainerChange
-    from sampan.compose.model.model import Project
-    from sampan.compose.plan.convergence import UpOptions
-    from sampan.compose.plan.observe import ObservedContainer
-
-INTERRUPTED = 130
 GRACE_S = 0.7  # a restart by hand: the start follows the end at once
 JOIN_S = 2.0
 CHUNK = 65536
@@ -106,7 +105,7 @@ class Foreground:
                 plan = ProjectPlan()
                 for one in list_containers(self._context.api, self._project.name):
                     if not one.alive:
-                        apply.containers.drop(one.service, one.id)
+                        apply.containers.drop(one.id)
             self._follow(apply, plan)
         except KeyboardInterrupt:
             self._stop_gracefully("Gracefully Stopping... press Ctrl+C again to force")
@@ -120,14 +119,16 @@ class Foreground:
         """Attach to the containers, start them, and wait until they have ended."""
         members = [m for found in apply.containers.members().values() for m in found]
         members = [member for member in members if member.service in self._project.services]
-        self._short_names = {member.id: self._shorten_name(member.name) for member in members}
+        self._short_names = {
+            member.id: strip_project(member.name, self._project.name) for member in members
+        }
         self._monitor.listen()
         watch = self._begin_watch()
         self._attach(members)
         self._live = {m.id: m.service for m in members if m.service in self._watched}
         starts = _keep_actions(plan, ActionKind.START)
         self._awaited = {apply.containers.find(each.key, each.name) for each in starts.actions}
-        apply.hear(self._print_hook_line)
+        apply.heard = self._print_hook_line
         with self._context.display() as display:
             apply.progress_to(display)
             apply.run(starts)
@@ -154,10 +155,6 @@ class Foreground:
 
     def _print_hook_line(self, container: str, line: str) -> None:
         self._printer.line(f"{self._short_names.get(container, container[:12])} ->", line)
-
-    def _shorten_name(self, name: str) -> str:
-        """Strip the project's prefix from a container's name."""
-        return strip_project(name, self._project.name)
 
     def _read(self, container: str, name: str, lines: Iterable[tuple[int, str]]) -> None:
         """Start a thread that prints a container's output lines, prefixed with `name`."""
@@ -211,7 +208,7 @@ class Foreground:
             self._live[happening.container] = happening.service
         reader = self._readers.get(happening.container)
         if happening.service in self._shown and (reader is None or again or reader.ended):
-            name = self._shorten_name(happening.name)
+            name = strip_project(happening.name, self._project.name)
             since = self._ends.get(happening.container, "")
             self._follow_log(happening.container, name, since=since)
 
@@ -223,7 +220,7 @@ class Foreground:
         reader = self._readers.get(happening.container)
         if reader is not None:
             reader.join(JOIN_S)
-        name = self._shorten_name(happening.name)
+        name = strip_project(happening.name, self._project.name)
         for_good = has_ended_for_good(self._context.api, happening.container)
         restarting = "" if for_good else " (restarting)"
         if happening.service in self._shown:
@@ -291,7 +288,7 @@ class Foreground:
             if happening.kind != ENDED:
                 continue
             if self._live.pop(happening.container, "") in self._shown:
-                name = self._shorten_name(happening.name)
+                name = strip_project(happening.name, self._project.name)
                 self._printer.note(name, f"exited with code {happening.status}")
 
     def _stop_all(self) -> None:
@@ -299,20 +296,15 @@ class Foreground:
         timeout_s = self._choices.apply.stop_timeout_s
         with self._context.display("Stopping") as display:
             verbs = ProjectContainerVerbs(
-                self._context.api,
-                display,
-                self._project,
-                timeout_s=timeout_s,
-                heard=self._print_hook_line,
+                self._context.api, display, self._project, timeout_s, self._print_hook_line
             )
-            needs = map_dependencies(self._project, containers)
-            act_in_order(containers, needs, verbs.stop, reverse=True)
+            verbs.act_in_order(containers, verbs.stop, reverse=True)
 
     def _kill_all(self) -> None:
         with self._context.display("Killing") as display:
             verbs = ProjectContainerVerbs(self._context.api, display, self._project)
             alive = [container for container in self._list_containers() if container.alive]
-            act_in_order(alive, {}, lambda container: verbs.kill(container, "SIGKILL"))
+            gather([partial(verbs.kill, container, "SIGKILL") for container in alive])
 
 
 class OutputThread:

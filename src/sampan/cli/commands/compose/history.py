@@ -1,29 +1,19 @@
 """`history` and `rollback`: the last changes of a project, and the way back."""
 
-from __future__ import annotations
-
 import re
+from collections.abc import Sequence
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.main import Verb
-from sampan.cli.flags import Flag
+from sampan.cli.commands.compose.context import ComposeContext
+from sampan.cli.commands.compose.main import CHANGES_STATUS, Verb
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.human import format_age, shorten_id
 from sampan.cli.output import align
+from sampan.compose.api import Json
 from sampan.compose.apply.rolling import plan_pauses, record_change, replace_container
 from sampan.compose.apply.volume_rollback import choose_snapshots, roll_volumes_back
 from sampan.compose.model.labels import NUMBER, SERVICE
-from sampan.compose.plan.observe import list_containers
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
-    from sampan.compose.api import Json
-    from sampan.compose.plan.observe import ObservedContainer
-
-CHANGES_STATUS = 2
+from sampan.compose.plan.observe import ObservedContainer, list_containers
 
 
 def _group_by_service(change: Json) -> dict[str, Json]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from sampan.compose.apply.progress import StepReporter
 from sampan.errors import SampanError
+from sampan.lib.records import LightRecord
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -11,7 +12,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.commands.compose.display import Display
+    from sampan.cli.commands.compose.display import StepDisplay
     from sampan.client.exchange import Response
     from sampan.compose.model.model import ComposeService, Project
 
@@ -25,27 +26,18 @@ def read_progress(context: ComposeContext, response: Response) -> Iterator[dict[
         yield message
 
 
-class CliImages:
+class CliImages(LightRecord, frozen=True):
     """Pulls and builds for a convergence."""
 
-    def __init__(
-        self,
-        context: ComposeContext,
-        project: Project,
-        display: Display,
-        *,
-        quiet: bool = False,
-        quiet_build: bool = False,
-    ) -> None:
-        self._context = context
-        self._project = project
-        self._display = display
-        self._quiet = quiet
-        self._quiet_build = quiet_build
+    context: ComposeContext
+    project: Project
+    display: StepDisplay
+    quiet: bool = False
+    quiet_build: bool = False
 
     def pull(self, service: ComposeService, reference: str) -> None:
         """Pull an image and report the progress under the service's name. Raises SampanError."""
-        reporter = StepReporter(self._display, service.name, near=True)
+        reporter = StepReporter(self.display, service.name, near=True)
         reporter.working("Pulling")
         try:
             self._pull(service, reference)
@@ -62,15 +54,15 @@ class CliImages:
         from sampan.cli.references import split_reference
 
         name, label = split_reference(reference)
-        response = request_pull(self._context.cli, name, label or "latest", service.platform)
-        for message in read_progress(self._context, response):
-            if message.get("id") and not (self._quiet or message.get("progressDetail")):
-                reporter = StepReporter(self._display, str(message["id"]), near=True)
+        response = request_pull(self.context.cli, name, label or "latest", service.platform)
+        for message in read_progress(self.context, response):
+            if message.get("id") and not (self.quiet or message.get("progressDetail")):
+                reporter = StepReporter(self.display, str(message["id"]), near=True)
                 reporter.done(str(message.get("status", "")))
 
     def build(self, services: Sequence[ComposeService]) -> None:
         """Build the services' images. Raises SampanError."""
         from sampan.cli.commands.compose.builds.runner import build_services
 
-        more = ["--quiet"] if self._quiet_build else []
-        build_services(self._context, self._project, services, self._display, more)
+        more = ["--quiet"] if self.quiet_build else []
+        build_services(self.context, self.project, services, self.display, more)

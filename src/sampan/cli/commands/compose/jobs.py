@@ -3,33 +3,25 @@
 The containers of the last runs are kept, so that `logs` and `run` can show their output.
 """
 
-from __future__ import annotations
-
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
+from sampan.cli.commands.compose.context import ComposeContext
 from sampan.client.jobs import call_jobs
-from sampan.compose.apply.create_inputs import CreateInputs
 from sampan.compose.apply.injection import list_injected
 from sampan.compose.apply.logs import STDERR, make_logs_query, read_streams
-from sampan.compose.apply.progress import report_step
+from sampan.compose.apply.progress import Progress, report_step
 from sampan.compose.apply.references import resolve_references
-from sampan.compose.apply.translate import NotHonoured, make_create_body
+from sampan.compose.apply.translate import CreateInputs, NotHonoured, make_create_body
 from sampan.compose.model import labels
+from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import NotFound, SampanError, Unsupported
 from sampan.lib.jsontext import encode
 from sampan.rpc import jobs
 from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit.common import Code, Empty
 from sampan.wire.versions import parse_version
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.compose.apply.progress import Progress
-    from sampan.compose.model.model import ComposeService, Project
 
 KEPT_RUNS = 5
 

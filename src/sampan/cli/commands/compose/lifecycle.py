@@ -1,45 +1,26 @@
 """start, stop, restart, kill, pause, unpause and rm of a project's containers."""
 
-from __future__ import annotations
-
 import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.context import ComposeContext
+from sampan.cli.commands.compose.main import CHANGES_STATUS, Verb
 from sampan.cli.commands.compose.selection import list_service_containers, load_known_project
-from sampan.cli.flags import Flag
-from sampan.compose.apply.conditions import AwaitedContainer, ConditionWaiter
-from sampan.compose.apply.lifecycle import ProjectContainerVerbs, act_in_order, map_dependencies
+from sampan.cli.flags import Flag, Flags
+from sampan.compose.apply.apply import Apply, ApplyOptions
+from sampan.compose.apply.conditions import ConditionWaiter
+from sampan.compose.apply.containers import ProjectContainers
+from sampan.compose.apply.lifecycle import ProjectContainerVerbs
 from sampan.compose.load.selection import select_services
+from sampan.compose.model.model import Project
 from sampan.compose.plan.convergence import wait_running
-from sampan.compose.plan.observe import ObservedProject, list_containers
+from sampan.compose.plan.observe import ObservedContainer, ObservedProject, list_containers
+from sampan.compose.plan.plan import plan_starts
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
-    from sampan.compose.apply.lifecycle import Act
-    from sampan.compose.apply.progress import Progress
-    from sampan.compose.model.model import Project
-    from sampan.compose.plan.observe import ObservedContainer
-
-PLAN_STATUS = 2
 TIMEOUT = Flag("timeout", "t", "int", "Specify a shutdown timeout in seconds")
-
-
-def _read_timeout_s(flags: Flags) -> int | None:
-    return flags.number("timeout") if flags.given("timeout") else None
-
-
-def _make_lifecycle(
-    context: ComposeContext, progress: Progress, timeout_s: int | None = None
-) -> ProjectContainerVerbs:
-    """Create the object that stops, kills, pauses and removes a project's containers."""
-    return ProjectContainerVerbs(
-        context.api, progress, context.project_if_any(), timeout_s=timeout_s
-    )
 
 
 def _print_dry_run(
@@ -48,28 +29,33 @@ def _print_dry_run(
     """Print the containers that `verb` would affect, and return the exit status."""
     for container in containers:
         context.say(f"{verb:<8} container {container.name}: it is {container.state}")
-    return PLAN_STATUS if containers else 0
+    return CHANGES_STATUS if containers else 0
 
 
-def _act_in_order(
-    context: ComposeContext,
-    containers: Sequence[ObservedContainer],
-    act: Act,
-    *,
-    reverse: bool = False,
-) -> None:
-    """Apply `act` to the containers in the order of their services' dependencies."""
-    needs = map_dependencies(context.project_if_any(), containers)
-    act_in_order(containers, needs, act, reverse=reverse, limit=context.parallel)
+@contextmanager
+def _show(context: ComposeContext, flags: Flags, title: str) -> Iterator[ProjectContainerVerbs]:
+    """Yield the operations on containers, with their progress shown under `title`."""
+    timeout_s = flags.number("timeout") if flags.given("timeout") else None
+    with context.display(title) as display:
+        yield ProjectContainerVerbs(context.api, display, context.project_if_any(), timeout_s)
+
+
+def _pause(context: ComposeContext, flags: Flags, names: list[str], *, verb: str) -> int:
+    """Carry out "pause" or "unpause"."""
+    containers = list_service_containers(context, names, all_states=False)
+    if context.dry_run:
+        return _print_dry_run(context, verb, containers)
+    with _show(context, flags, f"{verb.capitalize()[:-1]}ing") as verbs:
+        verbs.act_in_order(containers, getattr(verbs, verb), limit=context.parallel)
+    return 0
 
 
 def run_compose_stop(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     containers = list_service_containers(context, names)
     if context.dry_run:
         return _print_dry_run(context, "stop", [each for each in containers if each.running])
-    with context.display("Stopping") as display:
-        verbs = _make_lifecycle(context, display, _read_timeout_s(flags))
-        _act_in_order(context, containers, verbs.stop, reverse=True)
+    with _show(context, flags, "Stopping") as verbs:
+        verbs.act_in_order(containers, verbs.stop, reverse=True, limit=context.parallel)
     return 0
 
 
@@ -86,46 +72,14 @@ def run_compose_start(context: ComposeContext, flags: Flags, names: list[str]) -
     if context.dry_run:
         return _print_dry_run(context, "start", idle)
     with context.display("Starting") as display:
-        _start_all(context, display, project, idle)
+        options = ApplyOptions(parallel=context.parallel)
+        apply = Apply(context.api, project, ObservedProject(containers=every), display, options)
+        apply.run(plan_starts(project, idle))
         if flags.on("wait"):
             timeout_s = flags.number("wait-timeout")
             chosen = select_services(project, names, dependencies=False)
-            wait_running(context.api, chosen, display, _group_by_service(containers), timeout_s)
+            wait_running(context.api, chosen, display, apply.containers.members(), timeout_s)
     return 0
-
-
-def _start_all(
-    context: ComposeContext,
-    progress: Progress,
-    project: Project,
-    containers: Sequence[ObservedContainer],
-) -> None:
-    from sampan.compose.apply.apply import Apply, ApplyOptions
-    from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject
-    from sampan.compose.plan.ordering import list_dependencies, order_services
-
-    every = list_containers(context.api, project.name)
-    options = ApplyOptions(parallel=context.parallel)
-    apply = Apply(context.api, project, ObservedProject(containers=every), progress, options)
-    found: dict[str, list[PlanAction]] = {}
-    for name in order_services(project.services):
-        before = {a.id for d in list_dependencies(project.services[name]) for a in found.get(d, ())}
-        found[name] = [
-            PlanAction(
-                kind=ActionKind.START,
-                subject=Subject.CONTAINER,
-                name=container.name,
-                reason=f"it is {container.state}",
-                key=name,
-                container=container,
-                after=frozenset(before),
-            )
-            for container in containers
-            if container.service == name
-        ]
-    apply.run(
-        ProjectPlan(actions=tuple(action for actions in found.values() for action in actions))
-    )
 
 
 def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str]) -> int:
@@ -137,10 +91,9 @@ def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str])
             containers += _list_dependents(context, project, {each.service for each in containers})
     if context.dry_run:
         return _print_dry_run(context, "restart", containers)
-    with context.display("Restarting") as display:
-        verbs = _make_lifecycle(context, display, _read_timeout_s(flags))
-        waiting = ConditionWaiter(context.api, display)
-        members = _group_by_service(list_containers(context.api, project.name))
+    with _show(context, flags, "Restarting") as verbs:
+        waiting = ConditionWaiter(context.api, verbs.progress)
+        members = ProjectContainers(list_containers(context.api, project.name)).members()
 
         def act(container: ObservedContainer) -> None:
             service = project.all_services().get(container.service)
@@ -149,17 +102,8 @@ def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str])
                 waiting.dependencies(service.name, linked, members)
             verbs.restart(container)
 
-        _act_in_order(context, containers, act)
+        verbs.act_in_order(containers, act, limit=context.parallel)
     return 0
-
-
-def _group_by_service(containers: Sequence[ObservedContainer]) -> dict[str, list[AwaitedContainer]]:
-    found: dict[str, list[AwaitedContainer]] = {}
-    for each in containers:
-        found.setdefault(each.service, []).append(
-            AwaitedContainer(each.id, each.name, each.service)
-        )
-    return found
 
 
 def _list_dependents(
@@ -187,28 +131,9 @@ def run_compose_kill(context: ComposeContext, flags: Flags, names: list[str]) ->
     if context.dry_run:
         return _print_dry_run(context, "kill", containers)
     signal = flags.text("signal")
-    with context.display("Killing") as display:
-        verbs = _make_lifecycle(context, display)
-        _act_in_order(context, containers, lambda container: verbs.kill(container, signal))
-        _act_in_order(context, orphans, verbs.remove)
-    return 0
-
-
-def run_compose_pause(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
-    containers = list_service_containers(context, names, all_states=False)
-    if context.dry_run:
-        return _print_dry_run(context, "pause", containers)
-    with context.display("Pausing") as display:
-        _act_in_order(context, containers, _make_lifecycle(context, display).pause)
-    return 0
-
-
-def run_compose_unpause(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
-    containers = list_service_containers(context, names, all_states=False)
-    if context.dry_run:
-        return _print_dry_run(context, "unpause", containers)
-    with context.display("Unpausing") as display:
-        _act_in_order(context, containers, _make_lifecycle(context, display).unpause)
+    with _show(context, flags, "Killing") as verbs:
+        verbs.act_in_order(containers, partial(verbs.kill, signal=signal), limit=context.parallel)
+        verbs.act_in_order(orphans, verbs.remove, limit=context.parallel)
     return 0
 
 
@@ -224,23 +149,17 @@ def run_compose_rm(context: ComposeContext, flags: Flags, names: list[str]) -> i
     message = f"Going to remove {', '.join(container.name for container in containers)}"
     if flags.on("force"):
         context.say(message)
-    elif not _confirm(context, message):
-        return 0
-    with context.display("Removing") as display:
-        verbs = _make_lifecycle(context, display)
+    else:
+        context.say(f"? {message} [y/N]")
+        if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+            return 0
+    with _show(context, flags, "Removing") as verbs:
         if flags.on("stop"):
             alive = [each for each in containers if each.alive]
-            _act_in_order(context, alive, verbs.stop, reverse=True)
-        volumes = flags.on("volumes")
-        _act_in_order(
-            context, containers, lambda container: verbs.remove(container, volumes=volumes)
-        )
+            verbs.act_in_order(alive, verbs.stop, reverse=True, limit=context.parallel)
+        remove = partial(verbs.remove, volumes=flags.on("volumes"))
+        verbs.act_in_order(containers, remove, limit=context.parallel)
     return 0
-
-
-def _confirm(context: ComposeContext, message: str) -> bool:
-    context.say(f"? {message} [y/N]")
-    return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 
 STOP = Verb(run_compose_stop, "[OPTIONS] [SERVICE...]", flags=(TIMEOUT,))
@@ -265,8 +184,8 @@ KILL = Verb(
         Flag("signal", "s", "string", "SIGNAL to send to the container", default="SIGKILL"),
     ),
 )
-PAUSE = Verb(run_compose_pause, "[SERVICE...]")
-UNPAUSE = Verb(run_compose_unpause, "[SERVICE...]")
+PAUSE = Verb(partial(_pause, verb="pause"), "[SERVICE...]")
+UNPAUSE = Verb(partial(_pause, verb="unpause"), "[SERVICE...]")
 RM = Verb(
     run_compose_rm,
     "[OPTIONS] [SERVICE...]",

@@ -1,30 +1,22 @@
 """`images`, `volumes`, `top` and `wait` of a project, and `ls` of all projects."""
 
-from __future__ import annotations
-
+from collections.abc import Iterable
 from functools import partial
+from typing import Any
 
 from sampan.cli.command import Exit
+from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.volumes.listing import make_listing as make_volume_listing
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.human import format_age, format_size, parse_seconds, shorten_id
 from sampan.cli.output import align
 from sampan.cli.references import shorten_name, split_reference
 from sampan.compose.apply.parallel import gather
 from sampan.compose.model.labels import CONFIG_FILES, PROJECT, VOLUME
-from sampan.compose.plan.observe import read_container
+from sampan.compose.plan.observe import ObservedContainer, read_container, read_image
 from sampan.lib.jsontext import encode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from typing import Any
-
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
-    from sampan.compose.plan.observe import ObservedContainer
 
 WIDTH = 20
 GAP = 3
@@ -37,17 +29,16 @@ def _make_image_row(context: ComposeContext, container: ObservedContainer) -> di
     tags = found.get("RepoTags") or []
     asked = context.api.inspect_container(container.id)["Config"]["Image"]
     repository, tag = _split_image_name(asked, tags)
-    variant = found.get("Variant") or ""
-    platform = f"{found.get('Os', '')}/{found.get('Architecture', '')}"
+    image = read_image({"Id": container.image, **found})
     return {
         "ID": container.image,
         "ContainerName": container.name,
         "Repository": repository,
         "Tag": tag,
-        "Platform": f"{platform}/{variant}" if variant else platform,
+        "Platform": image.platform,
         "Size": int(found.get("Size") or 0),
-        "Created": found.get("Created") or "",
-        "LastTagTime": (found.get("Metadata") or {}).get("LastTagTime") or "",
+        "Created": image.created,
+        "LastTagTime": image.pulled,
     }
 
 

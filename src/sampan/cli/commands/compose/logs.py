@@ -1,26 +1,24 @@
 """`logs`: the output of a project's containers; with -f also new output, across restarts."""
 
-from __future__ import annotations
-
 import sys
 
+from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.foreground import GRACE_S, OutputThread, start_reader
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.main import INDEX, Verb
 from sampan.cli.commands.compose.selection import list_service_containers
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
 from sampan.client.errors import EngineError
+from sampan.compose.api import Query
 from sampan.compose.apply.logs import LogPrinter, make_logs_query
-from sampan.compose.apply.monitor import STARTED, ProjectMonitor, has_ended_for_good
+from sampan.compose.apply.monitor import (
+    STARTED,
+    ContainerChange,
+    ProjectMonitor,
+    has_ended_for_good,
+)
+from sampan.compose.plan.observe import ObservedContainer
 
 NOT_IMPLEMENTED = 501  # the logging driver keeps nothing here
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
-    from sampan.compose.api import Query
-    from sampan.compose.apply.monitor import ContainerChange
-    from sampan.compose.plan.observe import ObservedContainer
 
 
 class Follower:
@@ -124,7 +122,7 @@ LOGS = Verb(
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("follow", "f", "bool", "Follow log output"),
-        Flag("index", "", "int", "index of the container if service has multiple replicas"),
+        INDEX,
         Flag("no-color", "", "bool", "Produce monochrome output"),
         Flag("no-log-prefix", "", "bool", "Don't print prefix in logs"),
         Flag("since", "", "string", "Show logs since a timestamp or a duration ago (42m)"),

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 FAILED = 1
+CHANGES_STATUS = 2  # of a dry run that found something to do
 INTERRUPTED = 130
 COLLECT_AFTER = 100_000  # new objects: loading modules and files makes hardly any garbage
 
@@ -103,6 +104,7 @@ GLOBAL_FLAGS = (
 )
 
 
+INDEX = Flag("index", "", "int", "Index of the container if service has multiple replicas")
 DRY_RUN = Flag("dry-run", "", "bool", "The same behind the verb", hidden=True)
 
 

@@ -1,9 +1,10 @@
 """`ps` and `port`: a project's containers in Docker Compose's formats, and their ports."""
 
-from __future__ import annotations
+from typing import Any
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.context import ComposeContext
+from sampan.cli.commands.compose.main import INDEX, Verb
 from sampan.cli.commands.compose.selection import check_services, find_running_container
 from sampan.cli.commands.containers.listing import (
     count_local_volumes,
@@ -12,20 +13,14 @@ from sampan.cli.commands.containers.listing import (
     format_networks,
     format_ports,
 )
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.human import format_age, format_labels, format_local_time, format_size, shorten_id
 from sampan.cli.output import Listing
 from sampan.compose.model.labels import ENGINE, HOOK, ONEOFF, PROJECT, SERVICE
+from sampan.compose.plan.observe import read_container
 from sampan.errors import InvalidArgument
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
-
-    Item = dict[str, Any]
+Item = dict[str, Any]
 
 FIELDS = ("Name", "Image", "Command", "Service", "RunningFor", "Status", "Ports")
 STATES = ("paused", "restarting", "removing", "running", "dead", "created", "exited")
@@ -36,8 +31,7 @@ def _get_label(item: Item, name: str) -> str:
 
 
 def _get_container_name(item: Item) -> str:
-    names = [str(name).removeprefix("/") for name in item.get("Names") or ()]
-    return next((name for name in names if "/" not in name), "")
+    return read_container(item).name
 
 
 def list_publishers(item: Item) -> list[dict[str, object]]:
@@ -68,14 +62,8 @@ def parse_exit_code(item: Item) -> int:
 def parse_health(item: Item) -> str:
     """Extract "healthy", "unhealthy", "starting" or "" from a container's status text."""
     text = str(item.get("Status", ""))
-    for word, name in (
-        ("(healthy)", "healthy"),
-        ("(unhealthy)", "unhealthy"),
-        ("(health: starting)", "starting"),
-    ):
-        if word in text:
-            return name
-    return ""
+    words = {"(healthy)": "healthy", "(unhealthy)": "unhealthy", "(health: starting)": "starting"}
+    return next((name for word, name in words.items() if word in text), "")
 
 
 def make_listing(*, full: bool, engines: bool = False) -> Listing:
@@ -208,7 +196,7 @@ PORT = Verb(
     run_compose_port,
     "[OPTIONS] SERVICE [PRIVATE_PORT]",
     flags=(
-        Flag("index", "", "int", "Index of the container if service has multiple replicas"),
+        INDEX,
         Flag("protocol", "", "string", "tcp or udp", default="tcp"),
     ),
     least=1,

@@ -1,18 +1,17 @@
 """`run`: a one-off container of a service, its dependencies started before."""
 
-from __future__ import annotations
-
 import os
 import sys
 
 from sampan.cli.attachment import Detached, stay_attached
 from sampan.cli.command import Exit
+from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import converge, read_up_options
-from sampan.cli.commands.compose.display import QuietProgress
+from sampan.cli.commands.compose.display import StepDisplay
 from sampan.cli.commands.compose.main import Verb
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
+from sampan.compose.apply.apply import Apply
 from sampan.compose.apply.conditions import ConditionWaiter
-from sampan.compose.apply.create_inputs import CreateInputs
 from sampan.compose.apply.hooks import run_hooks
 from sampan.compose.apply.injection import inject
 from sampan.compose.apply.oneoff import (
@@ -23,19 +22,13 @@ from sampan.compose.apply.oneoff import (
     name_oneoff_container,
 )
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
-from sampan.compose.apply.translate import name_image
+from sampan.compose.apply.translate import CreateInputs, name_image
 from sampan.compose.load.selection import NoSuchService
+from sampan.compose.model.model import Project
 from sampan.compose.plan.observe import observe_images
 from sampan.compose.plan.ordering import order_services
 from sampan.errors import SampanError
 from sampan.lib.records import replace
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
-    from sampan.compose.apply.apply import Apply
-    from sampan.compose.model.model import Project
 
 CHANGES = (  # of a container: a scheduled job can't have them
     *("cap-add", "cap-drop", "entrypoint", "env", "env-from-file", "label", "name", "publish"),
@@ -121,7 +114,7 @@ class OneOffRun:
         choices = replace(choices, plan=replace(choices.plan, untouched=frozenset({name})))
         services = {**self._project.services, name: self._service}
         project = replace(self._project, services=services, jobs={})
-        shown = QuietProgress() if self._flags.on("quiet") else self._context.display("Creating")
+        shown = StepDisplay() if self._flags.on("quiet") else self._context.display("Creating")
         with shown as display:
             apply = converge(self._context, project, display, choices, self._flags)
             if not self._flags.on("no-deps"):

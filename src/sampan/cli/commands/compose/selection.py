@@ -1,19 +1,13 @@
 """The containers that a verb acts on."""
 
-from __future__ import annotations
+from collections.abc import Sequence
 
 from sampan.cli.command import Exit
+from sampan.cli.commands.compose.context import ComposeContext
 from sampan.compose.load.selection import NoSuchService, select_services
+from sampan.compose.model.model import Project
 from sampan.compose.plan.from_labels import read_project_from_labels
-from sampan.compose.plan.observe import list_containers
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.compose.model.model import Project
-    from sampan.compose.plan.observe import ObservedContainer
+from sampan.compose.plan.observe import ObservedContainer, list_containers
 
 
 def check_services(context: ComposeContext, names: Sequence[str]) -> None:

@@ -18,7 +18,7 @@ from sampan.errors import SampanError
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.commands.compose.display import Display
+    from sampan.cli.commands.compose.display import StepDisplay
     from sampan.cli.flags import Flags
 
 MUST_BUILD = "WARNING: Some service image(s) must be built from source by running:"
@@ -113,7 +113,7 @@ def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) ->
 
 
 def _push_service_image(
-    context: ComposeContext, display: Display, service: ComposeService, flags: Flags
+    context: ComposeContext, display: StepDisplay, service: ComposeService, flags: Flags
 ) -> None:
     reporter = StepReporter(display, service.name, near=True)
     reporter.working("Pushing")

@@ -1,8 +1,7 @@
 """`up`, `create` and `scale`: converge, then stay in the foreground, wait, or return."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Exit
+from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import (
     SHARED_FLAGS,
     converge,
@@ -13,18 +12,12 @@ from sampan.cli.commands.compose.convergence import (
     read_up_options,
 )
 from sampan.cli.commands.compose.main import Verb
-from sampan.cli.flags import Flag
-from sampan.compose.plan.convergence import wait_running
+from sampan.cli.flags import Flag, Flags
+from sampan.compose.model.model import Project
+from sampan.compose.plan.convergence import UpOptions, wait_running
 from sampan.compose.plan.ordering import scale_services
 from sampan.errors import Unsupported
 from sampan.lib.records import replace
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
-    from sampan.compose.model.model import Project
-    from sampan.compose.plan.convergence import UpOptions
 
 ABORTS = ("abort-on-container-exit", "abort-on-container-failure", "exit-code-from")
 

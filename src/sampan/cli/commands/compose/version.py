@@ -1,18 +1,12 @@
 """`version`: the version of Docker Compose that this program behaves like."""
 
-from __future__ import annotations
-
 import sys
 
+from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import Verb
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
 from sampan.compose.model.labels import COMPOSE_VERSION
 from sampan.lib.jsontext import encode
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
 
 
 def run_compose_version(context: ComposeContext, flags: Flags, _words: list[str]) -> int:

@@ -1,47 +1,39 @@
 """`watch`: copies changed files into the containers, or rebuilds them."""
 
-from __future__ import annotations
-
 import os
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import (
     SHARED_FLAGS,
     converge,
     read_up_options,
 )
-from sampan.cli.commands.compose.display import QuietProgress
+from sampan.cli.commands.compose.display import StepDisplay
 from sampan.cli.commands.compose.main import Verb
 from sampan.cli.flags import Flag, Flags
 from sampan.client.api import encode_filters
 from sampan.compose.apply.hooks import run_hooks
 from sampan.compose.apply.lifecycle import ProjectContainerVerbs
-from sampan.compose.apply.watch_rules import SYNCS, list_rules, plan_reactions
+from sampan.compose.apply.watch_rules import (
+    SYNCS,
+    ServiceWatchRule,
+    WatchReaction,
+    list_rules,
+    plan_reactions,
+)
 from sampan.compose.model.labels import PROJECT
+from sampan.compose.model.model import Project
 from sampan.compose.plan.images import ImageChoice
-from sampan.compose.plan.observe import list_containers
-from sampan.compose.plan.plan import Recreate
+from sampan.compose.plan.observe import ObservedContainer, list_containers
 from sampan.errors import SampanError
 from sampan.lib.records import replace
 from sampan.linux.treewatch import TreeWatch
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.compose.apply.watch_rules import ServiceWatchRule, WatchReaction
-    from sampan.compose.model.model import Project
-    from sampan.compose.plan.observe import ObservedContainer
-
 QUIET_S = 0.3  # changes come in bursts: one reaction a burst
 OLDER_SYNC = "x-initialSync"
 REMOVE = ("rm", "-rf", "--")
-
-
-class CantWatch(SampanError):
-    def __init__(self, error: OSError) -> None:
-        super().__init__(f"watch {error.filename}: {error.strerror}")
 
 
 def read_ignore_files(project: Project) -> dict[str, str]:
@@ -70,15 +62,15 @@ class Watcher:
         self._tree: TreeWatch | None = None
 
     def begin(self) -> None:
-        """Begin to record changes, for `run` to react to. Raises CantWatch."""
+        """Begin to record changes, for `run` to react to. Raises SampanError."""
         roots = list(dict.fromkeys(rule.root for rule in self._rules))
         try:
             self._tree = TreeWatch(roots, self._is_ignored)
         except OSError as error:
-            raise CantWatch(error) from error
+            raise SampanError(f"watch {error.filename}: {error.strerror}") from error
 
     def run(self) -> None:
-        """React to changes until interrupted; call `begin` first. Raises CantWatch."""
+        """React to changes until interrupted; call `begin` first. Raises SampanError."""
         assert self._tree is not None
         try:
             with self._tree as tree:
@@ -91,7 +83,7 @@ class Watcher:
                     self._react(plan_reactions(self._rules, changed))
                     self._context.debug(f"batch complete: count[{len(changed)}]")
         except OSError as error:
-            raise CantWatch(error) from error
+            raise SampanError(f"watch {error.filename}: {error.strerror}") from error
 
     def run_beside(self) -> None:
         """Call `run` and print its failure instead of raising it, for `up --watch`'s thread."""
@@ -154,7 +146,7 @@ class Watcher:
                 lambda found, line: self._context.say(f"{names[found]} ->  | {line}"),
             )
         if reaction.restart:
-            verbs = ProjectContainerVerbs(self._context.api, QuietProgress(), self._project)
+            verbs = ProjectContainerVerbs(self._context.api, StepDisplay(), self._project)
             for container in containers:
                 verbs.restart(container)
             self._say(f'service(s) ["{service}"] restarted')
@@ -190,15 +182,8 @@ class Watcher:
             self._context.api.put_archive(container.id, "/", b"".join(_pack_files(leaves)))
 
     def _rebuild(self, service: str) -> None:
-        choices = read_up_options(self._context, Flags(SHARED_FLAGS), [service])
-        choices = replace(
-            choices,
-            images=ImageChoice(build=True),
-            plan=replace(choices.plan, recreate=Recreate.DIVERGED),
-        )
         project = self._context.project([service], needed=False)
-        with self._context.display("Rebuilding") as display:
-            converge(self._context, project, display, choices, Flags(()))
+        _build_and_start(self._context, project, [service], "Rebuilding")
         if self._prune:
             self._remove_dangling()
 
@@ -206,6 +191,15 @@ class Watcher:
         """Remove the project's unused images whose names a newer build has taken."""
         filters = {"dangling": ["true"], "label": [f"{PROJECT}={self._project.name}"]}
         self._context.cli.client.post("/images/prune", encode_filters(filters))
+
+
+def _build_and_start(
+    context: ComposeContext, project: Project, names: list[str], title: str
+) -> None:
+    choices = read_up_options(context, Flags(SHARED_FLAGS), names)
+    choices = replace(choices, images=ImageChoice(build=True))
+    with context.display(title) as display:
+        converge(context, project, display, choices, Flags(()))
 
 
 def _list_files(rule: ServiceWatchRule) -> list[Path]:
@@ -231,11 +225,7 @@ def run_compose_watch(context: ComposeContext, flags: Flags, names: list[str]) -
     project = context.project(names)
     watcher = Watcher(context, project, quiet=flags.on("quiet"), prune=flags.on("prune"))
     if not flags.on("no-up"):
-        choices = replace(
-            read_up_options(context, Flags(SHARED_FLAGS), names), images=ImageChoice(build=True)
-        )
-        with context.display() as display:
-            converge(context, project, display, choices, Flags(()))
+        _build_and_start(context, project, names, "Running")
     watcher.begin()
     watcher.run()
     return 0

@@ -16,7 +16,15 @@ from posixpath import normpath
 from sampan.engine.containers.record import MountPoint
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, field, replace
-from sampan.wire.containers import ContainerConfig, HostSettings, Mount, MountBindOptions
+from sampan.wire.containers import (
+    ContainerConfig,
+    HostSettings,
+    Mount,
+    MountBindOptions,
+    MountTmpfsOptions,
+    MountVolumeOptions,
+    VolumeDriverConfig,
+)
 
 _RW = {"rw", "ro"}
 _LABELS = {"z", "Z"}
@@ -26,17 +34,6 @@ _CONSISTENCY = {"consistent", "cached", "delegated", "default"}
 _KINDS = (_RW, _LABELS, _PROPAGATION, _COPY, _CONSISTENCY)
 
 _TMPFS_DEFAULTS = ("nosuid", "nodev", "noexec")
-
-
-class InvalidMountMode(InvalidArgument):
-    def __init__(self, mode: str) -> None:
-        super().__init__(f"invalid mode: {mode}")
-
-
-class InvalidVolumeSpec(InvalidArgument):
-    def __init__(self, text: str, reason: str = "") -> None:
-        detail = f": {reason}" if reason else ""
-        super().__init__(f"invalid volume specification: '{text}'{detail}")
 
 
 class InvalidMount(InvalidArgument):
@@ -121,7 +118,7 @@ def _inherit(text: str, mounts_of: Callable[[str], Iterable[MountPoint]]) -> Ite
     name, _, mode = text.partition(":")
     words = _parse_mode(mode)
     if words & (_COPY | _PROPAGATION):
-        raise InvalidMountMode(mode)
+        raise InvalidArgument(f"invalid mode: {mode}")
     for point in mounts_of(name):
         propagation = "" if point.propagation == "rprivate" else point.propagation
         yield replace(
@@ -139,10 +136,9 @@ def _inherit(text: str, mounts_of: Callable[[str], Iterable[MountPoint]]) -> Ite
 def parse_bind(text: str, *, driver: str = "") -> MountPoint:
     """Parse the `[source:]destination[:mode]` of `-v`."""
     parts = text.split(":")
-    if len(parts) > 3 or not all(parts):
-        raise InvalidVolumeSpec(text)
-    if len(parts) == 2 and _is_mode(parts[1]):
-        raise InvalidVolumeSpec(text)
+    invalid = f"invalid volume specification: '{text}'"
+    if len(parts) > 3 or not all(parts) or (len(parts) == 2 and _is_mode(parts[1])):
+        raise InvalidArgument(invalid)
     source = parts[0] if len(parts) > 1 else ""
     mode = parts[2] if len(parts) == 3 else ""
     words = _parse_mode(mode)
@@ -151,7 +147,7 @@ def parse_bind(text: str, *, driver: str = "") -> MountPoint:
         destination = _parse_destination(kind, parts[1] if len(parts) > 1 else parts[0])
         _check_words(kind, words)
     except InvalidMount as error:
-        raise InvalidVolumeSpec(text, error.message) from error
+        raise InvalidArgument(f"{invalid}: {error.message}") from error
     if kind == "bind":
         return MountPoint(
             kind,
@@ -189,12 +185,12 @@ def _is_mode(text: str) -> bool:
 
 
 def _parse_mode(mode: str) -> set[str]:
-    """Split a mode such as `ro,z`. Raises InvalidMode for unknown or conflicting words."""
+    """Split a mode such as `ro,z`. Raises InvalidArgument for unknown or conflicting words."""
     if not mode:
         return set()
     words = mode.split(",")
     if not _is_mode(mode) or any(sum(word in kind for word in words) > 1 for kind in _KINDS):
-        raise InvalidMountMode(mode)
+        raise InvalidArgument(f"invalid mode: {mode}")
     return set(words)
 
 
@@ -227,27 +223,23 @@ def _plan_bind(mount: Mount) -> MountPlan:
     if not mount.Source:
         raise InvalidMount("bind", "field Source must not be empty")
     _forbid(mount, "VolumeOptions", "TmpfsOptions", "ImageOptions")
-    options = mount.BindOptions
-    if options and options.Propagation and options.Propagation not in _PROPAGATION:
+    options = mount.BindOptions or MountBindOptions()
+    if options.Propagation and options.Propagation not in _PROPAGATION:
         raise InvalidMount("bind", f"invalid propagation mode: {options.Propagation}")
-    if not mount.Source.startswith("/"):
-        raise InvalidMount(
-            "bind", f"invalid mount path: '{mount.Source}' mount path must be absolute"
-        )
-    if options and options.ReadOnlyForceRecursive:
+    _check_absolute("bind", mount.Source)
+    if options.ReadOnlyForceRecursive:
         _check_forced(mount, options)
-    create = bool(options and options.CreateMountpoint)
     point = MountPoint(
         "bind",
         _parse_destination("bind", mount.Target),
         source=normpath(mount.Source),
         rw=not mount.ReadOnly,
-        propagation=options.Propagation if options else "",
-        create_source=create,
-        recursive=not (options and options.NonRecursive),
-        read_only_below=not (options and options.ReadOnlyNonRecursive),
+        propagation=options.Propagation,
+        create_source=options.CreateMountpoint,
+        recursive=not options.NonRecursive,
+        read_only_below=not options.ReadOnlyNonRecursive,
     )
-    return MountPlan(point, must_exist=not create)
+    return MountPlan(point, must_exist=not options.CreateMountpoint)
 
 
 def _check_forced(mount: Mount, options: MountBindOptions) -> None:
@@ -270,9 +262,9 @@ def has_recursive_attributes() -> bool:
 
 def _plan_volume(mount: Mount) -> MountPlan:
     _forbid(mount, "BindOptions", "TmpfsOptions", "ImageOptions")
-    options = mount.VolumeOptions
-    driver = options.DriverConfig if options else None
-    if options and options.Subpath:
+    options = mount.VolumeOptions or MountVolumeOptions()
+    driver = options.DriverConfig or VolumeDriverConfig()
+    if options.Subpath:
         if not mount.Source:
             raise InvalidMount("volume", "must not set Subpath when using anonymous volumes")
         _check_subpath("volume", options.Subpath)
@@ -280,31 +272,27 @@ def _plan_volume(mount: Mount) -> MountPlan:
         "volume",
         _parse_destination("volume", mount.Target),
         name=mount.Source,
-        driver=driver.Name if driver else "",
+        driver=driver.Name,
         mode="z",
         rw=not mount.ReadOnly,
-        subpath=options.Subpath if options else "",
-        copy_up=not (options and options.NoCopy),
+        subpath=options.Subpath,
+        copy_up=not options.NoCopy,
         own=not mount.Source,
     )
-    return MountPlan(
-        point,
-        options=(driver.Options if driver else None) or {},
-        labels=(options.Labels if options else None) or {},
-    )
+    return MountPlan(point, options=driver.Options or {}, labels=options.Labels or {})
 
 
 def _plan_tmpfs(mount: Mount) -> MountPlan:
     _forbid(mount, "BindOptions", "VolumeOptions", "ImageOptions", "Source")
-    options = mount.TmpfsOptions
+    options = mount.TmpfsOptions or MountTmpfsOptions()
     words = []
-    if options and options.Mode:
+    if options.Mode:
         words.append(f"mode={options.Mode:o}")
-    if options and options.SizeBytes:
+    if options.SizeBytes:
         if options.SizeBytes < 0:
             raise InvalidMount("tmpfs", "size must not be negative")
         words.append(f"size={options.SizeBytes}")
-    words += ["=".join(pair) for pair in (options.Options if options else None) or ()]
+    words += ["=".join(pair) for pair in options.Options or ()]
     point = MountPoint(
         "tmpfs",
         _parse_destination("tmpfs", mount.Target),
@@ -347,9 +335,13 @@ def _add_tmpfs_defaults(words: list[str]) -> tuple[str, ...]:
     return (*defaults, *words)
 
 
-def _parse_destination(kind: str, path: str) -> str:
+def _check_absolute(kind: str, path: str) -> None:
     if not path.startswith("/"):
         raise InvalidMount(kind, f"invalid mount path: '{path}' mount path must be absolute")
+
+
+def _parse_destination(kind: str, path: str) -> str:
+    _check_absolute(kind, path)
     clean = "/" + normpath(path).lstrip("/")
     if clean == "/":
         raise InvalidMount(kind, "invalid specification: destination can't be '/'")

@@ -111,8 +111,6 @@ def unite(
     image: Mapping[str, Any] | None, asked: Mapping[str, Any] | None
 ) -> dict[str, Any] | None:
     """Merge the request's mapping over the image's; return None if the result is empty."""
-    if image is None and asked is None:
-        return None
     return {**(image or {}), **(asked or {})} or None
 
 
@@ -120,15 +118,9 @@ def _merge_health(asked: HealthConfig | None, image: HealthSpec | None) -> Healt
     """Fill the request's unset health check fields from the image's."""
     if image is None:
         return asked
-    base = HealthConfig(**{name: getattr(image, name) for name in HealthConfig.__struct_fields__})
-    if asked is None:
-        return base
-    return HealthConfig(
-        **{
-            name: getattr(asked, name) or getattr(base, name)
-            for name in HealthConfig.__struct_fields__
-        }
-    )
+    own = asked or HealthConfig()
+    names = HealthConfig.__struct_fields__
+    return HealthConfig(**{name: getattr(own, name) or getattr(image, name) for name in names})
 
 
 def read_host_settings(request: CreateRequest) -> HostSettings:

@@ -8,14 +8,12 @@ from sampan.engine.containers.create.mounts import (
 )
 from sampan.engine.containers.record import MountPoint
 from sampan.errors import InvalidArgument
+from sampan.wire.codec import convert
 from sampan.wire.containers import (
     ContainerConfig,
     HostSettings,
     Mount,
-    MountBindOptions,
-    MountImageOptions,
     MountTmpfsOptions,
-    MountVolumeOptions,
 )
 
 
@@ -51,47 +49,44 @@ def test_bad_binds_are_refused_in_dockerds_words(text, message):
         parse_bind(text)
 
 
+FORCED = {"ReadOnlyForceRecursive": True}
+
+
+def mount(kind, **members):
+    return convert(
+        {"Type": kind, "Source": "/t", "Target": "/a", "ReadOnly": True} | members, Mount
+    )
+
+
 @pytest.mark.parametrize(
-    ("mount", "message"),
+    ("bad", "message"),
     [
-        (Mount(Type="zz", Target="/a"), 'type "zz": mount type unknown'),
-        (Mount(Type="bind", Target="/a"), "field Source must not be empty"),
-        (Mount(Type="bind", Source="rel", Target="/a"), "'rel' mount path must be absolute"),
-        (Mount(Type="bind", Source="/t", Target="a"), "'a' mount path must be absolute"),
-        (Mount(Type="bind", Source="/t", Target=""), "field Target must not be empty"),
-        (Mount(Type="bind", Source="/t", Target="/"), "destination can't be '/'"),
-        (
-            Mount(Type="bind", Source="/t", Target="/a", VolumeOptions=MountVolumeOptions()),
-            "field VolumeOptions must not be specified",
-        ),
-        (
-            Mount(Type="volume", Target="/a", BindOptions=MountBindOptions()),
-            "field BindOptions must not be specified",
-        ),
-        (Mount(Type="tmpfs", Source="x", Target="/a"), "field Source must not be specified"),
-        (
-            Mount(
-                Type="bind",
-                Source="/t",
-                Target="/a",
-                BindOptions=MountBindOptions(Propagation="zz"),
-            ),
-            "invalid propagation mode: zz",
-        ),
-        (
-            Mount(
-                Type="volume",
-                Source="v",
-                Target="/a",
-                VolumeOptions=MountVolumeOptions(Subpath="../x"),
-            ),
-            "subpath must be a relative path",
-        ),
+        (mount("zz"), 'type "zz": mount type unknown'),
+        (mount("bind", Source=""), "field Source must not be empty"),
+        (mount("bind", Source="rel"), "'rel' mount path must be absolute"),
+        (mount("bind", Target="a"), "'a' mount path must be absolute"),
+        (mount("bind", Target=""), "field Target must not be empty"),
+        (mount("bind", Target="/"), "destination can't be '/'"),
+        (mount("bind", VolumeOptions={}), "field VolumeOptions must not be specified"),
+        (mount("bind", BindOptions={"Propagation": "zz"}), "invalid propagation mode: zz"),
+        (mount("bind", BindOptions=FORCED, ReadOnly=False), "needs a read-only mount"),
+        (mount("bind", BindOptions=FORCED | {"ReadOnlyNonRecursive": True}), "the other modes"),
+        (mount("bind", BindOptions=FORCED | {"Propagation": "rslave"}), "private propagation"),
+        (mount("volume", BindOptions={}), "field BindOptions must not be specified"),
+        (mount("volume", VolumeOptions={"Subpath": "../x"}), "subpath must be a relative path"),
+        (mount("tmpfs"), "field Source must not be specified"),
+        (mount("image", Source=""), "field Source must not be empty"),
+        (mount("image", TmpfsOptions={}), "field TmpfsOptions must not be specified"),
+        (mount("image", ImageOptions={"Subpath": "a/../../b"}), "relative path within the volume"),
     ],
 )
-def test_bad_mounts_are_refused_in_dockerds_words(mount, message):
+def test_bad_mounts_are_refused_in_dockerds_words(bad, message):
     with pytest.raises(InvalidArgument, match=message):
-        plan_mount(mount)
+        plan_mount(bad)
+
+
+def test_a_bind_may_be_read_only_all_the_way_down():
+    assert plan_mount(mount("bind", BindOptions=FORCED)).point.read_only_below
 
 
 def test_tmpfs_mounts_keep_docker_s_options():
@@ -141,23 +136,6 @@ def test_volumes_from_may_be_read_only():
         plan([""])
 
 
-def forced(**more):
-    settings = {"ReadOnly": True, **more}
-    options = MountBindOptions(ReadOnlyForceRecursive=True, **settings.pop("options", {}))
-    return Mount(Type="bind", Source="/x", Target="/a", BindOptions=options, **settings)
-
-
-def test_a_bind_that_must_be_read_only_all_the_way_down():
-    assert plan(Mounts=[forced()])["/a"].read_only_below
-    for mount, why in (
-        (forced(ReadOnly=False), "needs a read-only mount"),
-        (forced(options={"ReadOnlyNonRecursive": True}), "conflicts with the other modes"),
-        (forced(options={"Propagation": "rslave"}), "needs private propagation"),
-    ):
-        with pytest.raises(InvalidArgument, match=why):
-            plan(Mounts=[mount])
-
-
 def test_two_mounts_at_one_place_clash():
     with pytest.raises(InvalidArgument, match="Duplicate mount point: /a"):
         plan(Binds=["/x:/a"], Mounts=[Mount(Type="tmpfs", Target="/a")])
@@ -180,32 +158,5 @@ def test_volumes_of_an_image_are_absolute_and_inside():
 
 
 def test_an_image_is_mounted_read_only_and_keeps_no_volume_in_use():
-    mount = Mount(
-        Type="image", Source="busybox", Target="/x", ImageOptions=MountImageOptions(Subpath="bin")
-    )
-    point = plan_mount(mount).point
+    point = plan_mount(mount("image", Source="busybox", ImageOptions={"Subpath": "bin"})).point
     assert (point.type, point.name, point.rw, point.subpath) == ("image", "busybox", False, "bin")
-
-
-@pytest.mark.parametrize(
-    ("mount", "message"),
-    [
-        (Mount(Type="image", Target="/x"), "field Source must not be empty"),
-        (
-            Mount(Type="image", Source="i", Target="/x", TmpfsOptions=MountTmpfsOptions()),
-            "field TmpfsOptions must not be specified",
-        ),
-        (
-            Mount(
-                Type="image",
-                Source="i",
-                Target="/x",
-                ImageOptions=MountImageOptions(Subpath="a/../../b"),
-            ),
-            "subpath must be a relative path within the volume",
-        ),
-    ],
-)
-def test_image_mounts_that_cannot_be(mount, message):
-    with pytest.raises(InvalidArgument, match=message):
-        plan_mount(mount)

@@ -1,6 +1,7 @@
 """`build --print`: the builds as the file that `docker buildx bake` reads."""
 
-from __future__ import annotations
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from sampan.cli.commands.compose.builds.runner import (
     REMOTE,
@@ -8,17 +9,12 @@ from sampan.cli.commands.compose.builds.runner import (
     USUAL,
     make_image_labels,
     order_builds,
+    resolve_arguments,
 )
 from sampan.compose.apply.translate import name_image
+from sampan.compose.model.attributes import BuildSection
 from sampan.compose.model.encode import to_json
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-    from typing import Any
-
-    from sampan.compose.model.attributes import BuildSection
-    from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.model.model import ComposeService, Project
 
 
 def format_bake_file(
@@ -42,17 +38,13 @@ def format_bake_file(
 
 def _make_target(project: Project, service: ComposeService, build: BuildSection) -> dict[str, Any]:
     """Return a service's bake target, with its keys in Docker Compose's order."""
-    arguments = {
-        name: project.environment.get(name) if value is None else value
-        for name, value in build.args.items()
-    }
     inline = build.dockerfile_inline
     return {
         "context": build.context,
         "contexts": _list_contexts(project, build),
         "dockerfile": "" if inline else _place_dockerfile(build),
         "dockerfile-inline": inline,
-        "args": {name: value for name, value in sorted(arguments.items()) if value is not None},
+        "args": dict(sorted(resolve_arguments(project, build.args).items())),
         "labels": dict(sorted(make_image_labels(project, service, build).items())),
         "tags": [*build.tags, name_image(project, service)],
         "cache-from": list(build.cache_from),

@@ -16,15 +16,15 @@ from sampan.cli.command import Exit
 from sampan.cli.flags import parse
 from sampan.compose.apply.progress import StepReporter
 from sampan.compose.apply.translate import name_image
+from sampan.compose.load.normalise import fill_from_environment
 from sampan.compose.model.labels import COMPOSE_VERSION, PROJECT, SERVICE, VERSION
-from sampan.errors import InvalidArgument
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.commands.compose.display import Display
+    from sampan.cli.commands.compose.display import StepDisplay
     from sampan.compose.model.attributes import BuildSection
     from sampan.compose.model.model import ComposeService, Project
 
@@ -34,11 +34,6 @@ USUAL = "Dockerfile"
 PLATFORM = "DOCKER_DEFAULT_PLATFORM"
 INSECURE = "security.insecure"
 REMOTE = ("http://", "https://", "git://", "git@", "ssh://", "github.com/")
-
-
-class MissingBuild(InvalidArgument):
-    def __init__(self, service: str) -> None:
-        super().__init__(f'service "{service}" has no build section')
 
 
 def order_builds(project: Project, services: Sequence[ComposeService]) -> list[ComposeService]:
@@ -63,7 +58,7 @@ def build_services(
     context: ComposeContext,
     project: Project,
     services: Sequence[ComposeService],
-    display: Display,
+    display: StepDisplay,
     more: Sequence[str] = (),
     *,
     to_run: bool = True,
@@ -75,18 +70,19 @@ def build_services(
     from sampan.cli.commands.images.build import BUILD
 
     for service in order_builds(project, services):
-        image = name_image(project, service)
-        reporter = StepReporter(display, image)
+        build = service.build
+        assert build is not None
+        reporter = StepReporter(display, name_image(project, service))
         reporter.working("Building")
-        with display.suspended(), _write_inline_dockerfile(service) as inline:
+        with display.suspended(), _write_inline_dockerfile(build.dockerfile_inline) as inline:
             words = list_build_flags(project, service, inline)
-            if platform := choose_platform(project, service, _get_build(service), to_run=to_run):
+            if platform := choose_platform(project, service, build, to_run=to_run):
                 words += ["--platform", platform]
             # an image that only has the project's name for it belongs into no registry
             words += [word for word in more if service.image or word != "--push"]
-            flags, rest = parse(BUILD.flags, [*words, _get_build_context(service)])
+            flags, rest = parse(BUILD.flags, [*words, build.context])
             cli = copy(context.cli)
-            cli.environment = build_environment(context.environment, project, _get_build(service))
+            cli.environment = build_environment(context.environment, project, build)
             if kind := LOGS.get(context.progress):
                 cli.environment["BUILDKIT_PROGRESS"] = kind
             try:
@@ -119,37 +115,24 @@ def build_environment(
     return found
 
 
-def _get_build(service: ComposeService) -> BuildSection:
-    if service.build is None:
-        raise MissingBuild(service.name)
-    return service.build
-
-
-def _get_build_context(service: ComposeService) -> str:
-    return _get_build(service).context
-
-
 @contextmanager
-def _write_inline_dockerfile(service: ComposeService) -> Iterator[str]:
+def _write_inline_dockerfile(text: str) -> Iterator[str]:
     """Yield the path of a temporary file with the inline Dockerfile, or "" if there is none."""
-    text = _get_build(service).dockerfile_inline
     if not text:
         yield ""
         return
-    descriptor, path = tempfile.mkstemp(prefix="Dockerfile.")
-    try:
-        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-            file.write(text)
-        yield path
-    finally:
-        os.unlink(path)
+    with tempfile.NamedTemporaryFile("w", encoding="utf-8", prefix="Dockerfile.") as file:
+        file.write(text)
+        file.flush()
+        yield file.name
 
 
 def list_build_flags(project: Project, service: ComposeService, inline: str) -> list[str]:
     """Return the flags of the service's `build` command; `inline` is an inline Dockerfile's
     path.
     """
-    build = _get_build(service)
+    build = service.build
+    assert build is not None
     words = [
         *_list_name_flags(project, service, build),
         *_list_file_flags(build, inline),
@@ -170,7 +153,9 @@ def list_build_flags(project: Project, service: ComposeService, inline: str) -> 
     granted = dict.fromkeys([*build.entitlements, *([INSECURE] if build.privileged else [])])
     words += [word for allowed in granted for word in ("--allow", allowed)]
     words += _list_secret_flags(project, build)
-    return words + _list_argument_flags(project, build)
+    for name, value in resolve_arguments(project, build.args).items():
+        words += ["--build-arg", f"{name}={value}"]
+    return words
 
 
 def choose_platform(
@@ -233,24 +218,16 @@ def _list_file_flags(build: BuildSection, inline: str) -> list[str]:
 
 
 def _list_repeated_flags(build: BuildSection) -> list[str]:
-    """Return the build's repeatable flags: cache, `--add-host`, `--ulimit` and `--ssh`."""
-    words = []
-    for key, values in (
-        ("cache-from", build.cache_from),
-        ("cache-to", build.cache_to),
-        ("no-cache-filter", build.no_cache_filter),
-    ):
-        for value in values:
-            words += [f"--{key}", value]
-    for name, addresses in build.extra_hosts.items():
-        for address in addresses:
-            words += ["--add-host", f"{name}:{address}"]
-    for name, limit in build.ulimits.items():
-        soft, hard = limit.single or limit.soft, limit.single or limit.hard
-        words += ["--ulimit", f"{name}={soft}:{hard}"]
-    for agent in build.ssh:
-        words += ["--ssh", f"{agent.id}={agent.path}" if agent.path else agent.id]
-    return words
+    ulimits = [limit.translate(name) for name, limit in build.ulimits.items()]
+    values: dict[str, Sequence[str]] = {
+        "cache-from": build.cache_from,
+        "cache-to": build.cache_to,
+        "no-cache-filter": build.no_cache_filter,
+        "add-host": [f"{name}:{one}" for name, each in build.extra_hosts.items() for one in each],
+        "ulimit": ["{Name}={Soft}:{Hard}".format_map(limit) for limit in ulimits],
+        "ssh": [f"{agent.id}={agent.path}" if agent.path else agent.id for agent in build.ssh],
+    }
+    return [word for key, each in values.items() for value in each for word in (f"--{key}", value)]
 
 
 def _list_secret_flags(project: Project, build: BuildSection) -> list[str]:
@@ -263,11 +240,6 @@ def _list_secret_flags(project: Project, build: BuildSection) -> list[str]:
     return words
 
 
-def _list_argument_flags(project: Project, build: BuildSection) -> list[str]:
-    """Return the `--build-arg` flags, taking missing values from the environment."""
-    words = []
-    for name, value in build.args.items():
-        given = project.environment.get(name) if value is None else value
-        if given is not None:
-            words += ["--build-arg", f"{name}={given}"]
-    return words
+def resolve_arguments(project: Project, arguments: Mapping[str, str | None]) -> dict[str, str]:
+    """Return build arguments; those without a value take the project's variable, or are dropped."""
+    return dict(fill_from_environment(dict(arguments), project.environment, keep=False))

@@ -1,18 +1,11 @@
 """`build`: the images of services that have a build section."""
 
-from __future__ import annotations
-
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.builds.runner import build_services
+from sampan.cli.commands.compose.builds.runner import build_services, resolve_arguments
+from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import Verb
-from sampan.cli.flags import Flag
+from sampan.cli.flags import Flag, Flags
 from sampan.compose.apply.translate import name_image
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
-    from sampan.compose.model.model import ComposeService, Project
 
 BUILDER = "default"
 PROGRESS = Flag("progress", "", "string")
@@ -29,9 +22,18 @@ def run_compose_build(context: ComposeContext, flags: Flags, names: list[str]) -
         return 0
     if flags.text("builder") not in {"", BUILDER}:
         raise Exit(1, f'no builder "{flags.text("builder")}" found')
-    arguments = _read_build_args(project, flags)
+    pairs = (item.partition("=") for item in flags.items("build-arg"))
+    arguments = resolve_arguments(
+        project, {key: text if sign else None for key, sign, text in pairs}
+    )
     if flags.on("print"):
-        return _print_bake_file(context, flags, project, services, arguments)
+        from sampan.cli.commands.compose.builds.bakefile import format_bake_file
+
+        asked: dict[str, object] = {"args": arguments}
+        asked |= {name: True for name in ("pull", "no-cache") if flags.on(name)}
+        asked |= {"ssh": [flags.text("ssh")]} if flags.text("ssh") else {}
+        context.cli.out(format_bake_file(project, services, asked))
+        return 0
     if context.dry_run:
         for service in services:
             context.say(f"build    image     {name_image(project, service)}: it is asked for")
@@ -48,33 +50,6 @@ def run_compose_build(context: ComposeContext, flags: Flags, names: list[str]) -
         more += ["--memory", str(flags.number("memory"))]
     with context.display("Building") as display:
         build_services(context, project, services, display, more, to_run=False)
-    return 0
-
-
-def _read_build_args(project: Project, flags: Flags) -> dict[str, str]:
-    """Return the `--build-arg` values; a bare name takes the project's variable."""
-    found = {}
-    for item in flags.items("build-arg"):
-        name, equals, value = item.partition("=")
-        given = value if equals else project.environment.get(name)
-        if given is not None:
-            found[name] = given
-    return found
-
-
-def _print_bake_file(
-    context: ComposeContext,
-    flags: Flags,
-    project: Project,
-    services: list[ComposeService],
-    arguments: dict[str, str],
-) -> int:
-    from sampan.cli.commands.compose.builds.bakefile import format_bake_file
-
-    more: dict[str, object] = {"args": arguments}
-    more |= {name: True for name in ("pull", "no-cache") if flags.on(name)}
-    more |= {"ssh": [flags.text("ssh")]} if flags.text("ssh") else {}
-    context.cli.out(format_bake_file(project, services, more))
     return 0
 
 
