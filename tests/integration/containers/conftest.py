@@ -6,229 +6,70 @@ new daemon are: the old engine's objects are dropped without a goodbye, a new on
 
 import json
 import os
-import socket
+import shutil
 import tempfile
+from contextlib import AsyncExitStack, suppress
 from io import BytesIO
 from pathlib import Path
 
 import pytest
 
+from integration.containers.waiting import eventually
 from integration.harness import busybox_rootfs
-from sampan.engine.containers.create.create import Creator
-from sampan.engine.containers.create.host_binds import HostBinds
-from sampan.engine.containers.create.host_checks import RuntimeChecks
-from sampan.engine.containers.create.image_mounts import ImageMounts
-from sampan.engine.containers.create.resolve import Defaults
-from sampan.engine.containers.io.attach_hub import AttachHub
-from sampan.engine.containers.live import Background, LiveContainers
-from sampan.engine.containers.paths import ContainerPaths
-from sampan.engine.containers.registry import ContainerRegistry
-from sampan.engine.containers.run.eraser import Eraser
-from sampan.engine.containers.run.exits import ExitHandler
-from sampan.engine.containers.run.networking import Networking
+from sampan.daemon.configuration.config import DaemonConfig
+from sampan.daemon.containers import ContainerWiring
+from sampan.daemon.core import make_core, open_storage
+from sampan.daemon.instance import derive
+from sampan.daemon.mechanisms import start_mechanisms
 from sampan.engine.containers.run.pause import Pauser
-from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.rename import Renamer
-from sampan.engine.containers.run.restart_policy import Restarts
-from sampan.engine.containers.run.restore import Restorer
-from sampan.engine.containers.run.rootfs import RootFilesystems
-from sampan.engine.containers.run.run_resources import RunResources
-from sampan.engine.containers.run.shm import SharedMemory
-from sampan.engine.containers.run.start import ContainerStarter
-from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.containers.run.update import Updater
-from sampan.engine.containers.run.volume_mounts import VolumeMounts
 from sampan.engine.containers.run.wait import Waiter
-from sampan.engine.containers.spec.bundle import BundleWriter
-from sampan.engine.containers.spec.etc_files import EtcFiles
-from sampan.engine.containers.spec.seccomp_choice import SeccompChoice
-from sampan.engine.containers.spec.task import TaskFiles
-from sampan.engine.containers.verb import Shared
-from sampan.engine.containers.views.inspect import Inspector
-from sampan.engine.containers.views.listing import Lister
-from sampan.engine.events import EngineEvent, EventLog
-from sampan.engine.volumes import Volumes
+from sampan.engine.events import EngineEvent
 from sampan.lib.concurrency.workers import Workers
-from sampan.linux.cgroups import CgroupLayout
-from sampan.network.model import NetworkSettings
-from sampan.network.service import NodeNetworking
+from sampan.lib.dataclass import replace
 from sampan.oci import image_config
 from sampan.oci.digest import chain_ids
 from sampan.oci.image_config import ImageRunConfig, ImageSpec, RootFS
 from sampan.oci.platform import host_platform
 from sampan.oci.reference import parse_reference
-from sampan.runtime.runtimes import Runtimes
-from sampan.runtime.spec.facts import HostLimits
-from sampan.runtime.spec.seccomp import SeccompPrograms
-from sampan.runtime.tasks import TaskService
-from sampan.store.content import ContentStore
-from sampan.store.images import ImageStore
-from sampan.store.leases import Leases
-from sampan.store.metadata import Database, Documents
-from sampan.store.snapshots import Snapshotter
 from sampan.store.trees.apply import extract
-from sampan.volumes.store import VolumeStore
 from sampan.wire.containers import CreateRequest, HostSettings
 
 
-class NoProbes:
-    def watch(self, container: object) -> None: ...
-
-    def stop(self, container_id: object) -> None: ...
-
-
 class World:
-    def __init__(self, home: Path) -> None:
-        self.home = home
+    def __init__(self, home: Path, first: Path | None = None) -> None:
+        self.home, self.first = home, first or home  # the first home names bridge and cgroup
         self.successor: World | None = None
         self.dead = False
-        self.name = f"e{os.getpid() % 100000}"
-        for folder in ("data", "exec"):
-            (home / folder).mkdir(exist_ok=True)
-        self.paths = ContainerPaths(home / "data", home / "exec", f"/sampan-{self.name}")
 
     async def open(self) -> None:
-        workers = self.workers = Workers()
-        self.database = Database(self.home / "data" / "sampan.db")
-        self.content = ContentStore(self.home / "data" / "content")
-        self.snapshots = Snapshotter(self.home / "data" / "snapshots", self.database)
-        self.images = ImageStore(self.database, self.content)
-        self.events = EventLog()
-        self.registry = ContainerRegistry(
-            documents=Documents(self.database, "container"), workers=workers
+        """Join the parts as the daemon does, up to the restoration of containers."""
+        # several processes run these tests side by side
+        bip = f"10.{220 + os.getpid() % 30}.{os.getpid() // 30 % 250}.1/24"
+        config = DaemonConfig(data_root=self.first / "data", exec_root=self.home / "exec", bip=bip)
+        instance, self.stack = (
+            replace(derive(config), data_root=self.home / "data"),
+            AsyncExitStack(),
         )
-        await self.registry.load()
-        self.live, self.hub, self.background = LiveContainers(), AttachHub(), Background()
-        self.network = NodeNetworking(
-            documents=Documents(self.database, "network"),
-            settings=NetworkSettings(
-                netns_root=self.home / "exec" / "netns",
-                bridge_name=f"{self.name}br",
-                table_name=f"{self.name}t",
-                veth_prefix=f"{self.name}v",
-                # several processes run these tests side by side
-                bip=f"10.{220 + os.getpid() % 30}.{os.getpid() // 30 % 250}.1/24",
-            ),
+        storage, self.workers = open_storage(instance), Workers()
+        self.stack.callback(storage.database.close)
+        core = await make_core(config, instance, storage, self.workers, groups_by_systemd=False)
+        self.parts = parts = await start_mechanisms(core, self.stack)
+        self.database, self.snapshots, self.images = (
+            storage.database,
+            storage.snapshots,
+            storage.images,
         )
-        await self.network.start()
-        self.tasks = TaskService(self.home / "exec", workers=workers)
-        await self.tasks.start()
-        self._join(workers)
-
-    def _join(self, workers: Workers) -> None:
-        registry, events, paths = self.registry, self.events, self.paths
-        self.shared = Shared(
-            registry=registry,
-            live=self.live,
-            background=self.background,
-            paths=paths,
-            events=events,
-            workers=workers,
-        )
-        layout = CgroupLayout.detect()
-        facts = HostLimits.detect(layout)
-        runtimes = Runtimes({})
-        self.volume_store = VolumeStore(
-            documents=Documents(self.database, "volume"), root=self.home / "data" / "volumes"
-        )
-        self.volumes = Volumes(
-            store=self.volume_store, users=registry, events=events, workers=workers
-        )
-        self.rootfs = RootFilesystems(snapshots=self.snapshots, paths=paths, workers=workers)
-        networking = Networking(service=self.network, registry=registry, events=events)
-        task_files = TaskFiles(paths=paths, runtimes=runtimes)
-        shm = SharedMemory(paths=paths, workers=workers)
-        image_mounts = ImageMounts(
-            images=self.images,
-            snapshots=self.snapshots,
-            leases=Leases(),
-            paths=paths,
-            workers=workers,
-        )
-        resources = RunResources(
-            rootfs=self.rootfs,
-            images=image_mounts,
-            volumes=VolumeMounts(**self.shared, store=self.volume_store),
-            networking=networking,
-            shm=shm,
-            tasks=self.tasks,
-            task_files=task_files,
-        )
-        eraser = Eraser(**self.shared, hub=self.hub, rootfs=self.rootfs, volumes=self.volumes)
-        restarts = Restarts()
-        exits = ExitHandler(
-            **self.shared, resources=resources, restarts=restarts, eraser=eraser, probes=NoProbes()
-        )
-        self.starter = ContainerStarter(
-            **self.shared,
-            hub=self.hub,
-            resources=resources,
-            bundles=BundleWriter(
-                registry=registry,
-                networking=networking,
-                files=EtcFiles(paths=paths),
-                paths=paths,
-                facts=facts,
-                seccomp=SeccompChoice(facts=facts, programs=SeccompPrograms()),
-                workers=workers,
-                init_path="/usr/bin/tini-static",
-            ),
-            exits=exits,
-            eraser=eraser,
-            restarts=restarts,
-            probes=NoProbes(),
-        )
-        self.creator = Creator(
-            **self.shared,
-            images=self.images,
-            rootfs=self.rootfs,
-            image_mounts=image_mounts,
-            volumes=self.volumes,
-            volume_store=self.volume_store,
-            networking=networking,
-            host_binds=HostBinds(
-                data_root=self.home / "data", exec_root=self.home / "exec", socket=None
-            ),
-            checks=RuntimeChecks(facts=facts, runtimes=runtimes),
-            defaults=Defaults(runtime=runtimes.default),
-            hostname=socket.gethostname(),
-            warm_up=self.tasks.warm_up,
-        )
-        self.stopper = Stopper(**self.shared, restarts=restarts, starter=self.starter)
-        self.remover = Remover(
-            **self.shared,
-            stopper=self.stopper,
-            restarts=restarts,
-            eraser=eraser,
-            rootfs=self.rootfs,
-        )
-        self.pauser = Pauser(**self.shared)
-        self.waiter = Waiter(**self.shared)
-        self.renamer = Renamer(**self.shared, networking=networking)
-        self.updater = Updater(**self.shared, layout=layout, facts=facts)
-        self.inspector = Inspector(
-            **self.shared, rootfs=self.rootfs, images=self.images, exec_ids=lambda _: []
-        )
-        self.lister = Lister(
-            registry=registry,
-            images=self.images,
-            workers=workers,
-            sizes=self.inspector.sizes,
-        )
-        self.restorer = Restorer(
-            **self.shared,
-            tasks=self.tasks,
-            task_files=task_files,
-            exits=exits,
-            eraser=eraser,
-            starter=self.starter,
-            networking=networking,
-            rootfs=self.rootfs,
-            shm=shm,
-            images=image_mounts,
-            volumes=self.volume_store,
-            updater=self.updater,
-        )
+        self.registry, self.live, self.background = core.containers, core.live, core.background
+        self.shared, self.events, self.paths = core.shared, core.events, core.paths
+        self.volumes, self.volume_store = parts.volumes, parts.volume_store
+        wiring = ContainerWiring(core, parts)
+        self.creator, self.starter = wiring.lifecycle.creator, wiring.lifecycle.starter
+        self.stopper, self.remover = wiring.stopper, wiring.lifecycle.remover
+        self.hub, self.rootfs, self.lister = wiring._hub, wiring.rootfs, wiring.lister
+        self.updater, self.restorer = wiring._updater, wiring.restorer
+        self.pauser, self.waiter = Pauser(**self.shared), Waiter(**self.shared)
+        self.renamer = Renamer(**self.shared, networking=wiring._networking)
 
     def add_busybox(self) -> None:
         stage = self.snapshots.stage()
@@ -261,6 +102,22 @@ class World:
     async def ended(self, identifier: str) -> int:
         return (await self.waiter.register(identifier).result()).exit_code
 
+    def state(self, text: str):
+        return self.registry.get(text).state
+
+    async def power_cut(self) -> "World":
+        """Return the next world, after all processes and the tasks' folders are gone."""
+        running = [one for one in self.registry.list() if one.state.pid]
+        await self.die()
+        for container in running:
+            with suppress(ProcessLookupError):  # it went with the owner of its namespace
+                os.kill(container.state.pid, 9)
+        folders = [self.paths.task_dir(one.id) for one in running]
+        await eventually(lambda: all((folder / "exit.json").exists() for folder in folders))
+        for folder in folders:  # the monitor tidies up, too
+            await eventually(lambda at=folder: not (shutil.rmtree(at, True) or at.exists()))
+        return await self.reborn()
+
     def log(self, identifier: str) -> str:
         path = self.paths.log(identifier)
         lines = path.read_text().splitlines() if path.exists() else []
@@ -276,7 +133,7 @@ class World:
         """As after `kill -9` of the daemon (unless it's dead already), and its next start."""
         if not self.dead:
             await self.die()
-        world = self.successor = World(self.home)
+        world = self.successor = World(self.home, self.first)
         await world.open()
         await world.restorer.restore()
         return world
@@ -288,18 +145,15 @@ class World:
         for entry in self.live._entries.values():
             if entry.task is not None:
                 await entry.task.detach()
-        await self.tasks.close()
-        await self.network.close()
+        await self.parts.tasks.close()
+        await self.parts.network.close()
         self.database.close()
 
     async def close(self) -> None:
         for container in self.registry.list():
             await self.remover.remove(container.id, force=True, volumes=True)
         await self.background.aclose()
-        await self.tasks.close()
-        await self.network.close(remove=True)
-        self.database.close()
-        CgroupLayout.detect().remove(self.paths.cgroup_parent)
+        await self.stack.aclose()
 
 
 @pytest.fixture

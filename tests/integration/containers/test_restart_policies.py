@@ -9,12 +9,14 @@ from sampan.wire.containers import RestartSettings
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
+ALWAYS = RestartSettings(Name="always")
+
 
 async def test_on_failure_restarts_so_many_times(world):
     policy = RestartSettings(Name="on-failure", MaximumRetryCount=2)
     identifier = await world.run("sh", "-c", "echo try; exit 1", RestartPolicy=policy)
     await eventually(lambda: world.story(identifier).count("die") == 3)
-    await eventually(lambda: world.registry.get(identifier).state.status == "exited")
+    await eventually(lambda: world.state(identifier).status == "exited")
     await asyncio.sleep(0.5)
     container = world.registry.get(identifier)
     assert (container.restart_count, container.state.exit_code) == (2, 1)
@@ -22,24 +24,22 @@ async def test_on_failure_restarts_so_many_times(world):
 
 
 async def test_a_stop_ends_what_a_policy_would_go_on_with(world):
-    policy = RestartSettings(Name="always")
-    identifier = await world.run("sh", "-c", "sleep 0.1", RestartPolicy=policy)
+    identifier = await world.run("sh", "-c", "sleep 0.1", RestartPolicy=ALWAYS)
     await eventually(lambda: world.story(identifier).count("start") == 3)
     await world.stopper.stop(identifier, 0)
     starts = world.story(identifier).count("start")
     await asyncio.sleep(1)
-    assert world.registry.get(identifier).state.status == "exited"
+    assert world.state(identifier).status == "exited"
     assert world.story(identifier).count("start") == starts
 
 
 @pytest.mark.parametrize("pause_s", [0, 0.01, 0.03, 0.06, 0.1, 0.15])
 async def test_a_stop_at_any_moment_of_a_restart_holds(world, pause_s):
-    policy = RestartSettings(Name="always")
-    identifier = await world.run("true", RestartPolicy=policy)
+    identifier = await world.run("true", RestartPolicy=ALWAYS)
     await eventually(lambda: world.story(identifier).count("die") == 2)
     await asyncio.sleep(pause_s)
     await world.stopper.stop(identifier, 0)
-    state = world.registry.get(identifier).state
+    state = world.state(identifier)
     assert (state.status, state.restarting) == ("exited", False)
     starts = world.story(identifier).count("start")
     await asyncio.sleep(0.7)
@@ -48,22 +48,20 @@ async def test_a_stop_at_any_moment_of_a_restart_holds(world, pause_s):
 
 @pytest.mark.parametrize("name", ["KILL", "TERM"])
 async def test_kill_reaches_a_run_that_a_policy_is_just_starting(world, name):
-    policy = RestartSettings(Name="always")
     command = "trap exit TERM; test -e /again || { touch /again; exit 1; }; sleep 60 & wait"
-    identifier = await world.run("sh", "-c", command, RestartPolicy=policy)
-    await eventually(lambda: world.registry.get(identifier).state.restarting)
+    identifier = await world.run("sh", "-c", command, RestartPolicy=ALWAYS)
+    await eventually(lambda: world.state(identifier).restarting)
     async with world.registry.lock(identifier):
         await asyncio.sleep(0.3)  # the pause is over: the start waits for the lock
         killing = asyncio.create_task(world.stopper.kill(identifier, name))
         await asyncio.sleep(0.1)
     await killing
-    await eventually(lambda: world.registry.get(identifier).state.status == "exited")
+    await eventually(lambda: world.state(identifier).status == "exited")
 
 
 @pytest.mark.parametrize("verb", ["stop", "kill", "remove"])
 async def test_a_wish_that_is_being_written_while_a_policy_decides_holds(world, verb):
-    policy = RestartSettings(Name="always")
-    identifier = await world.run("sh", "-c", "sleep 0.2; exit 1", RestartPolicy=policy)
+    identifier = await world.run("sh", "-c", "sleep 0.2; exit 1", RestartPolicy=ALWAYS)
     async with world.registry.lock(identifier):
         await asyncio.sleep(0.7)  # it has ended: what handles that waits for the lock
         if verb == "remove":

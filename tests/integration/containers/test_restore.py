@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import shutil
 import signal
 from pathlib import Path
 
@@ -34,7 +33,7 @@ async def test_running_containers_are_adopted_with_ports_and_log(world):
     second = await world.run("true")
     assert await world.ended(second) == 0
     await world.stopper.stop("kept", 0)
-    assert world.registry.get("kept").state.exit_code == 137
+    assert world.state("kept").exit_code == 137
     await world.remover.remove("kept")
 
 
@@ -46,7 +45,7 @@ async def test_ends_that_nobody_saw_are_recorded(world):
     await world.die()
     await asyncio.sleep(1)
     world = await world.reborn()
-    state = world.registry.get(ended).state
+    state = world.state(ended)
     assert (state.status, state.exit_code) == ("exited", 7)
     assert world.registry.find(removed) is None
     assert not world.paths.home(removed).exists()
@@ -61,20 +60,12 @@ async def test_a_reboot_ends_everything_and_policies_start_again(world):
     await world.starter.start(unless)
     await world.stopper.stop(unless, 0)
     temporary = await world.run("sleep", "60", AutoRemove=True)
-    await world.die()
-    for container in world.registry.list():
-        if container.state.pid:
-            os.kill(container.state.pid, 9)
-    folders = [world.paths.task_dir(one) for one in (plain, always, temporary)]
-    await eventually(lambda: all((folder / "exit.json").exists() for folder in folders))
-    for folder in folders:  # the exec root is empty after a reboot
-        shutil.rmtree(folder, ignore_errors=True)
-    world = await world.reborn()
-    assert world.registry.get(plain).state.exit_code == 137
-    assert world.registry.get(plain).state.status == "exited"
+    world = await world.power_cut()
+    assert world.state(plain).exit_code == 137
+    assert world.state(plain).status == "exited"
     assert world.registry.find(temporary) is None
-    await eventually(lambda: world.registry.get(always).state.status == "running")
-    assert world.registry.get(unless).state.status == "exited"
+    await eventually(lambda: world.state(always).status == "running")
+    assert world.state(unless).status == "exited"
 
 
 async def test_volumes_and_logs_are_found_after_the_data_root_has_moved(world, monkeypatch):
@@ -106,23 +97,23 @@ async def test_a_start_that_was_not_committed_is_undone(world):
     before = {one: world.registry.get(one) for one in (kept, temporary)}
     for one in before:
         await world.starter.start(one)
-    pid = world.registry.get(kept).state.pid
+    pid = world.state(kept).pid
     for one, container in before.items():  # the daemon died between launch and commit
         await world.registry.update(one, lambda _, was=container: was)
     world = await world.reborn()
-    assert world.registry.get(kept).state.status == "created"
+    assert world.state(kept).status == "created"
     assert world.registry.find(temporary) is None
     assert not (world.paths.task_dir(kept)).exists()
     await eventually(lambda: not _alive(pid))
     await world.starter.start(kept)
-    assert world.registry.get(kept).state.status == "running"
+    assert world.state(kept).status == "running"
 
 
 async def test_an_uncommitted_start_may_end_before_it_is_undone(world, monkeypatch):
     temporary = await world.create("sleep", "60", AutoRemove=True)
     before = world.registry.get(temporary)
     await world.starter.start(temporary)
-    pid = world.registry.get(temporary).state.pid
+    pid = world.state(temporary).pid
     await world.registry.update(temporary, lambda _: before)
     reach = Restorer._reach
 
@@ -175,7 +166,7 @@ async def test_one_that_can_not_be_restored_keeps_nobody_down_and_loses_nothing(
         patched.setattr(TaskService, "adopt", refuse)
         world = await world.reborn()
     await world.stopper.stop(other, 0)
-    assert _alive(f"{world.registry.get(lost).state.pid}/root/bin/sh")
+    assert _alive(f"{world.state(lost).pid}/root/bin/sh")
     world = await world.reborn()
     await world.stopper.stop(lost, 0)
-    assert world.registry.get(lost).state.exit_code == 137
+    assert world.state(lost).exit_code == 137

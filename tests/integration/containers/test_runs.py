@@ -47,7 +47,7 @@ async def test_a_run_tells_its_story_in_order(world):
     identifier = await world.run("sh", "-c", "echo hello; exit 3", name="story")
     assert await world.ended(identifier) == 3
     assert world.log(identifier) == "hello\n"
-    state = world.registry.get("story").state
+    state = world.state("story")
     assert (state.status, state.exit_code) == ("exited", 3)
     await world.remover.remove("story")
     assert world.story(identifier) == ["create", "start", "die", "destroy"]
@@ -82,7 +82,7 @@ async def test_a_command_that_cannot_run_is_told_and_kept(world, command, code, 
     with pytest.raises(CommandNotStarted, match=text) as failure:
         await world.starter.start(identifier)
     assert failure.value.message.startswith("failed to create task for container: ")
-    state = world.registry.get(identifier).state
+    state = world.state(identifier)
     assert (state.status, state.exit_code, state.pid) == ("created", code, 0)
     assert state.error == failure.value.message
     assert world.story(identifier) == ["create"]
@@ -108,7 +108,7 @@ async def test_a_taken_port_leaves_the_second_container_created(world):
     second = await world.create("sleep", "60", PortBindings=bindings)
     with pytest.raises(SampanError, match=f"{port}.*port is already allocated"):
         await world.starter.start(second)
-    assert world.registry.get(second).state.status == "created"
+    assert world.state(second).status == "created"
     await world.remover.remove(first, force=True)
     await world.starter.start(second)
     assert world.registry.get(second).ports[0].host_port == int(port)
@@ -151,14 +151,14 @@ async def test_stop_uses_the_signal_then_force(world):
     polite = await world.run("sh", "-c", script)
     await eventually(lambda: world.log(polite) == "up\n")
     await world.stopper.stop(polite, 10)
-    assert world.registry.get(polite).state.exit_code == 5
+    assert world.state(polite).exit_code == 5
     assert world.log(polite) == "up\nbye\n"
     assert world.story(polite) == ["create", "start", "kill", "die", "stop"]
     with pytest.raises(NotModified):
         await world.stopper.stop(polite)
     deaf = await world.run("sleep", "60")
     await world.stopper.stop(deaf, 0)
-    assert world.registry.get(deaf).state.exit_code == 137
+    assert world.state(deaf).exit_code == 137
     with pytest.raises(CannotKill, match=f"container {deaf} is not running"):
         await world.stopper.kill(deaf)
 
@@ -166,9 +166,9 @@ async def test_stop_uses_the_signal_then_force(world):
 async def test_restart_keeps_auto_removed_containers(world):
     identifier = await world.run("sh", "-c", "echo up; sleep 60", AutoRemove=True)
     await eventually(lambda: world.log(identifier) == "up\n")
-    before = world.registry.get(identifier).state.pid
+    before = world.state(identifier).pid
     await world.stopper.restart(identifier, 0)
-    after = world.registry.get(identifier).state
+    after = world.state(identifier)
     assert after.running
     assert after.pid != before
     await eventually(lambda: world.log(identifier) == "up\nup\n")
@@ -179,7 +179,7 @@ async def test_restart_keeps_auto_removed_containers(world):
 async def test_pause_freezes_and_a_stop_thaws(world):
     identifier = await world.run("sleep", "60")
     await world.pauser.pause(identifier)
-    assert world.registry.get(identifier).state.status == "paused"
+    assert world.state(identifier).status == "paused"
     with pytest.raises(Conflict, match="already paused"):
         await world.pauser.pause(identifier)
     with pytest.raises(Conflict, match="paused container"):
@@ -191,13 +191,13 @@ async def test_pause_freezes_and_a_stop_thaws(world):
         await world.pauser.unpause(identifier)
     await world.pauser.pause(identifier)
     await world.stopper.stop(identifier, 0)
-    assert world.registry.get(identifier).state.status == "exited"
+    assert world.state(identifier).status == "exited"
 
 
 async def test_force_removes_what_restarts_all_the_time(world):
     policy = RestartSettings(Name="always")
     identifier = await world.run("false", RestartPolicy=policy)
-    await eventually(lambda: world.registry.get(identifier).state.restarting)
+    await eventually(lambda: world.state(identifier).restarting)
     with pytest.raises(CannotRemove, match="is restarting"):
         await world.remover.remove(identifier)
     await world.remover.remove(identifier, force=True)
@@ -249,7 +249,7 @@ async def test_network_modes(world):
         await world.ended(identifier)
     assert world.log(none) == "lo\n"
     assert world.log(host) == network_namespace("self")
-    pid = world.registry.get(owner).state.pid
+    pid = world.state(owner).pid
     assert world.log(shared) == network_namespace(pid)
     assert world.registry.get(shared).config.Hostname == owner[:12]
     await world.stopper.stop(owner, 0)
@@ -324,7 +324,7 @@ async def test_the_output_of_who_attached_ends_with_the_run(world):
         await world.starter.start(identifier)
         while await session.read():
             pass
-        state = world.registry.get(identifier).state
+        state = world.state(identifier)
         assert (state.running, state.exit_code) == (False, 3)
         await session.aclose()
     wrong = await world.create("/nosuch")
@@ -337,17 +337,9 @@ async def test_the_output_of_who_attached_ends_with_the_run(world):
 
 async def test_starts_stops_and_removals_at_once_end_in_order(world):
     identifier = await world.create("sleep", "60")
-    outcomes = await asyncio.gather(
-        world.starter.start(identifier),
-        world.starter.start(identifier),
-        world.starter.start(identifier),
-        return_exceptions=True,
-    )
-    assert sorted(type(one).__name__ for one in outcomes) == [
-        "NoneType",
-        "NotModified",
-        "NotModified",
-    ]
+    starts = [world.starter.start(identifier) for _ in range(3)]
+    outcomes = await asyncio.gather(*starts, return_exceptions=True)
+    assert sorted(type(one).__name__ for one in outcomes) == ["NoneType", *["NotModified"] * 2]
     outcomes = await asyncio.gather(
         world.stopper.stop(identifier, 0),
         world.stopper.kill(identifier),
@@ -368,7 +360,7 @@ async def test_a_client_that_goes_away_does_not_stop_the_start(world):
     await asyncio.sleep(0.005)
     starting.cancel()
     await asyncio.gather(starting, return_exceptions=True)
-    await eventually(lambda: world.registry.get(identifier).state.status == "running")
+    await eventually(lambda: world.state(identifier).status == "running")
 
 
 async def test_update_changes_limits_of_a_running_container(world):

@@ -1,10 +1,6 @@
 """What others ask of a container while it is being started, and who is started before whom."""
 
 import asyncio
-import os
-import shutil
-from contextlib import suppress
-from functools import partial
 
 import pytest
 
@@ -29,7 +25,7 @@ async def test_a_start_that_is_underway_is_ended_by_whoever_asks(world, verb):
         await world.stopper.kill(identifier)
     await starting
     assert world.story(identifier)[-1] in {"stop", "die"}
-    assert world.registry.get(identifier).state.status == "exited"
+    assert world.state(identifier).status == "exited"
 
 
 async def test_a_container_that_is_being_started_is_removed_by_force_only(world):
@@ -40,7 +36,7 @@ async def test_a_container_that_is_being_started_is_removed_by_force_only(world)
         await world.remover.remove(identifier)
     await starting
     restarting = asyncio.create_task(world.stopper.restart(identifier, 0))
-    await eventually(lambda: not world.registry.get(identifier).state.pid)
+    await eventually(lambda: not world.state(identifier).pid)
     await world.remover.remove(identifier, force=True)
     await asyncio.gather(restarting, return_exceptions=True)
     assert world.registry.find(identifier) is None
@@ -67,26 +63,7 @@ async def test_containers_that_are_started_at_once_find_the_owner_of_their_netwo
     await asyncio.gather(first, world.starter.start(late))
     await world.stopper.stop(shared, 0)
     await world.starter.start(shared)  # its files are those of a container known by name
-    assert world.registry.get(shared).state.status == "running"
-
-
-async def power_cut(world):
-    """All processes and the run folder are gone."""
-    running = [one for one in world.registry.list() if one.state.pid]
-    await world.die()
-    for container in running:
-        with suppress(ProcessLookupError):  # it went with the process whose namespace it shares
-            os.kill(container.state.pid, 9)
-    folders = [world.paths.task_dir(one.id) for one in running]
-    await eventually(lambda: all((folder / "exit.json").exists() for folder in folders))
-    for folder in folders:
-        await eventually(partial(_removed, folder))  # the monitor tidies up, too
-    return await world.reborn()
-
-
-def _removed(folder):
-    shutil.rmtree(folder, ignore_errors=True)
-    return not folder.exists()
+    assert world.state(shared).status == "running"
 
 
 async def test_after_a_reboot_owners_come_first_and_everybody_comes(world):
@@ -111,20 +88,18 @@ async def test_after_a_reboot_owners_come_first_and_everybody_comes(world):
     for one in ring:
         with pytest.raises(Conflict):
             await world.starter.start(one)
-    world = await power_cut(world)
+    world = await world.power_cut()
     names = ("vpn", "app", "sidecar", "linked")
-    await eventually(
-        lambda: all(world.registry.get(name).state.status == "running" for name in names)
-    )
+    await eventually(lambda: all(world.state(name).status == "running" for name in names))
 
 
 async def test_what_waits_for_its_owner_after_a_reboot_can_be_stopped(world):
     once = "test -e /up && exit 1; touch /up; sleep 60"
     await world.run("sh", "-c", once, name="vpn", RestartPolicy=ALWAYS)
     await world.run("sleep", "60", name="app", NetworkMode="container:vpn", RestartPolicy=ALWAYS)
-    world = await power_cut(world)
+    world = await world.power_cut()
     await world.stopper.stop("app", 0)
     await world.remover.remove("vpn", force=True)
-    assert world.registry.get("app").state.status == "exited"
+    assert world.state("app").status == "exited"
     with pytest.raises(NoSuchContainer):
         await world.starter.start("app")
