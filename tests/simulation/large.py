@@ -8,6 +8,7 @@ from sampan.swarm.model import Node
 from sampan.swarm.reconciler import Reconciler
 from sampan.swarm.scheduler.scheduler import Scheduler
 from sampan.swarm.states import NodeState
+from sampan.wire.services import UpdatePolicy
 from simulation.swarm import Swarm, spec
 
 
@@ -104,6 +105,4 @@ def _running(swarm: Swarm, services: list[str]) -> int:
 
 
 def _spec(number: int, replicas: int, image: str = "old"):
-    from sampan.wire.services import UpdatePolicy
-
     return spec(f"service-{number}", replicas, image, UpdateConfig=UpdatePolicy(Parallelism=100))

@@ -11,6 +11,7 @@ from sampan.swarm.allocator.subnets import make_ingress_network
 from sampan.swarm.components import make_components
 from sampan.swarm.model import (
     Cluster,
+    JobStatus,
     Node,
     NodeDescription,
     NodePlugin,
@@ -32,7 +33,7 @@ from sampan.wire.services import (
     ServiceSpec,
     TaskSpec,
 )
-from sampan.wire.swarm import NodeSpec, SwarmSpec
+from sampan.wire.swarm import NodeSpec, OrchestrationConfig, SwarmSpec
 from simulation.agents import Agents
 from simulation.laws import breaches
 from simulation.store import MemoryStore
@@ -167,12 +168,22 @@ class Swarm:
         await self.store.apply(Create(service))
         return service.id
 
+    async def start(self, spec: ServiceSpec, count: int) -> str:
+        """Create the service, and wait until so many of its tasks run."""
+        service_id = await self.create(spec)
+        await self.until_running(service_id, count)
+        return service_id
+
+    async def keep_history(self, limit: int) -> None:
+        cluster, config = self.tables.cluster, OrchestrationConfig(TaskHistoryRetentionLimit=limit)
+        await self.store.apply(
+            Update(replace(cluster, spec=replace(cluster.spec, Orchestration=config)))
+        )
+
     async def update(self, service_id: str, spec: ServiceSpec) -> None:
         old = self.service(service_id)
         job = old.job
         if spec.Mode.ReplicatedJob or spec.Mode.GlobalJob:
-            from sampan.swarm.model import JobStatus
-
             job = JobStatus(iteration=(job.iteration if job else 0) + 1)
         await self.store.apply(
             Update(
@@ -198,9 +209,7 @@ class Swarm:
     # --- looking -------------------------------------------------------------------------------
 
     def service(self, service_id: str) -> Service:
-        found = self.tables.find(Service, service_id)
-        assert found is not None
-        return found
+        return self.tables.find(Service, service_id)
 
     def tasks(self, service_id: str, state: TaskState | None = None) -> list[Task]:
         tasks = sorted(self.tables.tasks_of(service_id), key=lambda t: (t.slot, t.created_ns, t.id))
@@ -215,8 +224,7 @@ class Swarm:
         return [task for task in self.tasks(service_id) if task.desired_state <= TaskState.COMPLETE]
 
     def status(self, service_id: str) -> str:
-        status = self.service(service_id).update_status
-        return status.state if status else ""
+        return self.service(service_id).update_state
 
     @property
     def now_s(self) -> float:

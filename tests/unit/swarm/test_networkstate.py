@@ -1,7 +1,5 @@
 """States of overlay networks: derived from the tables, kept up by commits."""
 
-from typing import TypeVar
-
 import msgspec
 import pytest
 
@@ -26,11 +24,10 @@ from sampan.wire.swarm import NodeSpec
 from simulation.store import MemoryStore
 
 
-def node(name: str, *, state: NodeState = NodeState.READY, version: int = 0) -> Node:
+def node(name: str, *, state: NodeState = NodeState.READY) -> Node:
     number = int(name[1:])
     return Node(
         id=name,
-        version=version,
         spec=NodeSpec(),
         status=NodeStatus(state=state),
         data_path_addr=f"192.0.2.{number}",
@@ -57,14 +54,7 @@ def service(name: str, *, mode: str = "vip", ports: tuple[PortConfig, ...] = ())
     )
 
 
-def task(
-    number: int,
-    where: str,
-    *,
-    state: TaskState = TaskState.RUNNING,
-    desired: TaskState = TaskState.RUNNING,
-    service_name: str = "web",
-) -> Task:
+def task(number, where, *, state=TaskState.RUNNING, desired=TaskState.RUNNING, service_name="web"):
     return Task(
         id=f"t{number}",
         spec=TaskSpec(),
@@ -133,9 +123,7 @@ async def test_a_node_without_a_task_has_ingress_alone():
         (TaskState.FAILED, TaskState.RUNNING, False, False),
     ],
 )
-async def test_who_is_reachable_and_who_is_led_to(
-    *, state: TaskState, desired: TaskState, is_peer: bool, is_backend: bool
-) -> None:
+async def test_who_is_reachable_and_who_is_led_to(state, desired, is_peer, is_backend):
     tasks = task(1, "n1"), task(2, "n2", state=state, desired=desired)
     store = await swarm(node("n1"), node("n2"), service("web"), *tasks)
     found = front(NetworkStates(store.tables).of("n1"))
@@ -202,10 +190,7 @@ async def test_following_commits_gives_what_starting_afresh_gives():
             assert states.ingress() == NetworkStates(store.tables).ingress()
 
 
-Item = TypeVar("Item", Task, Node, Service)
-
-
-def _changed(store: MemoryStore, item: Item) -> Item:
+def _changed(store, item):
     found = store.tables.find(type(item), item.id)
     return msgspec.structs.replace(item, version=found.version)
 

@@ -1,16 +1,15 @@
 """The large simulation, reduced: its steps grow as its size does."""
 
-from simulation.large import Phase, large
+from simulation.large import large
 from simulation.swarm import Swarm, spec
 from simulation.virtual import run
 
 
-def _steps(phases: list[Phase]) -> list[int]:
-    return [phase.steps for phase in phases]
-
-
-def test_no_step_is_quadratic_in_tasks_and_nodes():
+def test_placement_is_even_and_no_step_is_quadratic_in_tasks_and_nodes():
     small = run(large(nodes=20, tasks=200))
+    created, moved, *_ = small
+    assert created.spread == (10, 10)
+    assert moved.spread[1] - moved.spread[0] <= 1
     big = run(large(nodes=80, tasks=800))
     for one, other in zip(small, big, strict=True):
         assert other.steps <= 4.6 * one.steps, one.name
@@ -23,18 +22,11 @@ def test_no_step_is_quadratic_in_services():
         assert other.steps <= 4.6 * one.steps, one.name
 
 
-def test_placement_is_even():
-    created, moved, *_ = run(large(nodes=20, tasks=200))
-    assert created.spread == (10, 10)
-    assert moved.spread[1] - moved.spread[0] <= 1
-
-
 def test_one_to_fifty_over_three_nodes_takes_a_moment():
     async def play(count: int) -> float:
         async with Swarm().running() as swarm:
             await swarm.add_nodes(3)
-            service_id = await swarm.create(spec(replicas=1))
-            await swarm.until_running(service_id, 1)
+            service_id = await swarm.start(spec(replicas=1), 1)
             await swarm.scale(service_id, count)
             return await swarm.until_running(service_id, count)
 

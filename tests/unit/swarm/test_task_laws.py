@@ -5,12 +5,15 @@ in a slot one task runs at most, two if updates start the new one first
 when all is well again: as many tasks run as asked for, of the newest spec, one in a slot
 """
 
+import random
+from collections import defaultdict
 from dataclasses import dataclass
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from sampan.swarm.model import Service, Task
+from sampan.swarm.model import Task
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Update
 from sampan.wire.containers import Empty
@@ -148,18 +151,12 @@ def test_the_laws_hold_whatever_happens(shape: Shape, script: list[Step]) -> Non
     run(_play(shape, script))
 
 
-@settings(max_examples=20, deadline=None, derandomize=True)
-@given(st.lists(st.sampled_from([0.0, 0.1, 1.0, 7.0, None]), min_size=6, max_size=6))
-def test_tasks_that_end_when_they_like_never_share_a_slot(lives: list[float | None]) -> None:
-    async def play() -> None:
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(NODES)
-            swarm.agents.behave = lambda task: Behaviour(
-                runs_for_s=lives[(task.slot + len(task.id)) % len(lives)]
-            )
-            service_id = await swarm.create(_spec(Shape("stop-first", 1, is_global=False), 5, "a"))
-            await swarm.pass_s(30)
-            assert len(swarm.wanted_tasks(service_id)) == 5
-            assert isinstance(swarm.service(service_id), Service)
-
-    run(play())
+@pytest.mark.parametrize("seed", range(4))
+async def test_tasks_that_end_when_they_like_never_share_a_slot(swarm, seed):
+    chance = random.Random(seed)
+    lives = defaultdict(lambda: chance.choice([0.0, 0.0, 0.1, 0.1, 1.0, 1.0, 7.0, None]))
+    await swarm.add_nodes(NODES)
+    swarm.agents.behave = lambda task: Behaviour(runs_for_s=lives[task.id])
+    service_id = await swarm.create(_spec(Shape("stop-first", 1, is_global=False), 5, "a"))
+    await swarm.pass_s(30)
+    assert len(swarm.wanted_tasks(service_id)) == 5

@@ -1,5 +1,4 @@
 import asyncio
-from contextlib import aclosing
 
 import pytest
 
@@ -21,39 +20,31 @@ def test_only_the_newest_networks_count_and_come_first():
     assert waiting == [assigned(1, "c", "x"), assigned(2), assigned(3, None, "y"), assigned(4)]
 
 
-def test_messages_are_taken_in_while_others_are_carried_out():
-    async def whole():
-        begun, arrived = asyncio.Event(), asyncio.Event()
+async def test_messages_are_taken_in_while_others_are_carried_out():
+    begun, arrived = asyncio.Event(), asyncio.Event()
 
-        async def messages():
-            yield assigned(1, "a")
-            await begun.wait()
-            yield assigned(2, "b")
-            yield assigned(3, "c")
-            yield Goodbye()
-            arrived.set()
+    async def messages():
+        yield assigned(1, "a")
+        await begun.wait()
+        yield assigned(2, "b")
+        yield assigned(3, "c")
+        yield Goodbye()
+        arrived.set()
 
-        found = []
-        async with aclosing(coalesce_messages(messages())) as news:
-            async for message in news:
-                found.append(message)
-                begun.set()
-                await arrived.wait()
-        return found
-
-    assert asyncio.run(whole()) == [assigned(1, "a"), assigned(2, "c"), assigned(3), Goodbye()]
+    found = []
+    async for message in coalesce_messages(messages()):
+        found.append(message)
+        begun.set()
+        await arrived.wait()
+    assert found == [assigned(1, "a"), assigned(2, "c"), assigned(3), Goodbye()]
 
 
-def test_a_lost_session_is_told_after_what_came_before():
-    async def whole():
-        async def messages():
-            yield assigned(1)
-            raise Unavailable("lost")
+async def test_a_lost_session_is_told_after_what_came_before():
+    async def messages():
+        yield assigned(1)
+        raise Unavailable("lost")
 
-        found = []
-        with pytest.raises(Unavailable):
-            async for message in coalesce_messages(messages()):
-                found.append(message)
-        return found
-
-    assert asyncio.run(whole()) == [assigned(1)]
+    news = coalesce_messages(messages())
+    assert await anext(news) == assigned(1)
+    with pytest.raises(Unavailable):
+        await anext(news)

@@ -64,8 +64,7 @@ async def test_with_ipv6_a_network_has_both_and_so_have_services_and_tasks(swarm
     assert chosen.subnets == ("10.0.16.0/20", "fd00:9::/64")
     assert chosen.gateways == ("10.0.16.1", "fd00:9::1")
     assert given.subnets[1].startswith("fd")
-    service_id = await swarm.create(spec(replicas=3, template=_on("chosen", "given")))
-    await swarm.until_running(service_id, 3)
+    service_id = await swarm.start(spec(replicas=3, template=_on("chosen", "given")), 3)
     (vip, _) = swarm.service(service_id).endpoint.virtual_ips
     assert vip.addr6 == "fd00:9::2/64"
     places = [task.networks[0].addresses for task in swarm.tasks(service_id)]
@@ -75,10 +74,9 @@ async def test_with_ipv6_a_network_has_both_and_so_have_services_and_tasks(swarm
 async def test_a_service_has_a_virtual_address_and_tasks_their_own_in_each_network(swarm):
     await swarm.add_nodes(2)
     net = await _network(swarm, "net", "10.9.0.0/24")
-    service_id = await swarm.create(
-        spec(replicas=3, template=_on("net"), ports=[ingress_port(80, 8080)])
+    service_id = await swarm.start(
+        spec(replicas=3, template=_on("net"), ports=[ingress_port(80, 8080)]), 3
     )
-    await swarm.until_running(service_id, 3)
     endpoint = swarm.service(service_id).endpoint
     ingress = swarm.tables.find_named(Network, "ingress")
     assert [vip.network_id for vip in endpoint.virtual_ips] == [ingress.id, net.id]
@@ -95,8 +93,7 @@ async def test_a_service_has_a_virtual_address_and_tasks_their_own_in_each_netwo
 async def test_nodes_leave_networks_that_none_of_their_tasks_uses(swarm):
     [node_id] = await swarm.add_nodes(1)
     await _network(swarm, "net")
-    service_id = await swarm.create(spec(template=_on("net")))
-    await swarm.until_running(service_id, 1)
+    service_id = await swarm.start(spec(template=_on("net")), 1)
     assert len(swarm.tables.find(Node, node_id).attachments) == 2
     await swarm.remove(service_id)
     await swarm.until(lambda: len(swarm.tables.find(Node, node_id).attachments) == 1)
@@ -122,8 +119,7 @@ async def test_a_full_network_says_so_and_serves_who_waits_when_there_is_room(sw
     await _network(swarm, "net", "10.9.0.0/29")  # five, and the gateway
     robin = EndpointChoice(Mode="dnsrr")
     parts = {"template": _on("net"), "EndpointSpec": robin}
-    first = await swarm.create(spec("first", replicas=5, **parts))
-    await swarm.until_running(first, 5)
+    first = await swarm.start(spec("first", replicas=5, **parts), 5)
     second = await swarm.create(spec("second", replicas=2, **parts))
     await swarm.pass_s(5)
     waiting = swarm.tasks(second, TaskState.NEW)
@@ -160,8 +156,7 @@ async def test_an_address_that_is_being_written_is_not_given_again():
 
 async def test_ports_are_given_from_the_pool_kept_and_given_back(swarm):
     await swarm.add_nodes(1)
-    service_id = await swarm.create(spec(ports=[ingress_port(80), ingress_port(81)]))
-    await swarm.until_running(service_id, 1)
+    service_id = await swarm.start(spec(ports=[ingress_port(80), ingress_port(81)]), 1)
     ports = [port.PublishedPort for port in swarm.service(service_id).endpoint.ports]
     assert ports == [30000, 30001]
     task = swarm.tasks(service_id)[0]
@@ -178,8 +173,7 @@ async def test_ports_are_given_from_the_pool_kept_and_given_back(swarm):
 
 async def test_a_second_holder_of_a_port_waits_until_the_first_is_gone(swarm):
     await swarm.add_nodes(1)
-    first = await swarm.create(spec("first", ports=[ingress_port(80, 80)]))
-    await swarm.until_running(first, 1)
+    first = await swarm.start(spec("first", ports=[ingress_port(80, 80)]), 1)
     second = await swarm.create(spec("second", ports=[ingress_port(80, 80)]))
     await swarm.pass_s(5)
     assert swarm.tasks(second)[0].status.state == TaskState.NEW
@@ -191,12 +185,10 @@ async def test_round_robin_names_and_networks_of_the_node_take_no_address(swarm)
     await swarm.add_nodes(1)
     await _network(swarm, "net")
     robin = EndpointChoice(Mode="dnsrr")
-    service_id = await swarm.create(spec(template=_on("net"), EndpointSpec=robin))
-    await swarm.until_running(service_id, 1)
+    service_id = await swarm.start(spec(template=_on("net"), EndpointSpec=robin), 1)
     endpoint = swarm.service(service_id).endpoint
     assert (endpoint.mode, endpoint.virtual_ips) == ("dnsrr", ())
-    own = await swarm.create(spec("own", template=_on("host")))
-    await swarm.until_running(own, 1)
+    own = await swarm.start(spec("own", template=_on("host")), 1)
     [place] = swarm.tasks(own)[0].networks
     assert (place.network_id, place.addresses) == ("host", ())
 

@@ -139,6 +139,10 @@ def test_what_cant_be_is_refused_in_dockerds_words(manager, members, text):
             {"Resources": ResourceRequirements(Limits=Limits(MemoryBytes=1))},
             RPC + "invalid memory value 1: Must be at least 4MiB",
         ),
+        (
+            {"Resources": ResourceRequirements(SwapBytes=1)},
+            RPC + "memory swap provided, but no memory-limit was set",
+        ),
         ({"RestartPolicy": TaskRestart(Condition="x")}, 'invalid RestartCondition: "x"'),
         (
             {"RestartPolicy": TaskRestart(Delay=-1)},

@@ -28,6 +28,8 @@ def test_a_new_service_is_shown_as_dockerd_shows_it(manager):
     manager.network("ingress", ingress=True)
     service = manager.service(Labels={"l": "1"}, EndpointSpec=EndpointChoice(Ports=[tcp()]))
     view = shown(manager.control.services.inspect("web"))
+    port = {"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 8001, "PublishMode": "ingress"}
+    endpoint = {"Mode": "vip", "Ports": [port]}
     assert view == {
         "ID": service,
         "Version": {"Index": 3},
@@ -42,31 +44,9 @@ def test_a_new_service_is_shown_as_dockerd_shows_it(manager):
                 "Runtime": "container",
             },
             "Mode": {"Replicated": {"Replicas": 1}},
-            "EndpointSpec": {
-                "Mode": "vip",
-                "Ports": [
-                    {
-                        "Protocol": "tcp",
-                        "TargetPort": 80,
-                        "PublishedPort": 8001,
-                        "PublishMode": "ingress",
-                    }
-                ],
-            },
+            "EndpointSpec": endpoint,
         },
-        "Endpoint": {
-            "Spec": {
-                "Mode": "vip",
-                "Ports": [
-                    {
-                        "Protocol": "tcp",
-                        "TargetPort": 80,
-                        "PublishedPort": 8001,
-                        "PublishMode": "ingress",
-                    }
-                ],
-            }
-        },
+        "Endpoint": {"Spec": endpoint},
     }
 
 

@@ -30,7 +30,7 @@ from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Remove, Update
 from simulation.store import MemoryStore
 from simulation.virtual import NANOS, VirtualClock
-from unit.swarm.agent.fake_node import Manager, begin, node, status, task, until, wish
+from unit.swarm.agent.fake_node import begin, node, status, task, until, wish
 
 
 def new_store() -> MemoryStore:
@@ -173,10 +173,9 @@ async def test_what_is_no_news_is_dropped(node_id, sent):
 # --- sessions -------------------------------------------------------------------------------------
 
 
-async def test_a_stranger_and_an_old_session_are_refused():
-    store = new_store()
+async def test_a_stranger_and_an_old_session_are_refused(world):
+    store, (manager,) = world.store, world.managers
     await begin(store)
-    manager = Manager(store)
     hello = Hello(description=NodeDescription())
     with pytest.raises(NotFound):
         await anext(manager.dispatcher.session("stranger", hello, ""))
@@ -187,13 +186,11 @@ async def test_a_stranger_and_an_old_session_are_refused():
             with pytest.raises(NotFound):
                 await manager.dispatcher.beat("node1", old.session)
             assert await manager.dispatcher.beat("node1", new.session) == 5_000_000_000
-    await manager.die()
 
 
-async def test_a_manager_whose_replica_is_behind_waits_before_it_says_what_to_run():
-    store = new_store()
+async def test_a_manager_whose_replica_is_behind_waits_before_it_says_what_to_run(world):
+    store, (manager,) = world.store, world.managers
     await begin(store)
-    manager = Manager(store)
     hello = Hello(description=NodeDescription(), revision=store.tables.revision + 2)
     stream = manager.dispatcher.session("node1", hello, "")
     first = asyncio.ensure_future(anext(stream))
@@ -205,7 +202,6 @@ async def test_a_manager_whose_replica_is_behind_waits_before_it_says_what_to_ru
     messages = [await anext(stream) for _ in range(3)]
     assert len(messages[-1].tasks) == 3
     await stream.aclose()
-    await manager.die()
 
 
 class Claims:
@@ -243,8 +239,9 @@ def line(task_id: str, text: str) -> TaskLogLine:
     return TaskLogLine(task_id=task_id, stream="stdout", time_ns=1, data=text.encode())
 
 
-def logs_of(world, *others):
-    return TaskLogs(world.store, lambda: [*others, world.managers[0].broker])
+def read_logs(world, *others, follow=False):
+    logs = TaskLogs(world.store, lambda: [*others, world.managers[0].broker])
+    return logs.read(world.store.tables.all(Task), TaskLogOptions(follow=follow), later=bool)
 
 
 async def test_logs_come_from_the_node_and_end(world):
@@ -253,9 +250,7 @@ async def test_logs_come_from_the_node_and_end(world):
         "t1": [line("t1", f"{number}\n") for number in range(3000)],
         "t2": [line("t2", "x")],
     }
-    logs = logs_of(world)
-    tasks = world.store.tables.all(Task)
-    found = [one async for batch in logs.read(tasks, TaskLogOptions()) for one in batch]
+    found = [one async for batch in read_logs(world) for one in batch]
     own = [one.data for one in found if one.task_id == "t1"]
     assert own == [one.data for one in world.machine.log["t1"]]
     assert len(found) == 3001
@@ -264,9 +259,7 @@ async def test_logs_come_from_the_node_and_end(world):
 async def test_an_old_task_whose_container_was_pruned_has_no_log_and_spoils_no_others(world):
     await world.run("t1", "t2")
     world.machine.log = {"t1": None, "t2": [line("t2", "x")]}
-    logs = logs_of(world)
-    tasks = world.store.tables.all(Task)
-    found = [one async for batch in logs.read(tasks, TaskLogOptions()) for one in batch]
+    found = [one async for batch in read_logs(world) for one in batch]
     assert [one.data for one in found] == [b"x"]
 
 
@@ -274,8 +267,7 @@ async def test_a_long_log_takes_few_round_trips_and_no_pauses(world):
     await world.run("t1")
     world.machine.log = {"t1": [line("t1", f"{number}\n") for number in range(30_000)]}
     begun_ns = world.managers[0].dispatcher._clock.now_ns()
-    logs = logs_of(world)
-    batches = [batch async for batch in logs.read(world.store.tables.all(Task), TaskLogOptions())]
+    batches = [batch async for batch in read_logs(world)]
     assert sum(map(len, batches)) == 30_000
     assert world.managers[0].dispatcher._clock.now_ns() - begun_ns < NANOS // 10
 
@@ -283,9 +275,7 @@ async def test_a_long_log_takes_few_round_trips_and_no_pauses(world):
 async def test_following_goes_on_with_later_tasks_until_the_reader_goes(world):
     await world.run("t1")
     world.machine.log = {"t1": [line("t1", "one")], "t2": [line("t2", "two")]}
-    logs = logs_of(world)
-    options = TaskLogOptions(follow=True)
-    reading = logs.read(world.store.tables.all(Task), options, later=lambda _: True)
+    reading = read_logs(world, follow=True)
     assert [one.data for one in await anext(reading)] == [b"one"]
     await world.store.apply(Create(task("t2")))
     assert [one.data for one in await anext(reading)] == [b"two"]
@@ -293,16 +283,10 @@ async def test_following_goes_on_with_later_tasks_until_the_reader_goes(world):
     assert not world.managers[0].broker._queues
 
 
-async def test_a_node_that_cannot_be_asked_is_told_of_at_the_end():
-    store = new_store()
-    running = TaskStatus(state=TaskState.RUNNING)
-    await begin(store, replace(task("t1"), status=running))
-    manager = Manager(store)
-    logs = TaskLogs(store, lambda: [manager.broker])
+async def test_a_node_that_cannot_be_asked_is_told_of_at_the_end(world):
+    await begin(world.store, replace(task("t1"), status=TaskStatus(state=TaskState.RUNNING)))
     with pytest.raises(IncompleteLogs, match="node node1 is not available"):
-        async for _ in logs.read(store.tables.all(Task), TaskLogOptions()):
-            raise AssertionError("there is nothing to read")
-    await manager.die()
+        await anext(read_logs(world))
 
 
 async def test_a_dead_manager_keeps_nobody_from_the_logs_of_other_managers_nodes(world):
@@ -312,24 +296,21 @@ async def test_a_dead_manager_keeps_nobody_from_the_logs_of_other_managers_nodes
 
     await world.run("t1")
     world.machine.log = {"t1": [line("t1", "x")]}
-    batches = logs_of(world, Dead()).read(world.store.tables.all(Task), TaskLogOptions())
+    batches = read_logs(world, Dead())
     assert [one.data async for batch in batches for one in batch] == [b"x"]
 
 
 async def test_a_reader_that_stops_holds_few_lines_no_commits_and_no_other_reader(world):
     await world.run("t1")
     world.machine.log = {"t1": [line("t1", "x" * 1000)] * 20_000}
-    tasks, watchers = world.store.tables.all(Task), len(world.store._watchers._watchers)
-    async with aclosing(logs_of(world).read(tasks, TaskLogOptions())) as stalled:
+    watchers = len(world.store._watchers._watchers)
+    async with aclosing(read_logs(world)) as stalled:
         await anext(stalled)
         await asyncio.sleep(60)
         (queue,) = world.managers[0].broker._queues.values()
         assert sum(len(batch.lines) for batch in queue._queue) <= 100
         assert len(world.store._watchers._watchers) == watchers
-        assert (
-            sum([len(each) async for each in logs_of(world).read(tasks, TaskLogOptions())])
-            == 20_000
-        )
+        assert sum([len(each) async for each in read_logs(world)]) == 20_000
 
 
 async def test_a_report_about_another_nodes_task_does_not_displace_the_true_one(world):

@@ -1,10 +1,9 @@
 import asyncio
-import shutil
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.etcd import process
 from sampan.swarm.etcd.process import (
     EtcdMissing,
@@ -13,6 +12,7 @@ from sampan.swarm.etcd.process import (
     NodeTlsFiles,
     make_arguments,
 )
+from unit.swarm.agent.fake_node import until
 
 
 def settings(**changes):
@@ -45,7 +45,7 @@ def test_with_certificates_peers_must_be_managers():
 
 
 def test_a_machine_without_etcd_is_told_what_to_install(monkeypatch, tmp_path):
-    monkeypatch.setattr(shutil, "which", lambda name: None)
+    monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(EtcdMissing) as refused:
         asyncio.run(EtcdProcess(settings(data_dir=tmp_path)).run())
     assert "etcd" in refused.value.hint
@@ -57,7 +57,7 @@ ETCD = """#!/bin/sh
 for word in "$@"; do
     [ "$word" = --{refused}peer-skip-client-san-verification ] && exit 2
 done
-echo started >> {starts}
+echo started >> "$0.starts"
 exec sleep 60
 """
 
@@ -69,48 +69,27 @@ exec sleep 60
 def test_a_flag_that_was_renamed_is_given_as_the_program_knows_it(
     monkeypatch, tmp_path, version, refused
 ):
-    starts, program = tmp_path / "starts", tmp_path / "etcd"
-    program.write_text(ETCD.format(version=version, refused=refused, starts=starts))
-    program.chmod(0o755)
-    find = shutil.which
-    monkeypatch.setattr(
-        shutil, "which", lambda name: str(program) if name == "etcd" else find(name)
-    )
+    script = ETCD.format(version=version, refused=refused)
     files = NodeTlsFiles(Path("/c"), Path("/k"), Path("/r"))
-
-    async def main():
-        found = EtcdProcess(settings(data_dir=tmp_path / "data", tls=files))
-        running = asyncio.ensure_future(found.run())
-        async with asyncio.timeout(60):
-            while not starts.exists():  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
-        running.cancel()
-        with suppress(asyncio.CancelledError):
-            await running
-
-    asyncio.run(main())
+    asyncio.run(run_until_started(monkeypatch, tmp_path, script, 1, tls=files))
 
 
 def test_a_process_that_ends_is_started_again_and_its_words_kept(monkeypatch, tmp_path):
-    starts = tmp_path / "starts"
-    program = tmp_path / "etcd"
-    program.write_text(f"#!/bin/sh\necho x >> {starts}\necho broken >&2\nexit 3\n")
-    program.chmod(0o755)
-    find = shutil.which
-    monkeypatch.setattr(
-        shutil, "which", lambda name: str(program) if name == "etcd" else find(name)
-    )
     monkeypatch.setattr(process, "FIRST_PAUSE_S", 0.01)
+    script = '#!/bin/sh\necho x >> "$0.starts"\necho broken >&2\nexit 3\n'
+    assert asyncio.run(run_until_started(monkeypatch, tmp_path, script, 3)).pid is None
+    assert process._parse_log_line('{"level":"fatal","msg":"a","error":"b"}') == "a: b"
 
-    async def main():
-        found = EtcdProcess(settings(data_dir=tmp_path / "data"))
-        running = asyncio.ensure_future(found.run())
-        while not starts.exists() or len(starts.read_text().split()) < 3:  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
-        running.cancel()
-        with suppress(asyncio.CancelledError):
-            await running
-        assert found.pid is None
-        assert process._parse_log_line('{"level":"fatal","msg":"a","error":"b"}') == "a: b"
 
-    asyncio.run(main())
+async def run_until_started(monkeypatch, folder, script, times, **more):
+    """Run the script as etcd, until it has noted so many starts."""
+    program, starts = folder / "etcd", folder / "etcd.starts"
+    program.write_text(script)
+    program.chmod(0o755)
+    starts.touch()
+    monkeypatch.setenv("PATH", str(folder), prepend=":")
+    found = EtcdProcess(settings(data_dir=folder / "data", **more))
+    running = asyncio.ensure_future(found.run())
+    await until(lambda: len(starts.read_text().split()) >= times, 60)
+    await cancel_all([running])
+    return found

@@ -16,8 +16,7 @@ def _nodes(swarm: Swarm, service_id: str) -> set[str]:
 
 async def test_one_task_on_each_node_also_on_those_that_join(swarm):
     nodes = await swarm.add_nodes(2)
-    service_id = await swarm.create(_global())
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(_global(), 2)
     assert _nodes(swarm, service_id) == set(nodes)
     nodes += await swarm.add_nodes(1)
     await swarm.until_running(service_id, 3)
@@ -29,8 +28,7 @@ async def test_rules_bind_it_and_follow_labels(swarm):
     here = await swarm.add_nodes(2, zone="a")
     [there] = await swarm.add_nodes(1, zone="b")
     rules = PlacementRules(Constraints=["node.labels.zone == a"])
-    service_id = await swarm.create(_global(template={"Placement": rules}))
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(_global(template={"Placement": rules}), 2)
     await swarm.change_node(there, Labels={"zone": "a"})
     await swarm.until_running(service_id, 3)
     await swarm.change_node(here[0], Labels={})
@@ -39,8 +37,7 @@ async def test_rules_bind_it_and_follow_labels(swarm):
 
 async def test_draining_stops_it_and_activating_brings_it_back(swarm):
     nodes = await swarm.add_nodes(2)
-    service_id = await swarm.create(_global())
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(_global(), 2)
     await swarm.change_node(nodes[0], Availability="drain")
     await swarm.until_running(service_id, 1)
     await swarm.pass_s(20)
@@ -51,8 +48,7 @@ async def test_draining_stops_it_and_activating_brings_it_back(swarm):
 
 async def test_a_node_that_was_down_gets_a_new_task(swarm):
     nodes = await swarm.add_nodes(2)
-    service_id = await swarm.create(_global())
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(_global(), 2)
     await swarm.node_state(nodes[0], NodeState.DOWN)
     await swarm.pass_s(20)
     assert len(swarm.wanted_tasks(service_id)) == 1
@@ -62,8 +58,7 @@ async def test_a_node_that_was_down_gets_a_new_task(swarm):
 
 async def test_a_removed_node_takes_its_task_along(swarm):
     nodes = await swarm.add_nodes(2)
-    service_id = await swarm.create(_global())
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(_global(), 2)
     await swarm.remove_node(nodes[0])
     await swarm.until(lambda: len(swarm.tasks(service_id)) == 1)
 
@@ -72,8 +67,7 @@ async def test_a_failed_one_is_restarted_on_its_own_node(swarm):
     nodes = await swarm.add_nodes(2)
     lives: dict[str, float] = {}
     swarm.agents.behave = lambda task: Behaviour(runs_for_s=lives.get(task.id))
-    service_id = await swarm.create(_global())
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(_global(), 2)
     first = swarm.tasks(service_id)[0]
     lives[first.id] = 0
     swarm.agents.ask(first.id)

@@ -10,8 +10,7 @@ from simulation.swarm import spec, with_moving_volume
 async def begin(swarm, *, nodes=2, mode="yes"):
     """A service of one task; its id, the task, and the other nodes."""
     found = await swarm.add_nodes(nodes)
-    service_id = await swarm.create(with_moving_volume(spec(), mode))
-    await swarm.until_running(service_id, 1)
+    service_id = await swarm.start(with_moving_volume(spec(), mode), 1)
     (task,) = swarm.running_tasks(service_id)
     return service_id, task, [each for each in found if each != task.node_id]
 

@@ -1,63 +1,43 @@
-from sampan.swarm.model import Cluster
+import pytest
+
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.interface import Update
 from sampan.wire.services import PlacementRules, TaskRestart
-from sampan.wire.swarm import OrchestrationConfig
 from simulation.agents import Behaviour
-from simulation.swarm import Swarm, replace, spec
-from simulation.virtual import NANOS, run
+from simulation.swarm import spec
+from simulation.virtual import NANOS
 
 
-async def _keep(swarm: Swarm, limit: int) -> None:
-    [cluster] = swarm.tables.all(Cluster)
-    config = OrchestrationConfig(TaskHistoryRetentionLimit=limit)
-    await swarm.store.apply(
-        Update(replace(cluster, spec=replace(cluster.spec, Orchestration=config)))
-    )
-
-
-def _history_after(limit: int | None, restart: TaskRestart) -> int:
-    async def play() -> int:
-        async with Swarm().running() as swarm:
-            if limit is not None:
-                await _keep(swarm, limit)
-            await swarm.add_nodes(1)
-            swarm.agents.behave = lambda task: Behaviour(runs_for_s=1)
-            service_id = await swarm.create(spec(template={"RestartPolicy": restart}))
-            await swarm.pass_s(60)
-            return len(swarm.tasks(service_id))
-
-    return run(play())
-
-
-def test_a_slot_keeps_five_tasks_unless_told_otherwise():
-    restart = TaskRestart(Delay=NANOS)
-    assert _history_after(None, restart) == 5
-    assert _history_after(2, restart) == 2
-    assert _history_after(-1, restart) > 15
-
-
-def test_the_history_is_as_long_as_counting_attempts_needs():
-    assert _history_after(1, TaskRestart(Delay=NANOS, MaxAttempts=8)) == 9
+@pytest.mark.parametrize(
+    ("limit", "attempts", "kept"),
+    [(None, 0, [5]), (2, 0, [2]), (-1, 0, range(16, 60)), (1, 8, [9])],
+)
+async def test_a_slot_keeps_five_tasks_or_as_told_or_as_counting_attempts_needs(
+    swarm, limit, attempts, kept
+):
+    await swarm.keep_history(limit)
+    await swarm.add_nodes(1)
+    swarm.agents.behave = lambda task: Behaviour(runs_for_s=1)
+    restart = TaskRestart(Delay=NANOS, MaxAttempts=attempts)
+    service_id = await swarm.create(spec(template={"RestartPolicy": restart}))
+    await swarm.pass_s(60)
+    assert len(swarm.tasks(service_id)) in kept
 
 
 async def test_a_shorter_history_is_applied_at_once(swarm):
     await swarm.add_nodes(1)
-    service_id = await swarm.create(spec())
-    await swarm.until_running(service_id, 1)
+    service_id = await swarm.start(spec(), 1)
     for number in range(4):
         await swarm.update(service_id, spec(image=f"image-{number}"))
         await swarm.until(lambda: swarm.status(service_id) == "completed")
     assert len(swarm.tasks(service_id)) == 5
-    await _keep(swarm, 1)
+    await swarm.keep_history(1)
     await swarm.pass_s(1)
     assert swarm.tasks(service_id) == swarm.running_tasks(service_id)
 
 
 async def test_tasks_on_a_node_that_is_down_for_a_day_are_orphaned(swarm):
     nodes = await swarm.add_nodes(2)
-    service_id = await swarm.create(spec(replicas=2))
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(spec(replicas=2), 2)
     await swarm.node_state(nodes[0], NodeState.DOWN)
     await swarm.pass_s(24 * 3600 - 10)
     assert not swarm.tasks(service_id, TaskState.ORPHANED)
@@ -69,8 +49,7 @@ async def test_tasks_on_a_node_that_is_down_for_a_day_are_orphaned(swarm):
 
 async def test_tasks_that_a_lost_node_may_still_run_stay_until_then(swarm):
     [node_id] = await swarm.add_nodes(1)
-    service_id = await swarm.create(spec())
-    await swarm.until_running(service_id, 1)
+    service_id = await swarm.start(spec(), 1)
     await swarm.node_state(node_id, NodeState.DOWN)
     await swarm.remove(service_id)
     await swarm.pass_s(60)
@@ -82,8 +61,7 @@ async def test_tasks_that_a_lost_node_may_still_run_stay_until_then(swarm):
 async def test_the_enforcer_sends_tasks_away_from_a_node_that_lost_its_label(swarm):
     nodes = await swarm.add_nodes(2, disk="ssd")
     rules = PlacementRules(Constraints=["node.labels.disk==ssd"])
-    service_id = await swarm.create(spec(replicas=2, template={"Placement": rules}))
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(spec(replicas=2, template={"Placement": rules}), 2)
     await swarm.change_node(nodes[0], Labels={"disk": "hdd"})
     await swarm.until(
         lambda: [t.node_id for t in swarm.running_tasks(service_id)] == [nodes[1]] * 2

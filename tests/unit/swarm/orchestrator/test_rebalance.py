@@ -15,6 +15,10 @@ def spread(swarm, service_id):
     return sorted(Counter(task.node_id for task in tasks).values())
 
 
+def list_moves(swarm, service_id):
+    return list(choose_moves(swarm.service(service_id), swarm.tables, list_targets(swarm.tables)))
+
+
 async def lose_and_regain(swarm, service_id, node_id, count):
     await swarm.node_state(node_id, NodeState.DOWN)
     await swarm.pass_s(30)
@@ -26,8 +30,7 @@ async def lose_and_regain(swarm, service_id, node_id, count):
 async def test_a_node_that_is_back_gets_its_share_at_the_stated_pace(swarm):
     nodes = await swarm.add_nodes(3)
     labels = {"org.sampan.rebalance": "5m"}
-    service_id = await swarm.create(spec(replicas=6, Labels=labels))
-    await swarm.until_running(service_id, 6)
+    service_id = await swarm.start(spec(replicas=6, Labels=labels), 6)
     await lose_and_regain(swarm, service_id, nodes[0], 6)
     assert spread(swarm, service_id) == [3, 3]
     await swarm.pass_s(4 * 60)
@@ -47,10 +50,9 @@ async def test_a_node_that_is_back_gets_its_share_at_the_stated_pace(swarm):
 
 async def test_all_at_once_by_hand(swarm):
     nodes = await swarm.add_nodes(3)
-    service_id = await swarm.create(spec(replicas=6))
-    await swarm.until_running(service_id, 6)
+    service_id = await swarm.start(spec(replicas=6), 6)
     await lose_and_regain(swarm, service_id, nodes[0], 6)
-    found = list(choose_moves(swarm.service(service_id), swarm.tables, list_targets(swarm.tables)))
+    found = list_moves(swarm, service_id)
     assert len(found) == 2
     await swarm.store.apply(*map(plan_move, found))
     await swarm.pass_s(60)
@@ -61,14 +63,13 @@ async def test_all_at_once_by_hand(swarm):
 async def test_a_move_that_fails_brings_no_older_spec_back(swarm):
     nodes = await swarm.add_nodes(2)
     on_failure = {"UpdateConfig": UpdatePolicy(FailureAction="rollback")}
-    service_id = await swarm.create(spec(replicas=4, image="first", **on_failure))
-    await swarm.until_running(service_id, 4)
+    service_id = await swarm.start(spec(replicas=4, image="first", **on_failure), 4)
     await swarm.update(service_id, spec(replicas=4, image="second", **on_failure))
     await swarm.until(lambda: swarm.status(service_id) == "completed")
     await lose_and_regain(swarm, service_id, nodes[0], 4)
     there = {task.id for task in swarm.tasks(service_id)}
     swarm.agents.behave = lambda task: Behaviour(rejected=task.id not in there)
-    found = list(choose_moves(swarm.service(service_id), swarm.tables, list_targets(swarm.tables)))
+    found = list_moves(swarm, service_id)
     await swarm.store.apply(*map(plan_move, found))
     await swarm.pass_s(60)
     assert swarm.status(service_id) == "paused"
@@ -80,19 +81,15 @@ async def test_preferences_come_before_single_nodes(swarm):
     await swarm.add_nodes(3, rack="a")
     over = PlacementPreference(Spread=SpreadOver(SpreadDescriptor="node.labels.rack"))
     rules = {"Placement": PlacementRules(Preferences=[over])}
-    service_id = await swarm.create(spec(replicas=6, template=rules))
-    await swarm.until_running(service_id, 6)
+    service_id = await swarm.start(spec(replicas=6, template=rules), 6)
     await swarm.add_nodes(1, rack="b")
-    found = list(choose_moves(swarm.service(service_id), swarm.tables, list_targets(swarm.tables)))
+    found = list_moves(swarm, service_id)
     assert len(found) == 3  # half of them to the other rack
 
 
 async def test_a_node_without_room_gets_nothing(swarm):
     await swarm.add_nodes(2)
-    service_id = await swarm.create(spec(replicas=6))
-    await swarm.until_running(service_id, 6)
+    service_id = await swarm.start(spec(replicas=6), 6)
     (new,) = await swarm.add_nodes(1)
     await swarm.change_node(new, Availability="pause")
-    assert not list(
-        choose_moves(swarm.service(service_id), swarm.tables, list_targets(swarm.tables))
-    )
+    assert not list_moves(swarm, service_id)

@@ -36,8 +36,7 @@ def test_the_lowest_numbers_are_taken():
 
 async def test_scaling_up_and_down_and_to_nothing(swarm):
     await swarm.add_nodes(3)
-    service_id = await swarm.create(spec(replicas=1))
-    await swarm.until_running(service_id, 1)
+    service_id = await swarm.start(spec(replicas=1), 1)
     await swarm.scale(service_id, 50)
     await swarm.until_running(service_id, 50)
     loads = [len(swarm.tables.tasks_on(n.id)) for n in swarm.tables._by_id["node"].values()]
@@ -51,8 +50,7 @@ async def test_scaling_up_and_down_and_to_nothing(swarm):
 async def test_a_slot_taken_again_waits_until_its_old_task_is_down(swarm):
     await swarm.add_nodes(1)
     swarm.agents.behave = lambda task: Behaviour(stops_s=8)
-    service_id = await swarm.create(spec(replicas=2))
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(spec(replicas=2), 2)
     await swarm.scale(service_id, 1)
     await swarm.pass_s(1)
     await swarm.scale(service_id, 2)
@@ -76,8 +74,7 @@ async def test_a_slot_at_rest_counts_as_a_replica(swarm):
 
 async def test_a_removed_service_takes_its_tasks_along_once_they_are_down(swarm):
     await swarm.add_nodes(2)
-    service_id = await swarm.create(spec(replicas=3))
-    await swarm.until_running(service_id, 3)
+    service_id = await swarm.start(spec(replicas=3), 3)
     await swarm.remove(service_id)
     await swarm.pass_s(0.2)
     assert {t.desired_state for t in swarm.tasks(service_id)} == {TaskState.REMOVE}

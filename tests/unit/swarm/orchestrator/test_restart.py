@@ -118,8 +118,7 @@ async def test_a_delay_that_a_new_leader_finds_goes_on(swarm):
 
 async def test_a_drained_node_is_left_without_delay_and_gets_nothing(swarm):
     nodes = await swarm.add_nodes(2)
-    service_id = await swarm.create(spec(replicas=4))
-    await swarm.until_running(service_id, 4)
+    service_id = await swarm.start(spec(replicas=4), 4)
     await swarm.change_node(nodes[0], Availability="drain")
     took = await swarm.until(
         lambda: (
@@ -135,8 +134,7 @@ async def test_a_drained_node_is_left_without_delay_and_gets_nothing(swarm):
 
 async def test_a_paused_node_keeps_what_it_has_and_gets_no_more(swarm):
     nodes = await swarm.add_nodes(2)
-    service_id = await swarm.create(spec(replicas=2))
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(spec(replicas=2), 2)
     await swarm.change_node(nodes[0], Availability="pause")
     await swarm.scale(service_id, 5)
     await swarm.until_running(service_id, 5)
@@ -146,8 +144,7 @@ async def test_a_paused_node_keeps_what_it_has_and_gets_no_more(swarm):
 
 async def test_tasks_of_a_node_that_is_down_move_without_waiting_for_it(swarm):
     nodes = await swarm.add_nodes(2)
-    service_id = await swarm.create(spec(replicas=4))
-    await swarm.until_running(service_id, 4)
+    service_id = await swarm.start(spec(replicas=4), 4)
     await swarm.node_state(nodes[0], NodeState.DOWN)
     took = await swarm.until(
         lambda: sum(t.node_id == nodes[1] for t in swarm.running_tasks(service_id)) == 4
@@ -160,8 +157,7 @@ async def test_tasks_of_a_node_that_is_down_move_without_waiting_for_it(swarm):
 
 async def test_tasks_of_a_removed_node_are_orphaned_and_replaced(swarm):
     nodes = await swarm.add_nodes(2)
-    service_id = await swarm.create(spec(replicas=2))
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(spec(replicas=2), 2)
     await swarm.remove_node(nodes[0])
     await swarm.until(
         lambda: sum(t.node_id == nodes[1] for t in swarm.running_tasks(service_id)) == 2

@@ -94,8 +94,7 @@ async def test_it_follows_the_load_and_survives_its_leader(swarm):
             await swarm.store.apply(Update(msgspec.structs.replace(task, status=status)))
 
     await swarm.add_nodes(2)
-    service_id = await swarm.create(spec(replicas=1, Labels=LABELS))
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(spec(replicas=1, Labels=LABELS), 2)
     assert all(task.metered for task in swarm.running_tasks(service_id))
     await swarm.pass_s(40)
     await load(swarm, service_id, 100)
@@ -139,8 +138,7 @@ def manager_with_service():
 
 async def test_reports_of_loads_cost_one_look_each_and_no_more_later(swarm):
     await swarm.add_nodes(1)
-    service_id = await swarm.create(spec(replicas=2, Labels=LABELS))
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(spec(replicas=2, Labels=LABELS), 2)
     for number in range(60):  # not at the same moment of each period
         [task, _] = swarm.running_tasks(service_id)
         status = msgspec.structs.replace(task.status, cpu=45 + number % 2 * 10)

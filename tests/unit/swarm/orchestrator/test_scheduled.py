@@ -3,18 +3,17 @@
 from collections import Counter, defaultdict
 
 import msgspec
+import pytest
 
 from sampan.errors import InvalidArgument
 from sampan.swarm import service_labels
 from sampan.swarm.control.services import start_job, update_job
-from sampan.swarm.model import Cluster, JobStatus
+from sampan.swarm.model import JobStatus
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Update
 from sampan.wire.services import ReplicatedJobMode, ServiceMode, TaskRestart
-from sampan.wire.swarm import OrchestrationConfig
 from simulation.agents import Behaviour
-from simulation.swarm import Swarm, spec
-from simulation.virtual import run
+from simulation.swarm import spec
 
 HOUR_S = 3600
 
@@ -64,22 +63,22 @@ async def test_what_was_due_without_a_leader_runs_once(swarm):
     assert swarm.service(service_id).job.iteration == 2
 
 
-def test_a_run_that_still_goes_on():
-    async def runs(overlap):
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(1)
-            swarm.agents.behave = lasting(1.5 * HOUR_S)
-            service_id = await begin(swarm, job(overlap=overlap))
-            await swarm.pass_s(4.75 * HOUR_S)
-            service = swarm.service(service_id)
-            states = [task.status.state for task in swarm.tasks(service_id)]
-            return service.job.iteration, bool(service.job.skipped_ns), states
-
-    complete, running, shut_down = TaskState.COMPLETE, TaskState.RUNNING, TaskState.SHUTDOWN
-    # runs begin at 9 and 11; at 9, 10:30 and 12; at each full hour
-    assert run(runs("skip")) == (2, True, [complete, complete])
-    assert run(runs("wait")) == (3, False, [complete, complete, running])
-    assert run(runs("replace")) == (4, False, [shut_down, shut_down, shut_down, running])
+@pytest.mark.parametrize(
+    ("overlap", "states"),
+    [
+        ("skip", ["complete", "complete"]),  # runs begin at 9 and 11
+        ("wait", ["complete", "complete", "running"]),  # at 9, 10:30 and 12
+        ("replace", ["shutdown", "shutdown", "shutdown", "running"]),  # at each full hour
+    ],
+)
+async def test_a_run_that_still_goes_on(swarm, overlap, states):
+    await swarm.add_nodes(1)
+    swarm.agents.behave = lasting(1.5 * HOUR_S)
+    service_id = await begin(swarm, job(overlap=overlap))
+    await swarm.pass_s(4.75 * HOUR_S)
+    assert [task.status.state.word for task in swarm.tasks(service_id)] == states
+    status = swarm.service(service_id).job
+    assert (status.iteration, bool(status.skipped_ns)) == (len(states), overlap == "skip")
 
 
 def test_updates_wait_for_their_time_unless_they_are_forced():
@@ -127,10 +126,7 @@ async def test_a_run_waits_for_all_attempts_of_the_one_before(swarm):
 
 async def test_without_a_limit_of_history_all_runs_stay(swarm):
     await swarm.add_nodes(1)
-    [cluster] = swarm.tables.all(Cluster)
-    config = OrchestrationConfig(TaskHistoryRetentionLimit=-1)
-    changed = msgspec.structs.replace(cluster.spec, Orchestration=config)
-    await swarm.store.apply(Update(msgspec.structs.replace(cluster, spec=changed)))
+    await swarm.keep_history(-1)
     swarm.agents.behave = lasting(5)
     service_id = await begin(swarm, job())
     await swarm.pass_s(7.5 * HOUR_S)
@@ -150,16 +146,12 @@ async def test_a_manager_of_an_older_version_starts_no_second_run(swarm):
     assert attempts(swarm, service_id) == {1: 1}
 
 
-def test_a_manager_without_the_time_zone_runs_nothing(monkeypatch):
-    async def play():
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(1)
-            monkeypatch.setattr(service_labels, "_parsed", refuse)
-            service_id = await begin(swarm, job())
-            await swarm.pass_s(60)
-            assert not swarm.tasks(service_id)
-
+async def test_a_manager_without_the_time_zone_runs_nothing(swarm, monkeypatch):
     def refuse(text, zone):
         raise InvalidArgument("no such time zone here")
 
-    run(play())
+    await swarm.add_nodes(1)
+    monkeypatch.setattr(service_labels, "_parsed", refuse)
+    service_id = await begin(swarm, job())
+    await swarm.pass_s(60)
+    assert not swarm.tasks(service_id)

@@ -51,8 +51,7 @@ async def test_a_job_runs_once(swarm, mode):
 async def test_a_service_has_one_task_in_each_place(swarm, wanted, order):
     await swarm.add_nodes(5)
     async with two_leaders(swarm):
-        service_id = await swarm.create(wanted)
-        await swarm.until_running(service_id, 5)
+        service_id = await swarm.start(wanted, 5)
         assert set(places(swarm, service_id).values()) == {1}
         policy = {"UpdateConfig": UpdatePolicy(Order=order, Parallelism=0)}
         new = spec(image="new", Mode=wanted.Mode, **policy)
@@ -64,8 +63,7 @@ async def test_a_service_has_one_task_in_each_place(swarm, wanted, order):
 async def test_a_drained_task_with_a_volume_gets_one_successor(swarm):
     await swarm.add_nodes(3)
     async with two_leaders(swarm):
-        service_id = await swarm.create(with_moving_volume(spec()))
-        await swarm.until_running(service_id, 1)
+        service_id = await swarm.start(with_moving_volume(spec()), 1)
         (task,) = swarm.running_tasks(service_id)
         await swarm.change_node(task.node_id, Availability="drain")
         await swarm.pass_s(60)

@@ -28,8 +28,9 @@ async def _updated(
 ) -> str:
     """A service of image old that has just been told to become new, which behaves so."""
     await swarm.add_nodes(3)
-    service_id = await swarm.create(spec(replicas=replicas, image="old", UpdateConfig=policy))
-    await swarm.until_running(service_id, replicas)
+    service_id = await swarm.start(
+        spec(replicas=replicas, image="old", UpdateConfig=policy), replicas
+    )
     if behaviour:
         swarm.agents.behave = _broken("new", **behaviour)
     await swarm.update(service_id, spec(replicas=replicas, image="new", UpdateConfig=policy))
@@ -182,8 +183,7 @@ async def test_a_new_leader_finishes_the_update(swarm):
 
 async def test_force_replaces_all_and_scaling_or_met_constraints_none(swarm):
     await swarm.add_nodes(2, zone="a")
-    service_id = await swarm.create(spec(replicas=2))
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(spec(replicas=2), 2)
     first = {task.id for task in swarm.running_tasks(service_id)}
     rules = PlacementRules(Constraints=["node.labels.zone==a"])
     await swarm.update(service_id, spec(replicas=3, template={"Placement": rules}))
@@ -200,8 +200,7 @@ async def test_force_replaces_all_and_scaling_or_met_constraints_none(swarm):
 async def test_a_global_service_is_updated_node_by_node(swarm):
     await swarm.add_nodes(3)
     parts = {"Mode": ServiceMode(Global=Empty())}
-    service_id = await swarm.create(spec(image="old", **parts))
-    await swarm.until_running(service_id, 3)
+    service_id = await swarm.start(spec(image="old", **parts), 3)
     await swarm.update(service_id, spec(image="new", **parts))
     fewest = 3
     while swarm.status(service_id) != "completed":
@@ -215,8 +214,7 @@ async def test_a_global_service_is_updated_node_by_node(swarm):
 async def test_the_new_task_waits_a_minute_at_most_for_the_old_one():
     async with Swarm(lawful=False).running() as swarm:
         await swarm.add_nodes(1)
-        service_id = await swarm.create(spec(image="old"))
-        await swarm.until_running(service_id, 1)
+        service_id = await swarm.start(spec(image="old"), 1)
         swarm.agents.behave = lambda task: Behaviour(stops_s=1000)
         await swarm.update(service_id, spec(image="new"))
         took = await swarm.until(lambda: len(_of(swarm.running_tasks(service_id), "new")) == 1, 100)
@@ -247,8 +245,7 @@ async def test_an_update_goes_on_when_a_node_is_lost(swarm):
 
 async def test_an_update_goes_on_when_a_full_store_has_room_again(swarm, monkeypatch):
     await swarm.add_nodes(2)
-    service_id = await swarm.create(spec(replicas=4))
-    await swarm.until_running(service_id, 4)
+    service_id = await swarm.start(spec(replicas=4), 4)
     write, is_full = swarm.store.apply, [False]
 
     async def apply(*changes):

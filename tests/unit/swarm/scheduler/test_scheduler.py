@@ -98,8 +98,7 @@ async def test_each_filter_explains_itself(swarm):
 async def test_host_ports_allow_one_task_on_a_node(swarm):
     await swarm.add_nodes(2)
     port = PortConfig(Protocol="tcp", TargetPort=80, PublishedPort=80, PublishMode="host")
-    service_id = await swarm.create(spec(replicas=3, ports=[port]))
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(spec(replicas=3, ports=[port]), 2)
     assert set(_loads(swarm, service_id).values()) == {1}
     [waiting] = swarm.tasks(service_id, TaskState.PENDING)
     assert waiting.status.err == ("no suitable node (host-mode port already in use on 2 nodes)")
@@ -111,8 +110,7 @@ async def test_host_ports_allow_one_task_on_a_node(swarm):
 async def test_replicas_on_a_node_have_a_limit(swarm):
     await swarm.add_nodes(2)
     rules = PlacementRules(MaxReplicas=2)
-    service_id = await swarm.create(spec(replicas=5, template={"Placement": rules}))
-    await swarm.until_running(service_id, 4)
+    service_id = await swarm.start(spec(replicas=5, template={"Placement": rules}), 4)
     [waiting] = swarm.tasks(service_id, TaskState.PENDING)
     assert waiting.status.err == "no suitable node (max replicas per node limit exceed)"
     await swarm.add_nodes(1)
@@ -123,8 +121,7 @@ async def test_replicas_on_a_node_have_a_limit(swarm):
 async def test_reservations_fill_nodes_and_what_ends_makes_room(swarm):
     await swarm.add_nodes(2)
     template = _reserving(NanoCPUs=3 * NANOS, MemoryBytes=1 << 30)
-    first = await swarm.create(spec(name="first", replicas=4, template=template))
-    await swarm.until_running(first, 4)
+    first = await swarm.start(spec(name="first", replicas=4, template=template), 4)
     second = await swarm.create(spec(name="second", template=template))
     await swarm.pass_s(2)
     assert "insufficient resources on 2 nodes" in swarm.tasks(second)[0].status.err
@@ -147,8 +144,7 @@ async def test_generic_resources_are_counted_and_named_pieces_given_out(swarm):
         for kind in ("gpu", "ssd")
     ]
     template = _reserving(GenericResources=asked)
-    service_id = await swarm.create(spec(replicas=4, template=template))
-    await swarm.until_running(service_id, 3)
+    service_id = await swarm.start(spec(replicas=4, template=template), 3)
     given = [task.generic_resources for task in swarm.running_tasks(service_id)]
     pieces = sorted(each[0].NamedResourceSpec.Value for each in given)
     assert pieces == ["a", "b", "c"]
@@ -160,10 +156,8 @@ async def test_generic_resources_are_counted_and_named_pieces_given_out(swarm):
 async def test_tasks_go_where_fewest_of_their_service_are_then_where_fewest_are(swarm):
     nodes = await swarm.add_nodes(3, zone="a")
     rules = PlacementRules(Constraints=[f"node.id=={nodes[0]}"])
-    busy = await swarm.create(spec("busy", replicas=5, template={"Placement": rules}))
-    await swarm.until_running(busy, 5)
-    service_id = await swarm.create(spec("even", replicas=2))
-    await swarm.until_running(service_id, 2)
+    await swarm.start(spec("busy", replicas=5, template={"Placement": rules}), 5)
+    service_id = await swarm.start(spec("even", replicas=2), 2)
     assert _loads(swarm, service_id) == {nodes[1]: 1, nodes[2]: 1}
     await swarm.scale(service_id, 6)
     await swarm.until_running(service_id, 6)
@@ -177,8 +171,7 @@ async def test_preferences_spread_over_values_before_nodes(swarm):
     over = PlacementPreference(Spread=SpreadOver(SpreadDescriptor="node.labels.zone"))
     rules = PlacementRules(Preferences=[over], Constraints=["node.labels.zone!="], MaxReplicas=5)
     rules = replace(rules, Constraints=["node.labels.zone!=none"])
-    service_id = await swarm.create(spec(replicas=12, template={"Placement": rules}))
-    await swarm.until_running(service_id, 12)
+    service_id = await swarm.start(spec(replicas=12, template={"Placement": rules}), 12)
     loads = _loads(swarm, service_id)
     assert loads[east[0]] == 4
     assert sorted(loads[each] for each in west) == [1, 1, 2]
@@ -192,8 +185,7 @@ async def test_a_node_where_it_often_failed_comes_last(swarm):
     bad = nodes[0]
     swarm.agents.behave = lambda task: Behaviour(rejected=task.node_id == bad)
     template = {"RestartPolicy": TaskRestart(Delay=NANOS // 10)}
-    service_id = await swarm.create(spec(replicas=2, template=template))
-    await swarm.until_running(service_id, 2)
+    service_id = await swarm.start(spec(replicas=2, template=template), 2)
     assert _loads(swarm, service_id) == {nodes[1]: 2}
     await swarm.pass_s(301)
     swarm.agents.behave = lambda task: Behaviour()
@@ -217,8 +209,7 @@ async def test_description_without_plugins_refuses_nothing(swarm):
     [node_id] = await swarm.add_nodes(1)
     node = swarm.tables.find(Node, node_id)
     await swarm.store.apply(Update(replace(node, description=NodeDescription())))
-    service_id = await swarm.create(spec(template={"LogDriver": DriverConfig(Name="x")}))
-    await swarm.until_running(service_id, 1)
+    await swarm.start(spec(template={"LogDriver": DriverConfig(Name="x")}), 1)
 
 
 async def test_a_placement_that_was_not_written_takes_nothing(swarm):
@@ -235,6 +226,5 @@ async def test_a_placement_that_was_not_written_takes_nothing(swarm):
         return await apply(*changes)
 
     swarm.store.apply = losing
-    service_id = await swarm.create(spec(template=_reserving(NanoCPUs=5 * NANOS)))
-    await swarm.until_running(service_id, 1)
+    await swarm.start(spec(template=_reserving(NanoCPUs=5 * NANOS)), 1)
     assert len(lost) == 3
