@@ -127,8 +127,8 @@ class ContainerController:
         return render_payloads(self.task, self.dependencies, Expander(self.task, self.node()))
 
     async def _pull(self, image: str) -> None:
-        """Fetch the image from other nodes, else its registry, else a manager. Failures are only
-        logged: creating the container reports a missing image.
+        """Fetch the image from other nodes, else its registry, else a manager. Raises NotFound
+        with the registry's reason if the image isn't here in the end.
         """
         named = parse_reference(image)
         reference = named if named.digest or named.tag else named.with_tag("latest")
@@ -151,6 +151,8 @@ class ContainerController:
             )
             if not await self._is_image_present(image):
                 await self.engine.shared.fetch_archive(self.task)
+            if not await self._is_image_present(image):
+                raise NotFound(f"image {image} can't be pulled: {error.message}") from error
 
     async def _is_image_present(self, image: str) -> bool:
         try:

@@ -90,7 +90,7 @@ def _check_amounts(amounts: Limit | ResourceAmounts | None) -> None:
 def _check_swap(resources: ResourceRequirements) -> None:
     swap, swappiness = resources.SwapBytes, resources.MemorySwappiness
     if swap is not None and not (resources.Limits and resources.Limits.MemoryBytes):
-        raise Refused("invalid swap value: it needs a memory limit")
+        raise Refused("memory swap provided, but no memory-limit was set")
     if swap is not None and swap < -1:
         raise Refused(f"invalid swap value {swap}: Must be -1 or more")
     if swappiness is not None and not -1 <= swappiness <= 100:

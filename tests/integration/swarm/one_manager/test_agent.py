@@ -105,7 +105,7 @@ def test_failures_are_told_in_docker_s_words(swarm, service):
     sick = ("--health-cmd", "false", "--health-interval", "200ms", "--health-retries", "2")
     no_source = 'invalid mount config for type "bind": bind source path does not exist: /none'
     cases = {
-        "image": (("no-such-image:x",), "Rejected", "No such image: no-such-image:x"),
+        "image": (("127.0.0.1:1/none:x",), "Rejected", "none:x can't be pulled: Get "),
         "status": ((BUSYBOX, "sh", "-c", "exit 7"), "Failed", "task: non-zero exit (7)"),
         "program": ((BUSYBOX, "/no/such/program"), "Failed", "starting container failed: "),
         "mount": (("--mount", "type=bind,src=/none,dst=/x", BUSYBOX, "ls"), "Rejected", no_source),
