@@ -87,12 +87,7 @@ class ContainerWiring:
         self._core, self._parts, self._shared = core, parts, core.shared
         self._hub = AttachHub()
         self._execs = Execs(**self._shared, facts=parts.facts)
-        self.health = HealthChecks(
-            registry=core.containers,
-            execs=self._execs,
-            events=core.events,
-            background=core.background,
-        )
+        self.health = HealthChecks(**self._shared, execs=self._execs)
         self._updater = Updater(**self._shared, layout=parts.layout, facts=parts.facts)
         self._make_resources()
         self._make_lifecycle()

@@ -11,7 +11,6 @@ import asyncio
 import contextlib
 import json
 import logging
-import os
 import shutil
 import signal
 import subprocess
@@ -49,10 +48,6 @@ log = logging.getLogger(__name__)
 KILLED = 128 + signal.SIGKILL
 
 
-def _ignore() -> None:
-    return
-
-
 class ContainerTask:
     def __init__(
         self,
@@ -71,7 +66,7 @@ class ContainerTask:
         self.program = program
         self._workers = workers
         self._warmth = warmth
-        self.on_oom: Callable[[], object] = _ignore  # its memory ran out, killed or not
+        self.on_oom: Callable[[], object] | None = None  # its memory ran out, killed or not
         self._launching = False
         self._pidfd: PidFd | None = None
         self._ready: asyncio.Future[None] = loop.create_future()
@@ -97,14 +92,17 @@ class ContainerTask:
             raise Internal(f"the monitor of {self.id} failed: {detail}") from error
 
     def take_over(self, facts: dict[str, Any]) -> None:
-        """Take over a running container from what its monitor says."""
-        self._note_running(facts)
+        """Take the pid and start time of the running container from its monitor's `facts`."""
+        self.pid = facts["pid"]
+        self.started_ns = facts["started_ns"]
+        with contextlib.suppress(ProcessLookupError):
+            self._pidfd = PidFd.open(self.pid)
 
     def take_over_silent(self, facts: dict[str, Any], answer: Awaitable[dict[str, Any]]) -> None:
         """Take over a running container whose monitor doesn't say anything yet."""
         log.warning(fields("monitor silent", id=self.id, pid=facts["pid"]))
         self.control.mark_silent()
-        self._note_running(facts)
+        self.take_over(facts)
         self._waking = asyncio.get_running_loop().create_task(self._wake(answer))
 
     async def _wake(self, answer: Awaitable[dict[str, Any]]) -> None:
@@ -115,12 +113,9 @@ class ContainerTask:
             if facts["exit"] is not None:
                 self._learn_exit(facts["exit"])
 
-    async def await_gone(self, facts: dict[str, Any]) -> None:
+    async def await_gone(self) -> None:
         """Wait up to `GONE_S` until the monitor has removed the ended task's state."""
-        if facts["state"] != "gone":
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(GONE_S):
-                    await asyncio.shield(self._gone)
+        await asyncio.wait([self._gone], timeout=GONE_S)
 
     # -- life
 
@@ -130,7 +125,7 @@ class ContainerTask:
         try:
             with self._warmth.keep_warm():
                 facts = await self.control.call("launch")
-            self._note_running(facts)
+            self.take_over(facts)
             before_ns, between_ns, after_ns = facts["moments_ns"]
             note("start.runtime create", before_ns / 1e9, between_ns / 1e9)
             note("start.runtime start", between_ns / 1e9, after_ns / 1e9)
@@ -189,7 +184,7 @@ class ContainerTask:
         if self.pid and not self._exit.done():
             raise Conflict(f"task {self.id} is running")
         if self.pid:
-            await self.await_gone({"state": "exited"})
+            await self.await_gone()
         await self.detach()
         if self._is_stuck:
             await end_monitor(self.spec.state_dir)
@@ -283,8 +278,9 @@ class ContainerTask:
             case "exit":
                 self._learn_exit(event)
             case "oom":
-                self._oom_told = self.on_oom is not _ignore
-                self.on_oom()
+                if self.on_oom is not None:
+                    self._oom_told = True
+                    self.on_oom()
             case "gone":
                 if event["error"]:
                     log.warning(fields("runtime delete failed", id=self.id, why=event["error"]))
@@ -306,13 +302,6 @@ class ContainerTask:
             return
         _resolve(self._gone, None)
         self._end_execs()
-
-    def _note_running(self, facts: dict[str, Any]) -> None:
-        """Take the pid and start time from the monitor's answer, and open a pidfd."""
-        self.pid = facts["pid"]
-        self.started_ns = facts["started_ns"]
-        with contextlib.suppress(ProcessLookupError):
-            self._pidfd = PidFd.open(self.pid)
 
     def _learn_exit(self, ended: dict[str, Any]) -> None:
         """Complete the task's exit status from the monitor's report."""
@@ -350,9 +339,7 @@ class ContainerTask:
         """Wait for a killed container's end, and kill its monitor if that stays silent."""
         assert self._pidfd is not None
         await self._pidfd.wait()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(GRACE_S):
-                await asyncio.shield(self._exit)
+        await asyncio.wait([self._exit], timeout=GRACE_S)
         if not self._exit.done():
             self.control.close()
             await end_monitor(self.spec.state_dir)
@@ -407,11 +394,9 @@ def read_exit(spec: ContainerTaskSpec) -> ExitStatus | None:
 
 def write_exit(spec: ContainerTaskSpec, code: int) -> ExitStatus:
     """Record an end in the monitor's place; an earlier record wins."""
-    folder = os.open(spec.state_dir, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        exitfile.write(folder, code, time.time_ns(), oom_killed=False)
-    finally:
-        os.close(folder)
+    exitfile.write(
+        str(spec.state_dir), {"code": code, "exited_ns": time.time_ns(), "oom_killed": False}
+    )
     recorded = read_exit(spec)
     assert recorded is not None
     return recorded

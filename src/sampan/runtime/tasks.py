@@ -27,7 +27,6 @@ from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout, find_own_procs_file
 from sampan.linux.pidfd import read_start_tick
 from sampan.runtime.cgroup_warmup import GroupWarmth
-from sampan.runtime.exec_task import ExecTask
 from sampan.runtime.log_sender import LogSenderProcess
 from sampan.runtime.monitor import files, runningfile
 from sampan.runtime.monitor.client import Zygote, connect, end_monitor
@@ -35,29 +34,10 @@ from sampan.runtime.monitor.control import MonitorGone
 from sampan.runtime.runtimes import RuntimeProgram
 from sampan.runtime.sealed_programs import SealedPrograms
 from sampan.runtime.spec.seccomp import SeccompPrograms
-from sampan.runtime.streams import TaskStream
 from sampan.runtime.task import KILLED, ContainerTask, read_exit, write_exit
-from sampan.runtime.task_spec import (
-    ContainerTaskSpec,
-    ExecSpec,
-    ExitStatus,
-    LaunchFailed,
-    LogTarget,
-    RemoteLog,
-)
+from sampan.runtime.task_spec import ContainerTaskSpec, ExitStatus, LogTarget, RemoteLog
 
-__all__ = [
-    "ContainerTask",
-    "ContainerTaskSpec",
-    "ExecSpec",
-    "ExecTask",
-    "ExitStatus",
-    "LaunchFailed",
-    "LogTarget",
-    "RemoteLog",
-    "TaskService",
-    "TaskStream",
-]
+__all__ = ["ContainerTaskSpec", "LogTarget", "RemoteLog", "TaskService"]
 
 PATIENCE_S = 5.0  # for all silent monitors together, since the engine's start waits for them
 LEAST_PATIENCE_S = 0.5
@@ -204,7 +184,8 @@ class TaskService:
         if facts["state"] == "running":
             task.take_over(facts)
             return task
-        await task.await_gone(facts)
+        if facts["state"] != "gone":
+            await task.await_gone()
         await task.detach()
         return None
 

@@ -3,15 +3,17 @@
 import asyncio
 import secrets
 import shutil
+import signal
 import subprocess
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import msgspec
 import pytest
 
+from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
 from sampan.linux.cgroups import CgroupLayout, mount_missing
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.seccomp import load_default_profile, resolve
@@ -21,14 +23,10 @@ from sampan.runtime.spec.spec_builder import (
     build_spec,
     list_capabilities,
 )
-from sampan.runtime.tasks import (
-    ContainerTask,
-    ContainerTaskSpec,
-    ExitStatus,
-    LogTarget,
-    TaskService,
-    TaskStream,
-)
+from sampan.runtime.streams import TaskStream
+from sampan.runtime.task import ContainerTask
+from sampan.runtime.task_spec import ContainerTaskSpec, ExecSpec, ExitStatus, LogTarget
+from sampan.runtime.tasks import TaskService
 from sampan.wire.containers import HostSettings
 from sampan.wire.stdcopy import Demultiplexer, Stream
 
@@ -68,9 +66,33 @@ class Bench:
         self._rootfs = rootfs
         self._facts = HostLimits.detect(layout)
         self._specs: list[ContainerTaskSpec] = []
+        self.service = TaskService(root, layout=layout)
 
-    def service(self) -> TaskService:
-        return TaskService(self.root, layout=self.layout)
+    async def create(self, *args: str, **options: Any) -> ContainerTask:
+        return await self.service.create(self.spec(*args, **options))
+
+    async def launch(self, *args: str, **options: Any) -> ContainerTask:
+        task = await self.create(*args, **options)
+        await task.launch()
+        return task
+
+    async def attend(self, *args: str, **options: Any) -> tuple[ContainerTask, TaskStream]:
+        """Launch a container with a client that is attached from its beginning."""
+        task = await self.create(*args, **options)
+        stream = await attach(task)
+        await task.launch()
+        return task, stream
+
+    async def restart(self, *tasks: ContainerTask) -> None:
+        """Let go of the tasks, and replace the service as a new daemon would."""
+        for task in tasks:
+            await task.detach()
+        await self.service.close()
+        self.service = TaskService(self.root, layout=self.layout)
+        await self.service.start()
+
+    async def adopt(self, spec: ContainerTaskSpec) -> ContainerTask | ExitStatus | None:
+        return await asyncio.wait_for(self.service.adopt(spec.id, spec), 60)
 
     def spec(
         self, *args: str, host: HostSettings | None = None, log: bool = True, **options: Any
@@ -117,14 +139,15 @@ class Bench:
         return [msgspec.json.decode(row) for row in spec.log.path.read_bytes().splitlines()]
 
     async def sweep(self) -> None:
-        service = self.service()
+        await self.service.close()
         for spec in self._specs:
-            await service.discard(spec)
+            await self.service.discard(spec)
 
 
 @pytest.fixture
 def bench(tmp_path: Path, rootfs: Path, layout: CgroupLayout) -> Iterator[Bench]:
     made = Bench(tmp_path, rootfs, layout)
+    asyncio.run(made.service.start())
     yield made
     asyncio.run(made.sweep())
     layout.remove(made.group)
@@ -143,40 +166,13 @@ def _is_below(link: Path, folder: Path) -> bool:
         return False
 
 
-Scenario = Callable[[TaskService], Awaitable[None]]
+async def attach(task: ContainerTask) -> TaskStream:
+    return await task.attach(stdin=True, stdout=True, stderr=True)
 
 
-@pytest.fixture
-def run(bench: Bench) -> Callable[[Scenario], None]:
-    """Run a coroutine function with a started service that is closed afterwards."""
-
-    def play(scenario: Scenario) -> None:
-        async def main() -> None:
-            service = bench.service()
-            await service.start()
-            try:
-                await scenario(service)
-            finally:
-                await service.close()
-
-        asyncio.run(main())
-
-    return play
-
-
-async def collect(task: ContainerTask, **streams: bool) -> Callable[[], Awaitable[bytes]]:
-    """Attach now; the function returned reads to the end."""
-    chosen = {"stdin": False, "stdout": True, "stderr": True, **streams}
-    stream = await task.attach(**chosen)
-
-    async def read() -> bytes:
-        found = bytearray()
-        while data := await stream.read():
-            found += data
-        await stream.aclose()
-        return bytes(found)
-
-    return read
+def exec_of(name: str, *args: str, uid: int = 0, **options: Any) -> ExecSpec:
+    process = {"cwd": "/", "env": ["PATH=/bin"], "user": {"uid": uid, "gid": 0}, "args": args}
+    return ExecSpec(id=name, process=process, **options)
 
 
 def output(data: bytes, stream: Stream = Stream.STDOUT) -> bytes:
@@ -193,6 +189,20 @@ async def rest_of(stream: TaskStream) -> bytes:
 
 
 async def finish(task: ContainerTask) -> ExitStatus:
-    status = await task.wait()
+    status = await asyncio.wait_for(task.wait(), 60)
     await task.delete()
     return status
+
+
+async def kill(task: ContainerTask) -> None:
+    await task.kill(signal.SIGKILL)
+    assert (await finish(task)).code == 137
+
+
+def parent_of(pid: int) -> int:
+    rows = Path(f"/proc/{pid}/status").read_text().splitlines()
+    return next(int(row.split()[1]) for row in rows if row.startswith("PPid:"))
+
+
+def children_of(pid: int) -> list[int]:
+    return [int(one) for one in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from integration.runtime.conftest import collect
+from integration.runtime.conftest import finish, kill, rest_of
 from sampan.linux.cgroup_stats import read_stats
 from sampan.linux.cgroups import CgroupLimits, find_own_procs_file
 from sampan.runtime.cgroup_warmup import rejoin
@@ -14,81 +14,63 @@ from sampan.wire.stdcopy import Demultiplexer
 pytestmark = pytest.mark.integration
 
 
-def play(bench, run, script, host=None):
-    """Output and status of a shell script in a container."""
-    found = []
-
-    async def scenario(service):
-        task = await service.create(bench.spec("sh", "-c", script, host=host))
-        read = await collect(task)
-        await task.launch()
-        data = b"".join(part for _, part in Demultiplexer().feed(await read()))
-        found.append((data.decode(), (await task.wait()).code))
-        await task.delete()
-
-    run(scenario)
-    return found[0]
+async def play(bench, script, host=None):
+    """Return the output and status of a shell script in a container."""
+    task, stream = await bench.attend("sh", "-c", script, host=host)
+    data = b"".join(part for _, part in Demultiplexer().feed(await rest_of(stream)))
+    return data.decode(), (await finish(task)).code
 
 
-def test_statistics_and_update_of_a_living_group(bench, run):
-    async def scenario(service):
-        host = HostSettings(Memory=64 << 20, MemorySwap=128 << 20, PidsLimit=50)
-        spec = bench.spec("sleep", "60", host=host)
-        task = await service.create(spec)
-        await task.launch()
-        stats = read_stats(bench.layout, spec.cgroup_path)
-        assert stats.memory.limit_bytes == 64 << 20
-        assert stats.memory.usage_bytes > 0
-        assert (stats.pids, stats.pids_limit) == (1, 50)
-        assert stats.cpu.total_ns > 0
-        assert bench.layout.processes(spec.cgroup_path) == [task.pid]
-        for memory, swap in ((256 << 20, 300 << 20), (32 << 20, 40 << 20)):
-            wanted = CgroupLimits(
-                memory_bytes=memory, memory_swap_bytes=swap, pids=20, cpu_shares=256
-            )
-            bench.layout.update(spec.cgroup_path, wanted)
-            stats = read_stats(bench.layout, spec.cgroup_path)
-            assert (stats.memory.limit_bytes, stats.pids_limit) == (memory, 20)
-        await task.kill(9)
-        await task.wait()
-        await task.delete()
-
-    run(scenario)
+async def test_statistics_and_update_of_a_living_group(bench):
+    host = HostSettings(Memory=64 << 20, MemorySwap=128 << 20, PidsLimit=50)
+    task = await bench.launch("sleep", "60", host=host)
+    stats = read_stats(bench.layout, task.spec.cgroup_path)
+    assert stats.memory.limit_bytes == 64 << 20
+    assert stats.memory.usage_bytes > 0
+    assert (stats.pids, stats.pids_limit) == (1, 50)
+    assert stats.cpu.total_ns > 0
+    assert bench.layout.processes(task.spec.cgroup_path) == [task.pid]
+    for memory, swap in ((256 << 20, 300 << 20), (32 << 20, 40 << 20)):
+        wanted = CgroupLimits(memory_bytes=memory, memory_swap_bytes=swap, pids=20, cpu_shares=256)
+        bench.layout.update(task.spec.cgroup_path, wanted)
+        stats = read_stats(bench.layout, task.spec.cgroup_path)
+        assert (stats.memory.limit_bytes, stats.pids_limit) == (memory, 20)
+    await kill(task)
 
 
-def test_process_limit_stops_forks(bench, run):
+async def test_process_limit_stops_forks(bench):
     script = "for i in 1 2 3 4 5 6; do sleep 1 & done; wait"
-    text, code = play(bench, run, script, HostSettings(PidsLimit=4))
+    text, code = await play(bench, script, HostSettings(PidsLimit=4))
     assert "fork" in text
     assert code == 2
 
 
-def test_ulimits_are_set(bench, run):
+async def test_ulimits_are_set(bench):
     host = HostSettings(Ulimits=[Ulimit(Name="nofile", Soft=123, Hard=456)])
-    assert play(bench, run, "ulimit -Sn; ulimit -Hn", host) == ("123\n456\n", 0)
+    assert await play(bench, "ulimit -Sn; ulimit -Hn", host) == ("123\n456\n", 0)
 
 
-def test_default_devices_work_and_others_are_denied(bench, run):
+async def test_default_devices_work_and_others_are_denied(bench):
     script = (
         "head -c 4 /dev/urandom | wc -c; echo x > /dev/null; echo x > /dev/full; "
         "mknod /dev/disk b 254 0 && head -c 1 /dev/disk"
     )
-    text, code = play(bench, run, script)
+    text, code = await play(bench, script)
     assert "4" in text.split()  # two streams have no order
     assert "No space left" in text
     assert "Operation not permitted" in text
     assert code == 1
 
 
-def test_no_new_privileges_and_unconfined_roots(bench, run):
+async def test_no_new_privileges_and_unconfined_roots(bench):
     host = HostSettings(SecurityOpt=["no-new-privileges"])
-    text, _ = play(bench, run, "grep NoNewPrivs /proc/self/status", host)
+    text, _ = await play(bench, "grep NoNewPrivs /proc/self/status", host)
     assert text.split()[-1] == "1"
 
 
-def test_a_read_only_root_with_masked_paths(bench, run):
-    text, _ = play(
-        bench, run, "touch /x; cat /proc/timer_list | wc -c", HostSettings(ReadonlyRootfs=True)
+async def test_a_read_only_root_with_masked_paths(bench):
+    text, _ = await play(
+        bench, "touch /x; cat /proc/timer_list | wc -c", HostSettings(ReadonlyRootfs=True)
     )
     assert "Read-only file system" in text
     assert "0" in text.splitlines()

@@ -102,11 +102,11 @@ def listener():
 UPGRADED = b"HTTP/1.1 101 UPGRADED\r\nContent-Type: raw\r\n\r\nearly"
 
 
-def test_hijacked_streams_keep_early_bytes_and_read_on_after_the_half_close(listener):
+def _converse(listener, client, context=None):
+    """Hijack a stream, send and half-close; return what client and server have received."""
     seen: list[bytes] = []
-    thread = threading.Thread(target=_serve_once, args=(listener, UPGRADED, seen))
+    thread = threading.Thread(target=_serve_once, args=(listener, UPGRADED, seen, context))
     thread.start()
-    client = Client(EngineAddress(f"tcp://127.0.0.1:{listener.getsockname()[1]}"))
     hijacked = client.hijack("/exec/1/start", body={"Tty": False})
     received = hijacked.early
     while len(received) < 5:
@@ -117,66 +117,48 @@ def test_hijacked_streams_keep_early_bytes_and_read_on_after_the_half_close(list
         received += data
     hijacked.stream.close()
     thread.join()
-    assert received == b"earlylate"
-    assert b"".join(seen) == b"input"
+    return received, b"".join(seen)
+
+
+def _client(listener, ca=None):
+    files = ca and TlsFiles(str(ca), "", "", verify=True)
+    return Client(EngineAddress(f"tcp://127.0.0.1:{listener.getsockname()[1]}", tls=files))
+
+
+def test_hijacked_streams_keep_early_bytes_and_read_on_after_the_half_close(listener):
+    assert _converse(listener, _client(listener)) == (b"earlylate", b"input")
 
 
 def test_an_engine_that_does_not_upgrade_is_refused(listener):
     reply = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
     thread = threading.Thread(target=_serve_once, args=(listener, reply, []))
     thread.start()
-    client = Client(EngineAddress(f"tcp://127.0.0.1:{listener.getsockname()[1]}"))
     with pytest.raises(UpgradeRefused, match="received 200"):
-        client.hijack("/exec/1/start")
+        _client(listener).hijack("/exec/1/start")
     thread.join()
 
 
-@pytest.fixture(scope="module")
-def certificate(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("tls")
-    subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj",
-         "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout",
-         folder / "key.pem", "-out", folder / "cert.pem"],
-        check=True, capture_output=True, timeout=30,
-    )  # fmt: skip
-    return folder
-
-
-def _tls_client(listener, ca, *, verify):
-    files = TlsFiles(str(ca), "", "", verify=verify)
-    return Client(EngineAddress(f"tcp://127.0.0.1:{listener.getsockname()[1]}", tls=files))
-
-
-def test_tls_verifies_and_half_closes(listener, certificate):
+def _make_identity(path):
+    """Write a key and its certificate for 127.0.0.1 to `path`; return a server's context."""
+    words = (
+        "openssl req -x509 -newkey ed25519 -nodes -subj /CN=x -addext subjectAltName=IP:127.0.0.1"
+    )
+    files = ["-keyout", path.with_suffix(".key"), "-out", path]
+    subprocess.run([*words.split(), *files], check=True, capture_output=True, timeout=30)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(certificate / "cert.pem", certificate / "key.pem")
-    seen: list[bytes] = []
-    thread = threading.Thread(target=_serve_once, args=(listener, UPGRADED, seen, context))
-    thread.start()
-    hijacked = _tls_client(listener, certificate / "cert.pem", verify=True).hijack("/x")
-    received = hijacked.early
-    while len(received) < 5:
-        received += hijacked.stream.recv(100)
-    hijacked.stream.sendall(b"input")
-    hijacked.stream.shutdown_write()
-    while data := hijacked.stream.recv(100):
-        received += data
-    hijacked.stream.close()
-    thread.join()
-    assert received == b"earlylate"
-    assert b"".join(seen) == b"input"
+    context.load_cert_chain(path, path.with_suffix(".key"))
+    return context
 
 
-def test_tls_refuses_a_certificate_of_nobody(listener, certificate, tmp_path):
-    other = tmp_path / "other.pem"
-    subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=x",
-         "-keyout", tmp_path / "k", "-out", other],
-        check=True, capture_output=True, timeout=30,
-    )  # fmt: skip
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(certificate / "cert.pem", certificate / "key.pem")
+def test_tls_verifies_and_half_closes(listener, tmp_path):
+    context = _make_identity(tmp_path / "own")
+    client = _client(listener, tmp_path / "own")
+    assert _converse(listener, client, context) == (b"earlylate", b"input")
+
+
+def test_tls_refuses_a_certificate_of_nobody(listener, tmp_path):
+    context = _make_identity(tmp_path / "own")
+    _make_identity(tmp_path / "other")
 
     def serve():
         connection, _ = listener.accept()
@@ -186,5 +168,5 @@ def test_tls_refuses_a_certificate_of_nobody(listener, certificate, tmp_path):
     thread = threading.Thread(target=serve)
     thread.start()
     with pytest.raises(ConnectFailed, match="certificate verify failed"):
-        _tls_client(listener, other, verify=True).get("/info")
+        _client(listener, tmp_path / "other").get("/info")
     thread.join()

@@ -13,7 +13,7 @@ from sampan.engine.containers.run.starts import Starts
 from sampan.errors import Conflict
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import ContainerId
-from sampan.runtime.tasks import ContainerTask
+from sampan.runtime.task import ContainerTask
 
 log = logging.getLogger(__name__)
 

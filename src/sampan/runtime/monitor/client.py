@@ -171,36 +171,14 @@ async def _exchange_lines(sock: socket.socket, request: bytes) -> bytes:
     await loop.sock_sendall(sock, request)
     line = b""
     while not line.endswith(b"\n"):
-        part = await _recv_line_part(loop, sock)
-        if not part:
+        if not (first := await loop.sock_recv(sock, 1)):
             raise MonitorGone("the monitor ended before it answered")
-        line += part
+        line += first
+        if first != b"\n":
+            with suppress(BlockingIOError):
+                seen = sock.recv(4096, socket.MSG_PEEK)
+                line += sock.recv(seen.find(b"\n") + 1 or len(seen))
     return line
-
-
-async def _recv_line_part(loop: asyncio.AbstractEventLoop, sock: socket.socket) -> bytes:
-    """Take what is there up to and including a newline, leaving the rest in the socket."""
-    while True:
-        try:
-            seen = sock.recv(4096, socket.MSG_PEEK)
-        except BlockingIOError:
-            await _await_readable(loop, sock)
-            continue
-        return sock.recv(seen.find(b"\n") + 1 or len(seen)) if seen else b""
-
-
-async def _await_readable(loop: asyncio.AbstractEventLoop, sock: socket.socket) -> None:
-    ready = loop.create_future()
-
-    def wake() -> None:
-        if not ready.done():
-            ready.set_result(None)
-
-    loop.add_reader(sock.fileno(), wake)
-    try:
-        await ready
-    finally:
-        loop.remove_reader(sock.fileno())
 
 
 async def end_monitor(state_dir: Path) -> None:

@@ -22,10 +22,6 @@ log = logging.getLogger(__name__)
 class MonitorRefused(Conflict):
     """The monitor answered a request with an error."""
 
-    def __init__(self, answer: dict[str, Any]) -> None:
-        super().__init__(str(answer["error"]))
-        self.step = str(answer.get("step", ""))
-
 
 class MonitorGone(Unavailable):
     """The connection to a monitor ended before the answer."""
@@ -114,7 +110,7 @@ class ControlConnection(asyncio.Protocol):
         finally:
             self._waiting.pop(serial, None)
         if "error" in found:
-            raise MonitorRefused(found)
+            raise MonitorRefused(str(found["error"]))
         result: dict[str, Any] = found["ok"]
         return result
 

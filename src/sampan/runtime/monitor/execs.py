@@ -35,13 +35,18 @@ if TYPE_CHECKING:
         def on_exec_end(self, name: str, code: int) -> None: ...
 
 
-OUTPUT_GRACE_S = 2.0
+OUTPUT_GRACE_S = 2.0  # a pipe that someone else keeps open is read this long after the exit
 
 
 def read_streams(request: Request) -> frozenset[int]:
     """Return the output streams that the request asks for: 1 for stdout, 2 for stderr."""
     wanted = (1 if request.get("stdout") else 0, 2 if request.get("stderr") else 0)
     return frozenset(wanted) - {0}
+
+
+def read_size(request: Request) -> tuple[int, int]:
+    """Return the rows and columns of the request's terminal."""
+    return int(str(request["rows"])), int(str(request["columns"]))
 
 
 class Exec:
@@ -57,7 +62,7 @@ class Exec:
         self._monitor = monitor
         self._name = name
         self._sock = sock
-        size = int(str(request["rows"])), int(str(request["columns"]))
+        size = read_size(request)
         Exec._serial += 1
         label = f"exec{Exec._serial}"
         self._spec = f"{label}.json"

@@ -15,21 +15,22 @@ from sampan.runtime.monitor import files, plainjson
 NAME = "exit.json"
 
 
-def write(folder: int, code: int, exited_ns: int, *, oom_killed: bool) -> None:
-    """Record into the folder open as `folder`; does nothing if there is a record."""
-    record = {"code": code, "exited_ns": exited_ns, "oom_killed": oom_killed}
-    temporary = f".{NAME}.{os.getpid()}"
-    fd = os.open(
-        temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600, dir_fd=folder
-    )
+def write(folder: str, record: dict[str, object]) -> None:
+    """Store an end's `code`, `exited_ns` and `oom_killed`; do nothing if there is a record."""
+    temporary = f"{folder}/.{NAME}.{os.getpid()}"
+    files.write(temporary, plainjson.encode(record).encode())
+    _sync(temporary)
     try:
-        files.write_all(fd, plainjson.encode(record).encode())
+        os.link(temporary, f"{folder}/{NAME}")
+    except FileExistsError:
+        pass
+    os.unlink(temporary)
+    _sync(folder)
+
+
+def _sync(path: str) -> None:
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
         os.fsync(fd)
     finally:
         os.close(fd)
-    try:
-        os.link(temporary, NAME, src_dir_fd=folder, dst_dir_fd=folder)
-    except FileExistsError:
-        pass
-    os.unlink(temporary, dir_fd=folder)
-    os.fsync(folder)

@@ -39,7 +39,7 @@ def has_long_line(text: bytes) -> bool:
 
 
 class Cutter:
-    """One stream's lines; `suspend` is the text after the last newline."""
+    """One stream's lines; `rest` is the text after the last newline."""
 
     def __init__(self, limit: int = LINE_BYTES) -> None:
         self.rest = b""

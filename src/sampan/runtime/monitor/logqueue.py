@@ -93,8 +93,7 @@ class QueueWriter:
                 self._number += 1
                 data = self._header + data
             self._size += len(data)
-            while data:
-                data = data[os.write(self._fd, data) :]
+            files.write_all(self._fd, data)
         except OSError as error:  # a full disk: no line may follow half a line
             self._close_segment()
             self._size = self._segment_bytes

@@ -29,7 +29,7 @@ import time
 
 from sampan.runtime.monitor import exitfile, files, plainjson, runningfile
 from sampan.runtime.monitor.connections import SOCKET_NAME, ControlChannel, Listener, send_line
-from sampan.runtime.monitor.execs import Exec, read_streams
+from sampan.runtime.monitor.execs import OUTPUT_GRACE_S, Exec, read_size, read_streams
 from sampan.runtime.monitor.faults import Faults, write_trace
 from sampan.runtime.monitor.logfile import LogFile
 from sampan.runtime.monitor.loop import Children, Loop
@@ -43,8 +43,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.runtime.monitor.connections import Request
     from sampan.runtime.monitor.logqueue import QueueWriter
-
-OUTPUT_GRACE_S = 2.0  # a pipe that someone else keeps open is read this long after the exit
 
 
 class ContainerMonitor:
@@ -69,8 +67,7 @@ class ContainerMonitor:
             log=self._open_log(task["log"]),
             spool_dir=str(task["spool_dir"]),
         )
-        rows, columns = int(str(task["rows"])), int(str(task["columns"]))
-        self.stdio.resize(rows, columns)
+        self.stdio.resize(*read_size(task))
         self.stdio.on_change = self._on_output_changed
         self._state = "created"
         self._pid = 0
@@ -79,9 +76,7 @@ class ContainerMonitor:
         self._early_exit: tuple[int, int] | None = None
         self._execs: dict[str, Exec] = {}
         self._controls: list[ControlChannel] = []
-        self._holder: ControlChannel | None = (
-            None  # who paused the container for as long as it's there
-        )
+        self._holder: ControlChannel | None = None  # who has paused the container, until it goes
         self._asking: list[tuple[ControlChannel, Request]] = []  # until launching is decided
         self._listener = Listener(self.loop, self._on_client)
         self._add_control(_socket.socket(fileno=control))
@@ -211,7 +206,7 @@ class ContainerMonitor:
         found = self._execs.get(str(name)) if name else None
         stdio = found.stdio if found else self.stdio
         if not name or found:
-            stdio.resize(int(str(request["rows"])), int(str(request["columns"])))
+            stdio.resize(*read_size(request))
 
     # -- the container's own process
 
@@ -224,7 +219,7 @@ class ContainerMonitor:
             self._create(control, request)
         except Exception as error:  # noqa: BLE001 - reported
             self.loop.report(error)
-            self._abandon(control, request, "create", f"{type(error).__name__}: {error}")
+            self._abandon(control, request, f"{type(error).__name__}: {error}")
 
     def _create(self, control: ControlChannel, request: Request) -> None:
         """Create and start the container in the runtime, and answer when it runs."""
@@ -233,7 +228,7 @@ class ContainerMonitor:
 
         def created(error: str | None) -> None:
             if error is not None:
-                self._abandon(control, request, "create", error)
+                self._abandon(control, request, error)
                 return
             self._pid = starter.pid
             moments.append(time.monotonic_ns())
@@ -244,7 +239,7 @@ class ContainerMonitor:
 
         def begun(code: int, text: str) -> None:
             if code:
-                self._abandon(control, request, "start", text or f"status {code}")
+                self._abandon(control, request, text or f"status {code}")
                 return
             self._started_ns = time.time_ns()
             self._state = "running"
@@ -260,14 +255,14 @@ class ContainerMonitor:
             ["create", "--bundle", self._bundle], [self.id], done=created, exited=self._on_exit
         )
 
-    def _abandon(self, control: ControlChannel, request: Request, step: str, error: str) -> None:
+    def _abandon(self, control: ControlChannel, request: Request, error: str) -> None:
         """Delete a container whose launch failed, then answer the request with the error."""
         self._state = "failed"
 
         def deleted(_code: int, _text: str) -> None:
             self.stdio.finish()
             self._state = "gone"
-            control.reply(request, error=error, step=step)
+            control.reply(request, error=error)
             self._answer_asking()
             self._listener.close()
             self._quit_if_done()
@@ -311,24 +306,11 @@ class ContainerMonitor:
         self._oom.end()
         self.loop.guard(self.stdio.finish)
         self._tell({"event": "exit", **self._exit})
-        self.loop.guard(self._write_exit)  # no space, say
+        self.loop.guard(exitfile.write, ".", self._exit)  # no space, say
         if self._quick.delete(self.id):
             self._on_deleted(0, "")
         else:
             self.runtime.capture(["delete", "--force", self.id], self._on_deleted)
-
-    def _write_exit(self) -> None:
-        assert self._exit is not None
-        folder = os.open(".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            exitfile.write(
-                folder,
-                int(str(self._exit["code"])),
-                int(str(self._exit["exited_ns"])),
-                oom_killed=bool(self._exit["oom_killed"]),
-            )
-        finally:
-            os.close(folder)
 
     def _on_deleted(self, code: int, text: str) -> None:
         """Report the container as gone once the runtime's `delete` has ended with `code`."""

@@ -18,7 +18,7 @@ from sampan.engine.containers.record import (
 )
 from sampan.engine.containers.views import parts as views
 from sampan.engine.containers.views.inspect import network_settings, state_view
-from sampan.engine.containers.views.rows import ContainerRow, LinkNames, summarise_row
+from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.lib.go import gotime
 from sampan.network.model import PublishedPort, SandboxEndpoint
 from sampan.wire.codec import convert, to_plain
@@ -139,9 +139,9 @@ def test_rows_of_ps_are_a_real_engines():
     inspected = {"cre": "created", "run1": "running", "onun": "onun", "ex": "exited"}
     for name, file in inspected.items():
         container = container_of(load(file))
-        links = LinkNames({container.id: ["/linker/db"]} if name == "run1" else {})
+        names = ["/linker/db", "/run1"] if name == "run1" else [f"/{name}"]
         status = views.format_status(container.state, container.created_ns)
-        row = ContainerRow(container, container.image_name, links.of(container), status)
+        row = ContainerRow(container, container.image_name, names, status)
         ours = to_plain(summarise_row(row))
         assert ours.pop("Health")["Status"] == "none"  # newer than the recording
         skipped = {".Status", ".NetworkSettings.Networks.un.Aliases"}

@@ -20,7 +20,6 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
-from sampan.runtime.streams import TaskStream
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,23 +32,6 @@ class AttachOptions:
     stream: bool = False
     logs: bool = False
     detach_keys: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class _Run:
-    """A stream source with the wait for the run's end, which is cancelled with it."""
-
-    source: StreamSource
-    ended: asyncio.Future[WaitOutcome]
-
-    async def stream(self) -> TaskStream | None:
-        """Return the process's stream once it has started, or None if there is none."""
-        return await self.source.stream()
-
-    async def cancel(self) -> None:
-        """Stop waiting for the run's end, and cancel the attachment."""
-        self.ended.cancel()
-        await self.source.cancel()
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -66,11 +48,12 @@ class ContainerAttacher(ContainerVerb):
         _check(container, text)
         keys = parse_detach_keys(options.detach_keys or DEFAULT)
         source: StreamSource = Ready(None)
-        on_end = None
+        on_end = on_close = None
         if options.stream:
             ended = self.live.wait_for_exit(container.id)
-            source = _Run(await self._open_source(container, options), ended)
+            source = await self._open_source(container, options)
             on_end = partial(self._wait_for_end, container.id, ended)
+            on_close = ended.cancel
         replay = None
         if options.logs:
             wanted = LogSelection(stdout=options.stdout, stderr=options.stderr)
@@ -83,6 +66,7 @@ class ContainerAttacher(ContainerVerb):
             keys=keys,
             replay=replay,
             on_end=on_end,
+            on_close=on_close,
             on_detach=partial(self.publish, container, "detach"),
         )
 

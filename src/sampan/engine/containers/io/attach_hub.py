@@ -11,7 +11,7 @@ import asyncio
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import ContainerId
 from sampan.runtime.streams import TaskStream
-from sampan.runtime.tasks import ContainerTask
+from sampan.runtime.task import ContainerTask
 
 
 @dataclass(slots=True, eq=False)

@@ -33,7 +33,7 @@ from sampan.runtime.monitor.control import MonitorGone
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.task_spec import ExecSpec, LaunchFailed
 from sampan.wire.execs import ExecCreate, ExecInspect, ExecProcess, ExecStart
-from sampan.wire.stdcopy import Demultiplexer, Stream, frame
+from sampan.wire.stdcopy import Demultiplexer
 
 log = logging.getLogger(__name__)
 
@@ -56,7 +56,7 @@ class ExecFailed(InvalidArgument):
 
 
 class ProbeTimedOut(TimeoutError):
-    """A probe took too long; `output` has what it printed, as one frame."""
+    """A probe took too long; `output` has what it printed."""
 
     def __init__(self, output: bytes) -> None:
         super().__init__("the probe took too long")
@@ -228,7 +228,7 @@ class Execs(ContainerVerb):
     async def run(
         self, container: Container, argv: tuple[str, ...], *, limit_s: float, keep_bytes: int
     ) -> tuple[int, bytes]:
-        """Run a health probe; return its exit code and first output, as one frame.
+        """Run a health probe; return its exit code and first output.
 
         After `limit_s` the process is killed and ProbeTimedOut is raised.
         """
@@ -249,13 +249,13 @@ class Execs(ContainerVerb):
             if this is not None and this.task is not None:
                 with suppress(SampanError):  # it has just ended
                     await this.task.kill(9)
-            raise ProbeTimedOut(frame(Stream.STDOUT, bytes(kept))) from None
+            raise ProbeTimedOut(bytes(kept)) from None
         finally:
             if session is not None:
                 await session.aclose()
             elif this is not None and starting is not None and not starting.done():
                 self.background.spawn(_end_late(this, starting), what=f"end of probe {this.id}")
-        return this.exit_code or 0, frame(Stream.STDOUT, bytes(kept))
+        return this.exit_code or 0, bytes(kept)
 
     # --- inspect, resize --------------------------------------------------------------------------
 

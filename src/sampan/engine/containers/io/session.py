@@ -59,7 +59,8 @@ class ProcessSession:
 
     `replay` is sent first (stored logs); `keys` end the session without ending the process and
     work only with a terminal; `on_detach` is called once when they do. `reshape` changes the form
-    of the output. `on_end` is awaited before the end of the output is told.
+    of the output. `on_end` is awaited before the end of the output is told, `on_close` called
+    when the session is closed.
     """
 
     def __init__(
@@ -72,11 +73,13 @@ class ProcessSession:
         replay: AsyncIterator[bytes] | None = None,
         on_detach: Callable[[], None] | None = None,
         on_end: Callable[[], Awaitable[None]] | None = None,
+        on_close: Callable[[], object] | None = None,
         reshape: Callable[[bytes], bytes] | None = None,
     ) -> None:
         self.tty = tty
         self._reshape = reshape
         self._on_end = on_end
+        self._on_close = on_close
         self._source = source
         self._stdin = stdin
         self._scanner = DetachScanner(keys if tty and stdin else b"")
@@ -136,6 +139,8 @@ class ProcessSession:
                 stream.close_stdin()
 
     async def aclose(self) -> None:
+        if self._on_close is not None:
+            self._on_close()
         await self._source.cancel()
 
 

@@ -30,7 +30,8 @@ from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.lib.spans import span
 from sampan.runtime.restart import RestartDecision
-from sampan.runtime.tasks import ContainerTask, ExitStatus
+from sampan.runtime.task import ContainerTask
+from sampan.runtime.task_spec import ExitStatus
 
 log = logging.getLogger(__name__)
 

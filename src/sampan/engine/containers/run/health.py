@@ -13,19 +13,18 @@ import logging
 from typing import Protocol
 
 from sampan.engine.containers.io.execs import Execs
-from sampan.engine.containers.live import Background
 from sampan.engine.containers.record import (
     HEALTH_UNHEALTHY,
     RETIRED,
     Container,
     HealthResult,
-    make_event_attributes,
     with_health,
 )
-from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
+from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run import health_rules as rules
-from sampan.engine.events import EventLog
+from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import NotFound, NotModified, SampanError
+from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import HEALTH_ON_FAILURE
@@ -42,25 +41,16 @@ class Reactions(Protocol):
     async def end_by_force(self, identifier: ContainerId) -> None: ...
 
 
-class HealthChecks:
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class HealthChecks(ContainerVerb):
     """Runs a loop of probes for each running container that has a health check."""
 
-    def __init__(
-        self,
-        *,
-        registry: ContainerRegistry,
-        execs: Execs,
-        events: EventLog,
-        background: Background,
-    ) -> None:
-        self._registry = registry
-        self._execs = execs
-        self._events = events
-        self._background = background
-        self._loops: dict[ContainerId, asyncio.Task[None]] = {}
-        self._reacting: set[ContainerId] = set()
-        self.probes = self.failed_probes = 0  # of all containers, since the start
-        self.reactions: Reactions | None = None  # set once there is a Stopper: it needs us
+    execs: Execs
+    reactions: Reactions | None = None  # set once there is a Stopper: it needs us
+    probes: int = 0  # of all containers, since the start
+    failed_probes: int = 0
+    _loops: dict[ContainerId, asyncio.Task[None]] = field(default_factory=dict, init=False)
+    _reacting: set[ContainerId] = field(default_factory=set, init=False)
 
     def watch(self, container: Container) -> None:
         """Begin to probe this run, if the container has a probe."""
@@ -68,7 +58,7 @@ class HealthChecks:
         self.stop(container.id)
         if probe is not None and container.state.health is not None:
             loop = self._probe_forever(container.id, container.state.started_ns, probe)
-            self._loops[container.id] = self._background.spawn(loop, what=f"health {container.id}")
+            self._loops[container.id] = self.background.spawn(loop, what=f"health {container.id}")
 
     def stop(self, container_id: ContainerId) -> None:
         """Stop probing a container. Idempotent."""
@@ -79,19 +69,16 @@ class HealthChecks:
         self, container_id: ContainerId, started_ns: int, probe: rules.Probe
     ) -> None:
         while True:
-            container = self._registry.find(container_id)
+            container = self.registry.find(container_id)
             if container is None or container.state.health is None:
                 return
             pause_ns = rules.pause_before_next_ns(
-                container.state.health,
-                probe,
-                started_ns=started_ns,
-                now_ns=gotime.now_ns(),
+                container.state.health, probe, started_ns=started_ns, now_ns=gotime.now_ns()
             )
             if container.succession and container.succession.role != RETIRED:  # an update waits
                 pause_ns = min(pause_ns, gotime.NANOS)
             await asyncio.sleep(pause_ns / gotime.NANOS)
-            container = self._registry.find(container_id)
+            container = self.registry.find(container_id)
             if container is None or container.state.started_ns != started_ns:
                 return
             if container.state.status == "running":
@@ -103,10 +90,10 @@ class HealthChecks:
         begun = gotime.now_ns()
         limit_s = probe.timeout_ns / gotime.NANOS
         try:
-            code, framed = await self._execs.run(
-                container, probe.argv, limit_s=limit_s, keep_bytes=rules.FRAMED_BYTES
+            code, output = await self.execs.run(
+                container, probe.argv, limit_s=limit_s, keep_bytes=rules.KEPT_OUTPUT_BYTES + 1
             )
-            text = rules.read_output(framed)
+            text = rules.read_output(output)
         except TimeoutError as error:
             printed = rules.read_output(getattr(error, "output", b""))
             code, text = -1, rules.describe_timeout(probe.timeout_ns, printed)
@@ -117,14 +104,10 @@ class HealthChecks:
         return HealthResult(begun, gotime.now_ns(), code, text)
 
     async def _record(
-        self,
-        container_id: ContainerId,
-        result: HealthResult,
-        probe: rules.Probe,
-        started_ns: int,
+        self, container_id: ContainerId, result: HealthResult, probe: rules.Probe, started_ns: int
     ) -> None:
         """Store a probe's result, publish a changed status, and react if unhealthy."""
-        container = self._registry.find(container_id)
+        container = self.registry.find(container_id)
         if container is None or container.state.health is None:
             return
         before = container.state.health
@@ -132,23 +115,18 @@ class HealthChecks:
             return
         health = rules.apply_result(before, result, probe, started_ns=started_ns)
         changed = health.status != before.status
-        store = self._registry.update if changed else self._registry.update_unsaved
+        store = self.registry.update if changed else self.registry.update_unsaved
         try:
             container = await store(container_id, lambda one: with_health(one, health))
         except NoSuchContainer:
             return
         except Exception:  # the disk is full, say: no reason to probe no more
             log.exception("health not saved id=%s", container_id)
-            container = await self._registry.update_unsaved(
+            container = await self.registry.update_unsaved(
                 container_id, lambda one: with_health(one, health)
             )
         if changed:
-            self._events.publish(
-                "container",
-                f"health_status: {health.status}",
-                container_id,
-                make_event_attributes(container),
-            )
+            self.publish(container, f"health_status: {health.status}")
         if health.status == HEALTH_UNHEALTHY:
             self._react(container)
 
@@ -163,7 +141,7 @@ class HealthChecks:
         log.info(fields("container.unhealthy", id=container.id, reaction=reaction))
         # in a task of its own: the end of the run cancels this loop
         work = self._carry_out(container.id, reaction)
-        self._background.spawn(work, what=f"{reaction} unhealthy {container.id}")
+        self.background.spawn(work, what=f"{reaction} unhealthy {container.id}")
 
     async def _carry_out(self, identifier: ContainerId, reaction: str) -> None:
         """Kill, restart or stop an unhealthy container, as `reaction` says."""

@@ -20,7 +20,6 @@ from sampan.lib.dataclass import dataclass
 from sampan.lib.go.goduration import format_duration
 from sampan.lib.go.gotime import NANOS
 from sampan.wire.containers import HealthConfig
-from sampan.wire.stdcopy import HEADER, Demultiplexer
 
 INTERVAL_NS = 30 * NANOS
 TIMEOUT_NS = 30 * NANOS
@@ -29,7 +28,6 @@ RETRIES = 3
 MINIMUM_NS = 1_000_000
 KEPT_RESULTS = 5
 KEPT_OUTPUT_BYTES = 4096
-FRAMED_BYTES = (HEADER.size + 1) * (KEPT_OUTPUT_BYTES + 1)  # also if each byte came alone
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,10 +66,8 @@ def make_probe(config: HealthConfig | None, shell: Sequence[str] | None) -> Prob
     )
 
 
-def read_output(framed: bytes) -> str:
-    """Return a probe's output as text, cut as Docker cuts it; the last frame may be partial."""
-    frames = Demultiplexer()
-    output = b"".join(payload for _, payload in frames.feed(framed)) + frames.rest()
+def read_output(output: bytes) -> str:
+    """Return a probe's output as text, cut as Docker cuts it."""
     more = "..." if len(output) > KEPT_OUTPUT_BYTES else ""
     return output[:KEPT_OUTPUT_BYTES].decode(errors="replace") + more
 

@@ -37,7 +37,9 @@ from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.runtime import restart
 from sampan.runtime.restart import RestartDecision
-from sampan.runtime.tasks import ContainerTask, ExitStatus, TaskService
+from sampan.runtime.task import ContainerTask
+from sampan.runtime.task_spec import ExitStatus
+from sampan.runtime.tasks import TaskService
 from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
@@ -136,16 +138,12 @@ class Restorer(ContainerVerb):
                 return await self._restore_stopped(container)
             running.add(container.id)
             return None
-        if isinstance(found, ExitStatus) and self._is_new(container, found):
+        if isinstance(found, ExitStatus) and found.exited_ns > container.state.finished_ns:
             return await self._handle_end(container, found)
         if container.state.pid:
             status = ExitStatus(REBOOTED, gotime.now_ns())
             return await self._handle_end(container, status, seen=False)
         return await self._restore_stopped(container)
-
-    def _is_new(self, container: Container, status: ExitStatus) -> bool:
-        """Return whether an exit isn't in the container's record yet."""
-        return status.exited_ns > container.state.finished_ns
 
     # --- running ----------------------------------------------------------------------------------
 
@@ -235,11 +233,8 @@ class Restorer(ContainerVerb):
 
     async def _discard_tasks(self, running: set[ContainerId]) -> None:
         """Remove the task folders that belong to no run, and the runtime's state of them."""
-        if not self.paths.task_dirs.exists():
-            return
-        for folder in self.paths.task_dirs.iterdir():
-            if folder.name not in running:
-                await self.tasks.discard(self.task_files.orphan(ContainerId(folder.name)))
+        for name in self._list_task_folders() - running:
+            await self.tasks.discard(self.task_files.orphan(ContainerId(name)))
 
 
 def is_container_key(key: str) -> bool:

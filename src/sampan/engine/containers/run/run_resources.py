@@ -23,7 +23,8 @@ from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.spans import span
 from sampan.linux.cgroup_mounts import HierarchyMounts
-from sampan.runtime.tasks import ContainerTask, TaskService
+from sampan.runtime.task import ContainerTask
+from sampan.runtime.tasks import TaskService
 
 log = logging.getLogger(__name__)
 

@@ -29,9 +29,8 @@ class SharedMemory:
     remapping: Remapping = NO_REMAPPING
 
     async def acquire(self, container: Container) -> None:
-        """Mount the container's /dev/shm on the host, if its IPC mode is "shareable"."""
-        if is_shareable(container):
-            await self.workers.run(self._mount, container)
+        """Mount the container's /dev/shm on the host, for the IPC mode "shareable"."""
+        await self.workers.run(self._mount, container)
 
     async def release(self, container: Container) -> None:
         """Unmount the container's shareable /dev/shm. Idempotent."""

@@ -40,7 +40,8 @@ from sampan.lib.log import fields
 from sampan.lib.spans import span
 from sampan.network.overlay.attacher import NoPlace
 from sampan.runtime.restart import RestartDecision
-from sampan.runtime.tasks import ContainerTask, LaunchFailed
+from sampan.runtime.task import ContainerTask
+from sampan.runtime.task_spec import LaunchFailed
 
 log = logging.getLogger(__name__)
 

@@ -10,7 +10,7 @@ from sampan.engine.containers.create import ports
 from sampan.engine.containers.record import HEALTH_NONE, Container
 from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
 from sampan.engine.containers.views.parts import format_status
-from sampan.engine.containers.views.rows import ContainerRow, LinkNames, summarise_row
+from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.concurrency.workers import Workers
@@ -32,6 +32,7 @@ HEALTHS = ("none", "starting", "healthy", "unhealthy")
 
 Test = Callable[[Container], bool]
 Tests = list[Test]  # the lister has a method named list
+LinkNames = dict[str, list[str]]  # by container id
 Rows = list[ContainerRow]
 Summaries = list[ContainerSummary]
 
@@ -76,7 +77,7 @@ class Lister:
             ContainerRow(
                 container=one,
                 image=image,
-                names=links.of(one),
+                names=_list_names(one, links),
                 status=format_status(one.state, now_ns),
                 sizes=sizes.get(one.id, (0, 0)),
                 manifest=self._manifests.get(one.image_id),
@@ -107,11 +108,11 @@ class Lister:
 
     def _collect_links(self) -> LinkNames:
         """Collect the `/PARENT/ALIAS` names that links give to containers."""
-        names: dict[str, list[str]] = {}
+        names: LinkNames = {}
         for parent in self.registry.linking():
             for link in parent.links:
                 names.setdefault(link.container_id, []).append(f"/{parent.name}/{link.alias}")
-        return LinkNames(names)
+        return names
 
     # --- filters ----------------------------------------------------------------------------------
 
@@ -173,8 +174,13 @@ class Lister:
         """Build the filter for containers with a name or link alias that matches a value."""
         links = self._collect_links()
         return lambda one: any(
-            _matches(values, name) or _matches(values, name[1:]) for name in links.of(one)
+            _matches(values, name) or _matches(values, name[1:]) for name in _list_names(one, links)
         )
+
+
+def _list_names(container: Container, links: LinkNames) -> list[str]:
+    """Return the container's own name and those that links give it, sorted."""
+    return sorted([f"/{container.name}", *links.get(container.id, [])])
 
 
 def _match_annotations(values: tuple[str, ...]) -> Test:

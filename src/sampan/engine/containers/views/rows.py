@@ -5,7 +5,6 @@ from typing import NamedTuple
 from sampan.engine.containers.create import ports
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views import parts as views
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.wire.container_views import (
     ContainerSummary,
@@ -26,17 +25,6 @@ class ContainerRow(NamedTuple):
     status: str
     sizes: tuple[int, int] = (0, 0)
     manifest: OciDescriptor | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class LinkNames:
-    """Names that other containers gave to this one, `/parent/alias`."""
-
-    names: dict[str, list[str]]
-
-    def of(self, container: Container) -> list[str]:
-        """Return the container's own name and those that links give it, sorted."""
-        return sorted([f"/{container.name}", *self.names.get(container.id, [])])
 
 
 def summarise_row(row: ContainerRow) -> ContainerSummary:

@@ -154,7 +154,7 @@ class Said:
     """A stream with a large frame in two parts, and then nothing for a long time."""
 
     def __init__(self) -> None:
-        data = frame(Stream.STDERR, b"x" * 20_000)
+        data = frame(Stream.STDOUT, b"a") + frame(Stream.STDERR, b"x" * 20_000)
         self.parts = [data[:9000], data[9000:]]
 
     async def read(self):
@@ -173,7 +173,7 @@ async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(
     async with execs_of(one, task, tmp_path) as execs:
         with pytest.raises(ProbeTimedOut) as failure:
             await execs.run(one, ("curl",), limit_s=0.05, keep_bytes=4096)
-    assert failure.value.output == frame(Stream.STDOUT, b"x" * 4096)
+    assert failure.value.output == b"a" + b"x" * 4095
     assert task.killed == [9]
 
 

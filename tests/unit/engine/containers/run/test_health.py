@@ -46,7 +46,10 @@ def test_probes_go_on_when_the_machine_is_short_of_something(tmp_path):
         await registry.add(one)
         documents.is_full = True
         probes, events = Probes(), EventLog()
-        checks = HealthChecks(registry=registry, execs=probes, events=events, background=background)
+        unused = dict.fromkeys(("live", "paths", "workers"))
+        checks = HealthChecks(
+            registry=registry, execs=probes, events=events, background=background, **unused
+        )
         checks.watch(one)
         await asyncio.wait_for(probes.enough.wait(), 10)
         health = registry.get(one.id).state.health

@@ -6,7 +6,6 @@ from sampan.engine.containers.record import (
     HealthResult,
 )
 from sampan.engine.containers.run.health_rules import (
-    FRAMED_BYTES,
     apply_result,
     describe_timeout,
     make_probe,
@@ -14,7 +13,6 @@ from sampan.engine.containers.run.health_rules import (
     read_output,
 )
 from sampan.wire.containers import HealthConfig
-from sampan.wire.stdcopy import Stream, frame
 
 SECOND = 10**9
 
@@ -88,13 +86,8 @@ def test_a_kind_that_there_is_not_means_no_probe() -> None:
 
 
 def test_the_beginning_of_what_a_probe_prints_is_kept() -> None:
-    whole = frame(Stream.STDOUT, b"a") + frame(Stream.STDERR, b"b")
-    assert read_output(whole) == "ab"
-    page = frame(Stream.STDOUT, b"x" * 9000)
-    assert read_output(page[:8192]) == "x" * 4096 + "..."
-    assert read_output(frame(Stream.STDOUT, b"x" * 4096)) == "x" * 4096
-    alone = b"".join(frame(Stream.STDOUT, b"y") for _ in range(5000))
-    assert read_output(alone[:FRAMED_BYTES]) == "y" * 4096 + "..."
+    assert read_output(b"x" * 4097) == "x" * 4096 + "..."
+    assert read_output(b"x" * 4096) == "x" * 4096
 
 
 def test_a_timeout_says_its_limit_and_what_was_printed() -> None:
