@@ -1,8 +1,8 @@
 """The use cases that copy volumes: snapshot, rollback, clone, export, import.
 
 A volume takes part in one of them at a time, and can't be removed or renamed meanwhile. Containers
-that are paused for a copy are noted first (documents of kind "paused-for-copy"), so that the next
-daemon lets them go on if this one is killed.
+that are paused for a copy go on by themselves if the daemon is killed; they are noted first
+(documents of kind "paused-for-copy"), so that the next daemon corrects their records.
 """
 
 import asyncio
@@ -242,7 +242,7 @@ class VolumeCopier(ContainerVerb):
                 undo = partial(self._unpause, writer.id)
                 held.push_async_callback(run_shielded, undo, what="unpause after a copy")
                 with suppress(Conflict, NotFound):  # it has ended meanwhile
-                    await self.pauser.pause(writer.id)
+                    await self.pauser.pause(writer.id, held=True)
             await self.sweeper.run_with_room(_copy_tree, source, draft, progress)
         await self.workers.run(sync_folder, draft)
         progress.count(0)

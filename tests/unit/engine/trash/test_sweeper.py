@@ -1,0 +1,30 @@
+import errno
+from contextlib import nullcontext
+from unittest.mock import Mock
+
+import pytest
+
+from sampan.engine.trash.sweeper import TrashSweeper
+from sampan.lib.concurrency.workers import Workers
+
+
+@pytest.mark.parametrize(("needed", "left"), [(0, "abc"), (2, "c"), (4, "")])
+async def test_work_that_finds_the_disk_full_goes_on_while_the_trash_can_give_way(needed, left):
+    entries, disk = [Mock(id=name) for name in "abc"], Mock(free=0, taken=0)
+
+    def delete(chosen, _why):
+        entries.remove(*chosen)
+        disk.free += 1
+
+    def work():
+        disk.taken, disk.free = disk.taken + disk.free, 0
+        if disk.taken < needed:
+            raise OSError(errno.ENOSPC, "full")
+
+    trash = Mock(delete=delete, list_entries=entries.copy, list_measured=dict)
+    trash.claimed = lambda: {one.id for one in entries}
+    trash.measure_room_bytes, trash.measure_max_bytes = lambda: disk.free, lambda: 9
+    sweeper = TrashSweeper(trash=trash, images=None, garbage=None, workers=Workers())
+    with nullcontext() if left else pytest.raises(OSError, match="full"):
+        await sweeper.run_with_room(work)
+    assert trash.claimed() == set(left)
