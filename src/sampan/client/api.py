@@ -8,7 +8,7 @@ An error status becomes an EngineError with the engine's message.
 from __future__ import annotations
 
 from sampan.client.errors import ConnectFailed, EmptyName, EngineError, UpgradeRefused
-from sampan.client.exchange import Response, encode_query, send
+from sampan.client.exchange import Response, SocketStream, encode_query, send
 from sampan.client.transport import EngineAddress, dial
 from sampan.lib.jsontext import NotJson, decode, decode_stream, encode
 
@@ -16,8 +16,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
     from typing import Any
-
-    from sampan.client.transport import Stream
 
     Query = Iterable[tuple[str, str]]
 
@@ -30,7 +28,7 @@ class Hijacked:
 
     __slots__ = ("early", "media_type", "stream")
 
-    def __init__(self, stream: Stream, early: bytes, media_type: str) -> None:
+    def __init__(self, stream: SocketStream, early: bytes, media_type: str) -> None:
         self.stream = stream
         self.early = early
         self.media_type = media_type
@@ -94,7 +92,7 @@ class Client:
 
     @staticmethod
     def _send(
-        stream: Stream,
+        stream: SocketStream,
         method: str,
         target: str,
         headers: Mapping[str, str | list[str]],

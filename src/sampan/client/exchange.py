@@ -7,17 +7,48 @@ socket a new one costs 50 us, and no reused connection can turn out to be stale.
 
 from __future__ import annotations
 
+import _socket
+
 from sampan.client.errors import ConnectFailed
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-    from sampan.client.transport import Stream
-
 _CHUNK = 65536
 _MAX_HEAD = 1 << 20
 _SAFE = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.-~")
+
+
+class SocketStream:
+    """A connected socket, used by one caller at a time in each direction."""
+
+    def __init__(self, connected: _socket.socket) -> None:
+        self._socket = connected
+        self.fileno = connected.fileno
+
+    def recv(self, size: int, /) -> bytes:
+        return self._socket.recv(size)
+
+    def sendall(self, data: bytes, /) -> None:
+        self._socket.sendall(data)
+
+    def shutdown_write(self) -> None:
+        """Tell a container that its stdin has ended, while its output still comes."""
+        self._shut_down(_socket.SHUT_WR)
+
+    def abort(self) -> None:
+        """End both directions, so that a reader in another thread wakes up."""
+        self._shut_down(_socket.SHUT_RDWR)
+
+    def _shut_down(self, directions: int) -> None:
+        try:
+            self._socket.shutdown(directions)
+        except OSError:
+            return  # the other side has gone: nothing left to tell it
+
+    def close(self) -> None:
+        self._socket.close()
 
 
 def quote(text: str, safe: str = "") -> str:
@@ -37,7 +68,7 @@ def encode_query(query: Iterable[tuple[str, str]]) -> str:
 
 
 def send(
-    stream: Stream,
+    stream: SocketStream,
     method: str,
     target: str,
     headers: Mapping[str, str | list[str]],
@@ -70,11 +101,10 @@ def send(
 class Response:
     """Status, headers (names in lower case) and the body, which can be read once."""
 
-    def __init__(self, stream: Stream, method: str) -> None:
+    def __init__(self, stream: SocketStream, method: str) -> None:
         self._stream = stream
         self._buffer = b""
-        head = self._read_head()
-        lines = head.decode("latin-1").split("\r\n")
+        lines = self._read_until(b"\r\n\r\n", "EOF").decode("latin-1").split("\r\n")
         parts = lines[0].split(" ", 2)
         if len(parts) < 2 or not parts[0].startswith("HTTP/") or not parts[1].isdecimal():
             raise ConnectFailed("malformed HTTP response", repr(lines[0]))
@@ -91,16 +121,16 @@ class Response:
         except OSError as error:
             raise ConnectFailed("reading the response", error) from error
 
-    def _read_head(self) -> bytes:
-        while (end := self._buffer.find(b"\r\n\r\n")) < 0:
-            data = self._receive()
-            if not data:
-                raise ConnectFailed("the daemon closed the connection", "EOF")
-            self._buffer += data
+    def _read_until(self, separator: bytes = b"\r\n", if_closed: str = "unexpected EOF") -> bytes:
+        """Return the bytes before the next `separator`, and drop that."""
+        while separator not in self._buffer:
             if len(self._buffer) > _MAX_HEAD:
                 raise ConnectFailed("malformed HTTP response", "the header is too long")
-        head, self._buffer = self._buffer[:end], self._buffer[end + 4 :]
-        return head
+            if not (data := self._receive()):
+                raise ConnectFailed("the daemon closed the connection", if_closed)
+            self._buffer += data
+        found, _, self._buffer = self._buffer.partition(separator)
+        return found
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the body as it comes, and close the stream at its end."""
@@ -117,23 +147,11 @@ class Response:
             self.close()
 
     def _read_chunked(self) -> Iterator[bytes]:
-        while True:
-            size = int(self._read_line().partition(b";")[0], 16)
-            if size == 0:
-                while self._read_line():
-                    continue
-                return
+        while size := int(self._read_until().partition(b";")[0], 16):
             yield from self._read_fixed(size)
-            self._read_line()
-
-    def _read_line(self) -> bytes:
-        while (end := self._buffer.find(b"\r\n")) < 0:
-            data = self._receive()
-            if not data:
-                raise ConnectFailed("the daemon closed the connection", "unexpected EOF")
-            self._buffer += data
-        line, self._buffer = self._buffer[:end], self._buffer[end + 2 :]
-        return line
+            self._read_until()
+        while self._read_until():  # trailers
+            continue
 
     def _read_fixed(self, size: int) -> Iterator[bytes]:
         while size > 0:
@@ -152,7 +170,7 @@ class Response:
     def read(self) -> bytes:
         return b"".join(self.chunks())
 
-    def take_stream(self) -> tuple[Stream, bytes]:
+    def take_stream(self) -> tuple[SocketStream, bytes]:
         """Return the raw stream after a 101, and the bytes that came behind the header."""
         return self._stream, self._buffer
 

@@ -12,6 +12,7 @@ import shlex
 import subprocess
 
 from sampan.client.errors import BadHost, ConnectFailed
+from sampan.client.exchange import SocketStream
 
 # The user's shell there may be any; `exec` leaves one process to end with the connection.
 _REMOTE = (
@@ -47,10 +48,8 @@ def make_command(address: str) -> tuple[str, ...]:
     )
 
 
-class SshStream:
-    """Our end of a socket whose other end is ssh's input and output; see `transport.Stream`."""
-
-    __slots__ = ("_address", "_heard", "_process", "_socket", "fileno")
+class SshStream(SocketStream):
+    """Our end of a socket whose other end is ssh's input and output."""
 
     def __init__(self, address: str, command: tuple[str, ...]) -> None:
         ours, theirs = _socket.socketpair()
@@ -64,10 +63,9 @@ class SshStream:
             raise ConnectFailed("ssh", error.strerror or error) from error
         finally:
             theirs.close()
+        super().__init__(ours)
         self._address = address
         self._heard = False
-        self._socket = ours
-        self.fileno = ours.fileno
 
     def recv(self, size: int, /) -> bytes:
         """Receive bytes. Raises ConnectFailed if ssh ends before it has delivered any."""
@@ -95,18 +93,6 @@ class SshStream:
         """Wait for ssh to end, and return its exit status as an error."""
         status = self._process.wait()
         return ConnectFailed(self._address, f"ssh has ended with exit status {status}")
-
-    def shutdown_write(self) -> None:
-        try:
-            self._socket.shutdown(_socket.SHUT_WR)
-        except OSError:
-            return  # ssh has gone: nothing left to tell it
-
-    def abort(self) -> None:
-        try:
-            self._socket.shutdown(_socket.SHUT_RDWR)
-        except OSError:
-            return
 
     def close(self) -> None:
         self._socket.close()

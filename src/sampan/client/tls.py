@@ -13,6 +13,7 @@ import ssl
 from contextlib import suppress
 
 from sampan.client.errors import ConnectFailed, UnusableFile
+from sampan.client.exchange import SocketStream
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -52,8 +53,8 @@ def make_context(files: TlsFiles) -> ssl.SSLContext:
     return context
 
 
-class TlsStream:
-    """A TLS connection; see `transport.Stream`.
+class TlsStream(SocketStream):
+    """A TLS connection.
 
     One thread may read while another writes. The TLS state is touched under `_lock`, which is never
     held while waiting for the network: the engine may stop reading until we have read. `_sending`
@@ -61,7 +62,7 @@ class TlsStream:
     """
 
     def __init__(self, connected: _socket.socket, host: str, context: ssl.SSLContext) -> None:
-        self._socket = connected
+        super().__init__(connected)
         self._lock = _thread.allocate_lock()
         self._sending = _thread.allocate_lock()
         self._early = b""  # decrypted by `shutdown_write`
@@ -138,18 +139,6 @@ class TlsStream:
                 self._early += data
         except ssl.SSLError:
             return
-
-    def abort(self) -> None:
-        try:
-            self._socket.shutdown(_socket.SHUT_RDWR)
-        except OSError:
-            return
-
-    def close(self) -> None:
-        self._socket.close()
-
-    def fileno(self) -> int:
-        return self._socket.fileno()
 
 
 def wrap(connected: _socket.socket, host: str, files: TlsFiles) -> TlsStream:

@@ -1,9 +1,7 @@
 """Byte streams to an engine: unix sockets, TCP, TCP with TLS, a program's input and output (ssh).
 
 Built on `_socket` instead of `socket` (which loads `selectors` and `enum`): a listing command
-lives for some 20 ms. A stream has `recv`, `sendall`, `shutdown_write`, `abort`, `close` and
-`fileno`; `shutdown_write` is the half-close that tells a container "end of stdin" while its output
-still comes; `abort` ends both directions, so that a reader in another thread wakes up.
+lives for some 20 ms.
 """
 
 from __future__ import annotations
@@ -11,21 +9,7 @@ from __future__ import annotations
 import _socket
 
 from sampan.client.errors import BadHost, ConnectFailed, NotReachable, SocketRefused
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Protocol
-
-    class Stream(Protocol):
-        """A connected byte stream, used by one caller at a time in each direction."""
-
-        def recv(self, size: int, /) -> bytes: ...
-        def sendall(self, data: bytes, /) -> None: ...
-        def shutdown_write(self) -> None: ...
-        def abort(self) -> None: ...
-        def close(self) -> None: ...
-        def fileno(self) -> int: ...
-
+from sampan.client.exchange import SocketStream
 
 DEFAULT_HOST = "unix:///run/sampan.sock"
 PLAIN_PORT = 2375
@@ -92,34 +76,7 @@ class EngineAddress:
         return "docker" if self.path or self.command else f"{self.host}:{self.port}"
 
 
-class SocketStream:
-    """A plain connected socket."""
-
-    __slots__ = ("_socket", "fileno", "recv", "sendall")
-
-    def __init__(self, connected: _socket.socket) -> None:
-        self._socket = connected
-        self.recv = connected.recv
-        self.sendall = connected.sendall
-        self.fileno = connected.fileno
-
-    def shutdown_write(self) -> None:
-        try:
-            self._socket.shutdown(_socket.SHUT_WR)
-        except OSError:
-            return  # the other side has gone: nothing left to tell it
-
-    def abort(self) -> None:
-        try:
-            self._socket.shutdown(_socket.SHUT_RDWR)
-        except OSError:
-            return
-
-    def close(self) -> None:
-        self._socket.close()
-
-
-def dial(endpoint: EngineAddress) -> Stream:
+def dial(endpoint: EngineAddress) -> SocketStream:
     """Open a stream to the engine. Raises NotReachable, SocketRefused or ConnectFailed."""
     if endpoint.path:
         return SocketStream(_dial_unix(endpoint))

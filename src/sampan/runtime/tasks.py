@@ -37,8 +37,6 @@ from sampan.runtime.spec.seccomp import SeccompPrograms
 from sampan.runtime.task import KILLED, ContainerTask, read_exit, write_exit
 from sampan.runtime.task_spec import ContainerTaskSpec, ExitStatus, LogTarget, RemoteLog
 
-__all__ = ["ContainerTaskSpec", "LogTarget", "RemoteLog", "TaskService"]
-
 PATIENCE_S = 5.0  # for all silent monitors together, since the engine's start waits for them
 LEAST_PATIENCE_S = 0.5
 START_PATIENCE_S = 2.0  # for a monitor that may be about to report a launch's result

@@ -46,10 +46,6 @@ class Demultiplexer:
             del self._buffer[:end]
             yield _parse_stream(stream), payload
 
-    def rest(self) -> bytes:
-        """Return the payload received so far of an incomplete frame."""
-        return bytes(self._buffer[HEADER.size :])
-
 
 def _parse_stream(stream: int) -> Stream:
     try:

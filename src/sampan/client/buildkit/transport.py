@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from sampan.client.api import Hijacked
-    from sampan.client.transport import Stream
+    from sampan.client.exchange import SocketStream
 
 HIGH_BYTES = 4 << 20
 _READ_BYTES = 256 << 10
@@ -27,7 +27,7 @@ _READ_BYTES = 256 << 10
 class BridgedTransport(asyncio.Transport):
     """Runs from `start` until either side closes."""
 
-    def __init__(self, stream: Stream, protocol: asyncio.Protocol) -> None:
+    def __init__(self, stream: SocketStream, protocol: asyncio.Protocol) -> None:
         super().__init__()
         self._stream = stream
         self._protocol = protocol

@@ -17,12 +17,12 @@ from sampan.client.transport import dial
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from sampan.client.transport import Stream
+    from sampan.client.exchange import SocketStream
 
 CHUNK = 65536
 
 
-def _send_input(stream: Stream) -> None:
+def _send_input(stream: SocketStream) -> None:
     """Copy stdin to the stream, then close the stream's sending side."""
     try:
         while data := os.read(0, CHUNK):

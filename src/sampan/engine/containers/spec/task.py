@@ -11,7 +11,7 @@ from sampan.lib.ids import ContainerId
 from sampan.logs import drivers, tags
 from sampan.logs.remotes import REMOTES
 from sampan.runtime.runtimes import Runtimes
-from sampan.runtime.tasks import ContainerTaskSpec, LogTarget, RemoteLog
+from sampan.runtime.task_spec import ContainerTaskSpec, LogTarget, RemoteLog
 
 
 class TaskFiles:
