@@ -1,4 +1,4 @@
-"""Small archives for tests of builds."""
+"""Small archives for the tests."""
 
 import io
 import tarfile
@@ -21,9 +21,34 @@ def symlink(name, target):
     return member(name, kind=tarfile.SYMTYPE, link=target)
 
 
-def packed(*members):
+def bare(name, kind=tarfile.REGTYPE, **facts):
+    """A header with tarfile's own defaults: root's, and of the year 1970."""
+    info = tarfile.TarInfo(name)
+    for key, value in {"type": kind, **facts}.items():
+        setattr(info, key, value)
+    return info
+
+
+def make_tar(files=None, members=(), **options):
+    """`{"dir/": None, "file": b"data"}`, then `members`: headers, or pairs with content."""
+    first = [
+        bare(name, tarfile.DIRTYPE, mode=0o755)
+        if body is None
+        else (bare(name, size=len(body)), body)
+        for name, body in (files or {}).items()
+    ]
+    pairs = [one if isinstance(one, tuple) else (one, b"") for one in (*first, *members)]
+    return packed(*pairs, **options)
+
+
+async def once(data, *, size=65536):
+    for start in range(0, len(data), size):
+        yield data[start : start + size]
+
+
+def packed(*members, compression="", fmt=tarfile.PAX_FORMAT):
     buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as out:
+    with tarfile.open(fileobj=buffer, mode=f"w:{compression}", format=fmt) as out:
         for info, content in members:
-            out.addfile(info, io.BytesIO(content))
+            out.addfile(info, io.BytesIO(content) if content or not info.size else None)
     return buffer.getvalue()

@@ -32,32 +32,21 @@ from sampan.builder.stage_builds import StageBuilds
 from sampan.builder.step_mounts import StepMounts
 from sampan.builder.workspace import Workspaces
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.oci.platform import host_platform
-from sampan.store.content import ContentStore
-from sampan.store.images import ImageStore
-from sampan.store.leases import Leases
-from sampan.store.snapshots import Snapshotter
-from sampan.store.unpack import Unpacker
+from sampan.store.storage import StoreUser
 
 INLINE_ARGUMENT = "BUILDKIT_INLINE_CACHE"
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Builder:
+class Builder(StoreUser):
     """Builds images from Dockerfiles, with one client's base images and view of the cache."""
 
-    images: ImageStore
-    content: ContentStore
-    snapshots: Snapshotter
-    unpacker: Unpacker
-    leases: Leases
     cache: StepCache
     base_images: BaseImages
     executor: StepExecutor
     cache_mounts: CacheMounts
-    workers: Workers
 
     async def build(
         self,
@@ -89,7 +78,7 @@ class Builder:
             if steps is not None:
                 steps += solver.steps
             if spec.squash:
-                squasher = Squasher(parts.workspaces, self.images)
+                squasher = Squasher(parts.workspaces)
                 return await squasher.squash(built.state, onto=built.base)
             if spec.inline_cache or spec.build_args.get(INLINE_ARGUMENT) in {"1", "true"}:
                 return await self.workers.run(self._add_inline_cache, built.state, solver.steps)
@@ -105,11 +94,8 @@ class Builder:
             stack.enter_context(self.cache.running())
             session = await stack.enter_async_context(self.executor.session(spec.host))
             workspaces = Workspaces(
-                snapshots=self.snapshots,
-                content=self.content,
-                unpacker=self.unpacker,
+                **self.stores,
                 lease=lease,
-                workers=self.workers,
                 scratch=scratch,
                 epoch_ns=parse_epoch_ns(spec.build_args),
                 keep=spec.keep,

@@ -24,7 +24,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, chain_ids
 from sampan.oci.image_config import History, RootFS
 from sampan.oci.mediatypes import DOCKER_LAYER
-from sampan.store.images import Image, ImageStore
+from sampan.store.images import Image
 from sampan.store.snapshots import SnapshotKey
 from sampan.store.trees.archive import is_opaque
 from sampan.store.trees.diff import write_layer
@@ -32,9 +32,8 @@ from sampan.store.trees.extractor import OPAQUE_XATTR
 
 
 class Squasher:
-    def __init__(self, workspaces: Workspaces, images: ImageStore) -> None:
+    def __init__(self, workspaces: Workspaces) -> None:
         self._workspaces = workspaces
-        self._images = images
 
     async def squash(self, state: ImageState, *, onto: ImageState) -> ImageState:
         """Return an image with one layer for all those of `state` above `onto`; `state` if there
@@ -79,7 +78,7 @@ class Squasher:
             rootfs=RootFS(diff_ids=(*diff_ids, digest)),
             history=_make_history(image, base, created),
         )
-        squashed = self._images.add(
+        squashed = self._workspaces.images.add(
             image_config.encode(spec),
             (*(base.layers if base is not None else ()), blob),
             size_bytes=(base.size_bytes if base is not None else 0) + size_bytes,

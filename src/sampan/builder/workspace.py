@@ -30,7 +30,6 @@ from sampan.builder.files.new_folders import NewFolders
 from sampan.builder.files.trees import FileTree
 from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import random_id
 from sampan.linux import mounts
@@ -40,12 +39,11 @@ from sampan.linux.idmap import IdMap
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId
 from sampan.oci.mediatypes import DOCKER_LAYER
-from sampan.store.content import ContentStore
 from sampan.store.image_records import LocalLayer
 from sampan.store.leases import Lease
-from sampan.store.snapshots import SnapshotKey, SnapshotNotFound, Snapshotter, Usage
+from sampan.store.snapshots import SnapshotKey, SnapshotNotFound, Usage
+from sampan.store.storage import StoreUser
 from sampan.store.trees.diff import write_layer
-from sampan.store.unpack import Unpacker
 
 
 def make_snapshot_key() -> SnapshotKey:
@@ -214,18 +212,14 @@ def _open_folder(root: Path, path: str) -> int:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Workspaces:
+class Workspaces(StoreUser):
     """Makes the workspaces of one build, below `scratch`.
 
     No file of a layer is younger than `epoch_ns`. `keep` takes over the snapshots of failed
     programs; with None they are removed.
     """
 
-    snapshots: Snapshotter
-    content: ContentStore
-    unpacker: Unpacker
     lease: Lease
-    workers: Workers
     scratch: Path
     epoch_ns: int | None = None
     keep: Callable[[SnapshotKey], None] | None = None

@@ -32,9 +32,6 @@ from sampan.engine.builds.executor import BuildExecutor
 from sampan.engine.builds.network import make_finder
 from sampan.engine.builds.prune_wish import PruneWish
 from sampan.engine.images.events import ImageEvents
-from sampan.engine.images.layers import LayersHere
-from sampan.engine.images.remote.fetch_layers import LayerFetcher
-from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.lib.dataclass import dataclass
 from sampan.registry.client import Registries
 from sampan.rpc.connection import Handler
@@ -43,7 +40,6 @@ from sampan.server.grpc.services import BuildServices
 from sampan.server.routers.build import BuildRouter
 from sampan.server.routers.buildkit import BuildKitRouter
 from sampan.server.routes import EngineRoute
-from sampan.store.layout.save import ImageSaver
 
 _SLOT_S = 30.0  # a program that runs longer no longer counts against the default bound
 
@@ -88,11 +84,12 @@ async def make_builds(
     cache_mounts = CacheMounts(core.instance.data_root / "cache-mounts", workers)
     copies = ContextCopies(core.instance.data_root / "contexts", workers)
     cache = BuildCache(storage.documents("buildcache"), storage.images, workers)
+    pushed = images.pusher.pushed
+    remote = RegistryCaches(
+        **storage.stores, registries=registries, fetcher=images.fetcher, pushed=pushed
+    )
     builds = Builds(
-        images=storage.images,
-        content=storage.content,
-        snapshots=storage.snapshots,
-        leases=storage.leases,
+        **storage.stores,
         cache=cache,
         puller=images.puller,
         executor=executor,
@@ -100,9 +97,7 @@ async def make_builds(
         context_copies=copies,
         tagger=images.tagger,
         events=ImageEvents(core.events),
-        caches=_make_caches(core, registries),
-        unpacker=storage.unpacker,
-        workers=workers,
+        caches=BuildCaches(**storage.stores, registries=remote),
         scratch=core.instance.temporary,
     )
     await executor.clean()
@@ -134,16 +129,9 @@ def _make_routes(
         tagger=images.tagger,
         builds=builds,
         files=FilesExporter(builds=builds, sessions=sessions, workers=workers),
-        deliverer=Deliverer(
-            pusher=images.pusher,
-            sessions=sessions,
-            saver=ImageSaver(storage.content),
-            images=storage.images,
-            content=storage.content,
-            workers=workers,
-        ),
-        publisher=ResultWriter(storage.images, storage.content),
-        manifests=ManifestWriter(storage.images, storage.content, storage.leases),
+        deliverer=Deliverer(**storage.stores, pusher=images.pusher, sessions=sessions),
+        publisher=ResultWriter(**storage.stores),
+        manifests=ManifestWriter(**storage.stores),
         workers=workers,
     )
     worker = WorkerFacts(parts.network.host_gateways)
@@ -165,46 +153,19 @@ def _make_routes(
     ]
 
 
-def _make_caches(core: Core, registries: Registries) -> BuildCaches:
-    storage, workers = core.storage, core.workers
-    fetcher = LayerFetcher(
-        content=storage.content,
-        snapshots=storage.snapshots,
-        leases=storage.leases,
-        workers=workers,
-    )
-    return BuildCaches(
-        images=storage.images,
-        content=storage.content,
-        here=LayersHere(storage.images, storage.content, storage.snapshots),
-        leases=storage.leases,
-        registries=RegistryCaches(
-            registries=registries,
-            fetcher=fetcher,
-            pushed=PushedBlobs(storage.documents("pushed")),
-            content=storage.content,
-            workers=workers,
-        ),
-        workers=workers,
-    )
-
-
 def _make_cache_use(
     core: Core, cache: BuildCache, cache_mounts: CacheMounts, copies: ContextCopies
 ) -> BuildCacheUse:
     """Wire the pruning of the cache, and start the task that keeps it within its bound."""
     storage, chosen = core.storage, core.config.builder
     use = BuildCacheUse(
+        **storage.stores,
         cache=cache,
         mounts=cache_mounts,
         copies=copies,
-        images=storage.images,
-        content=storage.content,
-        snapshots=storage.snapshots,
         users=core.image_users,
         garbage=core.collector,
         events=core.events,
-        workers=core.workers,
         root=core.instance.data_root,
     )
     if chosen.collects:

@@ -16,30 +16,13 @@ from sampan.engine.trash.store import Trash
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import Digest
-from sampan.store.content import ContentStore
 from sampan.store.gc import GarbageCollector
 from sampan.store.images import ImageStore
-from sampan.store.leases import Leases
-from sampan.store.metadata import Database, Documents
-from sampan.store.snapshots import Snapshotter
-from sampan.store.unpack import Unpacker
+from sampan.store.metadata import Database
+from sampan.store.storage import Storage, open_stores
 
 
-@dataclass(frozen=True, slots=True)
-class Storage:
-    database: Database
-    content: ContentStore
-    snapshots: Snapshotter
-    images: ImageStore
-    leases: Leases
-    unpacker: Unpacker
-
-    def documents(self, kind: str) -> Documents:
-        """Return the database's collection of documents of one kind."""
-        return Documents(self.database, kind)
-
-
-def open_storage(instance: Instance) -> Storage:
+def open_storage(instance: Instance, workers: Workers) -> Storage:
     """Open the stores, and remove what an earlier daemon left half done. Blocks.
 
     Nothing else may use the data root yet: files that no record names are removed.
@@ -47,20 +30,7 @@ def open_storage(instance: Instance) -> Storage:
     for path in (instance.data_root, instance.containers, instance.temporary):
         path.mkdir(parents=True, exist_ok=True, mode=0o710)
     instance.exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
-    database = Database(instance.database)
-    content = ContentStore(instance.content)
-    content.clean_ingest()
-    content.clean_partial()
-    snapshots = Snapshotter(instance.snapshots, database)
-    snapshots.clean()
-    return Storage(
-        database=database,
-        content=content,
-        snapshots=snapshots,
-        images=ImageStore(database, content),
-        leases=Leases(),
-        unpacker=Unpacker(content, snapshots),
-    )
+    return open_stores(Database(instance.database), instance.content, instance.snapshots, workers)
 
 
 class ContainerImageUsers:
@@ -140,12 +110,7 @@ async def make_core(
         ),
         image_users=ContainerImageUsers(registry),
         collector=GarbageCollector(
-            content=storage.content,
-            snapshotter=storage.snapshots,
-            images=storage.images,
-            leases=storage.leases,
-            # the trash twice: a container may move either way meanwhile
-            active=lambda: trash.claimed() | registry.claimed() | trash.claimed(),
+            **storage.stores, active=lambda: trash.claimed() | registry.claimed() | trash.claimed()
         ),
         trash=trash,
     )

@@ -9,10 +9,10 @@ from sampan.engine.images.commit import ContainerCommit
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.inspect import ImageInspector
 from sampan.engine.images.listing import ImageListing
-from sampan.engine.images.new_layer import LayerAdder
 from sampan.engine.images.platforms import PlatformViews
 from sampan.engine.images.prune import ImagePruner
 from sampan.engine.images.remote.distribution import DistributionInspector
+from sampan.engine.images.remote.fetch_layers import LayerFetcher
 from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.remote.push import Pusher
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
@@ -31,8 +31,6 @@ from sampan.registry.settings import RegistrySettings
 from sampan.server.routers.images import ImagesRouter
 from sampan.server.routers.transfers import TransfersRouter
 from sampan.server.routes import EngineRoute
-from sampan.store.layout.load import ImageLoader
-from sampan.store.layout.save import ImageSaver
 
 CERTIFICATES = Path("/etc/docker/certs.d")  # where users of registries keep them already
 
@@ -64,109 +62,46 @@ class ImageWiring:
     def __init__(self, core: Core, registries: Registries) -> None:
         self._core, self._registries = core, registries
         storage, workers = core.storage, core.workers
-        images, content, snapshots = storage.images, storage.content, storage.snapshots
+        images, stores = storage.images, storage.stores
         self._events = events = ImageEvents(core.events)
         self.sweeper = TrashSweeper(
             trash=core.trash, images=images, garbage=core.collector, workers=workers
         )
         self._steps = BuildSteps(storage.documents("buildcache"))
-        self._platforms = PlatformViews(images=images, content=content, users=core.image_users)
-        self._layers = LayerAdder(
-            images=images,
-            content=content,
-            snapshots=snapshots,
-            leases=storage.leases,
-            workers=workers,
-        )
+        self._platforms = PlatformViews(**stores, users=core.image_users)
         self.tagger = Tagger(images=images, events=events, workers=workers)
         self.listing = ImageListing(
-            images=images,
-            platforms=self._platforms,
-            steps=self._steps,
-            snapshots=snapshots,
-            users=core.image_users,
-            workers=workers,
+            **stores, platforms=self._platforms, steps=self._steps, users=core.image_users
         )
-        self._make_transfers()
-        self.committer = ContainerCommit(
-            images=images,
-            snapshots=snapshots,
-            layers=self._layers,
-            tagger=self.tagger,
-            events=events,
-            workers=workers,
-        )
-        self.saver = Saver(
-            images=images,
-            saver=ImageSaver(content),
-            content=content,
-            events=events,
-            workers=workers,
-        )
-        loader = ImageLoader(
-            content=content,
-            snapshotter=snapshots,
-            images=images,
-            unpacker=storage.unpacker,
-            leases=storage.leases,
-        )
-        self.loader = Loader(loader=loader, images=images, events=events)
-
-    def _make_transfers(self) -> None:
-        """Create the image puller and pusher, and store them as attributes."""
-        storage, workers, events = self._core.storage, self._core.workers, self._events
+        self.committer = ContainerCommit(**stores, tagger=self.tagger, events=events)
+        self.saver = Saver(**stores, events=events)
+        self.loader = Loader(**stores, events=events)
+        self.fetcher = LayerFetcher(**stores)
         self.puller = Puller(
-            images=storage.images,
-            content=storage.content,
-            snapshots=storage.snapshots,
-            unpacker=storage.unpacker,
-            leases=storage.leases,
-            resolver=ManifestResolver(self._registries),
-            events=events,
-            workers=workers,
+            **stores, resolver=ManifestResolver(registries), fetcher=self.fetcher, events=events
         )
         self.pusher = Pusher(
-            images=storage.images,
-            content=storage.content,
-            leases=storage.leases,
-            registries=self._registries,
+            **stores,
+            registries=registries,
             pushed=PushedBlobs(storage.documents("pushed")),
             events=events,
-            workers=workers,
         )
 
     def make_routes(self, list_kept: Callable[[], set[str]]) -> list[EngineRoute]:
         """Return the routes of images; prunes pass over the images that `list_kept` returns."""
-        core, events, workers = self._core, self._events, self._core.workers
-        images, snapshots, users = core.storage.images, core.storage.snapshots, core.image_users
-        remover = ImageRemover(
-            images=images,
-            snapshots=snapshots,
-            users=users,
-            events=events,
-            garbage=self.sweeper,
-            workers=workers,
-        )
+        events, stores, users = self._events, self._core.storage.stores, self._core.image_users
+        remover = ImageRemover(**stores, users=users, events=events, garbage=self.sweeper)
         self.pruner = ImagePruner(
-            images=images,
+            **stores,
             remover=remover,
             steps=self._steps,
             list_needed=self.sweeper.list_needed_images,
             users=users,
             events=events,
-            workers=workers,
             list_kept=list_kept,
         )
-        inspector = ImageInspector(
-            images=images, platforms=self._platforms, snapshots=snapshots, workers=workers
-        )
-        importer = Importer(
-            layers=self._layers,
-            archives=RemoteArchives(),
-            tagger=self.tagger,
-            events=events,
-            workers=workers,
-        )
+        inspector = ImageInspector(**stores, platforms=self._platforms)
+        importer = Importer(**stores, archives=RemoteArchives(), tagger=self.tagger, events=events)
         names = ImagesRouter(
             listing=self.listing,
             inspector=inspector,

@@ -87,7 +87,7 @@ class Daemon:
     async def _start(self, stack: AsyncExitStack) -> None:
         """Open the stores, restore the containers and build the API; `stack` undoes it."""
         config, workers = self._config, Workers()
-        storage = await workers.run(open_storage, self._instance)
+        storage = await workers.run(open_storage, self._instance, workers)
         stack.push_async_callback(workers.run, storage.database.close)
         self._driver = await workers.run(
             choose_driver, config, lambda: find_runtimes(config).get("").path

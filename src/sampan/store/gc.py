@@ -1,7 +1,7 @@
 """Garbage collection: what no image, no user of a snapshot and no lease refers to goes away.
 
 Roots are the images (their config, manifest, layer blobs and chains), what the tops of names refer
-to, the active snapshots that the callers of `collect` name, what `keep` adds, and all leases. Mark
+to, the active snapshots that the callers of `collect` name, and all leases. Mark
 reads the roots once; sweep checks each candidate against the leases under their lock and removes it
 there, so an operation that has added something to its lease and then finds it present can rely on
 it. Partial downloads have bounds of their own, which the content store knows.
@@ -13,13 +13,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, field
 from sampan.oci.digest import Digest, chain_ids
-from sampan.store.content import BlobNotFound, ContentStore
-from sampan.store.images import ImageStore
-from sampan.store.leases import Leases
+from sampan.store.content import BlobNotFound
 from sampan.store.removal import remove_tree
-from sampan.store.snapshots import Snapshot, Snapshotter
+from sampan.store.snapshots import Snapshot
+from sampan.store.storage import StoreUser
 
 _AT_ONCE = 32  # snapshots in one commit: it must fit into the log's reserve (lib/sqlitespare.py)
 _THREADS = 4  # that remove files: each waits for the file system's journal
@@ -32,50 +31,33 @@ class CollectedGarbage:
     freed_bytes: int
 
 
-class GarbageCollector:
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class GarbageCollector(StoreUser):
     """Thread-safe: collections wait for each other.
 
-    `active` names the active snapshots in use (containers, build steps); `keep` may name more
-    committed snapshots (the build cache's).
+    `active` names the active snapshots in use (containers, build steps).
     """
 
-    def __init__(
-        self,
-        *,
-        content: ContentStore,
-        snapshotter: Snapshotter,
-        images: ImageStore,
-        leases: Leases,
-        active: Callable[[], Iterable[str]],
-        keep: Callable[[], Iterable[str]] = lambda: (),
-        keep_content: Callable[[], Iterable[str]] = lambda: (),
-    ) -> None:
-        self._content = content
-        self._snapshotter = snapshotter
-        self._images = images
-        self._leases = leases
-        self._active = active
-        self._keep = keep
-        self._keep_content = keep_content
-        self._running = threading.Lock()
+    active: Callable[[], Iterable[str]]
+    _running: threading.Lock = field(default_factory=threading.Lock)
 
     def collect(self) -> CollectedGarbage:
         """Mark and sweep once."""
-        with self._running, self._leases.collecting():
+        with self._running, self.leases.collecting():
             # candidates first: what is made while the roots are being read is none
-            everything: dict[str, Snapshot] = {one.key: one for one in self._snapshotter.walk()}
-            digests = list(self._content.list())
+            everything: dict[str, Snapshot] = {one.key: one for one in self.snapshots.walk()}
+            digests = list(self.content.list())
             snapshots, content = self._mark()
             removed, snapshot_bytes = self._sweep_snapshots(everything, snapshots)
             blobs, blob_bytes = self._sweep_content(digests, content)
-            self._content.clean_partial()
+            self.content.clean_partial()
         return CollectedGarbage(blobs, removed, snapshot_bytes + blob_bytes)
 
     def _mark(self) -> tuple[set[str], set[str]]:
         """Return the snapshot keys and the digests that are referred to."""
-        snapshots: set[str] = {*self._active(), *self._keep()}
-        content: set[str] = {*self._keep_content(), *self._images.tops.reachable()}
-        for image in self._images.list():
+        snapshots: set[str] = {*self.active()}
+        content: set[str] = {*self.images.tops.reachable()}
+        for image in self.images.list():
             content.add(image.id)
             content.update(layer.digest for layer in image.layers)
             if image.manifest is not None:
@@ -105,12 +87,12 @@ class GarbageCollector:
         return len(gone), sum(everything[key].usage.size_bytes for key in gone)
 
     def _is_leased(self, snapshot: Snapshot) -> bool:
-        return self._leases.covers_snapshot(snapshot.key, snapshot.created_ns)
+        return self.leases.covers_snapshot(snapshot.key, snapshot.created_ns)
 
     def _unlink(self, doomed: Sequence[Snapshot]) -> dict[str, Path]:
         """Unregister the snapshots that aren't leased; return their folders to delete, by key."""
-        with self._leases.lock:
-            return self._snapshotter.unlink(
+        with self.leases.lock:
+            return self.snapshots.unlink(
                 [snapshot.key for snapshot in doomed if not self._is_leased(snapshot)]
             )
 
@@ -126,11 +108,11 @@ class GarbageCollector:
 
     def _remove_blob(self, digest: Digest) -> int | None:
         """Remove the blob and return its size, or None if it is leased or already gone."""
-        with self._leases.lock, suppress(BlobNotFound):
-            if self._leases.covers_content(digest, self._content.committed_ns(digest)):
+        with self.leases.lock, suppress(BlobNotFound):
+            if self.leases.covers_content(digest, self.content.committed_ns(digest)):
                 return None
-            size = self._content.size(digest)
-            self._content.remove(digest)
+            size = self.content.size(digest)
+            self.content.remove(digest)
             return size
         return None
 

@@ -33,9 +33,9 @@ from sampan.store.attestations import (
     REFERENCE_TYPE,
     STATEMENT,
 )
-from sampan.store.content import ContentStore
-from sampan.store.images import Image, ImageStore
+from sampan.store.images import Image
 from sampan.store.leases import Lease
+from sampan.store.storage import StoreUser
 from sampan.store.trees.compress import Form, pack
 
 DEFAULT_FORM = Form()
@@ -60,12 +60,9 @@ class IndexPart:
     annotations: Mapping[str, str] | None = None  # of the entry in the index
 
 
-class IndexWriter:
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class IndexWriter(StoreUser):
     """Thread-safe; methods block on the disk. `lease` keeps what they write."""
-
-    def __init__(self, images: ImageStore, content: ContentStore) -> None:
-        self._images = images
-        self._content = content
 
     def write_manifest(
         self,
@@ -78,15 +75,15 @@ class IndexWriter:
 
         Compressed blobs replace the plain ones in all images.
         """
-        own = self._images.get(image.id).layers
+        own = self.images.get(image.id).layers
         packed: dict[Digest, Descriptor] = {}
         for layer in own:
             lease.add_content(layer.digest)
             if layer.digest not in packed:
-                packed[layer.digest] = pack(self._content, layer, lease, form)
+                packed[layer.digest] = pack(self.content, layer, lease, form)
         config_type = mediatypes.OCI_CONFIG if form.is_oci else mediatypes.DOCKER_CONFIG
         manifest_type = mediatypes.OCI_MANIFEST if form.is_oci else mediatypes.DOCKER_MANIFEST
-        size = self._content.size(image.id)
+        size = self.content.size(image.id)
         document = Manifest(
             mediaType=manifest_type,
             config=Descriptor(mediaType=config_type, digest=image.id, size=size),
@@ -94,7 +91,7 @@ class IndexWriter:
             annotations=dict(annotations) if annotations else msgspec.UNSET,
         )
         written = self._write(manifests.encode(document), manifest_type, lease)
-        self._images.replace_blobs(
+        self.images.replace_blobs(
             {
                 layer.digest: packed[layer.digest]
                 for layer in own
@@ -141,7 +138,7 @@ class IndexWriter:
     ) -> Image:
         """Give the index its tags and repositories; return the image for this machine."""
         members = {part.manifest.digest: part.image.id for part in parts}
-        return self._images.publish(
+        return self.images.publish(
             top.digest, members, tags=tags, known_as=known_as, by_user=bool(tags)
         )
 
@@ -176,7 +173,7 @@ class IndexWriter:
 
     def _write(self, data: bytes, media_type: str, lease: Lease) -> Descriptor:
         lease.add_content(sha256_of(data))
-        digest = self._content.put(data).digest
+        digest = self.content.put(data).digest
         return Descriptor(mediaType=media_type, digest=digest, size=len(data))
 
 

@@ -22,12 +22,11 @@ import os
 import secrets
 import sqlite3
 import stat
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NewType
 
-from sampan.errors import AlreadyExists, Conflict, NotFound
+from sampan.errors import Conflict
 from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
@@ -36,12 +35,25 @@ from sampan.linux.mounts import KernelMount, describe_overlay
 from sampan.linux.privileges import read_privileges
 from sampan.linux.sync import syncfs
 from sampan.oci.digest import ChainId
-from sampan.store.disk import measure_files
 from sampan.store.metadata import Database
 from sampan.store.overlay_trial import UnfitFolder, end_trial, try_overlay
 from sampan.store.removal import remove_tree
+from sampan.store.snapshot_rows import (
+    Row,
+    Snapshot,
+    SnapshotExists,
+    SnapshotKey,
+    SnapshotNotFound,
+    SnapshotRows,
+    Usage,
+    find_row,
+    insert_active,
+    insert_row,
+    measure,
+)
 
-SnapshotKey = NewType("SnapshotKey", str)
+__all__ = ["Snapshot", "SnapshotExists", "SnapshotKey", "SnapshotNotFound", "Usage"]
+
 MAX_LAYERS = 500  # OVL_MAX_STACK of fs/overlayfs/params.h
 log = logging.getLogger(__name__)
 
@@ -49,21 +61,6 @@ OPTIONS = read_privileges().overlay_options
 _EMPTY = "empty"
 _DEAD = "dead-"
 _MARK = "work/incompat/volatile"
-_ROW = "SELECT * FROM snapshots WHERE key = ?"
-_CHAIN = (
-    "WITH RECURSIVE chain(depth, key) AS (SELECT 0, ?1 UNION ALL"
-    " SELECT depth + 1, snapshots.parent FROM chain JOIN snapshots USING (key)"
-    " WHERE snapshots.parent IS NOT NULL)"
-    " SELECT snapshots.* FROM chain JOIN snapshots USING (key) ORDER BY depth"
-)
-
-
-@dataclass(frozen=True, slots=True)
-class Usage:
-    """The apparent size of a layer's own files, each inode once, and their number."""
-
-    size_bytes: int
-    inodes: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,25 +89,6 @@ class ShiftedView:
     ids: IdMap
 
 
-@dataclass(frozen=True, slots=True)
-class Snapshot:
-    key: SnapshotKey
-    parent: SnapshotKey | None
-    committed: bool
-    created_ns: int
-    usage: Usage
-
-
-class SnapshotNotFound(NotFound):
-    def __init__(self, key: str) -> None:
-        super().__init__(f"snapshot {key}: not found")
-
-
-class SnapshotExists(AlreadyExists):
-    def __init__(self, key: str) -> None:
-        super().__init__(f"snapshot {key}: already exists")
-
-
 class SnapshotHasChildren(Conflict):
     def __init__(self, key: str) -> None:
         super().__init__(f"snapshot {key} has dependent snapshots")
@@ -129,21 +107,16 @@ def check_depth(layers: int) -> None:
         raise TooManyLayers
 
 
-class Snapshotter:
+class Snapshotter(SnapshotRows):
     """Owns `root` and the table `snapshots`. Thread-safe; methods block on the disk."""
 
     def __init__(self, root: Path, database: Database) -> None:
-        self._root = root
-        self._database = database
+        super().__init__(root, database)
         root.mkdir(parents=True, exist_ok=True, mode=0o700)
         (root / _EMPTY).mkdir(exist_ok=True, mode=0o755)
         self._stages: set[str] = set()
         self._unfit: UnfitFolder | None = None
         self._view: ShiftedView | None = None
-
-    @property
-    def root(self) -> Path:
-        return self._root
 
     def show(self, view: ShiftedView | None) -> None:
         """Use `view` for shifted mounts from now on. Raises UnfitFolder if overlay can't use it."""
@@ -220,12 +193,12 @@ class Snapshotter:
         unused = []
         with self._database.transaction() as cursor:
             for layer, usage in zip(layers, used, strict=True):
-                if _find_row(cursor, layer.name) is not None:
+                if find_row(cursor, layer.name) is not None:
                     unused.append(layer.stage)
                     continue
-                if layer.parent is not None and _find_row(cursor, layer.parent) is None:
+                if layer.parent is not None and find_row(cursor, layer.parent) is None:
                     raise SnapshotNotFound(layer.parent)
-                _insert(cursor, layer.name, layer.parent, layer.stage.key, committed=usage)
+                insert_row(cursor, layer.name, layer.parent, layer.stage.key, committed=usage)
         for stage in unused:
             self.drop_stage(stage)
         self._stages.difference_update(layer.stage.key for layer in layers)
@@ -247,7 +220,7 @@ class Snapshotter:
             # nobody misses it after a power cut: whoever names it in a record commits that later
             with self._database.transaction(durable=False) as cursor:
                 for key, parent in parents.items():
-                    _insert_active(cursor, key, parent, stages[key])
+                    insert_active(cursor, key, parent, stages[key].key)
         except BaseException:
             for stage in stages.values():
                 self.drop_stage(stage)
@@ -262,7 +235,7 @@ class Snapshotter:
         usage = usage or measure(self._root / directory / "fs")
         self._sync()
         with self._database.transaction() as cursor:
-            exists = _find_row(cursor, name) is not None
+            exists = find_row(cursor, name) is not None
             if exists:
                 cursor.execute("DELETE FROM snapshots WHERE key = ?", (key,))
             else:
@@ -293,7 +266,7 @@ class Snapshotter:
         directories: dict[str, str] = {}
         with self._database.transaction() as cursor:
             for key in keys:
-                row = _find_row(cursor, key)
+                row = find_row(cursor, key)
                 if row is not None:
                     with suppress(sqlite3.IntegrityError):
                         cursor.execute("DELETE FROM snapshots WHERE key = ?", (key,))
@@ -301,7 +274,7 @@ class Snapshotter:
         aside = {key: self._set_aside(directory) for key, directory in directories.items()}
         return {key: path for key, path in aside.items() if path is not None}
 
-    # --- looking ----------------------------------------------------------------------------
+    # --- mounting ---------------------------------------------------------------------------
 
     def mounts(
         self, key: str, *, volatile: bool = False, shifted: bool = False
@@ -328,61 +301,7 @@ class Snapshotter:
         work = root / directory / "work"
         return [describe_overlay(below, upper=lowers[0], work=work, options=options, owner=owner)]
 
-    def upper(self, key: str) -> Path:
-        """Return the directory of the snapshot's own files."""
-        return self._locate_files(self._get_directory(key))
-
-    def lowers(self, key: str) -> list[Path]:
-        """Return the directories of the layers below the snapshot, uppermost first."""
-        return [self._locate_files(row[3]) for row in self._read_chain(key)[1:]]
-
-    def _find(self, key: str) -> "Row | None":
-        return next(iter(self._database.query(_ROW, (key,))), None)
-
-    def _get_row(self, key: str) -> "Row":
-        row = self._find(key)
-        if row is None:
-            raise SnapshotNotFound(key)
-        return row
-
-    def exists(self, key: str) -> bool:
-        return self._find(key) is not None
-
-    def get(self, key: str) -> Snapshot:
-        return _parse_row(self._get_row(key))
-
-    def parent(self, key: str) -> SnapshotKey | None:
-        return self.get(key).parent
-
-    def usage(self, key: str) -> Usage:
-        """Return a layer's own size: as recorded if it is committed, else as measured now."""
-        found = self.get(key)
-        return found.usage if found.committed else measure(self.upper(key))
-
-    def chain_usage(self, key: str) -> Usage:
-        """Return the size of a committed snapshot with all layers below it."""
-        rows = self._read_chain(key)
-        return Usage(sum(row[4] for row in rows), sum(row[5] for row in rows))
-
-    def walk(self) -> Iterator[Snapshot]:
-        rows = self._database.query("SELECT * FROM snapshots ORDER BY created_ns")
-        yield from map(_parse_row, rows)
-
     # --- inside -----------------------------------------------------------------------------
-
-    def _locate_files(self, directory: str) -> Path:
-        return self._root / directory / "fs"
-
-    def _get_directory(self, key: str) -> str:
-        return self._get_row(key)[3]
-
-    def _read_chain(self, key: str) -> "list[Row]":
-        """Return the rows of a snapshot and of all below it, uppermost first."""
-        found: list[Row] = self._database.query(_CHAIN, (key,))
-        missing = found[-1][1] if found else key
-        if missing is not None:
-            raise SnapshotNotFound(missing)
-        return found
 
     def _discard(self, directory: str) -> None:
         """Move a snapshot's directory aside and delete it, ignoring errors of the deletion."""
@@ -408,56 +327,8 @@ class Snapshotter:
             os.close(descriptor)
 
 
-# key, parent, committed, directory, size_bytes, inodes, created_ns
-Row = tuple[str, str | None, int, str, int, int, int]
-
-
-def _find_row(cursor: sqlite3.Cursor, key: str) -> Row | None:
-    row: Row | None = cursor.execute(_ROW, (key,)).fetchone()
-    return row
-
-
-def _insert(
-    cursor: sqlite3.Cursor,
-    key: str,
-    parent: str | None,
-    directory: str,
-    *,
-    committed: Usage | None = None,
-) -> None:
-    """Insert a snapshot's row: a committed one with its usage `committed`, else an active one."""
-    usage = committed or Usage(0, 0)
-    row = (key, parent, committed is not None, directory, usage.size_bytes, usage.inodes)
-    cursor.execute("INSERT INTO snapshots VALUES (?, ?, ?, ?, ?, ?, ?)", (*row, gotime.now_ns()))
-
-
-def _insert_active(
-    cursor: sqlite3.Cursor, key: SnapshotKey, parent: ChainId | None, stage: LayerStage
-) -> None:
-    if _find_row(cursor, key) is not None:
-        raise SnapshotExists(key)
-    if parent is not None and _find_row(cursor, parent) is None:
-        raise SnapshotNotFound(parent)
-    _insert(cursor, key, parent, stage.key)
-
-
-def _parse_row(row: Row) -> Snapshot:
-    key, parent, committed, _, size_bytes, inodes, created_ns = row
-    return Snapshot(
-        SnapshotKey(key),
-        None if parent is None else SnapshotKey(parent),
-        bool(committed),
-        created_ns,
-        Usage(size_bytes, inodes),
-    )
-
-
 def _copy_root_attributes(source: Path, target: Path) -> None:
     """Copy a directory's owner and mode: the uppermost layer's are those of a container's "/"."""
     found = source.stat()
     os.chown(target, found.st_uid, found.st_gid)
     target.chmod(stat.S_IMODE(found.st_mode))
-
-
-def measure(path: Path) -> Usage:
-    return Usage(*measure_files(path))

@@ -1,6 +1,7 @@
 import pytest
 
-from integration.registry.registry_parts import Engine, Server
+from integration.registry.registry_parts import Server
+from stores import ImageEngine
 
 
 @pytest.fixture(params=[False], ids=["open"])
@@ -15,7 +16,7 @@ async def make_engine(tmp_path):
     made = []
 
     def make(name="engine", **options):
-        made.append(Engine(tmp_path / name, **options))
+        made.append(ImageEngine(tmp_path / name, **options))
         return made[-1]
 
     yield make

@@ -110,7 +110,7 @@ async def test_where_the_rest_is_out_of_reach_the_platforms_own_manifest_goes_ou
 
 async def published(engine, name):
     """An image for two platforms, with provenance, at a registry as `name`:1; its digest."""
-    writer = IndexWriter(engine.images, engine.content)
+    writer = IndexWriter(**engine.stores)
     statement = Attestation("https://slsa.dev/provenance/v1", b'{"predicate":{}}')
     with engine.leases.hold() as lease:
         parts = []

@@ -2,18 +2,11 @@
 
 import pytest
 
-from integration.registry.registry_parts import (
-    make_tar,
-    once,
-    pulled,
-    pushed,
-    random_bytes,
-    removed,
-    texts,
-)
+from integration.registry.registry_parts import pulled, pushed, random_bytes, removed, texts
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.registry.keychain import Credentials
 from sampan.registry.login import LoginRefused, RegistryLogins
+from tarballs import make_tar, once
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 

@@ -4,11 +4,7 @@ from contextlib import aclosing
 
 import pytest
 
-from integration.registry.registry_parts import (
-    pulled,
-    pushed,
-    random_bytes,
-)
+from integration.registry.registry_parts import pulled, pushed, random_bytes
 from sampan.registry.keychain import ANONYMOUS
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -29,6 +25,6 @@ async def test_a_client_that_leaves_stops_the_pull_and_leaves_nothing(
             if item["status"] == "Downloading":
                 break
     assert engine.images.list() == []
-    engine.collector.collect()
+    engine.garbage.collect()
     assert engine.leftovers() == {"blobs": [], "ingest": [], "layers": []}
     assert await pulled(engine, name, "x")

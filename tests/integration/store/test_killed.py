@@ -13,14 +13,9 @@ import pytest
 
 from sampan.errors import Internal
 from sampan.oci.digest import chain_ids, sha256_of
-from sampan.store.content import ContentStore
-from sampan.store.images import ImageStore
 from sampan.store.layout.load import ImageLoader
-from sampan.store.leases import Leases
-from sampan.store.metadata import Database
-from sampan.store.snapshots import Snapshotter
-from sampan.store.unpack import Unpacker
-from unit.engine.images.archives import make_tar
+from stores import open_storage
+from tarballs import make_tar
 
 pytestmark = pytest.mark.integration
 
@@ -29,37 +24,15 @@ LOADER = """
 import sys
 from pathlib import Path
 sys.path.insert(0, sys.argv[1])
-from integration.store.test_killed import open_store
-store = open_store(Path(sys.argv[2]))
+from sampan.store.layout.load import ImageLoader
+from stores import open_storage
+loader = ImageLoader(**open_storage(Path(sys.argv[2])).stores)
 print("ready", flush=True)
 for path in sorted(Path(sys.argv[3]).iterdir()):
     with path.open("rb", buffering=0) as source:
-        store.load(source)
+        loader.load(source)
 print("done", flush=True)
 """
-
-
-class Store:
-    def __init__(self, root):
-        self.database = Database(root / "db")
-        self.content = ContentStore(root / "content")
-        self.snapshotter = Snapshotter(root / "snapshots", self.database)
-        self.images = ImageStore(self.database, self.content)
-        loader = ImageLoader(
-            content=self.content,
-            snapshotter=self.snapshotter,
-            images=self.images,
-            unpacker=Unpacker(self.content, self.snapshotter),
-            leases=Leases(),
-        )
-        self.load = loader.load
-
-
-def open_store(root):
-    store = Store(root)
-    store.content.clean_ingest()
-    store.snapshotter.clean()
-    return store
 
 
 def archive(number, layers=3, size=200_000):
@@ -76,13 +49,13 @@ def check(store, root):
     """Everything that can be seen is whole, and nothing else is left."""
     for digest in store.content.list():
         assert sha256_of(store.content.read(digest)) == digest
-    directories = {store.snapshotter.upper(found.key).parent for found in store.snapshotter.walk()}
+    directories = {store.snapshots.upper(found.key).parent for found in store.snapshots.walk()}
     assert set((root / "snapshots").iterdir()) == directories | {root / "snapshots/empty"}
     assert list((root / "content/ingest").iterdir()) == []
     for image in store.images.list():
         assert store.images.references(image.id) or image.tagged_ns == 0
         for layer, name in enumerate(chain_ids(image.spec.rootfs.diff_ids)):
-            files = list((store.snapshotter.upper(name) / f"d{layer}").iterdir())
+            files = list((store.snapshots.upper(name) / f"d{layer}").iterdir())
             assert {file.stat().st_size for file in files} == {40_000}
             assert len(files) == 5
 
@@ -104,11 +77,11 @@ def test_a_kill_at_any_moment_tears_nothing(tmp_path, archives, delay_ms):
         time.sleep(delay_ms / 1000)
         loading.send_signal(signal.SIGKILL)
         loading.wait()
-    store = open_store(tmp_path)
+    store = open_storage(tmp_path)
     try:
         check(store, tmp_path)
         with (archives / "000.tar").open("rb") as source:
-            (loaded,) = store.load(source)
+            (loaded,) = ImageLoader(**store.stores).load(source)
         assert store.images.resolve("app:0").id == loaded.image.id
         check(store, tmp_path)
     finally:
@@ -125,11 +98,11 @@ def small_disk(tmp_path):
 
 
 def test_a_full_disk_leaves_nothing_and_what_was_there_works_on(small_disk):
-    store = open_store(small_disk)
+    store = open_storage(small_disk)
     try:
-        store.load(io.BytesIO(archive(1)))
+        ImageLoader(**store.stores).load(io.BytesIO(archive(1)))
         with pytest.raises(Internal, match="no space left on device"):
-            store.load(io.BytesIO(archive(2, size=3_000_000)))
+            ImageLoader(**store.stores).load(io.BytesIO(archive(2, size=3_000_000)))
         assert len(store.images.list()) == 1
         for digest in list(store.content.list()):  # what gc does
             if digest not in {layer.digest for layer in store.images.list()[0].layers} | {
@@ -137,7 +110,7 @@ def test_a_full_disk_leaves_nothing_and_what_was_there_works_on(small_disk):
             }:
                 store.content.remove(digest)
         check(store, small_disk)
-        (loaded,) = store.load(io.BytesIO(archive(3, layers=1)))
+        (loaded,) = ImageLoader(**store.stores).load(io.BytesIO(archive(3, layers=1)))
         assert store.images.resolve("app:3").id == loaded.image.id
     finally:
         store.database.close()

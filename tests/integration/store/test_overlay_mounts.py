@@ -14,7 +14,7 @@ from sampan.store.overlay_trial import UnfitFolder
 from sampan.store.snapshots import Snapshotter, StagedLayer
 from sampan.store.trees.apply import extract
 from sampan.store.trees.diff import list_changes, write_layer
-from unit.engine.images.archives import make_tar
+from tarballs import make_tar
 
 pytestmark = pytest.mark.integration
 

@@ -1,27 +1,29 @@
-"""An image store and a build cache without a daemon."""
+"""The stores and a build cache without a daemon."""
 
 import pytest
 
 from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
 from sampan.builder.cache.records import BuildCache
-from sampan.lib.concurrency.workers import Workers
-from sampan.store.content import ContentStore
-from sampan.store.images import ImageStore
-from sampan.store.metadata import Database, Documents
+from stores import open_storage
 
 
 @pytest.fixture
-def database(tmp_path):
-    found = Database(tmp_path / "sampan.db")
+def store(tmp_path):
+    found = open_storage(tmp_path)
     yield found
-    found.close()
+    found.database.close()
 
 
 @pytest.fixture
-def images(tmp_path, database):
-    return ImageStore(database, ContentStore(tmp_path / "content"))
+def images(store):
+    return store.images
 
 
 @pytest.fixture
-def cache(database, images):
-    return BuildCache(Documents(database, "buildcache"), images, Workers())
+def cache(store):
+    return BuildCache(store.documents("buildcache"), store.images, store.workers)
+
+
+@pytest.fixture
+def database(store):
+    return store.database

@@ -9,6 +9,7 @@ from sampan.oci.digest import chain_ids, sha256_of
 from sampan.oci.image_config import ImageSpec, RootFS
 from sampan.store import leases as leases_module
 from sampan.store.gc import GarbageCollector
+from tarballs import make_tar
 
 
 @pytest.fixture(autouse=True)
@@ -23,17 +24,11 @@ def active():
 
 @pytest.fixture
 def collector(store, active):
-    return GarbageCollector(
-        content=store.content,
-        snapshotter=store.snapshotter,
-        images=store.images,
-        leases=store.leases,
-        active=lambda: active,
-    )
+    return GarbageCollector(**store.stores, active=lambda: active)
 
 
 @pytest.fixture
-def image(store, make_tar):
+def image(store):
     def make(*contents):
         plains = [make_tar({"f": text}) for text in contents]
         layers = [
@@ -50,7 +45,7 @@ def image(store, make_tar):
 
 
 def keys(store):
-    return {snapshot.key for snapshot in store.snapshotter.walk()}
+    return {snapshot.key for snapshot in store.snapshots.walk()}
 
 
 def test_what_images_refer_to_stays(store, collector, image):
@@ -75,8 +70,8 @@ def test_what_only_a_removed_image_used_goes(store, collector, image, tmp_path):
 
 def test_active_snapshots_in_use_keep_their_layers(store, collector, image, active):
     found = image(b"1", b"2")
-    store.snapshotter.prepare("container", found.chain_id)
-    store.snapshotter.prepare("forgotten", found.chain_id)
+    store.snapshots.prepare("container", found.chain_id)
+    store.snapshots.prepare("forgotten", found.chain_id)
     active.add("container")
     store.images.remove(found.id)
     collector.collect()
@@ -126,7 +121,7 @@ def test_a_lease_that_ends_during_a_collection_still_counts(store, collector, im
         lease_context.__exit__(None, None, None)
         return roots
 
-    monkeypatch.setattr(collector, "_mark", mark_then_finish)
+    monkeypatch.setattr(GarbageCollector, "_mark", lambda _: mark_then_finish())
     collector.collect()
     assert store.content.has(found.layers[0].digest)
     assert keys(store) == {found.chain_id}
@@ -147,12 +142,12 @@ def test_a_layer_that_somebody_builds_on_meanwhile_stays(store, collector, image
     gone = image(b"base", b"top")
     store.images.remove(gone.id)
     base, top = chain_ids(gone.spec.rootfs.diff_ids)
-    unlink = store.snapshotter.unlink
+    unlink = store.snapshots.unlink
 
     def build_first(doomed):
-        store.snapshotter.prepare("new", top)
+        store.snapshots.prepare("new", top)
         return unlink(doomed)
 
-    monkeypatch.setattr(store.snapshotter, "unlink", build_first)
+    monkeypatch.setattr(store.snapshots, "unlink", build_first)
     assert collector.collect().snapshots == 0
     assert keys(store) == {base, top, "new"}

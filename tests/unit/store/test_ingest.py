@@ -9,16 +9,17 @@ from sampan.errors import DataLoss, InvalidArgument
 from sampan.oci.digest import sha256_of
 from sampan.store.ingest import LayerIngest
 from sampan.store.trees.decompress import Compression
+from tarballs import make_tar
 
 
 @pytest.fixture
 def ingest(store):
     with store.leases.hold() as lease:
-        yield LayerIngest(store.content, store.snapshotter, lease)
+        yield LayerIngest(store.content, store.snapshots, lease)
 
 
 def ingest_whole(data, store, lease):
-    with LayerIngest(store.content, store.snapshotter, lease) as ingest:
+    with LayerIngest(store.content, store.snapshots, lease) as ingest:
         ingest.write(data)
         ingest.finish()
 
@@ -33,7 +34,7 @@ def nothing_left(store, tmp_path):
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
-def test_a_layer_is_stored_hashed_and_extracted_in_one_go(store, ingest, make_tar, pack):
+def test_a_layer_is_stored_hashed_and_extracted_in_one_go(store, ingest, pack):
     plain = make_tar({"a": os.urandom(2_000_000), "b/c": b"x"})
     data = pack(plain)
     for start in range(0, len(data), 10_000):
@@ -45,10 +46,10 @@ def test_a_layer_is_stored_hashed_and_extracted_in_one_go(store, ingest, make_ta
     assert (layer.stage.path / "b/c").read_text() == "x"
     ingest.abort()  # too late to change anything
     assert (layer.stage.path / "b/c").exists()
-    store.snapshotter.drop_stage(layer.stage)
+    store.snapshots.drop_stage(layer.stage)
 
 
-def test_try_write_says_no_instead_of_waiting(ingest, make_tar):
+def test_try_write_says_no_instead_of_waiting(ingest):
     data = make_tar({"a": bytes(64 << 20)})
     taken = at = 0
     while at < len(data):
@@ -70,7 +71,7 @@ def test_bad_layers_leave_nothing(store, data):
 
 
 @pytest.mark.usefixtures("nothing_left")
-def test_a_truncated_layer_leaves_nothing(store, make_tar):
+def test_a_truncated_layer_leaves_nothing(store):
     data = gzip.compress(make_tar({"a": os.urandom(100_000)}))[:50_000]
     with store.leases.hold() as lease, pytest.raises(DataLoss, match="unexpected EOF"):
         ingest_whole(data, store, lease)
@@ -78,10 +79,10 @@ def test_a_truncated_layer_leaves_nothing(store, make_tar):
 
 @pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("wrong", [{"expected": sha256_of(b"")}, {"expected_size": 1}])
-def test_a_wrong_digest_or_size_leaves_nothing(store, make_tar, wrong):
+def test_a_wrong_digest_or_size_leaves_nothing(store, wrong):
     with (
         store.leases.hold() as lease,
-        LayerIngest(store.content, store.snapshotter, lease) as ingest,
+        LayerIngest(store.content, store.snapshots, lease) as ingest,
     ):
         ingest.write(make_tar({"a": b"x"}))
         with pytest.raises(DataLoss):
@@ -93,7 +94,7 @@ def test_a_wrong_digest_or_size_leaves_nothing(store, make_tar, wrong):
 def test_a_failed_layer_does_not_block_who_goes_on_writing(store):
     with (
         store.leases.hold() as lease,
-        LayerIngest(store.content, store.snapshotter, lease) as ingest,
+        LayerIngest(store.content, store.snapshots, lease) as ingest,
     ):
         with pytest.raises(InvalidArgument):
             for _ in range(1000):
@@ -110,7 +111,7 @@ def test_a_bad_archive_stops_its_decompression(store, in_one_go):
     pieces = [data] if in_one_go else [data[at : at + 1] for at in range(len(data))]
     with (
         store.leases.hold() as lease,
-        LayerIngest(store.content, store.snapshotter, lease) as ingest,
+        LayerIngest(store.content, store.snapshots, lease) as ingest,
         pytest.raises(InvalidArgument, match="invalid tar header"),
     ):
         for piece in pieces:
@@ -119,24 +120,24 @@ def test_a_bad_archive_stops_its_decompression(store, in_one_go):
 
 
 @pytest.mark.usefixtures("nothing_left")
-def test_leaving_early_leaves_nothing(store, make_tar):
+def test_leaving_early_leaves_nothing(store):
     with (
         store.leases.hold() as lease,
-        LayerIngest(store.content, store.snapshotter, lease) as ingest,
+        LayerIngest(store.content, store.snapshots, lease) as ingest,
     ):
         ingest.write(make_tar({"a": b"x" * 100_000})[:50_000])
     ingest.abort()
 
 
-def test_the_kind_of_compression_is_told(store, ingest, make_tar):
+def test_the_kind_of_compression_is_told(store, ingest):
     ingest.write(gzip.compress(make_tar({})))
     assert ingest.finish().compression is Compression.GZIP
 
 
 @pytest.mark.usefixtures("nothing_left")
-def test_a_finished_layer_that_nobody_got_can_still_be_discarded(store, make_tar):
+def test_a_finished_layer_that_nobody_got_can_still_be_discarded(store):
     with store.leases.hold() as lease:
-        ingest = LayerIngest(store.content, store.snapshotter, lease)
+        ingest = LayerIngest(store.content, store.snapshots, lease)
         ingest.write(make_tar({"a": b"x"}))
         ingest.finish()
         ingest.discard()

@@ -4,7 +4,7 @@ from sampan.store import overlay_trial
 
 
 def test_the_mount_of_a_broken_off_trial_goes_before_its_folder(store, monkeypatch):
-    root = store.snapshotter.stage().path.parents[1]
+    root = store.snapshots.stage().path.parents[1]
     left, other = root / "trial-x", root / "other"
     for path in (left / "t", other):
         path.mkdir(parents=True)
@@ -12,7 +12,7 @@ def test_the_mount_of_a_broken_off_trial_goes_before_its_folder(store, monkeypat
     monkeypatch.setattr(
         overlay_trial, "unmount_below", lambda path: ended.append((path, path.exists()))
     )
-    store.snapshotter.clean()
+    store.snapshots.clean()
     assert ended == [(left, True)]
     assert not left.exists()
     assert not other.exists()

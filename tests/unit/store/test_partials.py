@@ -10,6 +10,7 @@ from sampan.errors import DataLoss
 from sampan.oci.digest import encoded, sha256_of
 from sampan.store.content import PARTIAL_AGE_S
 from sampan.store.ingest import LayerIngest
+from tarballs import make_tar
 
 DATA = os.urandom(3 << 20)
 DIGEST, SIZE = sha256_of(DATA), len(DATA)
@@ -92,18 +93,18 @@ def test_old_ones_and_too_many_are_cleaned(store, partial, tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize("pack", [bytes, lambda data: gzip.compress(data, 1)])
-def test_a_suspended_layer_is_finished_by_the_next(store, make_tar, partial, tmp_path, pack):
+def test_a_suspended_layer_is_finished_by_the_next(store, partial, tmp_path, pack):
     plain = make_tar({"a": os.urandom(6 << 20), "b": b"x"})
     data = pack(plain)
     digest, half = sha256_of(data), len(data) // 2
     with store.leases.hold() as lease:
-        first = LayerIngest(store.content, store.snapshotter, lease, (digest, len(data)))
+        first = LayerIngest(store.content, store.snapshots, lease, (digest, len(data)))
         assert first.kept_bytes == 0
         first.write(data[:half])
         first.suspend()
         assert partial() == {encoded(digest)}
         assert [path.name for path in (tmp_path / "snapshots").iterdir()] == ["empty"]
-        second = LayerIngest(store.content, store.snapshotter, lease, (digest, len(data)))
+        second = LayerIngest(store.content, store.snapshots, lease, (digest, len(data)))
         assert second.kept_bytes == half
         second.write(data[half:])
         layer = second.finish(digest, len(data))
@@ -111,15 +112,15 @@ def test_a_suspended_layer_is_finished_by_the_next(store, make_tar, partial, tmp
     assert store.content.read(digest) == data
     assert (layer.stage.path / "b").read_text() == "x"
     assert partial() == set()
-    store.snapshotter.drop_stage(layer.stage)
+    store.snapshots.drop_stage(layer.stage)
 
 
-def test_a_suspended_resumption_keeps_what_there_was(store, make_tar, partial):
+def test_a_suspended_resumption_keeps_what_there_was(store, partial):
     data = make_tar({"a": DATA})
     digest = sha256_of(data)
     leave(store.content, data[: 2 << 20], digest, len(data))
     with store.leases.hold() as lease:
-        ingest = LayerIngest(store.content, store.snapshotter, lease, (digest, len(data)))
+        ingest = LayerIngest(store.content, store.snapshots, lease, (digest, len(data)))
         ingest.suspend()
     assert partial() == {encoded(digest)}
     with store.content.resume(digest, len(data)) as writer:

@@ -12,25 +12,21 @@ from sampan.oci.mediatypes import DOCKER_LAYER
 from sampan.oci.platform import host_platform, parse_platform
 from sampan.oci.reference import parse_reference
 from sampan.store.attestations import find_statements
-from sampan.store.content import ContentStore
-from sampan.store.images import ImageStore
 from sampan.store.index_writer import Attestation, IndexPart, IndexWriter
 from sampan.store.layout.load import ImageLoader
 from sampan.store.layout.save import ImageSaver
 from sampan.store.layout.save_published import find_copy
-from sampan.store.leases import Leases
-from sampan.store.metadata import Database
-from sampan.store.snapshots import Snapshotter
-from sampan.store.unpack import Unpacker
+from stores import open_storage
+from tarballs import make_tar
 
 OTHER = parse_platform("linux/s390x")
 APP = parse_reference("app:1")
 
 
 @pytest.fixture
-def archive(store, make_tar):
+def archive(store):
     """Of an image for two platforms with provenance, and its digest."""
-    writer = IndexWriter(store.images, store.content)
+    writer = IndexWriter(**store.stores)
     statement = Attestation("https://slsa.dev/provenance/v1", b'{"predicate":{}}')
     with store.leases.hold() as lease:
         parts = []
@@ -55,19 +51,10 @@ def archive(store, make_tar):
 @pytest.fixture
 def elsewhere(tmp_path):
     """Another engine's store: (images, load)."""
-    database = Database(tmp_path / "other.db")
-    content = ContentStore(tmp_path / "other-content")
-    snapshotter = Snapshotter(tmp_path / "other-snapshots", database)
-    images = ImageStore(database, content)
-    loader = ImageLoader(
-        content=content,
-        snapshotter=snapshotter,
-        images=images,
-        unpacker=Unpacker(content, snapshotter),
-        leases=Leases(),
-    )
-    yield images, lambda data, *platforms: loader.load(io.BytesIO(data), platforms=platforms)
-    database.close()
+    other = open_storage(tmp_path / "other")
+    load = ImageLoader(**other.stores).load
+    yield other.images, lambda data, *platforms: load(io.BytesIO(data), platforms=platforms)
+    other.database.close()
 
 
 def test_all_of_it_comes_back(archive, elsewhere):

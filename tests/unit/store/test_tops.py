@@ -13,6 +13,7 @@ from sampan.oci.platform import host_platform, parse_platform
 from sampan.oci.reference import parse_reference
 from sampan.store.gc import GarbageCollector
 from sampan.store.index_writer import Attestation, IndexPart, IndexWriter
+from tarballs import make_tar
 
 HOST = host_platform()
 OTHER = parse_platform("linux/s390x")
@@ -20,11 +21,11 @@ OTHER = parse_platform("linux/s390x")
 
 @pytest.fixture
 def writer(store):
-    return IndexWriter(store.images, store.content)
+    return IndexWriter(**store.stores)
 
 
 @pytest.fixture
-def add(store, make_tar):
+def add(store):
     def make(platform, text="x"):
         blob = store.content.put(make_tar({"file": text.encode()}))
         layer = Descriptor(mediaType=DOCKER_LAYER, digest=blob.digest, size=blob.size_bytes)
@@ -53,13 +54,7 @@ def publish(store, writer):
 
 @pytest.fixture
 def collect(store):
-    return GarbageCollector(
-        content=store.content,
-        snapshotter=store.snapshotter,
-        images=store.images,
-        leases=store.leases,
-        active=lambda: (),
-    ).collect
+    return GarbageCollector(**store.stores, active=lambda: ()).collect
 
 
 def test_a_name_means_the_image_for_this_machine_and_any_platform_that_is_asked_for(

@@ -18,16 +18,14 @@ from sampan.builder.cache.keys import CacheKey, StepPlace
 from sampan.builder.cache.records import CacheView, SolvedStep
 from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import SampanError
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.image_config import ImageSpec, RootFS
 from sampan.store.image_records import LocalLayer
-from sampan.store.images import Image, ImageStore
-from sampan.store.leases import Lease, Leases
-from sampan.store.unpack import Unpacker
+from sampan.store.images import Image
+from sampan.store.leases import Lease
 
 log = logging.getLogger(__name__)
 
@@ -74,15 +72,11 @@ class DocumentCache:
         return next((step for step in self.document.steps if step.apart == apart), None)
 
 
-@dataclass(slots=True, eq=False, repr=False)
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class CacheWithImports(CacheView):
     """See cache.StepCache. Looks into `cache` first, then into `imports`."""
 
     imports: Sequence[ImportedCache]
-    images: ImageStore
-    unpacker: Unpacker
-    leases: Leases
-    workers: Workers
 
     async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
         """Find a step's result locally, or else import it into the local cache."""

@@ -35,6 +35,7 @@ from sampan.oci.digest import Digest
 from sampan.store.image_records import LocalLayer, top_layer
 from sampan.store.images import ImageStore
 from sampan.store.metadata import Documents
+from sampan.store.storage import StoreUser
 
 _AT, _APART, _RESULT = "at:", "apart:", "result:"
 
@@ -340,8 +341,8 @@ def _decode(body: bytes) -> CachedStep | None:
         return None
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class CacheView:
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class CacheView(StoreUser):
     """The base of caches that change only what another one finds."""
 
     cache: StepCache
@@ -359,7 +360,7 @@ class CacheView:
         return self.cache.running()
 
 
-@dataclass(slots=True, eq=False, repr=False)
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class CacheFrom(CacheView):
     """The cache as `--cache-from` narrows it: only steps of the images named, or of their parents.
 
@@ -368,8 +369,6 @@ class CacheFrom(CacheView):
 
     cache: BuildCache
     names: Sequence[str]
-    images: ImageStore
-    workers: Workers
     _known: frozenset[str] | None = None
 
     async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:

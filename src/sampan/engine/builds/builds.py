@@ -55,17 +55,13 @@ from sampan.engine.images.tag import Tagger
 from sampan.errors import InvalidArgument
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import random_id, short
 from sampan.lib.tar.reader import CorruptTar
 from sampan.linux import mounts
 from sampan.oci.digest import Digest
-from sampan.store.content import ContentStore
-from sampan.store.images import Image, ImageStore
-from sampan.store.leases import Leases
-from sampan.store.snapshots import Snapshotter
-from sampan.store.unpack import Unpacker
+from sampan.store.images import Image
+from sampan.store.storage import StoreUser
 
 _PREFIX = "build-"
 _STEP_SNAPSHOTS = "build-"
@@ -78,13 +74,9 @@ class EmptyDockerfile(InvalidArgument):
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Builds:
+class Builds(StoreUser):
     """The builder of one daemon. `scratch` is a directory on the store's disk."""
 
-    images: ImageStore
-    content: ContentStore
-    snapshots: Snapshotter
-    leases: Leases
     cache: BuildCache
     puller: Puller
     executor: StepExecutor
@@ -93,8 +85,6 @@ class Builds:
     tagger: Tagger
     events: ImageEvents
     caches: BuildCaches
-    unpacker: Unpacker
-    workers: Workers
     scratch: Path
 
     def build(self, request: BuildRequest, body: AsyncIterator[bytes]) -> AsyncIterator[Message]:
@@ -236,27 +226,15 @@ class Builds:
         if space:
             cache = CacheSpace(self.cache, space)
         elif cache_from:
-            cache = CacheFrom(self.cache, cache_from, self.images, self.workers)
+            cache = CacheFrom(**self.stores, cache=self.cache, names=cache_from)
         if imports:
-            cache = CacheWithImports(
-                cache,
-                imports,
-                images=self.images,
-                unpacker=self.unpacker,
-                leases=self.leases,
-                workers=self.workers,
-            )
+            cache = CacheWithImports(**self.stores, cache=cache, imports=imports)
         return Builder(
-            images=self.images,
-            content=self.content,
-            snapshots=self.snapshots,
-            unpacker=self.unpacker,
-            leases=self.leases,
+            **self.stores,
             cache=cache,
             base_images=bases,
             executor=self.executor,
             cache_mounts=self.cache_mounts,
-            workers=self.workers,
         )
 
     @asynccontextmanager
@@ -264,14 +242,7 @@ class Builds:
         """Mount the file system of a built image read-only."""
         async with self.scratch_directory() as scratch:
             with self.leases.hold() as lease:
-                workspaces = Workspaces(
-                    snapshots=self.snapshots,
-                    content=self.content,
-                    unpacker=self.unpacker,
-                    lease=lease,
-                    workers=self.workers,
-                    scratch=scratch,
-                )
+                workspaces = Workspaces(**self.stores, lease=lease, scratch=scratch)
                 async with workspaces.readable(state) as tree:
                     yield tree
 

@@ -23,13 +23,11 @@ from sampan.engine.images.remote.fetch_layers import LayerFetcher
 from sampan.engine.images.remote.push_layers import LayerPusher
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.errors import Unsupported
-from sampan.lib.concurrency.tasks import TaskGroup
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.oci import image_config, mediatypes
 from sampan.oci import manifest as manifests
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import Digest, sha256_of
+from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import ImageSpec
 from sampan.oci.manifest import Index, Manifest, parse_manifest
 from sampan.oci.platform import host_platform, select
@@ -38,9 +36,9 @@ from sampan.registry.client import PUSH, Registries, Repository
 from sampan.registry.keychain import Credentials
 from sampan.registry.pusher import BlobPusher
 from sampan.registry.resolver import ManifestResolver, fetch_manifest, fetch_small
-from sampan.store.content import ContentStore
-from sampan.store.image_records import Image, LocalLayer
+from sampan.store.image_records import LocalLayer
 from sampan.store.leases import Lease
+from sampan.store.storage import StoreUser
 
 Encoded = Callable[[Mapping[str, Descriptor]], bytes]
 
@@ -53,12 +51,10 @@ class OtherFormat(Unsupported):
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class RegistryCaches:
+class RegistryCaches(StoreUser):
     registries: Registries
     fetcher: LayerFetcher
     pushed: PushedBlobs
-    content: ContentStore
-    workers: Workers
 
     async def push(
         self,
@@ -72,48 +68,31 @@ class RegistryCaches:
         id.
         """
         repository = await self.registries.repository(reference, credentials, actions=PUSH)
-        pusher = BlobPusher(repository, self.workers)
-        layer_pusher = LayerPusher(
+        pusher = LayerPusher(
+            **self.stores,
             reference=reference,
-            pusher=pusher,
-            content=self.content,
+            pusher=BlobPusher(repository, self.workers),
             pushed=self.pushed,
             lease=lease,
-            workers=self.workers,
+            limit=asyncio.Semaphore(self.registries.settings.max_uploads),
+            report=_ignore_progress,
         )
-        sent: dict[str, Descriptor] = {}
-        limit = asyncio.Semaphore(self.registries.settings.max_uploads)
-
-        async def send(layer: LocalLayer) -> None:
-            async with limit:
-                sent[layer.diff_id] = await layer_pusher.push(
-                    layer, _ignore_progress, _ignore_progress
-                )
-
-        async with TaskGroup() as group:
-            for layer in layers:
-                group.create_task(send(layer))
+        sent = await pusher.push_layers(layers)
         data = await self.workers.run(document, sent)
         lease.add_content(sha256_of(data))
-        config = await self.workers.run(self.content.put, data)
-        if not await pusher.has_blob(config.digest):
-            await pusher.upload(
-                config.digest, len(data), lambda: self.content.open(config.digest), _ignore_progress
-            )
-        manifest = _encode_manifest(config.digest, data, list(dict.fromkeys(sent.values())))
+        blob = await self.workers.run(self.content.put, data)
+        config = await pusher.push_config(blob.digest, CONFIG_TYPE)
+        blobs = tuple(dict.fromkeys(sent.values()))
+        manifest = Manifest(mediaType=mediatypes.OCI_MANIFEST, config=config, layers=blobs)
         target = reference.tag or "latest"
-        await pusher.put_manifest(target, manifest, mediatypes.OCI_MANIFEST)
+        await pusher.pusher.put_manifest(
+            target, manifests.encode(manifest), mediatypes.OCI_MANIFEST
+        )
 
-    async def fetch(
-        self,
-        reference: Reference,
-        here: LayersHere,
-        get: Callable[[Digest], Image],
-        credentials: Credentials,
-    ) -> ImportedCache | None:
+    async def fetch(self, reference: Reference, credentials: Credentials) -> ImportedCache | None:
         """Fetch a cache, an image's inline cache or else its history; None if it is no image.
 
-        `get` finds images that are here. Raises the registry's failure, BadCacheDocument.
+        Raises the registry's failure, BadCacheDocument.
         """
         repository, blob = await ManifestResolver(self.registries).top(
             reference, credentials=credentials
@@ -128,7 +107,7 @@ class RegistryCaches:
         if not isinstance(found, Manifest):
             return None
         config = await fetch_small(repository, found.config, limit=MAX_BYTES)
-        blobs = _RegistryLayers(repository, self.fetcher, here, self.workers)
+        blobs = _RegistryLayers(**self.stores, repository=repository, fetcher=self.fetcher)
         if found.config.mediaType == CONFIG_TYPE:
             return DocumentCache(decode(config), blobs)
         if found.config.mediaType == _BUILDKITS:
@@ -138,23 +117,21 @@ class RegistryCaches:
             return DocumentCache(document, blobs)
         if found.config.mediaType not in mediatypes.CONFIGS:
             return None
-        return ImageHistory(image_config.decode(config), found.layers, get, blobs)
+        return ImageHistory(image_config.decode(config), found.layers, self.images.get, blobs)
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class _RegistryLayers:
-    """See cache_import.LayerBlobs."""
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class _RegistryLayers(LayersHere):
+    """See imports.LayerBlobs."""
 
     repository: Repository
     fetcher: LayerFetcher
-    here: LayersHere
-    workers: Workers
 
     async def fetch(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
         """Download the layers that aren't here yet, and return all layers' descriptors."""
-        present = await self.workers.run(self.here.find, spec, layers, lease)
+        present = await self.workers.run(self.find, spec, layers, lease)
         found = []
         async with AsyncExitStack() as stack:
             for one, layer in zip(present, layers, strict=True):
@@ -162,13 +139,6 @@ class _RegistryLayers:
                     await self.fetcher.fetch(stack, self.repository, layer, _ignore_progress)
                 found.append(one or layer)
         return tuple(found)
-
-
-def _encode_manifest(config: Digest, data: bytes, layers: Sequence[Descriptor]) -> bytes:
-    described = Descriptor(mediaType=CONFIG_TYPE, digest=config, size=len(data))
-    return manifests.encode(
-        Manifest(mediaType=mediatypes.OCI_MANIFEST, config=described, layers=tuple(layers))
-    )
 
 
 def _ignore_progress(*_: object) -> None: ...

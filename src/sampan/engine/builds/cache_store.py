@@ -106,20 +106,17 @@ async def _get(store: BlobStore, digest: Digest) -> bytes:
     return bytes(data)
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class StoreLayers:
-    """See cache_import.LayerBlobs."""
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class StoreLayers(LayersHere):
+    """See imports.LayerBlobs."""
 
     store: BlobStore
-    here: LayersHere
-    content: ContentStore
-    workers: Workers
 
     async def fetch(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
         """Fetch the layers that aren't here. Raises DataLoss for a wrong content."""
-        present = await self.workers.run(self.here.find, spec, layers, lease)
+        present = await self.workers.run(self.find, spec, layers, lease)
         for one, layer in zip(present, layers, strict=True):
             if one is None and not self.content.has(layer.digest):
                 lease.add_content(layer.digest)

@@ -27,14 +27,12 @@ from sampan.engine.images.layers import list_chain_ids
 from sampan.engine.images.remove import Garbage
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import NotFound
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
-from sampan.store.content import ContentStore
 from sampan.store.disk import measure_allocated
-from sampan.store.images import Image, ImageStore
-from sampan.store.snapshots import Snapshotter
+from sampan.store.images import Image
+from sampan.store.storage import StoreUser
 from sampan.wire.filters import Filters
 
 REGULAR, CACHE_MOUNT, LOCAL = "regular", "exec.cachemount", "source.local"
@@ -69,19 +67,15 @@ class PrunedCache:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class BuildCacheUse:
+class BuildCacheUse(StoreUser):
     """Lists and prunes cached steps, cache mounts and copies of contexts."""
 
     cache: BuildCache
     mounts: CacheMounts
     copies: ContextCopies
-    images: ImageStore
-    content: ContentStore
-    snapshots: Snapshotter
     users: ImageUsers
     garbage: Garbage
     events: EventLog
-    workers: Workers
     root: Path
     _layers: dict[str, int] = field(default_factory=dict)  # sizes by chain id
 

@@ -36,17 +36,15 @@ from sampan.engine.builds.cache_store import StoreLayers, StoreOf, read_store, w
 from sampan.engine.builds.layer_form import parse_form
 from sampan.engine.images.layers import LayersHere
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unsupported
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.image_config import ImageSpec
 from sampan.oci.reference import parse_reference
-from sampan.store.content import ContentStore
 from sampan.store.image_records import LocalLayer
-from sampan.store.images import ImageStore
-from sampan.store.leases import Lease, Leases
+from sampan.store.leases import Lease
+from sampan.store.storage import StoreUser
 from sampan.store.trees.compress import Form, pack
 from sampan.store.trees.decompress import Compression
 
@@ -148,15 +146,10 @@ def _check_options(target: CacheOption) -> None:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class BuildCaches:
+class BuildCaches(StoreUser):
     """Imports and exports build caches."""
 
-    images: ImageStore
-    content: ContentStore
-    here: LayersHere
-    leases: Leases
     registries: RegistryCaches
-    workers: Workers
 
     async def sources(
         self,
@@ -232,7 +225,7 @@ class BuildCaches:
             if "digest" not in option.options:
                 raise NotFound("the directory has no build cache")
             found = await read_store(store, Digest(option.get("digest")))
-            return [DocumentCache(found, StoreLayers(store, self.here, self.content, self.workers))]
+            return [DocumentCache(found, StoreLayers(**self.stores, store=store))]
         if option.kind not in {REGISTRY, INLINE}:
             raise CacheTypeUnsupported(option.kind)
         reference = parse_reference(option.get("ref"))
@@ -241,10 +234,7 @@ class BuildCaches:
             return here
         try:
             imported = await self.registries.fetch(
-                reference,
-                self.here,
-                self.images.get,
-                await credentials.for_domain(reference.domain),
+                reference, await credentials.for_domain(reference.domain)
             )
         except SampanError:
             if not here:
@@ -259,22 +249,19 @@ class BuildCaches:
             document = extract_inline_cache(self.content.read(image.id), image.layers)
         except SampanError:
             return []
-        blobs = _StoredLayers(self.here)
+        blobs = _StoredLayers(**self.stores)
         history = ImageHistory(image.spec, image.layers, self.images.get, blobs)
         return [history] if document is None else [DocumentCache(document, blobs), history]
 
 
-class _StoredLayers:
-    """See cache_import.LayerBlobs: the layers of an image that is here."""
-
-    def __init__(self, here: LayersHere) -> None:
-        self._here = here
+class _StoredLayers(LayersHere):
+    """See imports.LayerBlobs: the layers of an image that is here."""
 
     async def fetch(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
         """Return the descriptors of the locally stored layers; raise if one is missing."""
-        found = self._here.find(spec, layers, lease)
+        found = self.find(spec, layers, lease)
         missing = [layer.digest for one, layer in zip(found, layers, strict=True) if one is None]
         if missing:
             raise BadCacheDocument(f"layer {missing[0]} is not here")

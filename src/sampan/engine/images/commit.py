@@ -14,30 +14,25 @@ from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.new_layer import LayerAdder
 from sampan.engine.images.progress import StorageFailed
 from sampan.engine.images.tag import Tagger, parse_new_name
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.lib.tar.writer import Writable
 from sampan.oci.digest import Digest
 from sampan.oci.image_config import HealthSpec, History, ImageRunConfig, ImageSpec
 from sampan.runtime.placeholders import find_placeholders
-from sampan.store.images import Image, ImageStore
-from sampan.store.snapshots import Snapshotter
+from sampan.store.images import Image
+from sampan.store.storage import StoreUser
 from sampan.store.trees.diff import write_layer
 from sampan.wire.codec import to_plain
 from sampan.wire.containers import ContainerConfig
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ContainerCommit:
+class ContainerCommit(StoreUser):
     """Makes images of containers' writable layers."""
 
-    images: ImageStore
-    snapshots: Snapshotter
-    layers: LayerAdder
     tagger: Tagger
     events: ImageEvents
-    workers: Workers
 
     async def commit(self, container: Container, request: CommitRequest) -> Digest:
         """Make the image, tag it if requested, and return its id. Raises InvalidArgument."""
@@ -84,7 +79,7 @@ class ContainerCommit:
             write_layer(upper, out, keep=lambda path: path not in hidden)
             self.snapshots.upper(container.id)  # still there, so no file was removed meanwhile
 
-        return self.layers.from_writer(parent, write, spec, entry)
+        return LayerAdder(**self.stores).from_writer(parent, write, spec, entry)
 
 
 def merge(asked: ImageRunConfig, container: ImageRunConfig) -> ImageRunConfig:

@@ -6,15 +6,14 @@ import msgspec
 
 from sampan.engine.images.layers import list_chain_ids, measure_layer
 from sampan.engine.images.platforms import PlatformViews, describe
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import ChainId
 from sampan.oci.image_config import ImageRunConfig
 from sampan.store.attestations import find_statements
-from sampan.store.images import Image, ImageStore, NamedImage
-from sampan.store.snapshots import Snapshotter
+from sampan.store.images import Image, NamedImage
+from sampan.store.storage import StoreUser
 from sampan.wire.containers import ContainerConfig, HealthConfig
 from sampan.wire.images import (
     AttestationStatement,
@@ -30,11 +29,8 @@ MISSING = "<missing>"
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImageInspector:
-    images: ImageStore
+class ImageInspector(StoreUser):
     platforms: PlatformViews
-    snapshots: Snapshotter
-    workers: Workers
 
     async def inspect(
         self, name: str, *, platform: Platform | None = None, manifests: bool = False

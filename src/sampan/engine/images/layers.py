@@ -2,13 +2,13 @@
 
 from collections.abc import Sequence
 
+from sampan.lib.dataclass import dataclass
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, chain_ids
 from sampan.oci.image_config import ImageSpec
-from sampan.store.content import ContentStore
-from sampan.store.images import ImageStore
 from sampan.store.leases import Lease
 from sampan.store.snapshots import SnapshotNotFound, Snapshotter
+from sampan.store.storage import StoreUser
 
 
 def list_chain_ids(spec: ImageSpec) -> list[ChainId]:
@@ -24,16 +24,12 @@ def measure_layer(snapshots: Snapshotter, chain: ChainId) -> int:
         return 0
 
 
-class LayersHere:
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class LayersHere(StoreUser):
     """Finds the layers of an image that are here already. Blocks; thread-safe.
 
     One layer may have several blobs, compressed differently. Any of them will do.
     """
-
-    def __init__(self, images: ImageStore, content: ContentStore, snapshots: Snapshotter) -> None:
-        self._images = images
-        self._content = content
-        self._snapshots = snapshots
 
     def find(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
@@ -46,7 +42,7 @@ class LayersHere:
         for chain, layer in zip(list_chain_ids(spec), layers, strict=True):
             lease.add_snapshot(chain)
             lease.add_content(layer.digest)
-            is_here = all(found) and self._snapshots.exists(chain)
+            is_here = all(found) and self.snapshots.exists(chain)
             found.append(self._find_blob(chain, layer, len(found), lease) if is_here else None)
         return found
 
@@ -54,17 +50,17 @@ class LayersHere:
         self, chain: ChainId, layer: Descriptor, depth: int, lease: Lease
     ) -> Descriptor | None:
         """Return the layer's blob if stored, else another image's blob of the same chain."""
-        if self._content.has(layer.digest):
+        if self.content.has(layer.digest):
             return layer
         other = self._find_in_other_images(chain, depth)
         if other is None:
             return None
         lease.add_content(other.digest)
-        return other if self._content.has(other.digest) else None
+        return other if self.content.has(other.digest) else None
 
     def _find_in_other_images(self, chain: ChainId, depth: int) -> Descriptor | None:
         """Return the blob at `depth` of any stored image that has this chain id there."""
-        for image in self._images.list():
+        for image in self.images.list():
             chains = list_chain_ids(image.spec)
             if depth < len(chains) and chains[depth] == chain:
                 return image.layers[depth]

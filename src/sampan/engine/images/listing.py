@@ -17,14 +17,13 @@ from sampan.engine.images.platforms import PlatformViews
 from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import InvalidArgument
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.globbing import STAR, Matcher, match_parts
 from sampan.lib.go import gotime
 from sampan.oci.digest import ChainId, Digest
 from sampan.oci.reference import DEFAULT_DOMAIN, Reference
 from sampan.store.images import Image, ImageStore, NamedImage
-from sampan.store.snapshots import Snapshotter
+from sampan.store.storage import StoreUser
 from sampan.wire.filters import Filters
 from sampan.wire.images import ImageSummary, ManifestSummary, OciDescriptor
 
@@ -46,13 +45,10 @@ class ListedImage:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImageListing:
-    images: ImageStore
+class ImageListing(StoreUser):
     platforms: PlatformViews
     steps: BuildSteps
-    snapshots: Snapshotter
     users: ImageUsers
-    workers: Workers
 
     async def list(
         self,

@@ -8,37 +8,31 @@ from functools import partial
 import msgspec
 
 from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import CHUNK, Bytes
 from sampan.oci.digest import ChainId, Digest, chain_ids
 from sampan.oci.image_config import History, ImageSpec, RootFS, encode
 from sampan.registry.failures import ErrorAnswer, Unreachable
-from sampan.store.content import ContentStore
-from sampan.store.images import Image, ImageStore
+from sampan.store.images import Image
 from sampan.store.ingest import IngestedLayer, LayerIngest
-from sampan.store.leases import Lease, Leases
-from sampan.store.snapshots import Snapshotter
+from sampan.store.leases import Lease
+from sampan.store.storage import StoreUser
 from sampan.store.trees.compress import describe_layer
 
 
 @asynccontextmanager
 async def layer_ingest(
-    workers: Workers,
-    content: ContentStore,
-    snapshots: Snapshotter,
-    lease: Lease,
-    *,
-    resume: tuple[Digest, int] | None = None,
+    user: StoreUser, lease: Lease, resume: tuple[Digest, int] | None = None
 ) -> AsyncIterator[LayerIngest]:
     """Yield a LayerIngest to async code; discard it, stage included, if the block fails.
 
     After a cancellation or a broken connection the bytes of a `resume` blob are kept.
     """
     begun: list[LayerIngest] = []
+    workers = user.workers
 
     def begin() -> None:
-        begun.append(LayerIngest(content, snapshots, lease, resume))
+        begun.append(LayerIngest(user.content, user.snapshots, lease, resume))
 
     try:
         await workers.run(begin)
@@ -69,22 +63,15 @@ def _copy(ingest: LayerIngest, source: BlockingSource) -> None:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class LayerAdder:
+class LayerAdder(StoreUser):
     """Makes images with one new layer; nothing is visible before the image's row is committed."""
-
-    images: ImageStore
-    content: ContentStore
-    snapshots: Snapshotter
-    leases: Leases
-    workers: Workers
 
     async def from_stream(
         self, chunks: AsyncIterator[bytes], spec: ImageSpec, entry: History
     ) -> Image:
         """Make an image of one layer from a tar, compressed or not; `entry` is its history."""
         with self.leases.hold() as lease:
-            begun = layer_ingest(self.workers, self.content, self.snapshots, lease)
-            async with begun as ingest:
+            async with layer_ingest(self, lease) as ingest:
                 await stream_to_thread(chunks, partial(_copy, ingest))
                 layer = await self.workers.run(ingest.finish)
             return await self.workers.run(self._add, None, layer, spec, entry, lease)

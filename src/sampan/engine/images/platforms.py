@@ -19,8 +19,8 @@ from sampan.oci.digest import Digest
 from sampan.oci.manifest import Index
 from sampan.oci.mediatypes import DOCKER_CONFIG
 from sampan.store.attestations import Stated, find_subject
-from sampan.store.content import ContentStore
 from sampan.store.images import Image, ImageStore, NamedImage
+from sampan.store.storage import StoreUser
 from sampan.wire.images import (
     AttestationOf,
     BuildIdentity,
@@ -34,11 +34,9 @@ from sampan.wire.images import (
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class PlatformViews:
+class PlatformViews(StoreUser):
     """Describes the manifests of images; its methods block."""
 
-    images: ImageStore
-    content: ContentStore
     users: ImageUsers
 
     def manifests(self, found: NamedImage, *, identity: bool = False) -> list[ManifestSummary]:

@@ -11,10 +11,10 @@ from sampan.engine.images.remove import ImageRemover, RemovalReport
 from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import Conflict, NotFound
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
-from sampan.store.images import Image, ImageStore
+from sampan.store.images import Image
+from sampan.store.storage import StoreUser
 from sampan.wire.filters import Filters
 from sampan.wire.images import ImagesPruned
 
@@ -23,13 +23,11 @@ AT_ONCE = 32  # images in one commit: it must fit into the log's reserve, as in 
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImagePruner:
-    images: ImageStore
+class ImagePruner(StoreUser):
     remover: ImageRemover
     steps: BuildSteps
     users: ImageUsers
     events: ImageEvents
-    workers: Workers
     list_kept: Callable[[], set[str]] = set  # the images that rollbacks need
     list_needed: Callable[[], set[str]] = set  # by containers in the trash; blocks
 

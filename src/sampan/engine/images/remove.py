@@ -18,7 +18,6 @@ from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.layers import list_chain_ids, measure_layer
 from sampan.engine.images.users import ImageUser, ImageUsers
 from sampan.errors import Conflict, InvalidArgument
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import short
 from sampan.oci.descriptor import Platform
@@ -30,8 +29,8 @@ from sampan.oci.reference import (
     parse_reference,
 )
 from sampan.store.image_clearing import Cleared
-from sampan.store.images import Image, ImageStore
-from sampan.store.snapshots import Snapshotter
+from sampan.store.images import Image
+from sampan.store.storage import StoreUser
 from sampan.wire.images import DeleteItem
 
 
@@ -74,13 +73,10 @@ class ReleasedLayers:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImageRemover:
-    images: ImageStore
-    snapshots: Snapshotter
+class ImageRemover(StoreUser):
     users: ImageUsers
     events: ImageEvents
     garbage: Garbage
-    workers: Workers
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
     async def remove(

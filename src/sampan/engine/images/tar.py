@@ -23,7 +23,6 @@ from sampan.engine.images.remote.url_archive import (
 from sampan.engine.images.tag import Tagger, parse_new_name
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread, stream_to_thread
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.lib.ids import short
@@ -33,11 +32,11 @@ from sampan.oci.digest import Digest
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec
 from sampan.oci.platform import host_platform
 from sampan.oci.reference import IdentifierAsName, InvalidReference, Reference, parse_reference
-from sampan.store.content import ContentStore
-from sampan.store.images import Image, ImageStore, NamedImage, NoSuchImage
+from sampan.store.images import Image, NamedImage, NoSuchImage
 from sampan.store.layout.load import ImageLoader, LoadedImage
 from sampan.store.layout.save import ImageSaver
 from sampan.store.layout.save_published import PublishedCopy, find_copy
+from sampan.store.storage import StoreUser
 from sampan.wire.progress import Progress, failure
 
 
@@ -61,12 +60,10 @@ class _Wanted:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Importer:
-    layers: LayerAdder
+class Importer(StoreUser):
     archives: RemoteArchives
     tagger: Tagger
     events: ImageEvents
-    workers: Workers
 
     async def import_(
         self,
@@ -114,7 +111,7 @@ class Importer:
     async def _store(self, chunks: AsyncIterator[bytes], wanted: _Wanted) -> Image:
         """Store a tar stream as an image of one layer, name it, and publish "import"."""
         try:
-            image = await self.layers.from_stream(chunks, wanted.spec, wanted.entry)
+            image = await LayerAdder(**self.stores).from_stream(chunks, wanted.spec, wanted.entry)
         except OSError as error:
             raise StorageFailed(what="failed to store image", error=error) from error
         if wanted.reference is not None:
@@ -124,9 +121,7 @@ class Importer:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Loader:
-    loader: ImageLoader
-    images: ImageStore
+class Loader(StoreUser):
     events: ImageEvents
 
     async def load(
@@ -144,7 +139,7 @@ class Loader:
         async def work(report: Report) -> None:
             on_layer = None if quiet else layer_bars(report)
             loaded = await stream_to_thread(
-                chunks, lambda source: self.loader.load(source, on_layer, platforms)
+                chunks, lambda source: ImageLoader(**self.stores).load(source, on_layer, platforms)
             )
             for one in loaded:
                 self.events.named("load", one.image, one.image.id)
@@ -162,12 +157,8 @@ class Loader:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Saver:
-    images: ImageStore
-    content: ContentStore
-    saver: ImageSaver
+class Saver(StoreUser):
     events: ImageEvents
-    workers: Workers
 
     async def save(
         self,
@@ -181,8 +172,9 @@ class Saver:
         """
         wanted = await self.workers.run(self._resolve, names, platforms)
         plain, published = await self.workers.run(self._sort, wanted)
+        saver = ImageSaver(self.content)
         async with aclosing(
-            stream_from_thread(lambda out: self.saver.save(plain, out, published), outlet)
+            stream_from_thread(lambda out: saver.save(plain, out, published), outlet)
         ) as chunks:
             async for chunk in chunks:
                 yield chunk

@@ -16,8 +16,8 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest, sha256_of
 from sampan.oci.platform import Platform, serves
 from sampan.oci.reference import Reference
-from sampan.store.content import ContentStore, WrongBlobDigest
-from sampan.store.images import Image, ImageStore
+from sampan.store.content import WrongBlobDigest
+from sampan.store.images import Image
 from sampan.store.layout import documents, load_index
 from sampan.store.layout.documents import InvalidArchive, SavedImage
 from sampan.store.layout.load_members import (
@@ -29,11 +29,10 @@ from sampan.store.layout.load_members import (
 )
 from sampan.store.layout.load_published import PublishedImage, list_published
 from sampan.store.layout.load_v1 import convert_images
-from sampan.store.leases import Leases
-from sampan.store.snapshots import Snapshotter, check_depth
+from sampan.store.snapshots import check_depth
+from sampan.store.storage import StoreUser
 from sampan.store.trees.compress import describe_layer
 from sampan.store.trees.decompress import open_decompressed
-from sampan.store.unpack import Unpacker
 
 _NO_BYTES = sha256_of(b"")
 
@@ -71,24 +70,9 @@ class LoadedImage:
     replaced: tuple[tuple[Reference, Digest], ...]
 
 
-class ImageLoader:
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class ImageLoader(StoreUser):
     """Thread-safe; `load` blocks on the stream and the disk."""
-
-    def __init__(
-        self,
-        *,
-        content: ContentStore,
-        snapshotter: Snapshotter,
-        images: ImageStore,
-        unpacker: Unpacker,
-        leases: Leases,
-    ) -> None:
-        self._content = content
-        self._snapshotter = snapshotter
-        self._images = images
-        self._unpacker = unpacker
-        self._leases = leases
-        self._members = MemberReader(content, snapshotter)
 
     def load(
         self,
@@ -102,18 +86,18 @@ class ImageLoader:
         Images that were complete before the failure of a later one stay; blobs that nothing refers
         to are left to gc.
         """
-        with self._leases.hold() as lease:
-            known = KnownLayers(self._images, self._content, lease)
+        with self.leases.hold() as lease:
+            known = KnownLayers(self.images, self.content, lease)
             parts = ArchiveMembers(lease, known, on_layer, platforms)
             try:
-                self._members.read(source, parts)
+                MemberReader(**self.stores).read(source, parts)
                 published = list_published(parts)
                 listed = self._list(parts, published)
                 whole = [self._add_published(one, parts) for one in published]
                 loaded = [self._add(saved, parts) for saved in listed]
             finally:
                 for layer in parts.staged.values():
-                    self._snapshotter.drop_stage(layer.stage)
+                    self.snapshots.drop_stage(layer.stage)
             self._link_parents(listed, loaded)
             return whole + loaded
 
@@ -150,10 +134,10 @@ class ImageLoader:
         }
         for digest, data in published.documents.items():
             parts.lease.add_content(digest)
-            self._content.put(data, digest)
+            self.content.put(data, digest)
         names = published.names
-        before = {name: found.id for name in names if (found := self._images.find(name))}
-        image = self._images.publish(published.top.digest, members, tags=names)
+        before = {name: found.id for name in names if (found := self.images.find(name))}
+        image = self.images.publish(published.top.digest, members, tags=names)
         replaced = [(name, old) for name, old in before.items() if old not in members.values()]
         return LoadedImage(image, names, tuple(replaced))
 
@@ -163,10 +147,10 @@ class ImageLoader:
         image = self._add_image(saved, parts)
         replaced = []
         for reference in references:
-            before = self._images.tag(reference, image.id, by_user=False)
+            before = self.images.tag(reference, image.id, by_user=False)
             if before is not None:
                 replaced.append((reference, before))
-        return LoadedImage(self._images.get(image.id), references, tuple(replaced))
+        return LoadedImage(self.images.get(image.id), references, tuple(replaced))
 
     def _add_image(self, saved: SavedImage, parts: ArchiveMembers) -> Image:
         config = parts.document(saved.Config)
@@ -182,10 +166,10 @@ class ImageLoader:
             raise OtherPlatform(wanted=wanted[0], found=spec.platform)
         layers = self._resolve_layers(saved.Layers or (), spec.rootfs.diff_ids, parts)
         parts.lease.add_content(sha256_of(config))
-        usage = self._unpacker.ensure_unpacked(
+        usage = self.unpacker.ensure_unpacked(
             spec.rootfs.diff_ids, layers, lease=parts.lease, staged=parts.staged
         )
-        return self._images.add(config, layers, size_bytes=usage.size_bytes)
+        return self.images.add(config, layers, size_bytes=usage.size_bytes)
 
     def _link_parents(self, listed: Sequence[SavedImage], loaded: Sequence[LoadedImage]) -> None:
         """Record the parents that came in the same archive and that the histories confirm."""
@@ -193,7 +177,7 @@ class ImageLoader:
         for saved, one in zip(listed, loaded, strict=True):
             parent = images.get(Digest(saved.Parent)) if saved.Parent else None
             if parent is not None and image_config.is_parent(parent.spec, one.image.spec):
-                self._images.set_parent(one.image.id, parent.id)
+                self.images.set_parent(one.image.id, parent.id)
 
     # --- layers -----------------------------------------------------------------------------
 
@@ -213,7 +197,7 @@ class ImageLoader:
     ) -> Descriptor:
         layer = parts.layers.get(name)
         if layer is None and name in parts.empty and diff_id == _NO_BYTES:
-            layer = self._members.ingest_empty(parts)
+            layer = MemberReader(**self.stores).ingest_empty(parts)
         if layer is not None and layer.diff_id == diff_id:
             return describe_layer(layer.digest, layer.size_bytes, layer.compression)
         here = parts.known_layers.find(diff_id)
@@ -224,8 +208,8 @@ class ImageLoader:
         if digest is None:
             raise InvalidArchive(f"layer {name!r} is missing")
         try:
-            with self._content.open(digest) as blob:
+            with self.content.open(digest) as blob:
                 compression, _ = open_decompressed(blob)
-            return describe_layer(digest, self._content.size(digest), compression)
+            return describe_layer(digest, self.content.size(digest), compression)
         except NotFound as error:
             raise InvalidArchive(f"layer {name!r} is missing") from error

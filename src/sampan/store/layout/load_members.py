@@ -26,7 +26,7 @@ from sampan.store.ingest import IngestedLayer, LayerIngest
 from sampan.store.layout import documents as oci_layout
 from sampan.store.layout.documents import InvalidArchive
 from sampan.store.leases import Lease
-from sampan.store.snapshots import Snapshotter
+from sampan.store.storage import StoreUser
 from sampan.store.trees.decompress import Compression, detect, open_decompressed
 from sampan.store.trees.members import clean_parts
 
@@ -116,12 +116,9 @@ class ArchiveMembers:
             raise InvalidArchive("the documents and names in it are too long")
 
 
-class MemberReader:
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class MemberReader(StoreUser):
     """Thread-safe; `read` blocks on the stream and the disk."""
-
-    def __init__(self, content: ContentStore, snapshotter: Snapshotter) -> None:
-        self._content = content
-        self._snapshotter = snapshotter
 
     def read(self, source: Readable, parts: ArchiveMembers) -> None:
         """Fill `parts`; its staged layers are the caller's to use or drop."""
@@ -168,7 +165,7 @@ class MemberReader:
         if named is None:
             return False
         parts.lease.add_content(named)
-        digest = named if self._content.has(named) else parts.known_layers.find(named)
+        digest = named if self.content.has(named) else parts.known_layers.find(named)
         if digest is None:
             return False
         parts.known[name] = digest
@@ -177,12 +174,12 @@ class MemberReader:
     def _ingest(
         self, pieces: Iterator[Bytes], expected: Digest | None, parts: ArchiveMembers
     ) -> IngestedLayer:
-        with LayerIngest(self._content, self._snapshotter, parts.lease) as ingest:
+        with LayerIngest(self.content, self.snapshots, parts.lease) as ingest:
             for piece in pieces:
                 ingest.write(piece)
             layer = ingest.finish(expected=expected)
         if parts.staged.setdefault(layer.diff_id, layer) is not layer:
-            self._snapshotter.drop_stage(layer.stage)
+            self.snapshots.drop_stage(layer.stage)
         return layer
 
 

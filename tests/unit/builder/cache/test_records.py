@@ -48,7 +48,7 @@ def test_what_was_made_is_found_again(cache, images):
     assert find(cache).identity == made.identity
 
 
-def test_only_records_count_and_not_what_an_image_says_of_itself(cache, images):
+def test_only_records_count_and_not_what_an_image_says_of_itself(store, cache, images):
     """CVE-2024-24557: history and parent of an image may claim anything."""
     base = image(images, "base")
     spec = ImageSpec(
@@ -60,17 +60,17 @@ def test_only_records_count_and_not_what_an_image_says_of_itself(cache, images):
     images.tag(parse_reference("evil:latest"), evil.id)
     key = make_cache_key("exec", base.id, argv=["/bin/sh", "-c", "x"])
     assert find(cache, key) is None
-    named = CacheFrom(cache, ["evil"], images, Workers())
+    named = CacheFrom(**store.stores, cache=cache, names=["evil"])
     assert asyncio.run(named.find(key, STEP)) is None
 
 
-def test_cache_from_takes_only_steps_of_the_named_images(cache, images):
+def test_cache_from_takes_only_steps_of_the_named_images(store, cache, images):
     mine, other = image(images, "mine"), image(images, "other")
     images.tag(parse_reference("mine:latest"), mine.id)
     second = make_cache_key("exec", "sha256:base", argv=["y"])
     record(cache, ImageState(mine))
     record(cache, ImageState(other), key=second)
-    narrow = CacheFrom(cache, ["mine", "absent"], images, Workers())
+    narrow = CacheFrom(**store.stores, cache=cache, names=["mine", "absent"])
     assert asyncio.run(narrow.find(KEY, STEP)).identity == mine.id
     assert asyncio.run(narrow.find(second, STEP)) is None
 
@@ -143,7 +143,7 @@ def test_tidying_drops_what_leads_nowhere(cache, images, database):
     assert len(documents.all()) == 3  # the other entry and its two places
 
 
-def test_a_layer_is_found_whatever_it_was_put_on_as_long_as_its_step_is_there(cache, images):
+def test_a_layer_is_found_whatever_it_was_put_on_as_long_as_its_step_is_there(store, cache, images):
     diff_id, blob = (
         sha256_of(b"a"),
         Descriptor(mediaType=DOCKER_LAYER, digest=sha256_of(b"b"), size=1),
@@ -154,8 +154,8 @@ def test_a_layer_is_found_whatever_it_was_put_on_as_long_as_its_step_is_there(ca
     record(cache, ImageState(made), LINKED)
     assert find_layer(cache) == LocalLayer(diff_id, blob)
     images.tag(parse_reference("mine:latest"), made.id)
-    assert find_layer(CacheFrom(cache, ["mine"], images, Workers())) is not None
-    assert find_layer(CacheFrom(cache, ["other"], images, Workers())) is None
+    assert find_layer(CacheFrom(**store.stores, cache=cache, names=["mine"])) is not None
+    assert find_layer(CacheFrom(**store.stores, cache=cache, names=["other"])) is None
     cache.tidy()
     assert find_layer(cache) == LocalLayer(diff_id, blob)
     cache.forget([LINKED.digest])

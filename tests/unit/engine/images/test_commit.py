@@ -6,30 +6,15 @@ import pytest
 
 from sampan.engine.containers.io.changes import CommitRequest
 from sampan.engine.images.commit import ContainerCommit, merge
-from sampan.engine.images.new_layer import LayerAdder
 from sampan.errors import InvalidArgument, NotFound
 from sampan.oci.image_config import HealthSpec, ImageRunConfig
-from sampan.store.leases import Leases
 from sampan.store.snapshots import SnapshotKey
 from sampan.wire.containers import ContainerConfig
 
 
 @pytest.fixture
 def commit(engine):
-    committer = ContainerCommit(
-        images=engine.images,
-        snapshots=engine.snapshots,
-        layers=LayerAdder(
-            images=engine.images,
-            content=engine.content,
-            snapshots=engine.snapshots,
-            leases=Leases(),
-            workers=engine.workers,
-        ),
-        tagger=engine.tagger,
-        events=engine.events,
-        workers=engine.workers,
-    )
+    committer = ContainerCommit(**engine.stores, tagger=engine.tagger, events=engine.events)
 
     def run(container, **request):
         found = asyncio.run(

@@ -5,12 +5,12 @@ import json
 from pathlib import Path
 
 import pytest
-from archives import once
 
 from sampan.errors import NotFound
 from sampan.oci.platform import PlatformMismatch, parse_platform
 from sampan.wire.codec import to_plain
 from sampan.wire.images import adapt_inspect, adapt_summary
+from tarballs import once
 
 GOLDEN = Path(__file__).parent / "golden"
 API = (1, 41)

@@ -6,11 +6,11 @@ import json
 import tarfile
 
 import pytest
-from archives import make_tar, once
 
 from sampan.errors import InvalidArgument, NotFound, SampanError
 from sampan.oci.platform import parse_platform
 from sampan.oci.reference import parse_reference
+from tarballs import make_tar, once
 
 
 def import_(engine, data, **options):

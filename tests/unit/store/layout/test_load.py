@@ -16,17 +16,12 @@ from sampan.oci.digest import chain_ids, sha256_of
 from sampan.oci.reference import parse_reference
 from sampan.store.layout.load import ImageLoader
 from sampan.store.layout.save import ImageSaver
+from tarballs import make_tar
 
 
 @pytest.fixture
 def loader(store):
-    return ImageLoader(
-        content=store.content,
-        snapshotter=store.snapshotter,
-        images=store.images,
-        unpacker=store.unpacker,
-        leases=store.leases,
-    )
+    return ImageLoader(**store.stores)
 
 
 def config_of(*plains, comment=""):
@@ -68,7 +63,7 @@ def load(loader, data):
 
 
 @pytest.fixture
-def layers(make_tar):
+def layers():
     return [make_tar({"a": b"1" * 3000}), make_tar({"b": b"2", ".wh.a": b""})]
 
 
@@ -80,7 +75,7 @@ def test_archives_of_old_engines_are_taken_in(store, loader, layers):
     assert [name.familiar for name in loaded.references] == ["app:1"]
     assert store.images.resolve("app:1") == image
     assert image.size_bytes == 3001
-    assert (store.snapshotter.upper(image.chain_id) / "b").read_text() == "2"
+    assert (store.snapshots.upper(image.chain_id) / "b").read_text() == "2"
     assert [layer.digest for layer in image.layers] == [sha256_of(data) for data in layers]
 
 
@@ -99,7 +94,7 @@ def test_layers_that_are_links_to_others(store, loader, layers):
     files["manifest.json"] = json.dumps(manifest).encode()
     (loaded,) = load(loader, archive(files, links=[("2/layer.tar", "../1/layer.tar")]))
     assert len(loaded.image.layers) == 2
-    assert len(store.snapshotter.lowers(loaded.image.chain_id)) == 1
+    assert len(store.snapshots.lowers(loaded.image.chain_id)) == 1
 
 
 @pytest.mark.parametrize("prefix", ["../", "./", "/", "z/../", "../../"])
@@ -163,12 +158,12 @@ def test_one_layer_in_two_images_at_different_places(store, loader, layers):
     manifest = json.loads(one["manifest.json"]) + json.loads(two["manifest.json"])
     found = load(loader, archive({**one, **two, "manifest.json": json.dumps(manifest).encode()}))
     for loaded in found:
-        assert (store.snapshotter.upper(loaded.image.chain_id) / "a").exists()
+        assert (store.snapshots.upper(loaded.image.chain_id) / "a").exists()
 
 
 def assert_nothing_seen(store, tmp_path):
     assert store.images.list() == []
-    assert list(store.snapshotter.walk()) == []
+    assert list(store.snapshots.walk()) == []
     assert os.listdir(tmp_path / "snapshots") == ["empty"]
     assert os.listdir(tmp_path / "content/ingest") == []
 
@@ -232,7 +227,7 @@ def test_lies_about_layers_are_told_in_dockers_words(loader, layers):
 
 
 @pytest.mark.parametrize("body", [b'{"a": 1}', b"not the layer at all"])
-def test_blobs_under_a_wrong_name_are_refused(store, loader, tmp_path, body, make_tar):
+def test_blobs_under_a_wrong_name_are_refused(store, loader, tmp_path, body):
     if not body.startswith(b"{"):
         body = make_tar({"a": body})
     name = f"blobs/sha256/{hexed(b'other')}"
@@ -281,8 +276,8 @@ def test_what_is_saved_is_what_is_loaded(store, loader, layers, tmp_path):
     assert "oci-layout" in read
     for image in store.images.list():
         store.images.remove(image.id)
-    for snapshot in reversed(list(store.snapshotter.walk())):
-        store.snapshotter.remove(snapshot.key)
+    for snapshot in reversed(list(store.snapshots.walk())):
+        store.snapshots.remove(snapshot.key)
     for digest in list(store.content.list()):
         store.content.remove(digest)
     (again,) = load(loader, data)
@@ -317,7 +312,7 @@ def test_layers_that_are_here_may_be_empty_or_absent(store, loader, layers, blan
     files["manifest.json"] = json.dumps(manifest).encode()
     (loaded,) = load(loader, archive({**blank, **files}))
     assert loaded.image.layers[0] == base.image.layers[0]
-    assert len(store.snapshotter.lowers(loaded.image.chain_id)) == 1
+    assert len(store.snapshots.lowers(loaded.image.chain_id)) == 1
 
 
 def test_an_empty_layer_that_isnt_here_is_missing(loader, layers):
@@ -365,7 +360,7 @@ def test_archives_from_before_docker_1_10(store, loader, layers):
         second.image.id,
         first.image.id,
     )
-    assert (store.snapshotter.upper(second.image.chain_id) / "b").read_text() == "2"
+    assert (store.snapshots.upper(second.image.chain_id) / "b").read_text() == "2"
     assert third.image.id == image.id
 
 
@@ -470,7 +465,7 @@ def test_an_archive_that_lists_too_much_is_refused(store, loader, images, depth,
     files = {"l.tar": layer, "c.json": config, "manifest.json": json.dumps(listed).encode()}
     with pytest.raises(SampanError, match=said):
         load(loader, archive(files))
-    assert store.images.list() == list(store.snapshotter.walk()) == []
+    assert store.images.list() == list(store.snapshots.walk()) == []
 
 
 def test_the_names_of_members_take_bounded_memory(loader, monkeypatch):

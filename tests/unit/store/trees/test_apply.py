@@ -6,9 +6,10 @@ import pytest
 
 from sampan.errors import DataLoss, InvalidArgument
 from sampan.store.trees.apply import extract
+from tarballs import make_tar
 
 
-def test_the_diff_id_is_of_the_plain_bytes_to_the_end_of_the_stream(tmp_path, make_tar):
+def test_the_diff_id_is_of_the_plain_bytes_to_the_end_of_the_stream(tmp_path):
     plain = make_tar({"a": b"x" * 1000}) + b"tail behind the archive"
     expected = "sha256:" + hashlib.sha256(plain).hexdigest()
     for number, data in enumerate((plain, gzip.compress(plain))):
@@ -19,7 +20,7 @@ def test_the_diff_id_is_of_the_plain_bytes_to_the_end_of_the_stream(tmp_path, ma
 
 
 @pytest.mark.parametrize("cut", [100, 3000])
-def test_truncated_layers_are_refused(tmp_path, make_tar, cut):
+def test_truncated_layers_are_refused(tmp_path, cut):
     plain = make_tar({"a": bytes(5000)})
     with pytest.raises(InvalidArgument, match="unexpected EOF"):
         extract(io.BytesIO(plain[:cut]), tmp_path)

@@ -9,10 +9,11 @@ import pytest
 from sampan.store.trees.apply import extract, plain_extract
 from sampan.store.trees.archive import TreeWriter
 from sampan.store.trees.diff import list_changes, write_layer, write_path, write_tree
+from tarballs import bare, make_tar
 
 
 @pytest.fixture
-def tree(tmp_path, make_tar):
+def tree(tmp_path):
     """`tree(name, files...)` extracts a layer into a directory of its own."""
 
     def make(name, files=None, members=()):
@@ -70,8 +71,8 @@ def test_whiteouts_of_what_was_never_there_are_no_change(tree):
     assert listed(tree("up", {".wh.a": b""}), tree("low")) == []
 
 
-def test_a_layer_comes_back_as_it_went_in(tree, make_tar):
-    member = make_tar.member
+def test_a_layer_comes_back_as_it_went_in(tree):
+    member = bare
     up = tree(
         "up",
         {"d/": None, "d/.wh.gone": b"", "o/.wh..wh..opq": b"", "o/f": b"data"},

@@ -15,6 +15,7 @@ import pytest
 
 from sampan.errors import InvalidArgument, SampanError
 from sampan.store.trees.apply import extract, plain_extract
+from tarballs import bare, make_tar
 
 SYMLINK, HARD, DIR = tarfile.SYMTYPE, tarfile.LNKTYPE, tarfile.DIRTYPE
 
@@ -56,9 +57,9 @@ def layer(data, root):
         ("./../x", "x"),
     ],
 )
-def test_names_that_climb_stop_at_the_root(world, make_tar, name, place):
+def test_names_that_climb_stop_at_the_root(world, name, place):
     """As in dockerd, which works in a chroot."""
-    for member in (make_tar.member(name), make_tar.member(name, SYMLINK, linkname="x")):
+    for member in (bare(name), bare(name, SYMLINK, linkname="x")):
         layer(make_tar(members=[member]), world)
         assert os.path.lexists(world / place)
         (world / place).unlink()
@@ -77,24 +78,24 @@ def test_names_that_climb_stop_at_the_root(world, make_tar, name, place):
 
 @pytest.mark.usefixtures("untouched")
 @pytest.mark.parametrize("name", ["..", "a/../..", "/.."])
-def test_the_root_above_the_root_is_the_root(world, make_tar, name):
-    layer(make_tar(members=[make_tar.member(name, DIR)]), world)
+def test_the_root_above_the_root_is_the_root(world, name):
+    layer(make_tar(members=[bare(name, DIR)]), world)
     with pytest.raises(InvalidArgument, match="is a directory"):
-        layer(make_tar(members=[make_tar.member(name)]), world)
+        layer(make_tar(members=[bare(name)]), world)
 
 
 @pytest.mark.usefixtures("untouched")
-def test_a_hard_link_that_climbs_finds_what_is_in_the_root(world, make_tar):
+def test_a_hard_link_that_climbs_finds_what_is_in_the_root(world):
     members = [
-        (make_tar.member("f", size=1), b"x"),
-        make_tar.member("d/h", HARD, linkname="../../f"),
+        (bare("f", size=1), b"x"),
+        bare("d/h", HARD, linkname="../../f"),
     ]
     layer(make_tar(members=members), world)
     assert (world / "d/h").stat().st_ino == (world / "f").stat().st_ino
 
 
 @pytest.mark.usefixtures("untouched")
-def test_absolute_names_are_relative_to_the_tree(world, make_tar):
+def test_absolute_names_are_relative_to_the_tree(world):
     layer(make_tar({"/etc/passwd": b"mine"}), world)
     assert (world / "etc/passwd").read_text() == "mine"
 
@@ -102,18 +103,18 @@ def test_absolute_names_are_relative_to_the_tree(world, make_tar):
 @pytest.mark.usefixtures("untouched")
 @pytest.mark.parametrize("target", ["../outside", "/../../outside", "{tmp}/outside"])
 @pytest.mark.parametrize("extractor", [extract, plain_extract])
-def test_links_never_lead_out(world, make_tar, target, extractor):
+def test_links_never_lead_out(world, target, extractor):
     target = target.format(tmp=world.parent)
     members = [
-        make_tar.member("way", SYMLINK, linkname=target),
-        (make_tar.member("way/secret", size=4), b"evil"),
-        (make_tar.member("way/new/deep", size=4), b"evil"),
+        bare("way", SYMLINK, linkname=target),
+        (bare("way/secret", size=4), b"evil"),
+        (bare("way/new/deep", size=4), b"evil"),
     ]
     with pytest.raises(InvalidArgument, match="open /way/secret: no such file or directory"):
         extractor(io.BytesIO(make_tar(members=members)), world)
     # where a process chrooted to the tree finds the target, it is that one
-    inside = make_tar.member(str(world.parent / "outside"), DIR)
-    extractor(io.BytesIO(make_tar(members=[inside, make_tar.member("outside", DIR)])), world)
+    inside = bare(str(world.parent / "outside"), DIR)
+    extractor(io.BytesIO(make_tar(members=[inside, bare("outside", DIR)])), world)
     extractor(io.BytesIO(make_tar(members=members)), world)
     assert os.readlink(world / "way") == target
     found = [path for path in world.rglob("secret") if not path.is_symlink()]
@@ -121,12 +122,12 @@ def test_links_never_lead_out(world, make_tar, target, extractor):
 
 
 @pytest.mark.usefixtures("untouched")
-def test_a_link_is_replaced_and_not_written_through(world, make_tar):
+def test_a_link_is_replaced_and_not_written_through(world):
     outside = world.parent / "outside" / "secret"
     data = make_tar(
         members=[
-            make_tar.member("file", SYMLINK, linkname=str(outside)),
-            (make_tar.member("file", size=4), b"evil"),
+            bare("file", SYMLINK, linkname=str(outside)),
+            (bare("file", size=4), b"evil"),
         ]
     )
     layer(data, world)
@@ -135,14 +136,14 @@ def test_a_link_is_replaced_and_not_written_through(world, make_tar):
 
 
 @pytest.mark.usefixtures("untouched")
-def test_a_link_planted_before_a_directory_is_replaced(world, make_tar):
+def test_a_link_planted_before_a_directory_is_replaced(world):
     data = make_tar(
         members=[
-            make_tar.member("outside", DIR),
-            make_tar.member("dir", SYMLINK, linkname="../outside"),
-            (make_tar.member("dir/one", size=1), b"1"),
-            make_tar.member("dir", DIR, mode=0o777),
-            (make_tar.member("dir/two", size=1), b"2"),
+            bare("outside", DIR),
+            bare("dir", SYMLINK, linkname="../outside"),
+            (bare("dir/one", size=1), b"1"),
+            bare("dir", DIR, mode=0o777),
+            (bare("dir/two", size=1), b"2"),
         ]
     )
     layer(data, world)
@@ -152,11 +153,11 @@ def test_a_link_planted_before_a_directory_is_replaced(world, make_tar):
 
 @pytest.mark.usefixtures("untouched")
 @pytest.mark.parametrize("target", ["../outside/secret", "{tmp}/outside/secret", "way/secret"])
-def test_hard_links_out_of_the_tree_are_refused(world, make_tar, target):
+def test_hard_links_out_of_the_tree_are_refused(world, target):
     data = make_tar(
         members=[
-            make_tar.member("way", SYMLINK, linkname="../outside"),
-            make_tar.member("hard", HARD, linkname=target.format(tmp=world.parent)),
+            bare("way", SYMLINK, linkname="../outside"),
+            bare("hard", HARD, linkname=target.format(tmp=world.parent)),
         ]
     )
     with pytest.raises(InvalidArgument):
@@ -164,12 +165,12 @@ def test_hard_links_out_of_the_tree_are_refused(world, make_tar, target):
 
 
 @pytest.mark.usefixtures("untouched")
-def test_a_hard_link_to_a_link_links_the_link(world, make_tar):
+def test_a_hard_link_to_a_link_links_the_link(world):
     data = make_tar(
         members=[
-            make_tar.member("soft", SYMLINK, linkname=str(world.parent / "outside/secret")),
-            make_tar.member("hard", HARD, linkname="soft"),
-            (make_tar.member("hard", size=4), b"evil"),
+            bare("soft", SYMLINK, linkname=str(world.parent / "outside/secret")),
+            bare("hard", HARD, linkname="soft"),
+            (bare("hard", size=4), b"evil"),
         ]
     )
     layer(data, world)
@@ -178,19 +179,19 @@ def test_a_hard_link_to_a_link_links_the_link(world, make_tar):
 
 @pytest.mark.usefixtures("untouched")
 @pytest.mark.parametrize("name", [".wh...", ".wh..", ".wh.", "a/.wh..."])
-def test_whiteouts_of_the_parent_are_refused(world, make_tar, name):
+def test_whiteouts_of_the_parent_are_refused(world, name):
     with pytest.raises(InvalidArgument):
         layer(make_tar({name: b""}), world)
 
 
 @pytest.mark.usefixtures("untouched")
-def test_whiteouts_behind_a_link_stay_inside(world, make_tar):
+def test_whiteouts_behind_a_link_stay_inside(world):
     data = make_tar(
         members=[
-            make_tar.member("outside", DIR),
-            make_tar.member("way", SYMLINK, linkname="../outside"),
-            make_tar.member("way/.wh.secret"),
-            make_tar.member("way/.wh..wh..opq"),
+            bare("outside", DIR),
+            bare("way", SYMLINK, linkname="../outside"),
+            bare("way/.wh.secret"),
+            bare("way/.wh..wh..opq"),
         ]
     )
     layer(data, world)
@@ -198,12 +199,12 @@ def test_whiteouts_behind_a_link_stay_inside(world, make_tar):
 
 
 @pytest.mark.usefixtures("untouched")
-def test_link_loops_end(world, make_tar):
+def test_link_loops_end(world):
     data = make_tar(
         members=[
-            make_tar.member("a", SYMLINK, linkname="b"),
-            make_tar.member("b", SYMLINK, linkname="a"),
-            make_tar.member("a/file"),
+            bare("a", SYMLINK, linkname="b"),
+            bare("b", SYMLINK, linkname="a"),
+            bare("a/file"),
         ]
     )
     with pytest.raises(SampanError):
@@ -212,57 +213,57 @@ def test_link_loops_end(world, make_tar):
 
 @pytest.mark.usefixtures("untouched")
 @pytest.mark.parametrize("target", ["..", "/", "../.."])
-def test_a_link_to_the_tree_itself_is_followed_and_ends(world, make_tar, target):
+def test_a_link_to_the_tree_itself_is_followed_and_ends(world, target):
     members = [
-        make_tar.member("d", DIR),
-        make_tar.member("d/up", SYMLINK, linkname=target),
-        (make_tar.member("d/up/file", size=4), b"text"),
+        bare("d", DIR),
+        bare("d/up", SYMLINK, linkname=target),
+        (bare("d/up/file", size=4), b"text"),
     ]
     layer(make_tar(members=members), world)
     assert (world / "file").read_text() == "text"
 
 
-def test_the_marks_of_overlay_itself_are_dropped(world, make_tar):
+def test_the_marks_of_overlay_itself_are_dropped(world):
     keys = ["trusted.overlay.redirect", "trusted.overlay.opaque", "user.overlay.metacopy"]
     headers = {f"SCHILY.xattr.{key}": "y" for key in keys} | {"SCHILY.xattr.user.note": "n"}
-    layer(make_tar(members=[make_tar.member("dir", DIR, pax_headers=headers)]), world)
+    layer(make_tar(members=[bare("dir", DIR, pax_headers=headers)]), world)
     assert os.listxattr(world / "dir") == ["user.note"]
 
 
-def test_the_tree_itself_cannot_become_a_file(world, make_tar):
+def test_the_tree_itself_cannot_become_a_file(world):
     for name in (".", "/", "a/.."):
         with pytest.raises(InvalidArgument):
-            layer(make_tar(members=[make_tar.member(name, SYMLINK, linkname="x")]), world)
+            layer(make_tar(members=[bare(name, SYMLINK, linkname="x")]), world)
         with pytest.raises(InvalidArgument):
-            layer(make_tar(members=[make_tar.member("h", HARD, linkname=name)]), world)
+            layer(make_tar(members=[bare("h", HARD, linkname=name)]), world)
 
 
-def test_names_that_the_kernel_refuses_are_bad_members(world, make_tar):
+def test_names_that_the_kernel_refuses_are_bad_members(world):
     for name in ("n" * 300, "file/below"):
         with pytest.raises(InvalidArgument):
             layer(make_tar({"file": b"", name: b""}), world)
 
 
-def test_very_deep_paths_are_refused_or_made_but_never_overflow(world, make_tar):
+def test_very_deep_paths_are_refused_or_made_but_never_overflow(world):
     layer(make_tar({"d/" * 1500 + "f": b"x"}), world)
     layer(make_tar({"d": b"x"}), world)  # and it can be replaced again
     assert (world / "d").read_text() == "x"
 
 
-def test_unknown_kinds_are_refused(world, make_tar):
+def test_unknown_kinds_are_refused(world):
     with pytest.raises(InvalidArgument, match="unhandled tar header type"):
-        layer(make_tar(members=[make_tar.member("x", b"Z")], fmt=tarfile.USTAR_FORMAT), world)
+        layer(make_tar(members=[bare("x", b"Z")], fmt=tarfile.USTAR_FORMAT), world)
 
 
-def test_attributes_come_out_as_they_went_in(world, make_tar):
+def test_attributes_come_out_as_they_went_in(world):
     data = make_tar(
         members=[
-            make_tar.member("dir", DIR, mode=0o1777, uid=5, gid=6, mtime=1000),
-            make_tar.member("dir/suid", mode=0o6755, uid=7, gid=8, mtime=1.25),
-            make_tar.member("dir/link", SYMLINK, linkname="no/where", uid=9, gid=9, mtime=5),
-            make_tar.member("dir/null", tarfile.CHRTYPE, devmajor=1, devminor=3, mode=0o622),
-            make_tar.member("dir/pipe", tarfile.FIFOTYPE, mode=0o600),
-            make_tar.member("dir/hard", HARD, linkname="dir/suid"),
+            bare("dir", DIR, mode=0o1777, uid=5, gid=6, mtime=1000),
+            bare("dir/suid", mode=0o6755, uid=7, gid=8, mtime=1.25),
+            bare("dir/link", SYMLINK, linkname="no/where", uid=9, gid=9, mtime=5),
+            bare("dir/null", tarfile.CHRTYPE, devmajor=1, devminor=3, mode=0o622),
+            bare("dir/pipe", tarfile.FIFOTYPE, mode=0o600),
+            bare("dir/hard", HARD, linkname="dir/suid"),
         ]
     )
     done = layer(data, world)
@@ -283,21 +284,21 @@ def test_attributes_come_out_as_they_went_in(world, make_tar):
     assert done.inodes == 6
 
 
-def test_capabilities_survive_the_change_of_owner(world, make_tar):
+def test_capabilities_survive_the_change_of_owner(world):
     value = b"\x01\0\0\x02\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0"
     headers = {"SCHILY.xattr.security.capability": value.decode("latin-1")}
-    layer(make_tar(members=[make_tar.member("ping", uid=5, pax_headers=headers)]), world)
+    layer(make_tar(members=[bare("ping", uid=5, pax_headers=headers)]), world)
     assert os.getxattr(world / "ping", "security.capability") == value
 
 
-def test_later_members_replace_earlier_ones(world, make_tar):
+def test_later_members_replace_earlier_ones(world):
     data = make_tar(
         members=[
-            (make_tar.member("a/deep/file", size=1), b"1"),
-            (make_tar.member("a", size=1), b"2"),
-            make_tar.member("a", DIR),
-            (make_tar.member("a/file", size=1), b"3"),
-            (make_tar.member("a/file", size=2), b"33"),
+            (bare("a/deep/file", size=1), b"1"),
+            (bare("a", size=1), b"2"),
+            bare("a", DIR),
+            (bare("a/file", size=1), b"3"),
+            (bare("a/file", size=2), b"33"),
         ]
     )
     layer(data, world)
@@ -305,12 +306,12 @@ def test_later_members_replace_earlier_ones(world, make_tar):
     assert (world / "a/file").read_text() == "33"
 
 
-def test_a_directory_over_a_directory_merges_and_takes_the_new_mode(world, make_tar):
+def test_a_directory_over_a_directory_merges_and_takes_the_new_mode(world):
     data = make_tar(
         members=[
-            make_tar.member("a", DIR, mode=0o700),
-            make_tar.member("a/x"),
-            make_tar.member("a", DIR, mode=0o755),
+            bare("a", DIR, mode=0o700),
+            bare("a/x"),
+            bare("a", DIR, mode=0o755),
         ]
     )
     layer(data, world)
@@ -318,7 +319,7 @@ def test_a_directory_over_a_directory_merges_and_takes_the_new_mode(world, make_
     assert stat.S_IMODE((world / "a").stat().st_mode) == 0o755
 
 
-def test_whiteouts_become_overlays_devices_and_marks(world, make_tar):
+def test_whiteouts_become_overlays_devices_and_marks(world):
     layer(make_tar({"dir/": None, "dir/.wh.gone": b"", "opq/.wh..wh..opq": b""}), world)
     found = (world / "dir/gone").stat()
     assert (stat.S_ISCHR(found.st_mode), found.st_rdev) == (True, 0)
@@ -326,7 +327,7 @@ def test_whiteouts_become_overlays_devices_and_marks(world, make_tar):
     assert os.listdir(world / "opq") == []
 
 
-def test_whiteouts_hide_only_what_is_below_whatever_the_order(world, make_tar):
+def test_whiteouts_hide_only_what_is_below_whatever_the_order(world):
     layer(make_tar({"d/x": b"mine", ".wh.d": b"", ".wh.f": b"", "f": b"mine"}), world)
     assert (world / "d/x").read_text() == "mine"
     assert os.getxattr(world / "d", "trusted.overlay.opaque") == b"y"
@@ -335,12 +336,12 @@ def test_whiteouts_hide_only_what_is_below_whatever_the_order(world, make_tar):
     assert os.getxattr(world / "e", "trusted.overlay.opaque") == b"y"
 
 
-def test_plain_archives_take_whiteout_names_literally(world, make_tar):
+def test_plain_archives_take_whiteout_names_literally(world):
     plain_extract(io.BytesIO(make_tar({".wh.x": b"1"})), world)
     assert (world / ".wh.x").read_text() == "1"
 
 
-def test_plain_extraction_follows_links_of_the_tree_inside_it(world, make_tar):
+def test_plain_extraction_follows_links_of_the_tree_inside_it(world):
     (world / "run").mkdir()
     (world / "var").mkdir()
     (world / "var/run").symlink_to("/run")
@@ -350,15 +351,15 @@ def test_plain_extraction_follows_links_of_the_tree_inside_it(world, make_tar):
     assert (world / "run/sock").read_text() == "2"
 
 
-def test_a_plain_target_keeps_its_attributes_and_owners_can_be_given(world, make_tar):
+def test_a_plain_target_keeps_its_attributes_and_owners_can_be_given(world):
     world.chmod(0o711)
-    data = make_tar(members=[make_tar.member(".", DIR, mode=0o777), make_tar.member("f", uid=3)])
+    data = make_tar(members=[bare(".", DIR, mode=0o777), bare("f", uid=3)])
     plain_extract(io.BytesIO(data), world, owner=(11, 12))
     assert stat.S_IMODE(world.stat().st_mode) == 0o711
     assert ((world / "f").stat().st_uid, (world / "f").stat().st_gid) == (11, 12)
 
 
-def test_directories_and_files_do_not_replace_each_other_if_asked(world, make_tar):
+def test_directories_and_files_do_not_replace_each_other_if_asked(world):
     (world / "d").mkdir()
     (world / "f").touch()
     with pytest.raises(InvalidArgument, match='cannot overwrite directory "d" with non-directory'):
@@ -367,15 +368,15 @@ def test_directories_and_files_do_not_replace_each_other_if_asked(world, make_ta
         plain_extract(io.BytesIO(make_tar({"f/": None})), world, keep_directories=True)
 
 
-def test_many_directories_do_not_exhaust_descriptors(world, make_tar):
+def test_many_directories_do_not_exhaust_descriptors(world):
     before = len(os.listdir("/proc/self/fd"))
     layer(make_tar({f"d{number}/f": b"" for number in range(500)}), world)
     assert len(list(world.iterdir())) == 500
     assert len(os.listdir("/proc/self/fd")) == before
 
 
-def test_a_hard_link_to_a_directory_is_a_bad_member(world, make_tar):
-    members = [make_tar.member("a", DIR), make_tar.member("b", HARD, linkname="a")]
+def test_a_hard_link_to_a_directory_is_a_bad_member(world):
+    members = [bare("a", DIR), bare("b", HARD, linkname="a")]
     with pytest.raises(InvalidArgument, match="operation not permitted"):
         layer(make_tar(members=members), world)
 
@@ -383,14 +384,14 @@ def test_a_hard_link_to_a_directory_is_a_bad_member(world, make_tar):
 @pytest.mark.parametrize(
     "key", ["SCHILY.xattr.security.capability", "SCHILY.xattr.user." + "k" * 300]
 )
-def test_attributes_that_the_kernel_refuses_are_bad_members(world, make_tar, key):
-    member = make_tar.member("a", pax_headers={key: "nonsense"})
+def test_attributes_that_the_kernel_refuses_are_bad_members(world, key):
+    member = bare("a", pax_headers={key: "nonsense"})
     with pytest.raises(SampanError):
         layer(make_tar(members=[member]), world)
 
 
-def test_a_directory_that_a_link_loop_replaced_has_no_times(world, make_tar):
-    members = [make_tar.member("d/e", DIR), make_tar.member("d", SYMLINK, linkname="d")]
+def test_a_directory_that_a_link_loop_replaced_has_no_times(world):
+    members = [bare("d/e", DIR), bare("d", SYMLINK, linkname="d")]
     plain_extract(io.BytesIO(make_tar(members=members)), world)
     assert os.readlink(world / "d") == "d"
 

@@ -17,18 +17,17 @@ from enum import StrEnum
 from sampan.engine.images.new_layer import layer_ingest
 from sampan.engine.images.progress import StorageFailed
 from sampan.errors import DataLoss, InvalidArgument, SampanError
-from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, field
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import PREFIX, Digest
 from sampan.registry.client import Repository
 from sampan.registry.failures import BlobCorrupt
 from sampan.registry.fetcher import stream_blob
 from sampan.registry.transfers import Transfers
-from sampan.store.content import ContentStore, WrongBlobDigest, WrongSize
+from sampan.store.content import WrongBlobDigest, WrongSize
 from sampan.store.ingest import IngestedLayer
-from sampan.store.leases import Lease, Leases
-from sampan.store.snapshots import Snapshotter
+from sampan.store.leases import Lease
+from sampan.store.storage import StoreUser
 
 
 class DownloadPhase(StrEnum):
@@ -61,22 +60,11 @@ class FetchedLayer:
         return found
 
 
-class LayerFetcher:
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class LayerFetcher(StoreUser):
     """Downloads layers, as many at once as the pull's `Repository` has slots."""
 
-    def __init__(
-        self,
-        *,
-        content: ContentStore,
-        snapshots: Snapshotter,
-        leases: Leases,
-        workers: Workers,
-    ) -> None:
-        self._content = content
-        self._snapshots = snapshots
-        self._leases = leases
-        self._workers = workers
-        self._transfers: Transfers[LayerState, FetchedLayer] = Transfers()
+    _transfers: Transfers[LayerState, FetchedLayer] = field(default_factory=Transfers)
 
     async def fetch(
         self,
@@ -105,12 +93,12 @@ class LayerFetcher:
         held: AsyncExitStack,
     ) -> FetchedLayer:
         """Download a layer once a slot is free, unless it is stored; publish the progress."""
-        lease = held.enter_context(self._leases.hold())
+        lease = held.enter_context(self.leases.hold())
         lease.add_content(layer.digest)
         if repository.download_slots.locked():
             publish(LayerState(DownloadPhase.WAITING))
         async with repository.download_slots:
-            if await self._workers.run(self._content.has, layer.digest):
+            if await self.workers.run(self.content.has, layer.digest):
                 publish(LayerState(DownloadPhase.COMPLETE, layer.size))
                 return FetchedLayer(None)
             fetched = FetchedLayer(await self._download(repository, layer, publish, lease))
@@ -126,25 +114,28 @@ class LayerFetcher:
         lease: Lease,
     ) -> IngestedLayer:
         """Download a layer; begin anew once if a resumed download turns out damaged."""
-        resumed: list[int] = []
-        try:
-            return await self._ingest(repository, layer, publish, lease, resumed)
-        except (DataLoss, InvalidArgument):
-            if not any(resumed):
-                raise
-        return await self._ingest(repository, layer, publish, lease, [])  # nothing is kept now
+        is_resumed = False
 
-    async def _ingest(
-        self,
-        repository: Repository,
-        layer: Descriptor,
-        publish: Callable[[LayerState], None],
-        lease: Lease,
-        resumed: list[int],
-    ) -> IngestedLayer:
-        """Download once, with Docker's errors; append the size of the kept bytes to `resumed`."""
+        async def ingest() -> IngestedLayer:
+            nonlocal is_resumed
+            async with layer_ingest(self, lease, (layer.digest, layer.size)) as target:
+                done_bytes = target.kept_bytes
+                is_resumed = done_bytes > 0
+                async for chunk in stream_blob(repository, layer, start=done_bytes):
+                    if not target.try_write(chunk):
+                        await self.workers.run(target.write, chunk)
+                    done_bytes += len(chunk)
+                    publish(LayerState(DownloadPhase.DOWNLOADING, done_bytes))
+                publish(LayerState(DownloadPhase.VERIFYING, done_bytes))
+                return await self.workers.run(target.finish, layer.digest, layer.size)
+
         try:
-            return await self._write(repository, layer, publish, lease, resumed)
+            try:
+                return await ingest()
+            except (DataLoss, InvalidArgument):
+                if not is_resumed:
+                    raise
+            return await ingest()  # nothing is kept now
         except (WrongBlobDigest, WrongSize) as error:
             raise BlobCorrupt(digest=layer.digest) from error
         except OSError as error:
@@ -152,40 +143,13 @@ class LayerFetcher:
         except BlobCorrupt:
             raise
         except (InvalidArgument, DataLoss) as error:  # the extraction was first to stumble
-            if not any(resumed):
-                await verify(repository, layer)
+            await verify(repository, layer)
             raise BadLayer(error=error) from error
-
-    async def _write(
-        self,
-        repository: Repository,
-        layer: Descriptor,
-        publish: Callable[[LayerState], None],
-        lease: Lease,
-        resumed: list[int],
-    ) -> IngestedLayer:
-        """Download, verify and unpack a layer; append the resumed offset to `resumed`."""
-        async with layer_ingest(
-            self._workers,
-            self._content,
-            self._snapshots,
-            lease,
-            resume=(layer.digest, layer.size),
-        ) as ingest:
-            done_bytes = ingest.kept_bytes
-            resumed.append(done_bytes)
-            async for chunk in stream_blob(repository, layer, start=done_bytes):
-                if not ingest.try_write(chunk):
-                    await self._workers.run(ingest.write, chunk)
-                done_bytes += len(chunk)
-                publish(LayerState(DownloadPhase.DOWNLOADING, done_bytes))
-            publish(LayerState(DownloadPhase.VERIFYING, done_bytes))
-            return await self._workers.run(ingest.finish, layer.digest, layer.size)
 
     async def _drop_unclaimed(self, fetched: FetchedLayer) -> None:
         """Delete a fetched layer's unpacked files if no pull has claimed them."""
         if fetched.ingested is not None:
-            await self._workers.run(self._snapshots.drop_stage, fetched.ingested.stage)
+            await self.workers.run(self.snapshots.drop_stage, fetched.ingested.stage)
 
 
 class BadLayer(InvalidArgument):

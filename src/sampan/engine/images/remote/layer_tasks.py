@@ -5,20 +5,22 @@ the expected one (a registry's refusal, a full disk) goes before what is a bug o
 """
 
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 from sampan.errors import SampanError
 from sampan.lib.concurrency.tasks import TaskGroup
 
+Item = TypeVar("Item")
+
 
 async def run_concurrently(
-    indexes: Sequence[int], action: Callable[[int], Coroutine[Any, Any, object]]
+    items: Sequence[Item], action: Callable[[Item], Coroutine[Any, Any, object]]
 ) -> None:
     """Run `action` for all; the first failure stops the others and is raised alone."""
     try:
         async with TaskGroup() as group:
-            for index in indexes:
-                group.create_task(action(index))
+            for item in items:
+                group.create_task(action(item))
     except BaseExceptionGroup as failures:
         raise _pick_error(failures) from None
 

@@ -11,7 +11,6 @@ import hashlib
 from sampan.engine.images.progress import Report, StorageFailed, status
 from sampan.errors import DataLoss
 from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
 from sampan.lib.tar.reader import CHUNK
@@ -20,10 +19,10 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import PREFIX, Digest
 from sampan.registry.fetcher import stream_blob
 from sampan.registry.resolver import ResolvedManifest, fetch_small
-from sampan.store.content import BlobWriter, ContentStore
-from sampan.store.images import ImageStore
+from sampan.store.content import BlobWriter
 from sampan.store.leases import Lease
 from sampan.store.snapshots import check_depth
+from sampan.store.storage import StoreUser
 from sampan.store.trees.decompress import open_decompressed
 
 
@@ -33,11 +32,7 @@ class DiffIdsMismatch(DataLoss):
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Prover:
-    images: ImageStore
-    content: ContentStore
-    workers: Workers
-
+class Prover(StoreUser):
     async def prove(self, resolved: ResolvedManifest, lease: Lease, report: Report) -> None:
         """Fetch all layers and check them against the config, unless the image came from there.
 

@@ -12,7 +12,7 @@ next one is tried.
 import asyncio
 import sqlite3
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import AsyncExitStack, aclosing
+from contextlib import AsyncExitStack
 
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.layers import LayersHere
@@ -34,8 +34,7 @@ from sampan.engine.images.remote.fetch_layers import (
 from sampan.engine.images.remote.layer_tasks import run_concurrently
 from sampan.engine.images.remote.proof import DiffIdsMismatch, Prover
 from sampan.errors import Denied, Unsupported
-from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import short
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor, Platform
@@ -50,12 +49,11 @@ from sampan.registry.resolver import (
     fetch_small,
 )
 from sampan.registry.transfers import Transfers
-from sampan.store.content import ContentStore
-from sampan.store.images import Image, ImageStore, NoSuchImage
+from sampan.store.images import Image, NoSuchImage
 from sampan.store.ingest import IngestedLayer
-from sampan.store.leases import Lease, Leases
-from sampan.store.snapshots import Snapshotter, check_depth
-from sampan.store.unpack import Unpacker
+from sampan.store.leases import Lease
+from sampan.store.snapshots import check_depth
+from sampan.store.storage import StoreUser
 from sampan.wire.progress import Progress
 
 SCRATCH = "scratch"
@@ -75,35 +73,14 @@ class Pulled:
     is_new: bool
 
 
-class Puller:
-    def __init__(
-        self,
-        *,
-        images: ImageStore,
-        content: ContentStore,
-        snapshots: Snapshotter,
-        unpacker: Unpacker,
-        leases: Leases,
-        resolver: ManifestResolver,
-        events: ImageEvents,
-        workers: Workers,
-    ) -> None:
-        self._images = images
-        self._content = content
-        self._snapshots = snapshots
-        self._unpacker = unpacker
-        self._leases = leases
-        self._resolver = resolver
-        self._events = events
-        self._workers = workers
-        self._here = LayersHere(images, content, snapshots)
-        self._prover = Prover(images=images, content=content, workers=workers)
-        self._layers = LayerFetcher(
-            content=content, snapshots=snapshots, leases=leases, workers=workers
-        )
-        self._pulls: Transfers[Progress, Image] = Transfers()
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class Puller(StoreUser):
+    resolver: ManifestResolver
+    events: ImageEvents
+    fetcher: LayerFetcher
+    _pulls: Transfers[Progress, Image] = field(default_factory=Transfers)
 
-    async def pull(
+    def pull(
         self,
         name: str,
         *,
@@ -118,14 +95,11 @@ class Puller:
         InvalidReference, NotFound, Unreachable, ErrorAnswer.
         """
         reference = _parse_pull_name(name, tag)
-        items = self.pull_reference(
+        return self.pull_reference(
             reference, platform=platform, credentials=credentials, proven=proven
         )
-        async with aclosing(items):
-            async for item in items:
-                yield item
 
-    async def pull_reference(
+    def pull_reference(
         self,
         reference: Reference,
         *,
@@ -140,7 +114,7 @@ class Puller:
             pulled = [
                 await self._pull_one(
                     one,
-                    resolver or self._resolver,
+                    resolver or self.resolver,
                     platform=platform,
                     credentials=credentials,
                     proven=proven,
@@ -151,17 +125,15 @@ class Puller:
             is_new = any(one.is_new for one in pulled)
             word = "Downloaded newer image" if is_new else "Image is up to date"
             report(status(f"Status: {word} for {reference.familiar}"))
-            self._events.transferred("pull", reference, pulled[0].image if pulled else None)
+            self.events.transferred("pull", reference, pulled[0].image if pulled else None)
 
-        async with aclosing(read_progress(work)) as items:
-            async for item in items:
-                yield item
+        return read_progress(work)
 
     async def _expand(self, reference: Reference, credentials: Credentials) -> list[Reference]:
         """Return the reference itself, or one for each tag of the repository if it has none."""
         if reference.tag is not None or reference.digest is not None:
             return [reference]
-        tags = await self._resolver.tags(reference, credentials=credentials)
+        tags = await self.resolver.tags(reference, credentials=credentials)
         return [reference.with_tag(tag) for tag in tags]
 
     async def _pull_one(
@@ -184,9 +156,9 @@ class Puller:
                 row = reference.digest or reference.tag or ""
                 report(heading(f"Pulling from {reference.path}", row))
             try:
-                with self._leases.hold() as lease:
+                with self.leases.hold() as lease:
                     if proven:
-                        await self._prover.prove(resolved, lease, report)
+                        await Prover(**self.stores).prove(resolved, lease, report)
                     pulled = await self._fetch_and_name(resolved, lease, report)
                 report(status(f"Digest: {resolved.top.descriptor.digest}"))
                 return pulled
@@ -202,13 +174,13 @@ class Puller:
         for attempt in range(ATTEMPTS):
             async with AsyncExitStack() as stack:
                 attached = asyncio.ensure_future(
-                    fetch_attached(resolved, self._content, lease, self._workers)
+                    fetch_attached(resolved, self.content, lease, self.workers)
                 )
                 stack.push_async_callback(_cancel, attached)
                 image = await self._ensure_image(resolved, report, stack)
                 await attached
                 try:
-                    return await self._workers.run(self._give_names, resolved, image, lease)
+                    return await self.workers.run(self._give_names, resolved, image, lease)
                 except NoSuchImage:  # it was here and nameless, and somebody has just removed it
                     if attempt == ATTEMPTS - 1:
                         raise
@@ -219,10 +191,10 @@ class Puller:
         reference, top = resolved.reference, resolved.top.descriptor.digest
         for blob in (resolved.manifest_blob, resolved.top):
             lease.add_content(blob.descriptor.digest)
-            self._content.put(blob.data, blob.descriptor.digest)
-        before = self._images.find_named(reference)
-        here = [] if before is None else [before.image, *self._images.companions(before)]
-        self._images.publish(
+            self.content.put(blob.data, blob.descriptor.digest)
+        before = self.images.find_named(reference)
+        here = [] if before is None else [before.image, *self.images.companions(before)]
+        self.images.publish(
             top,
             {resolved.manifest_blob.descriptor.digest: image.id},
             tags=[reference] if reference.digest is None else [],
@@ -237,13 +209,13 @@ class Puller:
         named.
         """
         try:
-            return await self._workers.run(self._images.get, resolved.manifest.config.digest)
+            return await self.workers.run(self.images.get, resolved.manifest.config.digest)
         except NoSuchImage:
             pass
 
         async def work(publish: Report, held: AsyncExitStack) -> Image:
             return await self._fetch_image(
-                resolved, publish, held.enter_context(self._leases.hold())
+                resolved, publish, held.enter_context(self.leases.hold())
             )
 
         key = f"{resolved.repository.endpoint.base} {resolved.manifest_blob.descriptor.digest}"
@@ -270,7 +242,7 @@ class Puller:
         """Download and unpack the missing layers, then add the image to the store."""
         wanted = resolved.manifest.layers
         diff_ids = spec.rootfs.diff_ids
-        present = await self._workers.run(self._here.find, spec, wanted, lease)
+        present = await self.workers.run(LayersHere(**self.stores).find, spec, wanted, lease)
         layers = tuple(here or layer for here, layer in zip(present, wanted, strict=True))
         async with AsyncExitStack() as stack:
             fetched = await self._fetch_layers(resolved, present, report, stack)
@@ -280,20 +252,20 @@ class Puller:
                 if layer is not None and (claimed := layer.claim(diff_id)) is not None
             }
             stack.push_async_callback(self._drop, staged)  # what is left in it then
-            usage = await self._workers.run(
-                self._unpacker.ensure_unpacked, diff_ids, layers, lease=lease, staged=staged
+            usage = await self.workers.run(
+                self.unpacker.ensure_unpacked, diff_ids, layers, lease=lease, staged=staged
             )
             for layer, descriptor in zip(fetched, layers, strict=True):
                 if layer is not None:
                     report(status("Pull complete", short(descriptor.digest)))
-            return await self._workers.run(
+            return await self.workers.run(
                 self._commit, resolved, config, layers, usage.size_bytes, lease
             )
 
     async def _drop(self, staged: dict[Digest, IngestedLayer]) -> None:
         """Delete the unpacked files of the layers that weren't committed."""
         for layer in staged.values():
-            await self._workers.run(self._snapshots.drop_stage, layer.stage)
+            await self.workers.run(self.snapshots.drop_stage, layer.stage)
 
     def _commit(
         self,
@@ -307,8 +279,8 @@ class Puller:
         manifest = resolved.manifest_blob
         lease.add_content(manifest.descriptor.digest)
         lease.add_content(resolved.manifest.config.digest)
-        self._content.put(manifest.data, manifest.descriptor.digest)
-        return self._images.add(config, layers, size_bytes=size_bytes, manifest=manifest.descriptor)
+        self.content.put(manifest.data, manifest.descriptor.digest)
+        return self.images.add(config, layers, size_bytes=size_bytes, manifest=manifest.descriptor)
 
     async def _fetch_layers(
         self,
@@ -326,7 +298,7 @@ class Puller:
         async def fetch(index: int) -> None:
             layer = layers[index]
             watch = _make_watcher(layer, report)
-            found[index] = await self._layers.fetch(stack, resolved.repository, layer, watch)
+            found[index] = await self.fetcher.fetch(stack, resolved.repository, layer, watch)
 
         await run_concurrently([index for index, here in enumerate(present) if not here], fetch)
         return found
@@ -341,9 +313,7 @@ def _make_watcher(layer: Descriptor, report: Report) -> Callable[[LayerState], N
             bars.show(state.phase, row, state.done_bytes, layer.size)
             return
         report(status(state.phase, row))
-        if (
-            state.phase is DownloadPhase.COMPLETE
-        ):  # it was extracted as it came: the bar jumps to its end
+        if state.phase is DownloadPhase.COMPLETE:  # it was extracted as it came
             bars.show("Extracting", row, layer.size, layer.size)
 
     return watch

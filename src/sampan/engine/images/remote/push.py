@@ -7,7 +7,6 @@ when a push fails: only the manifest makes the rest visible.
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import aclosing
 
 import msgspec
 
@@ -17,16 +16,14 @@ from sampan.engine.images.remote.push_new import NewPusher
 from sampan.engine.images.remote.push_published import NowhereElse, Origins, PublishedPusher
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import asdict, dataclass
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.reference import Reference, parse_reference
 from sampan.registry.client import PUSH, Registries
 from sampan.registry.keychain import Credentials
 from sampan.registry.pusher import BlobPusher
-from sampan.store.content import ContentStore
-from sampan.store.images import ImageStore, NamedImage
-from sampan.store.leases import Lease, Leases
+from sampan.store.images import NamedImage
+from sampan.store.storage import StoreUser
 from sampan.wire.progress import Progress
 
 
@@ -46,16 +43,12 @@ class NoSuchTag(NotFound):
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Pusher:
-    images: ImageStore
-    content: ContentStore
-    leases: Leases
+class Pusher(StoreUser):
     registries: Registries
     pushed: PushedBlobs
     events: ImageEvents
-    workers: Workers
 
-    async def push(
+    def push(
         self,
         name: str,
         *,
@@ -72,10 +65,9 @@ class Pusher:
             raise PushOfDigest
         if tag:
             reference = reference.with_tag(tag)
-        async for item in self._push(
+        return self._push(
             reference, lambda: self._find(reference, platform), self.registries, credentials
-        ):
-            yield item
+        )
 
     async def push_image(
         self,
@@ -100,7 +92,7 @@ class Pusher:
             ):
                 yield item
 
-    async def _push(
+    def _push(
         self,
         reference: Reference,
         find: Callable[[], list[tuple[Reference, NamedImage]]],
@@ -118,25 +110,65 @@ class Pusher:
                 repository = await registries.repository(reference, credentials, actions=PUSH)
                 for one, found in tagged:
                     with self.leases.hold() as lease:
-                        pushing = _Push(
-                            owner=self,
-                            registries=registries,
+                        pusher = NewPusher(
+                            **self.stores,
                             reference=one,
                             pusher=BlobPusher(repository, self.workers),
-                            credentials=credentials,
+                            pushed=self.pushed,
                             lease=lease,
                             limit=asyncio.Semaphore(registries.settings.max_uploads),
                             report=report,
-                            remembers=remembers,
                         )
-                        await pushing.run(found)
+                        await self._push_one(pusher, found, registries, credentials, remembers)
                     self.events.transferred("push", one, found.image)
             except OSError as error:
                 raise StorageFailed(what="failed to push image", error=error) from error
 
-        async with aclosing(read_progress(work)) as items:
-            async for item in items:
-                yield item
+        return read_progress(work)
+
+    async def _push_one(
+        self,
+        new: NewPusher,
+        found: NamedImage,
+        registries: Registries,
+        credentials: Credentials,
+        remembers: bool,
+    ) -> None:
+        """Push the image as it was published, or with a new manifest if it never was."""
+        reference, tops, top = new.reference, self.images.tops, None
+        if found.top is not None:
+            new.lease.add_content(found.top)
+            top = await self.workers.run(tops.descriptor, found.top)
+        if top is None:
+            top = await new.run(found.image)
+        else:
+            known = await self.workers.run(tops.repositories, top.digest)
+            origins = Origins(registries, known, reference, credentials)
+            pusher = PublishedPusher(**asdict(new), origins=origins)
+            top = await self._push_published(pusher, found, top)
+            if remembers:
+                await self.workers.run(
+                    self.images.record_digest, reference.name, top.digest, found.image.id
+                )
+        tag = reference.tag or ""
+        new.report(status(f"{tag}: digest: {top.digest} size: {top.size}"))
+        new.report(aux({"Tag": tag, "Digest": top.digest, "Size": top.size}))
+
+    async def _push_published(
+        self, pusher: PublishedPusher, found: NamedImage, top: Descriptor
+    ) -> Descriptor:
+        """Push the index, or the image's own manifest if other parts are missing; return it."""
+        try:
+            await pusher.push(top)
+        except NowhereElse:
+            digest = await self.workers.run(self.images.tops.manifest_of, found)
+            own = await self.workers.run(self.images.tops.descriptor, digest or top.digest)
+            if own is None or own.digest == top.digest:
+                raise
+            await pusher.push(own)
+            pusher.report(aux(_describe_substitution(top, own)))
+            return own
+        return top
 
     def _find(
         self, reference: Reference, platform: Platform | None
@@ -161,84 +193,6 @@ class Pusher:
         if platform is None or found.top is None:
             return found
         return NamedImage(found.image, self.images.tops.manifest_of(found))
-
-
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class _Push:
-    """The push of one image to one name."""
-
-    owner: Pusher
-    registries: Registries
-    reference: Reference
-    pusher: BlobPusher
-    credentials: Credentials
-    lease: Lease
-    limit: asyncio.Semaphore
-    report: Report
-    remembers: bool
-
-    async def run(self, found: NamedImage) -> None:
-        """Push the image as it was published, or with a new manifest if it never was."""
-        owner = self.owner
-        top = None
-        if found.top is not None:
-            self.lease.add_content(found.top)
-            top = await owner.workers.run(owner.images.tops.descriptor, found.top)
-        if top is None:
-            new = NewPusher(
-                reference=self.reference,
-                image=found.image,
-                pusher=self.pusher,
-                images=owner.images,
-                content=owner.content,
-                pushed=owner.pushed,
-                lease=self.lease,
-                workers=owner.workers,
-                limit=self.limit,
-                report=self.report,
-            )
-            manifest = await new.run()
-        else:
-            manifest = await self._push_published(found, top)
-        tag = self.reference.tag or ""
-        self.report(status(f"{tag}: digest: {manifest.digest} size: {manifest.size}"))
-        self.report(aux({"Tag": tag, "Digest": manifest.digest, "Size": manifest.size}))
-
-    async def _push_published(self, found: NamedImage, top: Descriptor) -> Descriptor:
-        """Push the index, or the image's own manifest if other parts are missing; return it."""
-        owner, images = self.owner, self.owner.images
-        known = await owner.workers.run(images.tops.repositories, top.digest)
-        pusher = PublishedPusher(
-            reference=self.reference,
-            pusher=self.pusher,
-            origins=Origins(self.registries, known, self.reference, self.credentials),
-            images=images,
-            content=owner.content,
-            pushed=owner.pushed,
-            lease=self.lease,
-            workers=owner.workers,
-            limit=self.limit,
-            report=self.report,
-        )
-        try:
-            await pusher.push(top)
-        except NowhereElse:
-            own = await owner.workers.run(self._find_manifest, found)
-            if own is None or own.digest == top.digest:
-                raise
-            await pusher.push(own)
-            self.report(aux(_describe_substitution(top, own)))
-            top = own
-        if self.remembers:
-            await owner.workers.run(
-                images.record_digest, self.reference.name, top.digest, found.image.id
-            )
-        return top
-
-    def _find_manifest(self, found: NamedImage) -> Descriptor | None:
-        tops = self.owner.images.tops
-        digest = tops.manifest_of(found)
-        return None if digest is None else tops.descriptor(digest)
 
 
 def _describe_substitution(top: Descriptor, manifest: Descriptor) -> dict[str, object]:

@@ -1,70 +1,97 @@
-"""One layer on its way to a registry: found there, mounted there, or sent.
+"""Layers on their way to a registry: found there, mounted there, or sent.
 
 A layer is pushed as it came from a registry when its blob is compressed; else it is compressed
 while it is sent, into the content store, under a lease (gc takes it when the push is over).
 """
 
-from collections.abc import AsyncGenerator, Callable, Iterator
+import asyncio
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from functools import partial
 from itertools import islice
 
+from sampan.engine.images.progress import ProgressThrottle, Report, status
+from sampan.engine.images.remote.layer_tasks import run_concurrently
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
+from sampan.lib.ids import short
 from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference
-from sampan.registry.pusher import BlobPusher
-from sampan.store.content import ContentStore
+from sampan.registry.pusher import BlobPusher, Progress
 from sampan.store.image_records import LocalLayer
 from sampan.store.leases import Lease
+from sampan.store.storage import StoreUser
 from sampan.store.trees.compress import Form, Repacking, describe_compressed
-
-Show = Callable[[str], None]  # a row's new state
-ShowBytes = Callable[[int, int], None]  # sent, in all
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class LayerPusher:
+class LayerPusher(StoreUser):
     """Pushes layers to one repository."""
 
     reference: Reference
     pusher: BlobPusher
-    content: ContentStore
     pushed: PushedBlobs
     lease: Lease
-    workers: Workers
+    limit: asyncio.Semaphore
+    report: Report
 
-    async def push(self, layer: LocalLayer, show: Show, show_bytes: ShowBytes) -> Descriptor:
-        """Find, mount or upload a layer in the repository; return the blob that holds it there."""
+    async def push_layers(self, layers: Sequence[LocalLayer]) -> dict[str, Descriptor]:
+        """Push each distinct layer once, side by side; return the blobs by diff id."""
+        distinct = list({layer.diff_id: layer for layer in layers}.values())
+        sent: dict[str, Descriptor] = {}
+
+        async def push(layer: LocalLayer) -> None:
+            row = short(layer.diff_id)
+            async with self.take_slot(row):
+                sent[layer.diff_id], text = await self._push_layer(layer, row)
+            self.report(status(text, row))
+
+        await run_concurrently(distinct, push)
+        return sent
+
+    async def push_config(self, digest: Digest, media_type: str) -> Descriptor:
+        """Send a small blob of the content store, unless the repository has it."""
+        size = await self.workers.run(self.content.size, digest)
+        if not await self.pusher.has_blob(digest):
+            await self.pusher.upload(
+                digest, size, partial(self.content.open, digest), lambda _: None
+            )
+        return Descriptor(mediaType=media_type, digest=digest, size=size)
+
+    def take_slot(self, row: str) -> asyncio.Semaphore:
+        """Return the limit of uploads to enter, and report if the row has to wait for it."""
+        if self.limit.locked():
+            self.report(status("Waiting", row))
+        return self.limit
+
+    def watch(self, row: str, total: int) -> Progress:
+        """Return a callback that shows the bytes sent as a progress bar."""
+        bars = ProgressThrottle(self.report)
+        return lambda sent: bars.show("Pushing", row, sent, total)
+
+    async def upload(self, blob: Descriptor, row: str) -> None:
+        source = partial(self.content.open, blob.digest)
+        await self.pusher.upload(blob.digest, blob.size, source, self.watch(row, blob.size))
+
+    async def _push_layer(self, layer: LocalLayer, row: str) -> tuple[Descriptor, str]:
+        """Find, mount or upload a layer; return the blob that holds it there, and how it came."""
         if layer.blob.urls:
-            show("Skipped foreign layer")
-            return layer.blob
+            return layer.blob, "Skipped foreign layer"
         own = await self.workers.run(describe_compressed, self.content, layer.blob)
         known = await self.workers.run(self.pushed.known, layer.diff_id)
         for form in [*([own] if own else []), *(entry.blob for entry in known)]:
             if await self.pusher.has_blob(form.digest):
-                show("Layer already exists")
-                return form
+                return form, "Layer already exists"
         for entry in known:
             for source in entry.mountable(self.reference):
                 if await self.pusher.mount(entry.blob.digest, source):
-                    show(f"Mounted from {source}")
-                    return entry.blob
+                    return entry.blob, f"Mounted from {source}"
         if own is None:
-            own = await self._compress_and_send(layer.blob, show_bytes)
-        else:
-            await self._send(own, show_bytes)
-        show("Pushed")
-        return own
+            return await self._compress_and_send(layer.blob, row), "Pushed"
+        await self.upload(own, row)
+        return own, "Pushed"
 
-    async def _send(self, blob: Descriptor, show_bytes: ShowBytes) -> None:
-        await self.pusher.upload(
-            blob.digest,
-            blob.size,
-            lambda: self.content.open(blob.digest),
-            lambda sent: show_bytes(sent, blob.size),
-        )
-
-    async def _compress_and_send(self, plain: Descriptor, show_bytes: ShowBytes) -> Descriptor:
+    async def _compress_and_send(self, plain: Descriptor, row: str) -> Descriptor:
         """Send a layer while it is compressed; return the new blob."""
         packing = Repacking(self.content, plain, self.lease, Form(is_oci=False))
 
@@ -76,11 +103,9 @@ class LayerPusher:
             finally:
                 await self.workers.run(pieces.close)
 
+        show = self.watch(row, plain.size)
         await self.pusher.upload_stream(
-            lambda: packing.result.digest,
-            None,
-            chunks,
-            lambda _: show_bytes(packing.read_bytes, plain.size),
+            lambda: packing.result.digest, None, chunks, lambda _: show(packing.read_bytes)
         )
         return packing.result
 

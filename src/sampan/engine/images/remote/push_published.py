@@ -6,15 +6,13 @@ where it came. Other platforms come only from the target registry, which copies 
 elsewhere they might be gigabytes that nobody asked for.
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import suppress
 
-from sampan.engine.images.progress import ProgressThrottle, Report, status
+from sampan.engine.images.progress import status
 from sampan.engine.images.remote.layer_tasks import run_concurrently
-from sampan.engine.images.remote.pushed_blobs import PushedBlobs
+from sampan.engine.images.remote.push_layers import LayerPusher
 from sampan.errors import NotFound, SampanError
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
 from sampan.oci.descriptor import Descriptor
@@ -24,12 +22,9 @@ from sampan.oci.reference import Reference
 from sampan.registry.client import PULL, Registries, Repository
 from sampan.registry.fetcher import stream_blob
 from sampan.registry.keychain import ANONYMOUS, Credentials
-from sampan.registry.pusher import BlobPusher, Progress
 from sampan.registry.resolver import fetch_manifest
-from sampan.store.content import ContentStore
 from sampan.store.image_records import LocalLayer
-from sampan.store.images import ImageStore, NoSuchImage
-from sampan.store.leases import Lease
+from sampan.store.images import NoSuchImage
 from sampan.store.trees.compress import compress
 
 
@@ -38,42 +33,37 @@ class NowhereElse(NotFound):
         super().__init__(f"{digest} isn't here, and no repository that had it gives it")
 
 
+@dataclass(frozen=True, slots=True)
 class Origins:
     """The repositories that had an image, for its missing parts. Only `target`'s registry gets the
     credentials.
     """
 
-    def __init__(
-        self,
-        registries: Registries,
-        known: Sequence[Reference],
-        target: Reference,
-        credentials: Credentials,
-    ) -> None:
-        self._registries = registries
-        self._neighbours = [one for one in known if one.domain == target.domain]
-        self._others = [one for one in known if one.domain != target.domain]
-        self._target = target
-        self._credentials = credentials
+    registries: Registries
+    known: Sequence[Reference]
+    target: Reference
+    credentials: Credentials
+
+    @property
+    def _neighbours(self) -> list[Reference]:
+        return [one for one in self.known if one.domain == self.target.domain]
 
     @property
     def mountable(self) -> list[str]:
         """Paths of the other repositories at the registry of the target."""
-        return [one.path for one in self._neighbours if one.name != self._target.name]
+        return [one.path for one in self._neighbours if one.name != self.target.name]
 
     async def manifest(self, entry: Descriptor) -> bytes:
         """Fetch a manifest from a repository at the target's registry. Raises NowhereElse."""
-        async for repository in self._open(self._neighbours, self._credentials):
+        async for repository in self._open(self._neighbours, self.credentials):
             with suppress(SampanError):
                 return (await fetch_manifest(repository, entry.digest, expected=entry)).data
         raise NowhereElse(entry.digest)
 
     async def blob(self, digest: Digest) -> Repository:
         """Return a repository that has the blob. Raises NowhereElse."""
-        for known, credentials in (
-            (self._neighbours, self._credentials),
-            (self._others, ANONYMOUS),
-        ):
+        others = [one for one in self.known if one.domain != self.target.domain]
+        for known, credentials in ((self._neighbours, self.credentials), (others, ANONYMOUS)):
             async for repository in self._open(known, credentials):
                 with suppress(SampanError):
                     async with repository.request("HEAD", f"blobs/{digest}"):
@@ -86,23 +76,14 @@ class Origins:
         """Yield each of the known repositories that can be opened for pulling."""
         for one in known:
             with suppress(SampanError):
-                yield await self._registries.repository(one, credentials, actions=PULL)
+                yield await self.registries.repository(one, credentials, actions=PULL)
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class PublishedPusher:
+class PublishedPusher(LayerPusher):
     """Pushes one published image to one name."""
 
-    reference: Reference
-    pusher: BlobPusher
     origins: Origins
-    images: ImageStore
-    content: ContentStore
-    pushed: PushedBlobs
-    lease: Lease
-    workers: Workers
-    limit: asyncio.Semaphore
-    report: Report
 
     async def push(self, top: Descriptor) -> None:
         """Push `top` with all that it names. Raises NowhereElse if a part can't be found."""
@@ -135,13 +116,12 @@ class PublishedPusher:
         for layer in layers:
             self.report(status("Preparing", short(layer.digest)))
 
-        async def push(index: int) -> None:
-            if self.limit.locked():
-                self.report(status("Waiting", short(layers[index].digest)))
-            async with self.limit:
-                await self._push_layer(layers[index], known.get(layers[index].digest))
+        async def push(layer: Descriptor) -> None:
+            row = short(layer.digest)
+            async with self.take_slot(row):
+                self.report(status(await self._offer(layer, known.get(layer.digest)), row))
 
-        await run_concurrently(range(len(layers)), push)
+        await run_concurrently(layers, push)
         if not await self.pusher.has_blob(document.config.digest):
             await self._supply_blob(document.config, None)
         pairs = [(known[one.digest].diff_id, one) for one in layers if one.digest in known]
@@ -159,15 +139,13 @@ class PublishedPusher:
         local = zip(document.layers, image.spec.rootfs.diff_ids, image.layers, strict=False)
         return {layer.digest: LocalLayer(diff_id, blob) for layer, diff_id, blob in local}
 
-    async def _push_layer(self, layer: Descriptor, known: LocalLayer | None) -> None:
-        row = short(layer.digest)
+    async def _offer(self, layer: Descriptor, known: LocalLayer | None) -> str:
+        """Supply a layer unless the repository has it; return the progress text."""
         if layer.urls:
-            self.report(status("Skipped foreign layer", row))
-        elif await self.pusher.has_blob(layer.digest):
-            self.report(status("Layer already exists", row))
-        else:
-            text = await self._supply_blob(layer, known)
-            self.report(status(text, row))
+            return "Skipped foreign layer"
+        if await self.pusher.has_blob(layer.digest):
+            return "Layer already exists"
+        return await self._supply_blob(layer, known)
 
     async def _supply_blob(self, blob: Descriptor, known: LocalLayer | None) -> str:
         """Mount, upload or pass on a blob that the repository lacks; return the progress text."""
@@ -181,9 +159,7 @@ class PublishedPusher:
             if made.digest != blob.digest:
                 await self._pass_on(blob)
                 return "Pushed"
-        await self.pusher.upload(
-            blob.digest, blob.size, lambda: self.content.open(blob.digest), self._watch(blob)
-        )
+        await self.upload(blob, short(blob.digest))
         return "Pushed"
 
     def _list_mount_sources(self, blob: Descriptor, known: LocalLayer | None) -> Iterator[str]:
@@ -196,12 +172,7 @@ class PublishedPusher:
     async def _pass_on(self, blob: Descriptor) -> None:
         """Stream a blob from another repository to the target, without storing it."""
         source = await self.origins.blob(blob.digest)
-
+        show = self.watch(short(blob.digest), blob.size)
         await self.pusher.upload_stream(
-            blob.digest, blob.size, lambda: stream_blob(source, blob), self._watch(blob)
+            blob.digest, blob.size, lambda: stream_blob(source, blob), show
         )
-
-    def _watch(self, blob: Descriptor) -> Progress:
-        """Return a callback that shows the bytes sent of a blob as a progress bar."""
-        bars, row = ProgressThrottle(self.report), short(blob.digest)
-        return lambda sent: bars.show("Pushing", row, sent, blob.size)

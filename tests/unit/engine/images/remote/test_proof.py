@@ -9,7 +9,6 @@ import msgspec
 import pytest
 from aiohttp import web
 
-from sampan.engine.images.remote.pull import Puller
 from sampan.errors import SampanError
 from sampan.oci import image_config, mediatypes
 from sampan.oci.descriptor import Descriptor
@@ -17,12 +16,7 @@ from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import ImageSpec, RootFS
 from sampan.oci.manifest import Manifest
 from sampan.oci.reference import parse_reference
-from sampan.registry.client import Registries
 from sampan.registry.keychain import ANONYMOUS
-from sampan.registry.resolver import ManifestResolver
-from sampan.registry.settings import RegistrySettings
-from sampan.store.leases import Leases
-from sampan.store.unpack import Unpacker
 from unit.registry.registry_double import RegistryDouble
 
 
@@ -86,28 +80,17 @@ def run(engine, registry, use):
 
     async def main():
         async with RegistryDouble(registry.answer) as server:
-            registries = Registries(RegistrySettings())
-            puller = Puller(
-                images=engine.images,
-                content=engine.content,
-                snapshots=engine.snapshots,
-                unpacker=Unpacker(engine.content, engine.snapshots),
-                leases=Leases(),
-                resolver=ManifestResolver(registries),
-                events=engine.events,
-                workers=engine.workers,
-            )
 
             async def pull(name, *, proven):
                 whole = f"{server.host}/{name}"
-                items = puller.pull(whole, credentials=ANONYMOUS, proven=proven)
+                items = engine.puller.pull(whole, credentials=ANONYMOUS, proven=proven)
                 [item async for item in items]
                 return engine.images.find(parse_reference(whole)).id
 
             try:
                 await use(pull)
             finally:
-                await registries.close()
+                await engine.registries.close()
 
     asyncio.run(main())
 

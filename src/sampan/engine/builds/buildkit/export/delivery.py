@@ -25,27 +25,22 @@ from sampan.engine.builds.buildkit.vertices import VertexProgress
 from sampan.engine.builds.cache_store import copy_blob
 from sampan.engine.images.remote.push import Pusher
 from sampan.lib.concurrency.thread_streams import BlockingSink, stream_from_thread
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, replace
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference
-from sampan.store.content import ContentStore
-from sampan.store.images import ImageStore, NamedImage
+from sampan.store.images import NamedImage
 from sampan.store.layout.save import ImageSaver
 from sampan.store.layout.save_published import PublishedCopy, find_copy
+from sampan.store.storage import StoreUser
 from sampan.wire.buildkit.content import EXPORT_STORE, WRITE
 from sampan.wire.buildkit.control import Exporter
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Deliverer:
+class Deliverer(StoreUser):
     pusher: Pusher
     sessions: ClientSessions
-    saver: ImageSaver
-    images: ImageStore
-    content: ContentStore
-    workers: Workers
 
     async def push(
         self,
@@ -120,7 +115,7 @@ class Deliverer:
         return replace(copy, top=published.top)
 
     def _write_archive(self, copy: PublishedCopy, out: BlockingSink) -> None:
-        self.saver.save([], out, [copy])
+        ImageSaver(self.content).save([], out, [copy])
 
 
 def make_answer(top: Descriptor) -> dict[str, str]:

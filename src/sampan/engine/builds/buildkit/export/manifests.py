@@ -25,11 +25,11 @@ from sampan.oci import manifest as manifests
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.manifest import Manifest
-from sampan.store.content import ContentStore
 from sampan.store.image_manifest import find_manifest
-from sampan.store.images import Image, ImageStore, NamedImage
+from sampan.store.images import Image, NamedImage
 from sampan.store.index_writer import IndexPart, IndexWriter
-from sampan.store.leases import Lease, Leases
+from sampan.store.leases import Lease
+from sampan.store.storage import StoreUser
 from sampan.wire.buildkit.control import Exporter
 
 NO_NAMES = ImageNaming()
@@ -50,12 +50,9 @@ class StoredResult:
     found: NamedImage
 
 
-class ResultWriter:
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class ResultWriter(IndexWriter):
     """Writes manifests and indexes. Its methods block; `lease` keeps their blobs."""
-
-    def __init__(self, images: ImageStore, content: ContentStore) -> None:
-        self._images = images
-        self._content = content
 
     def write(
         self,
@@ -68,25 +65,23 @@ class ResultWriter:
         """Write the result's manifest or index, and give it its names: the commit point. Raises
         OnlyOci.
         """
-        writer = IndexWriter(self._images, self._content)
         if result.is_index:
-            top, parts = self._write_index(writer, result, exporter, evidence, lease)
+            top, parts = self._write_index(result, exporter, evidence, lease)
             told = select_annotations(exporter, INDEX_ENTRY)
         else:
             image = result.image
-            top = writer.write_manifest(
+            top = self.write_manifest(
                 image, lease, select_image_annotations(exporter), parse_exporter_form(exporter)
             )
             parts = [IndexPart(image, top)]
             told = select_image_annotations(exporter, MANIFEST_ENTRY)
         if told:
             top = msgspec.structs.replace(top, annotations=told)
-        found = writer.publish(top, parts, tags=naming.tags, known_as=naming.known_as)
+        found = self.publish(top, parts, tags=naming.tags, known_as=naming.known_as)
         return StoredResult(top, NamedImage(found, top.digest))
 
     def _write_index(
         self,
-        writer: IndexWriter,
         result: BuildResult,
         exporter: Exporter,
         evidence: Attester,
@@ -99,16 +94,16 @@ class ResultWriter:
         names = list_names(exporter)
         for platform, image in result.images.items():
             annotations = select_annotations(exporter, MANIFEST, platform)
-            manifest = writer.write_manifest(image, lease, annotations, form)
+            manifest = self.write_manifest(image, lease, annotations, form)
             part = IndexPart(
                 image,
                 manifest,
-                evidence.attest(self._images, image, manifest.digest, names, platform),
+                evidence.attest(self.images, image, manifest.digest, names, platform),
                 platform=platform,
                 annotations=select_annotations(exporter, MANIFEST_ENTRY, platform),
             )
             parts.append(part)
-        top = writer.write_index(
+        top = self.write_index(
             parts,
             lease,
             select_annotations(exporter, INDEX),
@@ -126,26 +121,22 @@ def _check_docker_types(result: BuildResult, exporter: Exporter) -> None:
         raise OnlyOci("annotations")
 
 
-class ManifestWriter:
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class ManifestWriter(StoreUser):
     """Writes the manifest of a built image that has annotations; others get one when pushed."""
-
-    def __init__(self, images: ImageStore, content: ContentStore, leases: Leases) -> None:
-        self._images = images
-        self._content = content
-        self._leases = leases
 
     def describe(self, image: Image, annotations: dict[str, str], *, oci: bool = False) -> Image:
         """Give the image exactly these annotations, whatever an equal build gave it before. Blocks.
 
         With `oci` it gets an OCI manifest even without annotations.
         """
-        known = find_manifest(self._content, image)
+        known = find_manifest(self.content, image)
         if known is None or not image.built_here:
             if not annotations and not oci:
                 return image  # one that was pulled keeps its own
         elif known.annotations == (annotations or msgspec.UNSET):
             return image
-        config = self._content.read(image.id)
+        config = self.content.read(image.id)
         document = Manifest(
             mediaType=mediatypes.OCI_MANIFEST,
             config=Descriptor(mediaType=mediatypes.OCI_CONFIG, digest=image.id, size=len(config)),
@@ -153,9 +144,9 @@ class ManifestWriter:
             annotations=annotations or msgspec.UNSET,
         )
         data = manifests.encode(document)
-        with self._leases.hold():
-            blob = self._content.put(data)
-            return self._images.add(
+        with self.leases.hold():
+            blob = self.content.put(data)
+            return self.images.add(
                 config,
                 image.layers,
                 size_bytes=image.size_bytes,

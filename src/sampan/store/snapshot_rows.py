@@ -1,0 +1,165 @@
+"""The table of snapshots: which there are, what lies below each, and where its files are.
+
+Snapshots are made, mounted and removed in snapshots.py.
+"""
+
+import sqlite3
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NewType
+
+from sampan.errors import AlreadyExists, NotFound
+from sampan.lib.dataclass import dataclass
+from sampan.lib.go import gotime
+from sampan.oci.digest import ChainId
+from sampan.store.disk import measure_files
+from sampan.store.metadata import Database
+
+SnapshotKey = NewType("SnapshotKey", str)
+# key, parent, committed, directory, size_bytes, inodes, created_ns
+Row = tuple[str, str | None, int, str, int, int, int]
+
+_ROW = "SELECT * FROM snapshots WHERE key = ?"
+_CHAIN = (
+    "WITH RECURSIVE chain(depth, key) AS (SELECT 0, ?1 UNION ALL"
+    " SELECT depth + 1, snapshots.parent FROM chain JOIN snapshots USING (key)"
+    " WHERE snapshots.parent IS NOT NULL)"
+    " SELECT snapshots.* FROM chain JOIN snapshots USING (key) ORDER BY depth"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Usage:
+    """The apparent size of a layer's own files, each inode once, and their number."""
+
+    size_bytes: int
+    inodes: int
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    key: SnapshotKey
+    parent: SnapshotKey | None
+    committed: bool
+    created_ns: int
+    usage: Usage
+
+
+class SnapshotNotFound(NotFound):
+    def __init__(self, key: str) -> None:
+        super().__init__(f"snapshot {key}: not found")
+
+
+class SnapshotExists(AlreadyExists):
+    def __init__(self, key: str) -> None:
+        super().__init__(f"snapshot {key}: already exists")
+
+
+class SnapshotRows:
+    """Thread-safe; methods block on the disk."""
+
+    def __init__(self, root: Path, database: Database) -> None:
+        self._root = root
+        self._database = database
+
+    @property
+    def root(self) -> Path:
+        return self._root
+
+    def upper(self, key: str) -> Path:
+        """Return the directory of the snapshot's own files."""
+        return self._locate_files(self._get_directory(key))
+
+    def lowers(self, key: str) -> list[Path]:
+        """Return the directories of the layers below the snapshot, uppermost first."""
+        return [self._locate_files(row[3]) for row in self._read_chain(key)[1:]]
+
+    def _find(self, key: str) -> Row | None:
+        return next(iter(self._database.query(_ROW, (key,))), None)
+
+    def _get_row(self, key: str) -> Row:
+        row = self._find(key)
+        if row is None:
+            raise SnapshotNotFound(key)
+        return row
+
+    def exists(self, key: str) -> bool:
+        return self._find(key) is not None
+
+    def get(self, key: str) -> Snapshot:
+        return _parse_row(self._get_row(key))
+
+    def parent(self, key: str) -> SnapshotKey | None:
+        return self.get(key).parent
+
+    def usage(self, key: str) -> Usage:
+        """Return a layer's own size: as recorded if it is committed, else as measured now."""
+        found = self.get(key)
+        return found.usage if found.committed else measure(self.upper(key))
+
+    def chain_usage(self, key: str) -> Usage:
+        """Return the size of a committed snapshot with all layers below it."""
+        rows = self._read_chain(key)
+        return Usage(sum(row[4] for row in rows), sum(row[5] for row in rows))
+
+    def walk(self) -> Iterator[Snapshot]:
+        rows = self._database.query("SELECT * FROM snapshots ORDER BY created_ns")
+        yield from map(_parse_row, rows)
+
+    def _locate_files(self, directory: str) -> Path:
+        return self._root / directory / "fs"
+
+    def _get_directory(self, key: str) -> str:
+        return self._get_row(key)[3]
+
+    def _read_chain(self, key: str) -> list[Row]:
+        """Return the rows of a snapshot and of all below it, uppermost first."""
+        found: list[Row] = self._database.query(_CHAIN, (key,))
+        missing = found[-1][1] if found else key
+        if missing is not None:
+            raise SnapshotNotFound(missing)
+        return found
+
+
+def find_row(cursor: sqlite3.Cursor, key: str) -> Row | None:
+    row: Row | None = cursor.execute(_ROW, (key,)).fetchone()
+    return row
+
+
+def insert_row(
+    cursor: sqlite3.Cursor,
+    key: str,
+    parent: str | None,
+    directory: str,
+    *,
+    committed: Usage | None = None,
+) -> None:
+    """Insert a snapshot's row: a committed one with its usage `committed`, else an active one."""
+    usage = committed or Usage(0, 0)
+    row = (key, parent, committed is not None, directory, usage.size_bytes, usage.inodes)
+    cursor.execute("INSERT INTO snapshots VALUES (?, ?, ?, ?, ?, ?, ?)", (*row, gotime.now_ns()))
+
+
+def insert_active(
+    cursor: sqlite3.Cursor, key: SnapshotKey, parent: ChainId | None, directory: str
+) -> None:
+    if find_row(cursor, key) is not None:
+        raise SnapshotExists(key)
+    if parent is not None and find_row(cursor, parent) is None:
+        raise SnapshotNotFound(parent)
+    insert_row(cursor, key, parent, directory)
+
+
+def _parse_row(row: Row) -> Snapshot:
+    key, parent, committed, _, size_bytes, inodes, created_ns = row
+    return Snapshot(
+        SnapshotKey(key),
+        None if parent is None else SnapshotKey(parent),
+        bool(committed),
+        created_ns,
+        Usage(size_bytes, inodes),
+    )
+
+
+def measure(path: Path) -> Usage:
+    return Usage(*measure_files(path))

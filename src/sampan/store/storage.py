@@ -1,0 +1,74 @@
+"""The stores of one engine as a set, for the many classes that work with several of them.
+
+puller = Puller(**storage.stores, resolver=..., events=...)
+"""
+
+from pathlib import Path
+from typing import TypedDict
+
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
+from sampan.store.content import ContentStore
+from sampan.store.images import ImageStore
+from sampan.store.leases import Leases
+from sampan.store.metadata import Database, Documents
+from sampan.store.snapshots import Snapshotter
+from sampan.store.unpack import Unpacker
+
+
+class Stores(TypedDict):
+    content: ContentStore
+    snapshots: Snapshotter
+    images: ImageStore
+    leases: Leases
+    unpacker: Unpacker
+    workers: Workers
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class StoreUser:
+    """The base of those classes. The stores block on the disk; `workers` wait for them."""
+
+    content: ContentStore
+    snapshots: Snapshotter
+    images: ImageStore
+    leases: Leases
+    unpacker: Unpacker
+    workers: Workers
+
+    @property
+    def stores(self) -> Stores:
+        return Stores(
+            content=self.content,
+            snapshots=self.snapshots,
+            images=self.images,
+            leases=self.leases,
+            unpacker=self.unpacker,
+            workers=self.workers,
+        )
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class Storage(StoreUser):
+    database: Database
+
+    def documents(self, kind: str) -> Documents:
+        """Return the database's collection of documents of one kind."""
+        return Documents(self.database, kind)
+
+
+def open_stores(database: Database, content: Path, snapshots: Path, workers: Workers) -> Storage:
+    """Open the stores in their folders, and remove what a dead process left half done. Blocks."""
+    blobs, layers = ContentStore(content), Snapshotter(snapshots, database)
+    blobs.clean_ingest()
+    blobs.clean_partial()
+    layers.clean()
+    return Storage(
+        database=database,
+        content=blobs,
+        snapshots=layers,
+        images=ImageStore(database, blobs),
+        leases=Leases(),
+        unpacker=Unpacker(blobs, layers),
+        workers=workers,
+    )
