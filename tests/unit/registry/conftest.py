@@ -1,7 +1,5 @@
-import sys
 from contextlib import AsyncExitStack
 from functools import wraps
-from pathlib import Path
 
 import pytest
 
@@ -10,8 +8,6 @@ from sampan.registry.client import PULL, Registries
 from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.settings import RegistrySettings
 from unit.registry.registry_double import RegistryDouble
-
-sys.path.insert(0, str(Path(__file__).parent))
 
 
 @pytest.fixture(autouse=True)
@@ -56,12 +52,20 @@ def make_registries(stack):
 
 @pytest.fixture
 def connect(start_double, make_registries):
-    """`await connect(handler)` returns a repository at a scripted registry, and that registry."""
+    """`await connect(handler)` returns a repository at a scripted registry, and that registry.
 
-    async def open_repository(handler):
-        server = await start_double(handler)
+    With `greeting`, the handler isn't asked for /v2/: that gets `greeting()`.
+    """
+
+    async def open_repository(
+        handler, credentials=ANONYMOUS, *, actions=PULL, greeting=None, **settings
+    ):
+        async def answer(request):
+            return greeting() if greeting and request.path == "/v2/" else await handler(request)
+
+        server = await start_double(answer)
         reference = parse_reference(f"{server.host}/a/b:tag")
-        registries = make_registries(RegistrySettings())
-        return await registries.repository(reference, ANONYMOUS, actions=PULL), server
+        registries = make_registries(RegistrySettings(**settings))
+        return await registries.repository(reference, credentials, actions=actions), server
 
     return open_repository

@@ -17,6 +17,7 @@ from sampan.registry.failures import (
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.settings import RegistrySettings
 from sampan.registry.transport import Transport
+from unit.registry.registry_double import always, ask_for_password, refuse
 
 
 async def ask(repository, path="manifests/tag", **more):
@@ -25,26 +26,15 @@ async def ask(repository, path="manifests/tag", **more):
 
 
 async def test_plain_http_is_found_on_loopback(connect):
-    async def handler(request):
-        return web.Response(text="ok")
-
-    repository, server = await connect(handler)
+    repository, server = await connect(always(text="ok"))
     assert repository.endpoint.base == server.base
     assert await ask(repository) == b"ok"
 
 
-async def test_redirect_to_another_host_loses_the_authorization(make_registries, start_double):
-    seen = []
-
-    async def storage(request):
-        seen.append(request.headers.get("Authorization"))
-        return web.Response(text="blob")
-
-    other = await start_double(storage)
+async def test_redirect_to_another_host_loses_the_authorization(connect, start_double):
+    other = await start_double(always(text="blob"))
 
     async def handler(request):
-        if request.path == "/v2/" and "Authorization" not in request.headers:
-            return web.Response(status=401, headers={"WWW-Authenticate": "Basic realm=r"})
         if request.path.endswith("near"):
             return web.Response(status=307, headers={"Location": "/v2/a/b/here?x=%2F"})
         if request.path.endswith("here"):
@@ -53,13 +43,10 @@ async def test_redirect_to_another_host_loses_the_authorization(make_registries,
             return web.Response(text="near blob")
         return web.Response(status=307, headers={"Location": f"{other.base}/x"})
 
-    server = await start_double(handler)
-    registries = make_registries(RegistrySettings())
-    reference = parse_reference(f"{server.host}/a/b")
-    repository = await registries.repository(reference, Credentials("me", "secret"), actions=PULL)
+    repository, _ = await connect(handler, Credentials("me", "secret"), greeting=ask_for_password)
     assert await ask(repository) == b"blob"
     assert await ask(repository, "near") == b"near blob"
-    assert seen == [None]
+    assert other.requests == [("GET", "/x", None)]
 
 
 async def test_temporary_errors_are_tried_again(connect):
@@ -85,12 +72,9 @@ async def test_temporary_errors_are_tried_again(connect):
 )
 async def test_who_has_to_wait_for_long_hears_it_at_once(connect, after, requests):
     async def handler(request):
-        if request.path == "/v2/":
-            return web.Response()
-        body = {"errors": [{"code": "TOOMANYREQUESTS", "message": "pull rate limit"}]}
-        return web.json_response(body, status=429, headers={"Retry-After": after})
+        return refuse(429, "TOOMANYREQUESTS", "pull rate limit", headers={"Retry-After": after})
 
-    repository, server = await connect(handler)
+    repository, server = await connect(handler, greeting=web.Response)
     with pytest.raises(ErrorAnswer, match="toomanyrequests: pull rate limit"):
         await ask(repository)
     assert len(server.requests) == 1 + requests
@@ -172,10 +156,7 @@ async def test_a_registry_that_wants_no_password_any_more_is_asked_anew(
 
 
 async def test_a_registry_that_has_given_up_tls_is_found(make_registries, start_double):
-    async def handler(request):
-        return web.Response(text="in")
-
-    server = await start_double(handler)
+    server = await start_double(always(text="in"))
     registries = make_registries(RegistrySettings())
     registries._discovered[f"https://{server.host}"] = Discovered((), float("inf"))
     reference = parse_reference(f"{server.host}/a/b")
@@ -185,24 +166,16 @@ async def test_a_registry_that_has_given_up_tls_is_found(make_registries, start_
 
 async def test_lasting_errors_arent_tried_again_and_keep_their_text(connect):
     async def handler(request):
-        if request.path == "/v2/":
-            return web.Response()
-        body = {"errors": [{"code": "MANIFEST_UNKNOWN", "message": "manifest unknown"}]}
-        return web.json_response(body, status=404)
+        return refuse(404, "MANIFEST_UNKNOWN", "manifest unknown")
 
-    repository, server = await connect(handler)
+    repository, server = await connect(handler, greeting=web.Response)
     with pytest.raises(ErrorAnswer, match=r"^manifest unknown: manifest unknown$"):
         await ask(repository)
     assert len(server.requests) == 2
 
 
 async def test_a_huge_error_body_isnt_read_whole(connect):
-    async def handler(request):
-        if request.path == "/v2/":
-            return web.Response()
-        return web.Response(status=500, body=b"x" * (8 << 20))
-
-    repository, _ = await connect(handler)
+    repository, _ = await connect(always(status=500, body=b"x" * (8 << 20)), greeting=web.Response)
     with pytest.raises(ErrorAnswer, match="received unexpected HTTP status: 500"):
         await ask(repository)
 

@@ -1,48 +1,36 @@
-import asyncio
 import os
 
 import pytest
 from aiohttp import web
-from registry_double import RegistryDouble
+from msgspec.structs import replace
 
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of
-from sampan.oci.reference import parse_reference
-from sampan.registry.client import PULL, Registries
 from sampan.registry.failures import BlobCorrupt, ErrorAnswer, Unreachable
 from sampan.registry.fetcher import stream_blob
-from sampan.registry.keychain import ANONYMOUS
-from sampan.registry.settings import RegistrySettings
+from unit.registry.registry_double import always
 
 DATA = os.urandom(300_000)
 
 
-def fetch(handler, *, descriptor=None, start=0):
-    """The bytes of one download, and the Range headers the server saw."""
-    ranges = []
+BLOB = Descriptor(mediaType="", digest=sha256_of(DATA), size=len(DATA))
 
-    async def wrapped(request):
-        if request.path == "/v2/":
-            return web.Response()
-        ranges.append(request.headers.get("Range"))
-        return await handler(request)
 
-    async def main():
-        async with RegistryDouble(wrapped) as server:
-            registries = Registries(RegistrySettings(max_attempts=3))
-            try:
-                repository = await registries.repository(
-                    parse_reference(f"{server.host}/a"), ANONYMOUS, actions=PULL
-                )
-                described = descriptor or Descriptor(
-                    mediaType="", digest=sha256_of(DATA), size=len(DATA)
-                )
-                stream = stream_blob(repository, described, start=start)
-                return b"".join([chunk async for chunk in stream])
-            finally:
-                await registries.close()
+@pytest.fixture
+def fetch(connect):
+    """Returns the bytes of one download, and the Range headers that the server saw."""
 
-    return asyncio.run(main()), ranges
+    async def run(handler, blob=BLOB, *, start=0, greeting=web.Response):
+        ranges = []
+
+        async def watch(request):
+            ranges.append(request.headers.get("Range"))
+            return await handler(request)
+
+        repository, _ = await connect(watch, greeting=greeting, max_attempts=3)
+        return b"".join([one async for one in stream_blob(repository, blob, start=start)]), ranges
+
+    return run
 
 
 async def broken_off(request, data, total):
@@ -53,7 +41,7 @@ async def broken_off(request, data, total):
     return response
 
 
-def test_a_break_is_resumed_by_range():
+async def test_a_break_is_resumed_by_range(fetch):
     async def handler(request):
         asked = request.headers.get("Range")
         if asked is None:
@@ -66,12 +54,12 @@ def test_a_break_is_resumed_by_range():
             headers={"Content-Range": f"bytes {start}-{len(DATA) - 1}/{len(DATA)}"},
         )
 
-    found, ranges = fetch(handler)
+    found, ranges = await fetch(handler)
     assert found == DATA
     assert len(ranges) == 2
 
 
-def test_a_server_without_ranges_is_read_from_the_start_again():
+async def test_a_server_without_ranges_is_read_from_the_start_again(fetch):
     seen = []
 
     async def handler(request):
@@ -80,20 +68,20 @@ def test_a_server_without_ranges_is_read_from_the_start_again():
             return await broken_off(request, DATA[:100_000], len(DATA))
         return web.Response(body=DATA)
 
-    assert fetch(handler)[0] == DATA
+    assert (await fetch(handler))[0] == DATA
 
 
-def test_a_registry_whose_storage_stumbles_is_asked_again():
+async def test_a_registry_whose_storage_stumbles_is_asked_again(fetch):
     answers = [500, 503, 200]
 
     async def handler(_request):
         return web.Response(status=answers.pop(0), body=DATA)
 
-    assert fetch(handler)[0] == DATA
+    assert (await fetch(handler))[0] == DATA
 
 
 @pytest.mark.parametrize("status", [500, 503])
-def test_a_registry_that_stays_ill_is_asked_as_often_as_configured(status):
+async def test_a_registry_that_stays_ill_is_asked_as_often_as_configured(fetch, status):
     seen = []
 
     async def handler(_request):
@@ -101,82 +89,59 @@ def test_a_registry_that_stays_ill_is_asked_as_often_as_configured(status):
         return web.Response(status=status)
 
     with pytest.raises(ErrorAnswer):
-        fetch(handler)
+        await fetch(handler)
     assert len(seen) == 3
 
 
-def test_endless_breaks_end_in_an_error():
+async def test_endless_breaks_end_in_an_error(fetch):
     async def handler(request):
         request.transport.close()
         return web.Response()
 
     with pytest.raises(Unreachable):
-        fetch(handler)
+        await fetch(handler)
 
 
 @pytest.mark.parametrize("body", [DATA[:-1], DATA + b"x"])
-def test_a_wrong_length_is_corruption(body):
-    async def handler(request):
-        return web.Response(body=body)
-
+async def test_a_wrong_length_is_corruption(fetch, body):
     with pytest.raises(BlobCorrupt):
-        fetch(handler)
+        await fetch(always(body=body))
 
 
-async def test_foreign_layers_are_taken_from_their_own_address(start_double):
-    async def elsewhere(request):
-        return web.Response(body=DATA)
-
-    async def missing(request):
-        return web.Response(status=200 if request.path == "/v2/" else 404)
-
-    other = await start_double(elsewhere)
-    server = await start_double(missing)
-    registries = Registries(RegistrySettings())
-    repository = await registries.repository(
-        parse_reference(f"{server.host}/a"), ANONYMOUS, actions=PULL
-    )
-    digest = sha256_of(DATA)
-    foreign = Descriptor(mediaType="", digest=digest, size=len(DATA), urls=(f"{other.base}/layer",))
-    plain = Descriptor(mediaType="", digest=digest, size=len(DATA))
-    found = b"".join([chunk async for chunk in stream_blob(repository, foreign)])
-    assert found == DATA
+async def test_foreign_layers_are_taken_from_their_own_address(fetch, start_double):
+    other = await start_double(always(body=DATA))
+    foreign = replace(BLOB, urls=(f"{other.base}/layer",))
+    assert (await fetch(always(status=404), foreign))[0] == DATA
     with pytest.raises(ErrorAnswer):
-        [chunk async for chunk in stream_blob(repository, plain)]
-    await registries.close()
+        await fetch(always(status=404))
 
 
-def test_a_download_begins_where_an_earlier_one_ended():
+async def test_a_download_begins_where_an_earlier_one_ended(fetch):
     async def handler(request):
         assert request.headers["Range"] == "bytes=100-"
         headers = {"Content-Range": f"bytes 100-{len(DATA) - 1}/{len(DATA)}"}
         return web.Response(status=206, body=DATA[100:], headers=headers)
 
-    assert fetch(handler, start=100) == (DATA[100:], ["bytes=100-"])
-    assert fetch(handler, start=len(DATA)) == (b"", [])
+    assert await fetch(handler, start=100) == (DATA[100:], ["bytes=100-"])
+    assert await fetch(handler, start=len(DATA)) == (b"", [])
 
 
-def test_a_registry_that_refuses_ranges_is_read_from_the_beginning():
+async def test_a_registry_that_refuses_ranges_is_read_from_the_beginning(fetch):
     async def handler(request):
         if "Range" in request.headers:
             return web.Response(status=416)
         return web.Response(body=DATA)
 
-    assert fetch(handler, start=100) == (DATA[100:], ["bytes=100-", None])
+    assert await fetch(handler, start=100) == (DATA[100:], ["bytes=100-", None])
 
 
-def test_a_range_of_something_else_is_refused():
-    async def handler(_request):
-        headers = {"Content-Range": f"bytes 100-{len(DATA)}/{len(DATA) + 1}"}
-        return web.Response(status=206, body=DATA[100:], headers=headers)
-
+async def test_a_range_of_something_else_is_refused(fetch):
+    headers = {"Content-Range": f"bytes 100-{len(DATA)}/{len(DATA) + 1}"}
     with pytest.raises(BlobCorrupt):
-        fetch(handler, start=100)
+        await fetch(always(status=206, body=DATA[100:], headers=headers), start=100)
 
 
-async def test_a_token_server_that_stays_busy_is_asked_no_more_often_for_a_blob(
-    make_registries, start_double
-):
+async def test_a_token_server_that_stays_busy_is_asked_no_more_often_for_a_blob(fetch):
     asked = []
 
     async def handler(request):
@@ -186,12 +151,6 @@ async def test_a_token_server_that_stays_busy_is_asked_no_more_often_for_a_blob(
         realm = f'Bearer realm="http://{request.host}/token",service="s"'
         return web.Response(status=401, headers={"WWW-Authenticate": realm})
 
-    server = await start_double(handler)
-    registries = make_registries(RegistrySettings(max_attempts=3))
-    repository = await registries.repository(
-        parse_reference(f"{server.host}/a"), ANONYMOUS, actions=PULL
-    )
-    blob = Descriptor(mediaType="", digest=sha256_of(DATA), size=len(DATA))
     with pytest.raises(ErrorAnswer, match="503"):
-        [chunk async for chunk in stream_blob(repository, blob)]
+        await fetch(handler, greeting=None)
     assert len(asked) == 3

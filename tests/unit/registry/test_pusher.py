@@ -1,49 +1,40 @@
-import asyncio
 import io
 
 import pytest
 from aiohttp import web
-from registry_double import RegistryDouble
 
 from sampan.lib.concurrency.workers import Workers
 from sampan.oci.digest import sha256_of
-from sampan.oci.reference import parse_reference
-from sampan.registry.client import PUSH, Registries
+from sampan.registry.client import PUSH
 from sampan.registry.failures import ErrorAnswer
 from sampan.registry.keychain import Credentials
 from sampan.registry.pusher import BlobPusher, NoUploadLocation
-from sampan.registry.settings import RegistrySettings
 from sampan.store.trees.members import NoSpace
+from unit.registry.registry_double import ask_for_password, refuse
 
 DATA = b"layer" * 100_000
 DIGEST = sha256_of(DATA)
 
 
-def with_pusher(handler, use):
-    async def main():
-        async def guarded(request):
-            if request.path == "/v2/":
-                return web.Response(status=401, headers={"WWW-Authenticate": "Basic realm=r"})
-            return await handler(request)
+@pytest.fixture
+def open_pusher(connect):
+    async def start(handler):
+        options = {"actions": PUSH, "greeting": ask_for_password, "max_attempts": 3}
+        repository, server = await connect(handler, Credentials("me", "x"), **options)
+        return BlobPusher(repository, Workers()), server
 
-        async with RegistryDouble(guarded) as server:
-            registries = Registries(RegistrySettings(max_attempts=3))
-            try:
-                repository = await registries.repository(
-                    parse_reference(f"{server.host}/a/b"), Credentials("me", "x"), actions=PUSH
-                )
-                await use(BlobPusher(repository, Workers()), server)
-            finally:
-                await registries.close()
+    return start
 
-    asyncio.run(main())
+
+def in_session(status):
+    return web.Response(status=status, headers={"Location": "/v2/a/b/blobs/uploads/1"})
 
 
 async def upload(pusher, progress=lambda _: None):
     await pusher.upload(DIGEST, len(DATA), lambda: io.BytesIO(DATA), progress)
 
 
-def test_a_blob_is_opened_sent_and_closed():
+async def test_a_blob_is_opened_sent_and_closed(open_pusher):
     got = {}
 
     async def handler(request):
@@ -56,19 +47,17 @@ def test_a_blob_is_opened_sent_and_closed():
         got["put"] = request.path_qs
         return web.Response(status=201)
 
-    async def use(pusher, server):
-        sent = []
-        await upload(pusher, sent.append)
-        assert got["body"] == DATA
-        assert got["length"] == str(len(DATA))
-        assert got["put"] == f"/v2/a/b/blobs/uploads/1?s=2&digest={DIGEST.replace(':', '%3A')}"
-        assert sent[-1] == len(DATA)
-        assert [method for method, *_ in server.requests[1:]] == ["POST", "PATCH", "PUT"]
-
-    with_pusher(handler, use)
+    pusher, server = await open_pusher(handler)
+    sent = []
+    await upload(pusher, sent.append)
+    assert got["body"] == DATA
+    assert got["length"] == str(len(DATA))
+    assert got["put"] == f"/v2/a/b/blobs/uploads/1?s=2&digest={DIGEST.replace(':', '%3A')}"
+    assert sent[-1] == len(DATA)
+    assert [method for method, *_ in server.requests[1:]] == ["POST", "PATCH", "PUT"]
 
 
-async def test_an_upload_elsewhere_doesnt_get_the_authorization(start_double):
+async def test_an_upload_elsewhere_doesnt_get_the_authorization(open_pusher, start_double):
     seen = []
 
     async def elsewhere(request):
@@ -83,11 +72,12 @@ async def test_an_upload_elsewhere_doesnt_get_the_authorization(start_double):
         assert request.headers["Authorization"].startswith("Basic ")
         return web.Response(status=202, headers={"Location": f"{other.base}/up?x=1"})
 
-    await asyncio.to_thread(with_pusher, handler, lambda pusher, _: upload(pusher))
+    pusher, _ = await open_pusher(handler)
+    await upload(pusher)
     assert seen == [None, None]
 
 
-def test_a_session_that_breaks_off_is_cancelled_and_begun_anew():
+async def test_a_session_that_breaks_off_is_cancelled_and_begun_anew(open_pusher):
     methods = []
 
     async def handler(request):
@@ -96,10 +86,10 @@ def test_a_session_that_breaks_off_is_cancelled_and_begun_anew():
             await request.content.read(1000)
             request.transport.close()
         await request.read()
-        status = 201 if request.method == "PUT" else 202
-        return web.Response(status=status, headers={"Location": "/v2/a/b/blobs/uploads/1"})
+        return in_session(201 if request.method == "PUT" else 202)
 
-    with_pusher(handler, lambda pusher, _: upload(pusher))
+    pusher, _ = await open_pusher(handler)
+    await upload(pusher)
     assert methods == ["POST", "PATCH", "DELETE", "POST", "PATCH", "PUT"]
 
 
@@ -113,81 +103,70 @@ def test_a_session_that_breaks_off_is_cancelled_and_begun_anew():
         (403, "DENIED", "", 1),
     ],
 )
-def test_which_uploads_are_begun_anew(status, code, message, sessions):
+async def test_which_uploads_are_begun_anew(open_pusher, status, code, message, sessions):
     methods = []
 
     async def handler(request):
         methods.append(request.method)
         await request.read()
         if request.method != "PUT":
-            return web.Response(status=202, headers={"Location": "/v2/a/b/blobs/uploads/1"})
-        error = {"errors": [{"code": code, "message": message}]}
-        return web.json_response(error, status=status)
+            return in_session(202)
+        return refuse(status, code, message)
 
-    async def use(pusher, _):
-        with pytest.raises(ErrorAnswer):
-            await upload(pusher)
-        assert methods.count("POST") == sessions
-
-    with_pusher(handler, use)
+    pusher, _ = await open_pusher(handler)
+    with pytest.raises(ErrorAnswer):
+        await upload(pusher)
+    assert methods.count("POST") == sessions
 
 
-def test_a_refusal_isnt_repeated():
+async def test_a_refusal_isnt_repeated(open_pusher):
     async def handler(request):
         await request.read()
         if request.method == "POST":
-            return web.Response(status=202, headers={"Location": "/v2/a/b/blobs/uploads/1"})
-        error = {"errors": [{"code": "DIGEST_INVALID", "message": "no"}]}
-        return web.json_response(error, status=400)
+            return in_session(202)
+        return refuse(400, "DIGEST_INVALID", "no")
 
-    async def use(pusher, server):
-        with pytest.raises(ErrorAnswer, match="digest invalid: no"):
-            await upload(pusher)
-        assert [m for m, *_ in server.requests[1:]] == ["POST", "PATCH", "DELETE"]
-
-    with_pusher(handler, use)
+    pusher, server = await open_pusher(handler)
+    with pytest.raises(ErrorAnswer, match="digest invalid: no"):
+        await upload(pusher)
+    assert [m for m, *_ in server.requests[1:]] == ["POST", "PATCH", "DELETE"]
 
 
 @pytest.mark.parametrize(("status", "mounted"), [(201, True), (202, False), (401, False)])
-def test_mount(status, mounted):
+async def test_mount(open_pusher, status, mounted):
     async def handler(request):
-        return web.Response(status=status, headers={"Location": "/v2/a/b/blobs/uploads/1"})
+        return in_session(status)
 
-    async def use(pusher, server):
-        assert await pusher.mount(DIGEST, "other/one") is mounted
-        assert "from=other%2Fone" in server.requests[1][1]
-
-    with_pusher(handler, use)
+    pusher, server = await open_pusher(handler)
+    assert await pusher.mount(DIGEST, "other/one") is mounted
+    assert "from=other%2Fone" in server.requests[1][1]
 
 
-def test_a_registry_without_location_is_named():
+async def test_a_registry_without_location_is_named(open_pusher):
     async def handler(request):
         return web.Response(status=202)
 
-    async def use(pusher, _):
-        with pytest.raises(NoUploadLocation):
-            await upload(pusher)
-
-    with_pusher(handler, use)
+    pusher, _ = await open_pusher(handler)
+    with pytest.raises(NoUploadLocation):
+        await upload(pusher)
 
 
-def test_a_blob_that_is_made_on_the_way_is_sent_in_chunks_or_fails_with_its_own_error():
+async def test_a_blob_that_is_made_on_the_way_is_sent_in_chunks_or_fails_with_its_own_error(
+    open_pusher,
+):
     got, failures = [], [NoSpace("content")]
 
     async def handler(request):
         got.append((request.method, request.query.get("digest"), await request.read()))
-        status = 201 if request.method == "PUT" else 202
-        return web.Response(status=status, headers={"Location": "/v2/a/b/blobs/uploads/1"})
+        return in_session(201 if request.method == "PUT" else 202)
 
     async def chunks():
         yield DATA
         if failures:
             raise failures.pop()
 
-    async def use(pusher, _):
-        with pytest.raises(NoSpace):
-            await pusher.upload_stream(lambda: DIGEST, None, chunks, print)
+    pusher, _ = await open_pusher(handler)
+    with pytest.raises(NoSpace):
         await pusher.upload_stream(lambda: DIGEST, None, chunks, print)
-
-    with_pusher(handler, use)
+    await pusher.upload_stream(lambda: DIGEST, None, chunks, print)
     assert got[-2:] == [("PATCH", None, DATA), ("PUT", DIGEST, b"")]

@@ -3,7 +3,6 @@ import json
 
 import pytest
 from aiohttp import web
-from registry_double import RegistryDouble
 
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unsupported
 from sampan.oci import mediatypes
@@ -15,6 +14,7 @@ from sampan.registry.client import Registries
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.resolver import ManifestCorrupt, ManifestResolver, fetch_small
 from sampan.registry.settings import RegistrySettings
+from unit.registry.registry_double import RegistryDouble, always, refuse
 
 CONFIG = b'{"architecture":"amd64","os":"linux"}'
 MANIFEST = json.dumps(
@@ -31,6 +31,7 @@ MANIFEST = json.dumps(
     indent=3,
 ).encode()
 DIGEST = sha256_of(MANIFEST)
+PLUGIN = MANIFEST.replace(b"container.image.v1", b"plugin.v1")
 ZERO = "sha256:" + "0" * 64
 
 
@@ -42,8 +43,7 @@ def serve(bodies, *, headers=None, content_type=mediatypes.DOCKER_MANIFEST):
             return web.Response()
         body = bodies.get(request.path.rpartition("/")[2])
         if body is None:
-            error = {"errors": [{"code": "MANIFEST_UNKNOWN", "message": "manifest unknown"}]}
-            return web.json_response(error, status=404)
+            return refuse(404, "MANIFEST_UNKNOWN", "manifest unknown")
         return web.Response(body=body, content_type=content_type, headers=headers)
 
     return handler
@@ -89,16 +89,16 @@ def test_bytes_that_dont_match_the_digest_are_refused(name, bodies, headers):
         resolve(serve(bodies, headers=headers), name)
 
 
-def test_schema_1_is_refused():
-    data = b'{"schemaVersion":1,"name":"x","tag":"y"}'
-    with pytest.raises(Unsupported, match="schema 1"):
-        resolve(serve({"tag": data}, content_type=mediatypes.DOCKER_SCHEMA1_SIGNED))
-
-
-def test_what_isnt_an_image_is_refused():
-    data = MANIFEST.replace(b"container.image.v1", b"plugin.v1")
-    with pytest.raises(Unsupported, match="isn't a container image"):
-        resolve(serve({"tag": data}))
+@pytest.mark.parametrize(
+    ("data", "kind", "text"),
+    [
+        (b'{"schemaVersion":1,"name":"x","tag":"y"}', mediatypes.DOCKER_SCHEMA1_SIGNED, "schema 1"),
+        (PLUGIN, mediatypes.DOCKER_MANIFEST, "isn't a container image"),
+    ],
+)
+def test_what_is_no_image_of_today_is_refused(data, kind, text):
+    with pytest.raises(Unsupported, match=text):
+        resolve(serve({"tag": data}, content_type=kind))
 
 
 @pytest.mark.parametrize("media_type", sorted(mediatypes.OLD_CONFIGS))
@@ -173,10 +173,6 @@ def index_of(manifest):
     ).encode()
 
 
-async def wants_a_password(_request):
-    return web.Response(status=401, headers={"WWW-Authenticate": 'Basic realm="m"'})
-
-
 async def is_lost(_request):
     raise web.HTTPFound("/elsewhere")
 
@@ -184,7 +180,7 @@ async def is_lost(_request):
 @pytest.mark.parametrize(
     "mirror",
     [
-        wants_a_password,
+        always(status=401, headers={"WWW-Authenticate": 'Basic realm="m"'}),
         is_lost,
         serve({}),
         serve({"tag": index_of(MANIFEST)}, content_type=mediatypes.OCI_INDEX),

@@ -4,9 +4,9 @@ import datetime as dt
 import ipaddress
 import socket
 import ssl
+from contextlib import asynccontextmanager
 
 import pytest
-from aiohttp import web
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -21,6 +21,7 @@ from sampan.registry.failures import Unreachable
 from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.settings import RegistrySettings
 from sampan.registry.transport import GuardedResolver
+from unit.registry.registry_double import RegistryDouble, always
 
 NAME = "reg.example"  # found at 127.0.0.1, but not a name of loopback
 
@@ -75,30 +76,18 @@ async def try_it(settings, port, host=NAME):
         await registries.close()
 
 
-class Server:
+@asynccontextmanager
+async def serve(certificate=None, clients=None):
     """Over TLS, or in the open without a certificate; `clients`: only theirs are let in."""
-
-    def __init__(self, certificate=None, clients=None):
-        self._tls = None
-        if certificate is not None:
-            self._tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-            self._tls.load_cert_chain(certificate, certificate.with_suffix(".key"))
-            if clients is not None:
-                self._tls.verify_mode = ssl.CERT_REQUIRED
-                self._tls.load_verify_locations(clients)
-
-    async def __aenter__(self):
-        async def answer(_request):
-            return web.Response()
-
-        self._runner = web.ServerRunner(web.Server(answer), shutdown_timeout=0.1)
-        await self._runner.setup()
-        site = web.TCPSite(self._runner, "127.0.0.1", 0, ssl_context=self._tls)
-        await site.start()
-        return site._server.sockets[0].getsockname()[1]
-
-    async def __aexit__(self, *_):
-        await self._runner.cleanup()
+    tls = None
+    if certificate is not None:
+        tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+        tls.load_cert_chain(certificate, certificate.with_suffix(".key"))
+        if clients is not None:
+            tls.verify_mode = ssl.CERT_REQUIRED
+            tls.load_verify_locations(clients)
+    async with RegistryDouble(always(), tls) as server:
+        yield server.port
 
 
 @pytest.mark.parametrize(
@@ -111,7 +100,7 @@ class Server:
 async def test_an_unknown_certificate_is_refused_in_dockers_words(tmp_path, days, text):
     certificate = make_certificate(tmp_path, "server", days=days)
     certs = tmp_path / "certs.d"
-    async with Server(certificate) as port:
+    async with serve(certificate) as port:
         if days < 0:
             folder = certs / f"{NAME}:{port}"
             folder.mkdir(parents=True)
@@ -126,7 +115,7 @@ async def test_an_unknown_certificate_is_refused_in_dockers_words(tmp_path, days
 async def test_certs_d_is_honoured_and_read_anew(tmp_path):
     certificate = make_certificate(tmp_path / "server", "server")
     client = make_certificate(tmp_path / "client", "client")
-    async with Server(certificate, clients=client) as port:
+    async with serve(certificate, clients=client) as port:
         folder = tmp_path / "certs.d" / f"{NAME}:{port}"
         registries = Registries(RegistrySettings(certs_dir=tmp_path / "certs.d"))
         reference = parse_reference(f"{NAME}:{port}/x")
@@ -153,7 +142,7 @@ async def test_certs_d_is_honoured_and_read_anew(tmp_path):
 
 
 async def test_plain_http_only_where_configured(tmp_path):
-    async with Server() as port:
+    async with serve() as port:
         settings = RegistrySettings(certs_dir=tmp_path)
         with pytest.raises(Unreachable, match="server gave HTTP response to HTTPS client"):
             await try_it(settings, port)
@@ -166,16 +155,16 @@ async def test_plain_http_only_where_configured(tmp_path):
 
 async def test_networks_of_insecure_registries_count_for_names(tmp_path, monkeypatch):
     settings = RegistrySettings(certs_dir=tmp_path, insecure=("10.0.0.0/8", "127.0.0.0/8"))
-    async with Server() as port:
+    async with serve() as port:
         assert (await try_it(settings, port)).endpoint.base == f"http://{NAME}:{port}"
         with pytest.raises(Unreachable, match="HTTP response to HTTPS client"):
             await try_it(RegistrySettings(insecure=("10.0.0.0/8",)), port)
-    async with Server(make_certificate(tmp_path, "server")) as port:
+    async with serve(make_certificate(tmp_path, "server")) as port:
         assert (await try_it(settings, port)).endpoint.base == f"https://{NAME}:{port}"
 
 
 async def test_a_name_is_not_trusted_for_its_address_where_a_proxy_looks_it_up(tmp_path):
-    async with Server() as port, Server() as proxy:
+    async with serve() as port, serve() as proxy:
         settings = RegistrySettings(
             certs_dir=tmp_path,
             insecure=("127.0.0.0/8",),
@@ -211,7 +200,7 @@ def test_cas_made_by_dockers_recipe_are_believed():
 
 
 async def test_an_insecure_registry_may_have_any_certificate(tmp_path):
-    async with Server(make_certificate(tmp_path, "server")) as port:
+    async with serve(make_certificate(tmp_path, "server")) as port:
         settings = RegistrySettings(insecure=(NAME,), certs_dir=tmp_path / "none")
         assert (await try_it(settings, port)).endpoint.base.startswith("https://")
         found = await try_it(RegistrySettings(), port, "127.0.0.1")
