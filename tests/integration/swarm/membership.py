@@ -160,3 +160,4 @@ async def lab(folder):
         finally:
             for node in found.nodes.values():
                 await node.close()
+            await asyncio.sleep(0.1)  # the servers' ends of TLS connections close a moment later
