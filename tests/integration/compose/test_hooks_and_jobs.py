@@ -63,6 +63,31 @@ def test_hooks_run_once_before_a_service_starts_and_a_failed_one_stays(project):
     assert "proj-web" not in project.engine.docker("ps", "-a").stdout
 
 
+def test_hooks_run_before_a_rolling_update_and_a_failed_one_leaves_the_old_version(project):
+    rolling = "x-sampan: {update: {monitor: 100ms}}"
+    project.define(rolling, web="pre_start: [{command: 'true'}]")
+    project.run("up", "-d")
+    before = project.ids()
+    project.define(rolling, web="pre_start: [{command: 'false'}]")
+    project.run("up", "-d", status=1)
+    assert (project.ids(), project.inspect("proj-web-1")["State"]["Running"]) == (before, True)
+    project.define(rolling, web="pre_start: [{command: echo}]")
+    said = project.run("up", "-d").stderr
+    assert said.index("pre_start-0  Exited") < said.index("proj-web-1  Replaced")
+
+
+def test_run_may_keep_dependencies_and_push_may_skip_missing_images(project):
+    project.define(db="", app="depends_on: [db], post_start: [{command: touch /hooked}]")
+    project.run("up", "-d", "db")
+    before = project.ids()
+    project.write((project.folder / "compose.yaml").read_text().replace("300", "301"))
+    script = "until [ -e /hooked ]; do sleep .1; done"
+    project.run("run", "--rm", "--no-recreate", "app", "sh", "-c", script)
+    assert project.ids() == before
+    project.define(app="image: 127.0.0.1:1/never-built, build: .")
+    assert "Image is missing" in project.run("push", "--ignore-missing").stderr
+
+
 def test_an_interrupt_removes_the_running_hook(project, lines):
     project.write(HOOKS.replace("${THEN:-true}", "sleep 300"))
     process = project.spawn("up")
@@ -87,6 +112,7 @@ def test_scheduled_jobs_follow_the_file(project):
 
     project.write(JOBS)
     assert "run `up` first" in project.run("run", "yearly", status=1).stderr
+    assert "job       proj.yearly: it doesn't" in project.run("--dry-run", "up", status=2).stdout
     assert "Job proj.yearly  Scheduled" in project.run("up", "-d").stderr
     assert "Remov" not in project.run("up", "-d").stderr
     assert project.run("run", "yearly", status=3).stdout == "old\n"

@@ -13,7 +13,7 @@ kind: nvidia.com/gpu
 containerEdits:
   env: [DRIVER=made-up]
   mounts: [{hostPath: FOLDER/library, containerPath: /usr/lib/gpu.so, options: [ro, bind]}]
-  hooks: [{hookName: createRuntime, path: /bin/sh, args: [sh, -c, cat > FOLDER/state]}]
+  hooks: [{hookName: createContainer, path: /bin/sh, args: [sh, -c, cat > FOLDER/state]}]
 devices:
   - name: 0
     containerEdits: {deviceNodes: [{path: /dev/gpu0, hostPath: /dev/zero}], additionalGids: [44]}

@@ -86,13 +86,18 @@ class LifecycleHook(ModelRecord, frozen=True, kw_only=True):
     environment: Mapping[str, str | None] = {}
 
 
-class StartHook(LifecycleHook, frozen=True, kw_only=True):
+class StartHook(ModelRecord, frozen=True, kw_only=True):
     """A hook before the start, which runs in a container of its own.
 
     `written` has all of the hook's keys, which may be any that describe a container.
     """
 
+    command: tuple[str, ...] | None = None
     image: str = ""
+    user: str = ""
+    privileged: bool = False
+    working_dir: str = ""
+    environment: Mapping[str, str | None] = {}
     per_replica: bool = False
     written: Mapping[str, Any] = {}
 

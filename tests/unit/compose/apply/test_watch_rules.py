@@ -4,75 +4,58 @@ from pathlib import Path
 
 import pytest
 
-from sampan.compose.apply.watch_rules import (
-    list_rules,
-    plan_reactions,
-)
+from sampan.compose.apply.watch_rules import list_rules, plan_reactions
 from sampan.compose.model.attributes import BuildSection, Develop, LifecycleHook, WatchRule
-from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
+from unit.compose.plan.test_plan import project_of, service_of
 
-BUILD = BuildSection(context="/w")
+
+def list_for(*rules, ignored="", build=BuildSection(context="/w")):  # noqa: B008 - it is frozen
+    watch = tuple(WatchRule(**{"path": "/w/src", "target": "/app"} | rule) for rule in rules)
+    service = service_of("web", build=build, develop=Develop(watch=watch))
+    return list_rules(project_of(service), {"web": ignored})
 
 
-def project_of(*rules: WatchRule, build: BuildSection | None = BUILD) -> Project:
-    service = ComposeService(name="web", build=build, develop=Develop(watch=rules))
-    return Project(name="p", working_dir=Path("/w"), services={"web": service})
+def react(rules, *paths):
+    return plan_reactions(rules, [Path("/w", path) for path in paths]).get("web")
 
 
 def test_files_below_a_rule_are_synced_to_its_target():
-    rules = list_rules(project_of(WatchRule(path="/w/src", action="sync", target="/app")), {})
-    found = plan_reactions(rules, [Path("/w/src/a/b.py"), Path("/w/other.py")])
-    assert found["web"].sync == {Path("/w/src/a/b.py"): "/app/a/b.py"}
-    assert not found["web"].rebuild
-    assert not found["web"].restart
+    found = react(list_for({"action": "sync"}), "src/a/b.py", "other.py")
+    assert found.sync == {Path("/w/src/a/b.py"): "/app/a/b.py"}
+    assert (found.rebuild, found.restart) == (False, False)
 
 
 def test_a_rule_for_one_file():
-    rule = WatchRule(path="/w/conf", action="sync+restart", target="/etc/conf")
-    found = plan_reactions(list_rules(project_of(rule), {}), [Path("/w/conf")])
-    assert found["web"].sync == {Path("/w/conf"): "/etc/conf"}
-    assert found["web"].restart
+    found = react(list_for({"action": "sync+restart"}), "src")
+    assert (found.sync, found.restart) == ({Path("/w/src"): "/app"}, True)
 
 
 def test_ignored_files_and_editors_leftovers_do_nothing():
-    rule = WatchRule(path="/w/src", action="sync", target="/app", ignore=("node_modules/",))
-    rules = list_rules(project_of(rule), {"web": "src/*.log\n"})
-    paths = ["/w/src/node_modules/x.js", "/w/src/.a.swp", "/w/src/b~", "/w/src/x.log"]
-    assert plan_reactions(rules, map(Path, paths)) == {}
+    rules = list_for({"action": "sync", "ignore": ("node_modules/",)}, ignored="src/*.log\n")
+    assert react(rules, "src/node_modules/x.js", "src/.a.swp", "src/b~", "src/x.log") is None
 
 
 def test_include_narrows():
-    rule = WatchRule(path="/w/src", action="restart", include=("*.py",))
-    rules = list_rules(project_of(rule), {})
-    assert plan_reactions(rules, [Path("/w/src/a.txt")]) == {}
-    assert plan_reactions(rules, [Path("/w/src/a.py")])["web"].restart
+    rules = list_for({"action": "restart", "include": ("*.py",)})
+    assert react(rules, "src/a.txt") is None
+    assert react(rules, "src/a.py").restart
 
 
 def test_sync_and_exec_runs_a_command_once():
-    rule = WatchRule(
-        path="/w/s", action="sync+exec", target="/t", exec=LifecycleHook(command=("reload",))
-    )
-    found = plan_reactions(list_rules(project_of(rule), {}), [Path("/w/s/a"), Path("/w/s/b")])
-    assert [hook.command for hook in found["web"].execs] == [("reload",)]
-    assert len(found["web"].sync) == 2
+    hook = LifecycleHook(command=("reload",))
+    found = react(list_for({"action": "sync+exec", "exec": hook}), "src/a", "src/b")
+    assert (found.execs, len(found.sync)) == ([hook], 2)
 
 
 def test_rebuild_is_seen_beside_other_rules():
-    rules = list_rules(
-        project_of(
-            WatchRule(path="/w", action="rebuild"),
-            WatchRule(path="/w", action="sync", target="/app"),
-        ),
-        {},
-    )
-    assert plan_reactions(rules, [Path("/w/x")])["web"].rebuild
+    assert react(list_for({"action": "rebuild"}, {"action": "sync"}), "src/x").rebuild
 
 
 def test_what_can_not_be_watched_is_refused():
     with pytest.raises(InvalidArgument, match="none of the selected"):
-        list_rules(project_of(), {})
+        list_for()
     with pytest.raises(InvalidArgument, match="paint"):
-        list_rules(project_of(WatchRule(path="/w", action="paint")), {})
+        list_for({"action": "paint"})
     with pytest.raises(InvalidArgument, match="without a build context"):
-        list_rules(project_of(WatchRule(path="/w", action="rebuild"), build=None), {})
+        list_for({"action": "rebuild"}, build=None)

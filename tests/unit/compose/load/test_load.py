@@ -210,6 +210,8 @@ services:
     assert (web.build.no_cache_filter, web.pull_refresh_after) == (("final",), "1d")
     hook = web.pre_start[0]
     assert (hook.command, hook.image, hook.per_replica) == (("prepare", "it"), "tool", True)
+    # Docker Compose 5.5's order, on which the hash depends
+    assert hook.__fields__[1:4] == ("command", "image", "user")
 
 
 def keys_of(schema, rule):

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from sampan.compose.load.failures import BadKey
 from sampan.compose.load.schema import COMPOSE, STACK, check, load_schema
 from turns import count_examples
+from unit.compose.test_load_fuzz import places
 
 VALIDATOR = jsonschema.Draft202012Validator(load_schema(COMPOSE))
 GOOD = {
@@ -41,13 +42,6 @@ VALUES = st.one_of(
     st.just([1, {"a": 2}]),
     st.just({"a": None}),
 )
-
-
-def places(tree, path=()):
-    yield path
-    if isinstance(tree, dict | list):
-        for key, value in tree.items() if isinstance(tree, dict) else enumerate(tree):
-            yield from places(value, (*path, key))
 
 
 def verdict(tree):

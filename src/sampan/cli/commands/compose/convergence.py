@@ -195,8 +195,16 @@ def print_dry_run(context: ComposeContext, project: Project, choices: UpOptions)
         foreseen = _make_convergence(context, project, display, choices, Flags(())).foresee()
     for action in (*foreseen.images, *foreseen.plan.actions):
         context.say(str(action))
+    missing = [job.name for job in project.jobs.values() if job.schedule]
+    if missing:
+        from sampan.cli.commands.compose.jobs import ProjectJobs
+
+        there = ProjectJobs(context, project.name).list_keys(needed=True)
+        missing = [key for key in missing if key not in there]
+    for key in missing:
+        context.say(f"create   job       {project.name}.{key}: it doesn't exist")
     _print_warnings(context, foreseen.plan)
-    return CHANGES_STATUS if foreseen.images or foreseen.plan.changes else 0
+    return CHANGES_STATUS if foreseen.images or foreseen.plan.changes or missing else 0
 
 
 def _print_warnings(context: ComposeContext, plan: ProjectPlan) -> None:
