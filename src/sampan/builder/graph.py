@@ -34,6 +34,15 @@ class Operation(Protocol):
         ...
 
 
+class Uncached:
+    """The base of operations that have no key: they only fetch or pass on what exists."""
+
+    __slots__ = ()
+
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        return None
+
+
 @runtime_checkable
 class LayerOp(Operation, Protocol):
     """An operation whose layer doesn't depend on the base image, so it can be reused on another."""

@@ -6,7 +6,7 @@ either case, or as the image name that it is (`alpine` is `docker.io/library/alp
 
 from collections.abc import Mapping, Sequence
 
-from sampan.builder.cache.keys import CacheKey
+from sampan.builder.graph import Uncached
 from sampan.builder.ops.source import BuildContext
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, VertexResult
@@ -64,16 +64,11 @@ def _normalise_name(name: str) -> str:
         return name.lower()
 
 
-class KnownState:
+class KnownState(Uncached):
     """An operation that returns a state which exists already."""
 
     def __init__(self, state: ImageState) -> None:
         self._state = state
 
-    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
-        """Return None: a state that exists already needs no cache key."""
-        return None
-
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        """Return the existing state."""
         return self._state

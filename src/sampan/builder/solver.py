@@ -23,6 +23,7 @@ from sampan.builder.results import VertexResult
 from sampan.errors import NotFound, SampanError
 from sampan.lib.concurrency.tasks import TaskGroup
 
+STEPS_IN_A_ROW = 16  # then a long stage leaves others their turns
 _NOWHERE = StepPlace()
 
 
@@ -56,8 +57,10 @@ class Solver:
     ) -> None:
         """Solve the vertices of a stage in order; the cache is read once for all of them."""
         with await self._cache.look_ahead(steps if use_cache and self._use_cache else ()):
-            for vertex, step in zip(chain, steps, strict=True):
+            for number, (vertex, step) in enumerate(zip(chain, steps, strict=True), 1):
                 await self.solve(vertex, emit, step, use_cache=use_cache)
+                if number % STEPS_IN_A_ROW == 0:
+                    await asyncio.sleep(0)
 
     async def begin(self, vertex: Vertex) -> None:
         """Solve a vertex early; its events and its failure go to the first caller of `solve`."""

@@ -36,14 +36,13 @@ from sampan.builder.ops.source import BaseImages, BuildContext
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import BuildEmit, Emit
 from sampan.builder.results import ImageState, require_state
-from sampan.builder.solver import Solver
+from sampan.builder.solver import STEPS_IN_A_ROW, Solver
 from sampan.builder.stage_sources import StageEnd, StageSources
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.dataclass import dataclass, replace
 from sampan.oci.platform import host_platform
 
-_STEPS_IN_A_ROW = 16  # then a long stage leaves others their turns
 _OWN_SYNTAX = re.compile(r"(?:docker\.io/)?docker/dockerfile(?:-upstream)?(?:[:@]|$)")
 
 
@@ -283,7 +282,7 @@ class _StageBuild:
         for instruction in self._instructions:
             lowering.label = self._count_step(instruction)
             self._lower(lowering, instruction)
-            if self._number % _STEPS_IN_A_ROW == 0:
+            if self._number % STEPS_IN_A_ROW == 0:
                 await asyncio.sleep(0)
         for other in {other: None for vertex in lowering.chain for other in vertex.inputs[1:]}:
             shared.begin(other)

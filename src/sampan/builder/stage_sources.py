@@ -7,9 +7,8 @@ import asyncio
 from collections.abc import Sequence
 
 from sampan.builder.build_spec import BuildSpec
-from sampan.builder.cache.keys import CacheKey
 from sampan.builder.dockerfile.stages import DockerfileStage
-from sampan.builder.graph import Vertex
+from sampan.builder.graph import Uncached, Vertex
 from sampan.builder.lower.scope import GlobalScope
 from sampan.builder.named_contexts import (
     ContextImage,
@@ -40,18 +39,13 @@ class BlankBase(InvalidArgument):
         super().__init__(f"base name ({text}) should not be blank")
 
 
-class StageEnd:
+class StageEnd(Uncached):
     """An operation that waits for another stage's result. It is cancelled if that stage fails."""
 
     def __init__(self) -> None:
         self.state: asyncio.Future[ImageState] = asyncio.get_running_loop().create_future()
 
-    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
-        """Return None: waiting for another stage is never cached."""
-        return None
-
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        """Wait for the other stage and return its final state."""
         return await asyncio.shield(self.state)
 
 

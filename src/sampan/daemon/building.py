@@ -15,7 +15,6 @@ from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.export.delivery import Deliverer
 from sampan.engine.builds.buildkit.export.exporters import ResultExporter
 from sampan.engine.builds.buildkit.export.files import FilesExporter
-from sampan.engine.builds.buildkit.export.manifests import ManifestWriter, ResultWriter
 from sampan.engine.builds.buildkit.gateway.methods import make_methods
 from sampan.engine.builds.buildkit.history import BuildHistory
 from sampan.engine.builds.buildkit.jobs import BuildJobs
@@ -126,13 +125,11 @@ def _make_routes(
     storage, workers = core.storage, core.workers
     sessions, posted = ClientSessions(), PostedUploads()
     exporter = ResultExporter(
+        **storage.stores,
         tagger=images.tagger,
         builds=builds,
         files=FilesExporter(builds=builds, sessions=sessions, workers=workers),
         deliverer=Deliverer(**storage.stores, pusher=images.pusher, sessions=sessions),
-        publisher=ResultWriter(**storage.stores),
-        manifests=ManifestWriter(**storage.stores),
-        workers=workers,
     )
     worker = WorkerFacts(parts.network.host_gateways)
     bridge = Bridge(

@@ -17,7 +17,7 @@ from sampan.oci.digest import Digest
 from sampan.oci.manifest import Index, Manifest, parse_manifest
 from sampan.oci.reference import Reference, parse_reference
 from sampan.store.content import ContentStore
-from sampan.store.image_records import NamedImage
+from sampan.store.image_records import Image, NamedImage
 from sampan.store.metadata import Database
 
 _IS_UNNAMED = (
@@ -180,6 +180,15 @@ class Tops:
                 return _Links()  # it may come later
             known = self._links[digest] = _extract_links(document)
         return known
+
+
+def find_manifest(content: ContentStore, image: Image) -> Manifest | None:
+    """Return the image's stored manifest; None if it has none here. Blocks."""
+    if image.manifest is None or not content.has(image.manifest.digest):
+        return None
+    data = content.read(image.manifest.digest)
+    found = parse_manifest(data, image.manifest.mediaType)
+    return found if isinstance(found, Manifest) else None
 
 
 def _extract_links(document: Manifest | Index) -> _Links:

@@ -40,7 +40,7 @@ class BadCacheDocument(InvalidArgument):
 class ExportedStep(msgspec.Struct, frozen=True, kw_only=True):
     """`base` is the image that the step continued, empty for scratch; `config` is JSON, byte for
     byte: its digest is the image's id. The image's layers are those of `base` and `layer`. `apart`:
-    see cache_keys.CacheKey."""
+    see keys.CacheKey."""
 
     key: str
     apart: str = ""

@@ -74,7 +74,7 @@ class DocumentCache:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class CacheWithImports(CacheView):
-    """See cache.StepCache. Looks into `cache` first, then into `imports`."""
+    """See records.StepCache. Looks into `cache` first, then into `imports`."""
 
     imports: Sequence[ImportedCache]
 

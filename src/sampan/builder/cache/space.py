@@ -23,7 +23,7 @@ def get_cache_space(build_args: Mapping[str, str | None]) -> str:
 
 
 class CacheSpace:
-    """See cache.StepCache."""
+    """See records.StepCache."""
 
     def __init__(self, cache: StepCache, space: str) -> None:
         self._cache = cache

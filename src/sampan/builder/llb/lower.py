@@ -11,9 +11,8 @@ configuration is no part of LLB: clients give it at the end.
 
 from collections.abc import Callable, Sequence
 
-from sampan.builder.cache.keys import CacheKey
 from sampan.builder.exporters import StepRecord
-from sampan.builder.graph import Operation, StepLabel, Vertex
+from sampan.builder.graph import Operation, StepLabel, Uncached, Vertex
 from sampan.builder.llb.actions import ActionLowering
 from sampan.builder.llb.errors import BadDefinition
 from sampan.builder.llb.files import LlbFileOp, PlannedAction
@@ -245,17 +244,12 @@ class LlbLowering:
 
 
 @dataclass(frozen=True, slots=True)
-class PassOn:
+class PassOn(Uncached):
     """See graph.Operation. Returns one of its inputs, once all of them are solved."""
 
     place: int
 
-    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
-        """Return None: forwarding an input is never cached."""
-        return None
-
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        """Return the chosen input unchanged."""
         return inputs[self.place]
 
 

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Protocol
 
-from sampan.builder.cache.keys import CacheKey
 from sampan.builder.files.trees import FileTree
+from sampan.builder.graph import Uncached
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, SourceFiles, VertexResult
 from sampan.errors import InvalidArgument, SampanError
@@ -32,7 +32,7 @@ class BadFrom(InvalidArgument):
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class ImageSource:
+class ImageSource(Uncached):
     """Resolves an image. With None for `platform`, any that is here will do."""
 
     images: BaseImages
@@ -41,10 +41,6 @@ class ImageSource:
     platform: Platform | None
     pull: bool
     is_from_flag: bool = False
-
-    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
-        """Return None: resolving an image is never cached."""
-        return None
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         """Resolve the image, pulling it if needed, and return it as a state."""
@@ -59,15 +55,10 @@ class ImageSource:
         return ImageState(image)
 
 
-class ScratchSource:
+class ScratchSource(Uncached):
     """Returns the empty state of FROM scratch."""
 
-    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
-        """Return None: the empty state needs no cache key."""
-        return None
-
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        """Return the empty state of FROM scratch."""
         return ImageState()
 
 
@@ -90,15 +81,10 @@ class GivenContext:
         return self._tree
 
 
-class ContextSource:
+class ContextSource(Uncached):
     def __init__(self, context: BuildContext, *, whole: bool) -> None:
         self._context = context
         self._whole = whole
 
-    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
-        """Return None: loading the build context is never cached."""
-        return None
-
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        """Load the build context and return its files."""
         return SourceFiles(await self._context.tree(whole=self._whole))

@@ -84,12 +84,16 @@ class BuildCacheUse(StoreUser):
         contained = self._select_in_containers(await self.workers.run(self.images.list))
         steps = await self.workers.run(self._list_steps, contained)
         mounts, copies = await self.mounts.list(), await self.copies.list()
-        found = [*steps, *map(_describe_mount, mounts), *map(_describe_copy, copies)]
+        found = [
+            *steps,
+            *(_describe_files(one, CACHE_MOUNT, f"cached mount {one.id}") for one in mounts),
+            *(_describe_files(one, LOCAL, f"local source for {one.title}") for one in copies),
+        ]
         return sorted(found, key=lambda record: (-record.used_ns, record.id))
 
     async def prune(self, wish: PruneWish) -> PrunedCache:
         """Remove the records that `wish` selects, and publish an event. Raises InvalidFilter."""
-        _check(wish.filters)
+        wish.filters.check_keys(_FILTERS)
         records = await self.records()
         free_bytes = shutil.disk_usage(self.root).free
         chosen = choose(records, wish, now_ns=gotime.now_ns(), free_bytes=free_bytes)
@@ -246,11 +250,6 @@ _FILTERS = (
 )
 
 
-def _check(filters: Filters) -> None:
-    """Refuse the filter keys that the build cache doesn't know."""
-    filters.check_keys(_FILTERS)
-
-
 def is_match(record: CacheRecord, filters: Filters) -> bool:
     """Return whether a record passes the filters, apart from those by age."""
     switches = {"inuse": record.in_use, "shared": record.shared, "private": not record.shared}
@@ -260,33 +259,15 @@ def is_match(record: CacheRecord, filters: Filters) -> bool:
     return (
         filters.match_labels({})
         and filters.match_no_labels({})
-        and _has_prefix(filters.get("id"), record.id)
+        and any(map(record.id.startswith, filters.get("id") or [""]))
         and filters.match_exact("type", record.kind)
-        and _has_part(filters.get("description"), record.description)
+        and any(one in record.description for one in filters.get("description") or [""])
     )
-
-
-def _has_prefix(wanted: Sequence[str], text: str) -> bool:
-    """Tell whether the text begins with any wanted prefix, or none is wanted."""
-    return not wanted or any(text.startswith(one) for one in wanted)
-
-
-def _has_part(wanted: Sequence[str], text: str) -> bool:
-    """Tell whether the text contains any wanted substring, or none is wanted."""
-    return not wanted or any(one in text for one in wanted)
 
 
 def _get_command(image: Image) -> str:
     """Return the command of the image's last history entry, or ""."""
     return image.spec.history[-1].created_by if image.spec.history else ""
-
-
-def _describe_mount(info: CacheMountInfo) -> CacheRecord:
-    return _describe_files(info, CACHE_MOUNT, f"cached mount {info.id}")
-
-
-def _describe_copy(info: ContextCopyInfo) -> CacheRecord:
-    return _describe_files(info, LOCAL, f"local source for {info.title}")
 
 
 def _describe_files(

@@ -20,10 +20,10 @@ from sampan.oci.digest import Digest, encoded, sha256_of
 from sampan.oci.image_config import is_parent
 from sampan.oci.reference import Reference
 from sampan.store.content import ContentStore
-from sampan.store.image_manifest import find_manifest
 from sampan.store.images import Image
 from sampan.store.layout import documents
 from sampan.store.layout.save_published import PublishedCopy
+from sampan.store.tops import find_manifest
 from sampan.store.trees.decompress import Compression, open_decompressed
 
 _NANOS = 1_000_000_000

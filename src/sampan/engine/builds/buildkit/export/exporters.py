@@ -25,13 +25,12 @@ from sampan.engine.builds.buildkit.export.attributes import (
 )
 from sampan.engine.builds.buildkit.export.delivery import Deliverer, make_answer
 from sampan.engine.builds.buildkit.export.files import FilesExporter
-from sampan.engine.builds.buildkit.export.manifests import ManifestWriter, ResultWriter
+from sampan.engine.builds.buildkit.export.manifests import ResultWriter
 from sampan.engine.builds.buildkit.export.names import plan_naming
 from sampan.engine.builds.buildkit.vertices import VertexProgress, Vertices
 from sampan.engine.builds.builds import Builds
 from sampan.engine.images.tag import Tagger
 from sampan.errors import Unsupported
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.store.images import Image, NamedImage
 from sampan.wire.buildkit.control import Exporter, SolveRequest
@@ -64,16 +63,13 @@ def list_exporters(request: SolveRequest) -> list[Exporter]:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ResultExporter:
+class ResultExporter(ResultWriter):
     """Runs the exporters of a build, and shows their progress."""
 
     tagger: Tagger
     builds: Builds
     files: FilesExporter
     deliverer: Deliverer
-    publisher: ResultWriter
-    manifests: ManifestWriter
-    workers: Workers
 
     async def export(
         self,
@@ -121,8 +117,8 @@ class ResultExporter:
         session: str,
     ) -> dict[str, str]:
         """Send the image as an archive or a layout; it gets no name here."""
-        with self.builds.leases.hold() as lease:
-            write = partial(self.publisher.write, result, exporter, evidence, lease)
+        with self.leases.hold() as lease:
+            write = partial(self.write, result, exporter, evidence, lease)
             return await self.deliverer.send(
                 await self.workers.run(write), exporter, number, session
             )
@@ -142,9 +138,9 @@ class ResultExporter:
             self.builds.tell_of(image)
             if not (naming.tags or is_off(exporter, "store")):
                 await self.builds.keep_result(image.id)
-        with self.builds.leases.hold() as lease:
+        with self.leases.hold() as lease:
             if result.is_index or naming.goes_by_digest or (naming.tags and has_form(exporter)):
-                write = partial(self.publisher.write, result, exporter, evidence, lease, naming)
+                write = partial(self.write, result, exporter, evidence, lease, naming)
                 published = await self.workers.run(write)
                 kind = "manifest list" if result.is_index else "manifest"
                 vertex.status(f"exporting {kind} {published.top.digest}", done=True)
@@ -163,5 +159,5 @@ class ResultExporter:
 
     async def _describe(self, image: Image, exporter: Exporter) -> Image:
         """Give the image the exporter's annotations, and an OCI manifest if asked."""
-        describe = partial(self.manifests.describe, oci=is_on(exporter, "oci-mediatypes"))
+        describe = partial(self.describe, oci=is_on(exporter, "oci-mediatypes"))
         return await self.workers.run(describe, image, select_image_annotations(exporter))

@@ -25,11 +25,10 @@ from sampan.oci import manifest as manifests
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.manifest import Manifest
-from sampan.store.image_manifest import find_manifest
 from sampan.store.images import Image, NamedImage
 from sampan.store.index_writer import IndexPart, IndexWriter
 from sampan.store.leases import Lease
-from sampan.store.storage import StoreUser
+from sampan.store.tops import find_manifest
 from sampan.wire.buildkit.control import Exporter
 
 NO_NAMES = ImageNaming()
@@ -112,23 +111,10 @@ class ResultWriter(IndexWriter):
         )
         return top, parts
 
-
-def _check_docker_types(result: BuildResult, exporter: Exporter) -> None:
-    """Raise OnlyOci for attestations and annotations, which Docker's index can't hold."""
-    if result.attested:
-        raise OnlyOci("attestations")
-    if any(select_annotations(exporter, level) for level in (INDEX, INDEX_ENTRY, MANIFEST_ENTRY)):
-        raise OnlyOci("annotations")
-
-
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ManifestWriter(StoreUser):
-    """Writes the manifest of a built image that has annotations; others get one when pushed."""
-
     def describe(self, image: Image, annotations: dict[str, str], *, oci: bool = False) -> Image:
-        """Give the image exactly these annotations, whatever an equal build gave it before. Blocks.
+        """Give the image exactly these annotations, whatever an equal build gave it before.
 
-        With `oci` it gets an OCI manifest even without annotations.
+        With `oci` it gets an OCI manifest even without annotations; others get one when pushed.
         """
         known = find_manifest(self.content, image)
         if known is None or not image.built_here:
@@ -155,3 +141,11 @@ class ManifestWriter(StoreUser):
                 ),
                 built_here=image.built_here,
             )
+
+
+def _check_docker_types(result: BuildResult, exporter: Exporter) -> None:
+    """Raise OnlyOci for attestations and annotations, which Docker's index can't hold."""
+    if result.attested:
+        raise OnlyOci("attestations")
+    if any(select_annotations(exporter, level) for level in (INDEX, INDEX_ENTRY, MANIFEST_ENTRY)):
+        raise OnlyOci("annotations")
