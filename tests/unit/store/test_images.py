@@ -4,7 +4,7 @@ from sampan.errors import InvalidArgument, NotFound
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.image_config import History, ImageSpec, RootFS
-from sampan.oci.reference import parse_reference
+from sampan.oci.reference import parse_reference as named
 
 DIGEST = "sha256:" + "d" * 64
 LAYER = Descriptor(mediaType="l", digest=DIGEST, size=1)
@@ -17,10 +17,6 @@ def add(store):
         return store.images.add(image_config.encode(spec), [LAYER], size_bytes=7, **facts)
 
     return make
-
-
-def named(text):
-    return parse_reference(text)
 
 
 def test_an_image_is_named_by_its_config(store, add):

@@ -14,14 +14,14 @@ from tarballs import make_tar
 
 @pytest.fixture
 def ingest(store):
-    with store.leases.hold() as lease:
-        yield LayerIngest(store.content, store.snapshots, lease)
+    with store.leases.hold() as lease, LayerIngest(store.content, store.snapshots, lease) as one:
+        yield one
 
 
-def ingest_whole(data, store, lease):
-    with LayerIngest(store.content, store.snapshots, lease) as ingest:
-        ingest.write(data)
-        ingest.finish()
+def ingest_whole(ingest, *pieces):
+    for piece in pieces:
+        ingest.write(piece)
+    ingest.finish()
 
 
 @pytest.fixture
@@ -65,68 +65,50 @@ def test_try_write_says_no_instead_of_waiting(ingest):
 
 @pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("data", [b"garbage" * 1000, gzip.compress(b"x" * 9000), b"\x1f\x8b\x08xx"])
-def test_bad_layers_leave_nothing(store, data):
-    with store.leases.hold() as lease, pytest.raises((InvalidArgument, DataLoss)):
-        ingest_whole(data, store, lease)
+def test_bad_layers_leave_nothing(ingest, data):
+    with pytest.raises((InvalidArgument, DataLoss)):
+        ingest_whole(ingest, data)
 
 
 @pytest.mark.usefixtures("nothing_left")
-def test_a_truncated_layer_leaves_nothing(store):
+def test_a_truncated_layer_leaves_nothing(ingest):
     data = gzip.compress(make_tar({"a": os.urandom(100_000)}))[:50_000]
-    with store.leases.hold() as lease, pytest.raises(DataLoss, match="unexpected EOF"):
-        ingest_whole(data, store, lease)
+    with pytest.raises(DataLoss, match="unexpected EOF"):
+        ingest_whole(ingest, data)
 
 
 @pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("wrong", [{"expected": sha256_of(b"")}, {"expected_size": 1}])
-def test_a_wrong_digest_or_size_leaves_nothing(store, wrong):
-    with (
-        store.leases.hold() as lease,
-        LayerIngest(store.content, store.snapshots, lease) as ingest,
-    ):
-        ingest.write(make_tar({"a": b"x"}))
-        with pytest.raises(DataLoss):
-            ingest.finish(**wrong)
+def test_a_wrong_digest_or_size_leaves_nothing(store, ingest, wrong):
+    ingest.write(make_tar({"a": b"x"}))
+    with pytest.raises(DataLoss):
+        ingest.finish(**wrong)
     assert list(store.content.list()) == []
 
 
 @pytest.mark.usefixtures("nothing_left")
-def test_a_failed_layer_does_not_block_who_goes_on_writing(store):
-    with (
-        store.leases.hold() as lease,
-        LayerIngest(store.content, store.snapshots, lease) as ingest,
-    ):
-        with pytest.raises(InvalidArgument):
-            for _ in range(1000):
-                ingest.write(b"garbage" * 10_000)
-        with pytest.raises(InvalidArgument):
-            ingest.try_write(b"more")
+def test_a_failed_layer_does_not_block_who_goes_on_writing(ingest):
+    with pytest.raises(InvalidArgument):
+        for _ in range(1000):
+            ingest.write(b"garbage" * 10_000)
+    with pytest.raises(InvalidArgument):
+        ingest.try_write(b"more")
 
 
 @pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("in_one_go", [True, False])
-def test_a_bad_archive_stops_its_decompression(store, in_one_go):
+def test_a_bad_archive_stops_its_decompression(ingest, in_one_go):
     """Whether that waits for the extraction, with more than fits in between, or for the network."""
     data = gzip.compress(b"garbage" * 4_000_000)
     pieces = [data] if in_one_go else [data[at : at + 1] for at in range(len(data))]
-    with (
-        store.leases.hold() as lease,
-        LayerIngest(store.content, store.snapshots, lease) as ingest,
-        pytest.raises(InvalidArgument, match="invalid tar header"),
-    ):
-        for piece in pieces:
-            ingest.write(piece)
-        ingest.finish()
+    with pytest.raises(InvalidArgument, match="invalid tar header"):
+        ingest_whole(ingest, *pieces)
 
 
 @pytest.mark.usefixtures("nothing_left")
-def test_leaving_early_leaves_nothing(store):
-    with (
-        store.leases.hold() as lease,
-        LayerIngest(store.content, store.snapshots, lease) as ingest,
-    ):
-        ingest.write(make_tar({"a": b"x" * 100_000})[:50_000])
-    ingest.abort()
+def test_leaving_early_leaves_nothing(ingest):
+    ingest.write(make_tar({"a": b"x" * 100_000})[:50_000])
+    ingest.abort()  # and once more, when the fixture ends
 
 
 def test_the_kind_of_compression_is_told(store, ingest):
@@ -135,9 +117,6 @@ def test_the_kind_of_compression_is_told(store, ingest):
 
 
 @pytest.mark.usefixtures("nothing_left")
-def test_a_finished_layer_that_nobody_got_can_still_be_discarded(store):
-    with store.leases.hold() as lease:
-        ingest = LayerIngest(store.content, store.snapshots, lease)
-        ingest.write(make_tar({"a": b"x"}))
-        ingest.finish()
-        ingest.discard()
+def test_a_finished_layer_that_nobody_got_can_still_be_discarded(ingest):
+    ingest_whole(ingest, make_tar({"a": b"x"}))
+    ingest.discard()

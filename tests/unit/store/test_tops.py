@@ -1,21 +1,28 @@
 """Images as they were published: what names keep of an index, and what goes with them."""
 
+import io
 import json
 
 import pytest
 
-from sampan.errors import NotFound
+from sampan.errors import InvalidArgument, NotFound
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.image_config import ImageSpec, RootFS
 from sampan.oci.mediatypes import DOCKER_LAYER
 from sampan.oci.platform import host_platform, parse_platform
 from sampan.oci.reference import parse_reference
+from sampan.store.attestations import find_statements
 from sampan.store.gc import GarbageCollector
 from sampan.store.index_writer import Attestation, IndexPart, IndexWriter
+from sampan.store.layout.load import ImageLoader
+from sampan.store.layout.save import ImageSaver
+from sampan.store.layout.save_published import find_copy
+from stores import open_storage
 from tarballs import make_tar
 
 HOST = host_platform()
+APP = parse_reference("app:1")
 OTHER = parse_platform("linux/s390x")
 
 
@@ -45,7 +52,7 @@ def publish(store, writer):
                 IndexPart(image, writer.write_manifest(image, lease), attestations)
                 for image in images
             ]
-            top = writer.write_index(parts, lease)
+            top = writer.write_index(parts, lease, {"made": "here"})
             writer.publish(top, parts, tags=[parse_reference(tag) for tag in tags])
         return top
 
@@ -134,3 +141,47 @@ def test_a_document_that_is_no_manifest_stops_no_gc(store, collect):
     wrong = store.content.put(b'{"manifests": 5}').digest
     with store.leases.hold():
         assert list(store.images.tops.walk([wrong])) == [wrong]
+
+
+@pytest.fixture
+def archive(store, add, publish):
+    """Of an image for two platforms with provenance, and its digest."""
+    statement = Attestation("https://slsa.dev/provenance/v1", b'{"predicate":{}}')
+    top = publish(add(OTHER, "other"), add(HOST), attestations=(statement,))
+    copy = find_copy(store.images, store.content, store.images.find_named(APP), [APP])
+    out = io.BytesIO()
+    ImageSaver(store.content).save([], out, [copy])
+    return out.getvalue(), top.digest
+
+
+@pytest.fixture
+def elsewhere(tmp_path):
+    """Another engine's store: (images, load)."""
+    other = open_storage(tmp_path / "other")
+    load = ImageLoader(**other.stores).load
+    yield other.images, lambda data, *platforms: load(io.BytesIO(data), platforms=platforms)
+    other.database.close()
+
+
+def test_all_of_it_comes_back_from_an_archive(archive, elsewhere):
+    data, digest = archive
+    images, load = elsewhere
+    (loaded,) = load(data)
+    assert loaded.references == (APP,)
+    found = images.resolve_named("app:1")
+    assert found.top == digest
+    assert found.image.spec.architecture == HOST.architecture
+    assert images.resolve("app:1", OTHER).spec.architecture == "s390x"
+    assert len(find_statements(images.tops, found)) == 1
+
+
+def test_one_platform_can_be_loaded(archive, elsewhere):
+    data, digest = archive
+    images, load = elsewhere
+    with pytest.raises((InvalidArgument, NotFound), match="riscv64"):
+        load(data, parse_platform("linux/riscv64"))
+    load(data, OTHER)
+    found = images.resolve_named("app:1")
+    assert (found.top, found.image.spec.architecture) == (digest, "s390x")
+    load(data)
+    assert images.resolve("app:1").spec.architecture == HOST.architecture

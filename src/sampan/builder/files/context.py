@@ -11,7 +11,7 @@ import hashlib
 import os
 import tempfile
 import time
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Self
 
@@ -173,11 +173,7 @@ def read_directory(folder: Path, scratch: Path) -> ContextTree:
         entries, blobs = {}, {}
         for entry in walk(files, ""):
             if entry.kind is TarKind.REGULAR:
-                offset, digest = spooling.size_bytes, hashlib.sha256()
-                for piece in files.data(entry):
-                    digest.update(piece)
-                    spooling.append(piece)
-                blobs[entry.name] = SpooledFile(offset, digest.hexdigest())
+                blobs[entry.name] = spooling.add(files.data(entry))
             entries[entry.name] = msgspec.structs.replace(entry, uid=0, gid=0)
         spooling.flush()
         return ContextTree(spool, entries, blobs)
@@ -214,11 +210,16 @@ class _Spooling:
         self._buffer = bytearray()
         self.size_bytes = 0
 
-    def append(self, data: bytes | memoryview) -> None:
-        self._buffer += data
-        self.size_bytes += len(data)
-        if len(self._buffer) >= _BUFFER_BYTES:
-            self.flush()
+    def add(self, pieces: Iterable[bytes | memoryview]) -> SpooledFile:
+        """Append one file's content, and hash it on the way."""
+        offset, digest = self.size_bytes, hashlib.sha256()
+        for piece in pieces:
+            digest.update(piece)
+            self._buffer += piece
+            self.size_bytes += len(piece)
+            if len(self._buffer) >= _BUFFER_BYTES:
+                self.flush()
+        return SpooledFile(offset, digest.hexdigest())
 
     def flush(self) -> None:
         write_all(self._descriptor, self._buffer)
@@ -254,18 +255,10 @@ def _index(
 
 def _spool_file(reader: TarReader, entry: TarEntry, spool: _Spooling, scratch: Path) -> SpooledFile:
     """Append a tar member's content to the spool; return its offset and SHA-256."""
-    offset = spool.size_bytes
-    digest = hashlib.sha256()
-    if entry.sparse is not None:
-        # Rare: laid out in a file of its own first, because its holes have no data in the tar.
-        with tempfile.TemporaryFile(dir=scratch) as whole:
-            reader.copy_to(whole.fileno())
-            whole.seek(0)
-            while piece := whole.read(CHUNK):
-                digest.update(piece)
-                spool.append(piece)
-        return SpooledFile(offset, digest.hexdigest())
-    while data := reader.read():
-        digest.update(data)
-        spool.append(data)
-    return SpooledFile(offset, digest.hexdigest())
+    if entry.sparse is None:
+        return spool.add(iter(reader.read, b""))
+    # Rare: laid out in a file of its own first, because its holes have no data in the tar.
+    with tempfile.TemporaryFile(dir=scratch) as whole:
+        reader.copy_to(whole.fileno())
+        whole.seek(0)
+        return spool.add(iter(lambda: whole.read(CHUNK), b""))

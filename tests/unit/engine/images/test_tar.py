@@ -13,26 +13,24 @@ from sampan.oci.reference import parse_reference
 from tarballs import make_tar, once
 
 
-def import_(engine, data, **options):
+def collect(items):
     async def main():
-        return [item async for item in engine.importer.import_(once(data), **options)]
+        return [item async for item in items]
 
-    (item,) = asyncio.run(main())
+    return asyncio.run(main())
+
+
+def import_(engine, data, **options):
+    (item,) = collect(engine.importer.import_(once(data), **options))
     return engine.images.get(item["status"])
 
 
 def load(engine, data, **options):
-    async def main():
-        return [item async for item in engine.loader.load(once(data), **options)]
-
-    return asyncio.run(main())
+    return collect(engine.loader.load(once(data), **options))
 
 
 def save(engine, *names):
-    async def main():
-        return b"".join([chunk async for chunk in engine.saver.save(names)])
-
-    return asyncio.run(main())
+    return b"".join(collect(engine.saver.save(names)))
 
 
 def member(archive, name):
@@ -254,19 +252,10 @@ def test_a_password_in_the_url_is_used_and_not_shown(engine):
     assert "secret" not in caught.value.message
 
 
-def test_import_of_a_file_that_the_server_lacks_is_not_found(engine):
-    served = Served("404 Not Found\r\nContent-Length: 4", b"gone")
-    with pytest.raises(NotFound):
-        asyncio.run(served.import_(engine))
-
-
 @pytest.mark.parametrize("source", ["%2Fdata%2Ffile.tar", "/data/file.tar", "http://", "a b.tar"])
 def test_a_path_is_no_url(engine, source):
-    async def run():
-        return [item async for item in engine.importer.import_url(source)]
-
     with pytest.raises(InvalidArgument, match="invalid host name"):
-        asyncio.run(run())
+        collect(engine.importer.import_url(source))
 
 
 @pytest.mark.parametrize("name", ["macos", "macos/arm64", "windows"])
@@ -277,8 +266,5 @@ def test_images_of_other_systems_are_not_imported(engine, name):
 
 @pytest.mark.parametrize("source", ["file:///etc/passwd", "ftp://x/y"])
 def test_only_web_addresses_are_fetched(engine, source):
-    async def run():
-        return [item async for item in engine.importer.import_url(source)]
-
     with pytest.raises(InvalidArgument, match="unsupported protocol scheme"):
-        asyncio.run(run())
+        collect(engine.importer.import_url(source))

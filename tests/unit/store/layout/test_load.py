@@ -16,7 +16,7 @@ from sampan.oci.digest import chain_ids, sha256_of
 from sampan.oci.reference import parse_reference
 from sampan.store.layout.load import ImageLoader
 from sampan.store.layout.save import ImageSaver
-from tarballs import make_tar
+from tarballs import bare, make_tar
 
 
 @pytest.fixture
@@ -35,17 +35,19 @@ def hexed(data):
 
 
 def archive(files, links=()):
+    return make_tar(files, [bare(name, tarfile.SYMTYPE, linkname=to) for name, to in links])
+
+
+def save(store, *images):
     out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w") as found:
-        for name, target in links:
-            member = tarfile.TarInfo(name)
-            member.type, member.linkname = tarfile.SYMTYPE, target
-            found.addfile(member)
-        for name, data in files.items():
-            member = tarfile.TarInfo(name)
-            member.size = len(data)
-            found.addfile(member, io.BytesIO(data))
+    ImageSaver(store.content).save(images, out)
     return out.getvalue()
+
+
+def with_layers(files, *paths):
+    manifest = json.loads(files["manifest.json"])
+    manifest[0]["Layers"] = paths
+    return files | {"manifest.json": json.dumps(manifest).encode()}
 
 
 def legacy(config, layers, tags=("app:1",), paths=None):
@@ -88,10 +90,9 @@ def test_compressed_layers_and_compressed_archives(store, loader, layers):
 
 def test_layers_that_are_links_to_others(store, loader, layers):
     config = config_of(layers[0], layers[0])
-    files = legacy(config, [layers[0]], paths=["1/layer.tar"])
-    manifest = json.loads(files["manifest.json"])
-    manifest[0]["Layers"] = ["1/layer.tar", "2/layer.tar"]
-    files["manifest.json"] = json.dumps(manifest).encode()
+    files = with_layers(
+        legacy(config, [layers[0]], paths=["1/layer.tar"]), "1/layer.tar", "2/layer.tar"
+    )
     (loaded,) = load(loader, archive(files, links=[("2/layer.tar", "../1/layer.tar")]))
     assert len(loaded.image.layers) == 2
     assert len(store.snapshots.lowers(loaded.image.chain_id)) == 1
@@ -142,10 +143,11 @@ def test_names_that_move_are_told(store, loader, layers):
 
 def test_blobs_that_are_there_are_not_taken_in_again(store, loader, layers, tmp_path):
     (loaded,) = load(loader, archive(legacy(config_of(*layers), layers)))
-    out = io.BytesIO()
-    ImageSaver(store.content).save([(loaded.image, loaded.references)], out)
     seen = []
-    (again,) = loader.load(io.BytesIO(out.getvalue()), lambda *facts: seen.append(facts))
+    (again,) = loader.load(
+        io.BytesIO(save(store, (loaded.image, loaded.references))),
+        lambda *facts: seen.append(facts),
+    )
     assert again.image.id == loaded.image.id
     assert seen == []
 
@@ -242,10 +244,7 @@ def test_an_archive_without_an_index_says_so(store, loader):
 
 
 def test_link_loops_end(store, loader, layers):
-    files = legacy(config_of(layers[0]), layers[:1], paths=["1/layer.tar"])
-    manifest = json.loads(files["manifest.json"])
-    manifest[0]["Layers"] = ["a"]
-    files["manifest.json"] = json.dumps(manifest).encode()
+    files = with_layers(legacy(config_of(layers[0]), layers[:1], paths=["1/layer.tar"]), "a")
     with pytest.raises(InvalidArgument, match="links"):
         load(loader, archive(files, links=[("a", "b"), ("b", "a")]))
 
@@ -254,13 +253,8 @@ def test_what_is_saved_is_what_is_loaded(store, loader, layers, tmp_path):
     packed = [gzip.compress(data) for data in layers]
     (loaded,) = load(loader, archive(legacy(config_of(*layers), packed, ["app:1", "x/y:2"])))
 
-    def saved():
-        out = io.BytesIO()
-        ImageSaver(store.content).save([(loaded.image, loaded.references)], out)
-        return out.getvalue()
-
-    data = saved()
-    assert data == saved()
+    data = save(store, (loaded.image, loaded.references))
+    assert data == save(store, (loaded.image, loaded.references))
     with tarfile.open(fileobj=io.BytesIO(data)) as found:
         read = {member.name: member for member in found.getmembers()}
         (manifest,) = json.load(found.extractfile("manifest.json"))
@@ -306,10 +300,7 @@ def test_layers_that_are_here_may_be_empty_or_absent(store, loader, layers, blan
     packed = gzip.compress(layers[0])
     (base,) = load(loader, archive(legacy(config_of(layers[0]), [packed])))
     config = config_of(*layers)
-    files = legacy(config, layers[1:], ["app:2"], ["new.tar"])
-    manifest = json.loads(files["manifest.json"])
-    manifest[0]["Layers"] = ["blank_0", "new.tar"]
-    files["manifest.json"] = json.dumps(manifest).encode()
+    files = with_layers(legacy(config, layers[1:], ["app:2"], ["new.tar"]), "blank_0", "new.tar")
     (loaded,) = load(loader, archive({**blank, **files}))
     assert loaded.image.layers[0] == base.image.layers[0]
     assert len(store.snapshots.lowers(loaded.image.chain_id)) == 1
@@ -323,9 +314,7 @@ def test_an_empty_layer_that_isnt_here_is_missing(loader, layers):
 def test_layers_that_are_here_compressed_are_not_stored_again(store, loader, layers):
     packed = [gzip.compress(data) for data in layers]
     (loaded,) = load(loader, archive(legacy(config_of(*layers), packed)))
-    out = io.BytesIO()
-    ImageSaver(store.content).save([(loaded.image, loaded.references)], out)
-    (again,) = load(loader, out.getvalue())
+    (again,) = load(loader, save(store, (loaded.image, loaded.references)))
     assert again.image.layers == loaded.image.layers
     assert not store.content.has(sha256_of(layers[0]))
 
@@ -405,9 +394,7 @@ def test_parents_come_back_with_their_children(store, loader, layers):
     loaded = load(loader, archive(files | {"manifest.json": json.dumps(manifest).encode()}))
     images = [store.images.get(one.image.id) for one in loaded]
     assert [image.parent for image in images] == [images[1].id, None, None]
-    out = io.BytesIO()
-    ImageSaver(store.content).save([(image, ()) for image in images], out)
-    with tarfile.open(fileobj=io.BytesIO(out.getvalue())) as found:
+    with tarfile.open(fileobj=io.BytesIO(save(store, *((image, ()) for image in images)))) as found:
         saved = json.load(found.extractfile("manifest.json"))
     assert [entry.get("Parent") for entry in saved] == [images[1].id, None, None]
 
@@ -438,14 +425,9 @@ def test_images_of_old_archives_get_the_ids_that_docker_gives_them(loader):
         "os": "linux",
         "Size": 5,
     }  # fmt: skip
-    layer = io.BytesIO()
-    with tarfile.open(fileobj=layer, mode="w", format=tarfile.USTAR_FORMAT) as made:
-        member = tarfile.TarInfo("a")
-        member.size = 1
-        made.addfile(member, io.BytesIO(b"1"))
     files = {
         f"{'a' * 64}/json": json.dumps(config, separators=(",", ":")).encode(),
-        f"{'a' * 64}/layer.tar": layer.getvalue(),
+        f"{'a' * 64}/layer.tar": make_tar({"a": b"1"}, fmt=tarfile.USTAR_FORMAT),
         "repositories": b"{}",
     }
     (loaded,) = load(loader, archive(files))

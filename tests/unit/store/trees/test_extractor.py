@@ -31,7 +31,7 @@ def world(tmp_path):
     return root
 
 
-@pytest.fixture
+@pytest.fixture(autouse=True)
 def untouched(world):
     yield
     outside = world.parent / "outside"
@@ -42,11 +42,18 @@ def untouched(world):
     assert sorted(path.name for path in world.parent.iterdir()) == ["outside", "root"]
 
 
-def layer(data, root):
-    return extract(io.BytesIO(data), root)
+def file(name, content):
+    return bare(name, size=len(content)), content
 
 
-@pytest.mark.usefixtures("untouched")
+def layer(root, *members, files=None):
+    return extract(io.BytesIO(make_tar(files, members)), root)
+
+
+def plain(root, *members, files=None, **options):
+    plain_extract(io.BytesIO(make_tar(files, members)), root, **options)
+
+
 @pytest.mark.parametrize(
     ("name", "place"),
     [
@@ -60,213 +67,169 @@ def layer(data, root):
 def test_names_that_climb_stop_at_the_root(world, name, place):
     """As in dockerd, which works in a chroot."""
     for member in (bare(name), bare(name, SYMLINK, linkname="x")):
-        layer(make_tar(members=[member]), world)
+        layer(world, member)
         assert os.path.lexists(world / place)
         (world / place).unlink()
         (world / "deep").mkdir(exist_ok=True)
-        plain_extract(io.BytesIO(make_tar(members=[member])), world, into="/deep")
+        plain(world, member, into="/deep")
         assert os.path.lexists(world / "deep" / place)
         if not name.startswith("/"):
             with pytest.raises(InvalidArgument, match="outside of the target"):
-                plain_extract(
-                    io.BytesIO(make_tar(members=[member])),
-                    world,
-                    into="/deep",
-                    refuse_climbing=True,
-                )
+                plain(world, member, into="/deep", refuse_climbing=True)
 
 
-@pytest.mark.usefixtures("untouched")
 @pytest.mark.parametrize("name", ["..", "a/../..", "/.."])
 def test_the_root_above_the_root_is_the_root(world, name):
-    layer(make_tar(members=[bare(name, DIR)]), world)
+    layer(world, bare(name, DIR))
     with pytest.raises(InvalidArgument, match="is a directory"):
-        layer(make_tar(members=[bare(name)]), world)
+        layer(world, bare(name))
 
 
-@pytest.mark.usefixtures("untouched")
 def test_a_hard_link_that_climbs_finds_what_is_in_the_root(world):
-    members = [
-        (bare("f", size=1), b"x"),
-        bare("d/h", HARD, linkname="../../f"),
-    ]
-    layer(make_tar(members=members), world)
+    layer(world, file("f", b"x"), bare("d/h", HARD, linkname="../../f"))
     assert (world / "d/h").stat().st_ino == (world / "f").stat().st_ino
 
 
-@pytest.mark.usefixtures("untouched")
 def test_absolute_names_are_relative_to_the_tree(world):
-    layer(make_tar({"/etc/passwd": b"mine"}), world)
+    layer(world, files={"/etc/passwd": b"mine"})
     assert (world / "etc/passwd").read_text() == "mine"
 
 
-@pytest.mark.usefixtures("untouched")
 @pytest.mark.parametrize("target", ["../outside", "/../../outside", "{tmp}/outside"])
-@pytest.mark.parametrize("extractor", [extract, plain_extract])
+@pytest.mark.parametrize("extractor", [layer, plain])
 def test_links_never_lead_out(world, target, extractor):
     target = target.format(tmp=world.parent)
     members = [
         bare("way", SYMLINK, linkname=target),
-        (bare("way/secret", size=4), b"evil"),
-        (bare("way/new/deep", size=4), b"evil"),
+        file("way/secret", b"evil"),
+        file("way/new/deep", b"evil"),
     ]
     with pytest.raises(InvalidArgument, match="open /way/secret: no such file or directory"):
-        extractor(io.BytesIO(make_tar(members=members)), world)
+        extractor(world, *members)
     # where a process chrooted to the tree finds the target, it is that one
     inside = bare(str(world.parent / "outside"), DIR)
-    extractor(io.BytesIO(make_tar(members=[inside, bare("outside", DIR)])), world)
-    extractor(io.BytesIO(make_tar(members=members)), world)
+    extractor(world, inside, bare("outside", DIR))
+    extractor(world, *members)
     assert os.readlink(world / "way") == target
     found = [path for path in world.rglob("secret") if not path.is_symlink()]
     assert [path.read_text() for path in found] == ["evil"]
 
 
-@pytest.mark.usefixtures("untouched")
 def test_a_link_is_replaced_and_not_written_through(world):
     outside = world.parent / "outside" / "secret"
-    data = make_tar(
-        members=[
-            bare("file", SYMLINK, linkname=str(outside)),
-            (bare("file", size=4), b"evil"),
-        ]
-    )
-    layer(data, world)
+    layer(world, bare("file", SYMLINK, linkname=str(outside)), file("file", b"evil"))
     assert (world / "file").read_text() == "evil"
     assert not (world / "file").is_symlink()
 
 
-@pytest.mark.usefixtures("untouched")
 def test_a_link_planted_before_a_directory_is_replaced(world):
-    data = make_tar(
-        members=[
-            bare("outside", DIR),
-            bare("dir", SYMLINK, linkname="../outside"),
-            (bare("dir/one", size=1), b"1"),
-            bare("dir", DIR, mode=0o777),
-            (bare("dir/two", size=1), b"2"),
-        ]
+    layer(
+        world,
+        bare("outside", DIR),
+        bare("dir", SYMLINK, linkname="../outside"),
+        file("dir/one", b"1"),
+        bare("dir", DIR, mode=0o777),
+        file("dir/two", b"2"),
     )
-    layer(data, world)
     assert not (world / "dir").is_symlink()
     assert os.listdir(world / "dir") == ["two"]
 
 
-@pytest.mark.usefixtures("untouched")
 @pytest.mark.parametrize("target", ["../outside/secret", "{tmp}/outside/secret", "way/secret"])
 def test_hard_links_out_of_the_tree_are_refused(world, target):
-    data = make_tar(
-        members=[
+    with pytest.raises(InvalidArgument):
+        layer(
+            world,
             bare("way", SYMLINK, linkname="../outside"),
             bare("hard", HARD, linkname=target.format(tmp=world.parent)),
-        ]
-    )
-    with pytest.raises(InvalidArgument):
-        layer(data, world)
+        )
 
 
-@pytest.mark.usefixtures("untouched")
 def test_a_hard_link_to_a_link_links_the_link(world):
-    data = make_tar(
-        members=[
-            bare("soft", SYMLINK, linkname=str(world.parent / "outside/secret")),
-            bare("hard", HARD, linkname="soft"),
-            (bare("hard", size=4), b"evil"),
-        ]
+    layer(
+        world,
+        bare("soft", SYMLINK, linkname=str(world.parent / "outside/secret")),
+        bare("hard", HARD, linkname="soft"),
+        file("hard", b"evil"),
     )
-    layer(data, world)
     assert (world / "hard").read_text() == "evil"
 
 
-@pytest.mark.usefixtures("untouched")
 @pytest.mark.parametrize("name", [".wh...", ".wh..", ".wh.", "a/.wh..."])
 def test_whiteouts_of_the_parent_are_refused(world, name):
     with pytest.raises(InvalidArgument):
-        layer(make_tar({name: b""}), world)
+        layer(world, files={name: b""})
 
 
-@pytest.mark.usefixtures("untouched")
 def test_whiteouts_behind_a_link_stay_inside(world):
-    data = make_tar(
-        members=[
-            bare("outside", DIR),
-            bare("way", SYMLINK, linkname="../outside"),
-            bare("way/.wh.secret"),
-            bare("way/.wh..wh..opq"),
-        ]
+    layer(
+        world,
+        bare("outside", DIR),
+        bare("way", SYMLINK, linkname="../outside"),
+        bare("way/.wh.secret"),
+        bare("way/.wh..wh..opq"),
     )
-    layer(data, world)
     assert stat.S_ISCHR((world / "outside/secret").stat().st_mode)
 
 
-@pytest.mark.usefixtures("untouched")
 def test_link_loops_end(world):
-    data = make_tar(
-        members=[
+    with pytest.raises(SampanError):
+        layer(
+            world,
             bare("a", SYMLINK, linkname="b"),
             bare("b", SYMLINK, linkname="a"),
             bare("a/file"),
-        ]
-    )
-    with pytest.raises(SampanError):
-        layer(data, world)
+        )
 
 
-@pytest.mark.usefixtures("untouched")
 @pytest.mark.parametrize("target", ["..", "/", "../.."])
 def test_a_link_to_the_tree_itself_is_followed_and_ends(world, target):
-    members = [
-        bare("d", DIR),
-        bare("d/up", SYMLINK, linkname=target),
-        (bare("d/up/file", size=4), b"text"),
-    ]
-    layer(make_tar(members=members), world)
+    layer(world, bare("d", DIR), bare("d/up", SYMLINK, linkname=target), file("d/up/file", b"text"))
     assert (world / "file").read_text() == "text"
 
 
 def test_the_marks_of_overlay_itself_are_dropped(world):
     keys = ["trusted.overlay.redirect", "trusted.overlay.opaque", "user.overlay.metacopy"]
     headers = {f"SCHILY.xattr.{key}": "y" for key in keys} | {"SCHILY.xattr.user.note": "n"}
-    layer(make_tar(members=[bare("dir", DIR, pax_headers=headers)]), world)
+    layer(world, bare("dir", DIR, pax_headers=headers))
     assert os.listxattr(world / "dir") == ["user.note"]
 
 
 def test_the_tree_itself_cannot_become_a_file(world):
     for name in (".", "/", "a/.."):
         with pytest.raises(InvalidArgument):
-            layer(make_tar(members=[bare(name, SYMLINK, linkname="x")]), world)
+            layer(world, bare(name, SYMLINK, linkname="x"))
         with pytest.raises(InvalidArgument):
-            layer(make_tar(members=[bare("h", HARD, linkname=name)]), world)
+            layer(world, bare("h", HARD, linkname=name))
 
 
 def test_names_that_the_kernel_refuses_are_bad_members(world):
     for name in ("n" * 300, "file/below"):
         with pytest.raises(InvalidArgument):
-            layer(make_tar({"file": b"", name: b""}), world)
+            layer(world, files={"file": b"", name: b""})
 
 
 def test_very_deep_paths_are_refused_or_made_but_never_overflow(world):
-    layer(make_tar({"d/" * 1500 + "f": b"x"}), world)
-    layer(make_tar({"d": b"x"}), world)  # and it can be replaced again
+    layer(world, files={"d/" * 1500 + "f": b"x"})
+    layer(world, files={"d": b"x"})  # and it can be replaced again
     assert (world / "d").read_text() == "x"
 
 
 def test_unknown_kinds_are_refused(world):
     with pytest.raises(InvalidArgument, match="unhandled tar header type"):
-        layer(make_tar(members=[bare("x", b"Z")], fmt=tarfile.USTAR_FORMAT), world)
+        extract(io.BytesIO(make_tar(None, [bare("x", b"Z")], fmt=tarfile.USTAR_FORMAT)), world)
 
 
 def test_attributes_come_out_as_they_went_in(world):
-    data = make_tar(
-        members=[
-            bare("dir", DIR, mode=0o1777, uid=5, gid=6, mtime=1000),
-            bare("dir/suid", mode=0o6755, uid=7, gid=8, mtime=1.25),
-            bare("dir/link", SYMLINK, linkname="no/where", uid=9, gid=9, mtime=5),
-            bare("dir/null", tarfile.CHRTYPE, devmajor=1, devminor=3, mode=0o622),
-            bare("dir/pipe", tarfile.FIFOTYPE, mode=0o600),
-            bare("dir/hard", HARD, linkname="dir/suid"),
-        ]
+    done = layer(
+        world,
+        bare("dir", DIR, mode=0o1777, uid=5, gid=6, mtime=1000),
+        bare("dir/suid", mode=0o6755, uid=7, gid=8, mtime=1.25),
+        bare("dir/link", SYMLINK, linkname="no/where", uid=9, gid=9, mtime=5),
+        bare("dir/null", tarfile.CHRTYPE, devmajor=1, devminor=3, mode=0o622),
+        bare("dir/pipe", tarfile.FIFOTYPE, mode=0o600),
+        bare("dir/hard", HARD, linkname="dir/suid"),
     )
-    done = layer(data, world)
     found = (world / "dir").stat()
     assert (stat.S_IMODE(found.st_mode), found.st_uid, found.st_gid) == (0o1777, 5, 6)
     assert found.st_mtime_ns == 1000 * 10**9
@@ -287,40 +250,31 @@ def test_attributes_come_out_as_they_went_in(world):
 def test_capabilities_survive_the_change_of_owner(world):
     value = b"\x01\0\0\x02\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0"
     headers = {"SCHILY.xattr.security.capability": value.decode("latin-1")}
-    layer(make_tar(members=[bare("ping", uid=5, pax_headers=headers)]), world)
+    layer(world, bare("ping", uid=5, pax_headers=headers))
     assert os.getxattr(world / "ping", "security.capability") == value
 
 
 def test_later_members_replace_earlier_ones(world):
-    data = make_tar(
-        members=[
-            (bare("a/deep/file", size=1), b"1"),
-            (bare("a", size=1), b"2"),
-            bare("a", DIR),
-            (bare("a/file", size=1), b"3"),
-            (bare("a/file", size=2), b"33"),
-        ]
+    layer(
+        world,
+        file("a/deep/file", b"1"),
+        file("a", b"2"),
+        bare("a", DIR),
+        file("a/file", b"3"),
+        file("a/file", b"33"),
     )
-    layer(data, world)
     assert [str(path.relative_to(world)) for path in world.rglob("*")] == ["a", "a/file"]
     assert (world / "a/file").read_text() == "33"
 
 
 def test_a_directory_over_a_directory_merges_and_takes_the_new_mode(world):
-    data = make_tar(
-        members=[
-            bare("a", DIR, mode=0o700),
-            bare("a/x"),
-            bare("a", DIR, mode=0o755),
-        ]
-    )
-    layer(data, world)
+    layer(world, bare("a", DIR, mode=0o700), bare("a/x"), bare("a", DIR, mode=0o755))
     assert (world / "a/x").exists()
     assert stat.S_IMODE((world / "a").stat().st_mode) == 0o755
 
 
 def test_whiteouts_become_overlays_devices_and_marks(world):
-    layer(make_tar({"dir/": None, "dir/.wh.gone": b"", "opq/.wh..wh..opq": b""}), world)
+    layer(world, files={"dir/": None, "dir/.wh.gone": b"", "opq/.wh..wh..opq": b""})
     found = (world / "dir/gone").stat()
     assert (stat.S_ISCHR(found.st_mode), found.st_rdev) == (True, 0)
     assert os.getxattr(world / "opq", "trusted.overlay.opaque") == b"y"
@@ -328,16 +282,16 @@ def test_whiteouts_become_overlays_devices_and_marks(world):
 
 
 def test_whiteouts_hide_only_what_is_below_whatever_the_order(world):
-    layer(make_tar({"d/x": b"mine", ".wh.d": b"", ".wh.f": b"", "f": b"mine"}), world)
+    layer(world, files={"d/x": b"mine", ".wh.d": b"", ".wh.f": b"", "f": b"mine"})
     assert (world / "d/x").read_text() == "mine"
     assert os.getxattr(world / "d", "trusted.overlay.opaque") == b"y"
     assert (world / "f").read_text() == "mine"
-    layer(make_tar({".wh.e": b"", "e/x": b"mine"}), world)
+    layer(world, files={".wh.e": b"", "e/x": b"mine"})
     assert os.getxattr(world / "e", "trusted.overlay.opaque") == b"y"
 
 
 def test_plain_archives_take_whiteout_names_literally(world):
-    plain_extract(io.BytesIO(make_tar({".wh.x": b"1"})), world)
+    plain(world, files={".wh.x": b"1"})
     assert (world / ".wh.x").read_text() == "1"
 
 
@@ -345,16 +299,15 @@ def test_plain_extraction_follows_links_of_the_tree_inside_it(world):
     (world / "run").mkdir()
     (world / "var").mkdir()
     (world / "var/run").symlink_to("/run")
-    plain_extract(io.BytesIO(make_tar({"run/pid": b"1"})), world, into="/var")
-    plain_extract(io.BytesIO(make_tar({"sock": b"2"})), world, into="/var/run")
+    plain(world, files={"run/pid": b"1"}, into="/var")
+    plain(world, files={"sock": b"2"}, into="/var/run")
     assert (world / "run/pid").read_text() == "1"
     assert (world / "run/sock").read_text() == "2"
 
 
 def test_a_plain_target_keeps_its_attributes_and_owners_can_be_given(world):
     world.chmod(0o711)
-    data = make_tar(members=[bare(".", DIR, mode=0o777), bare("f", uid=3)])
-    plain_extract(io.BytesIO(data), world, owner=(11, 12))
+    plain(world, bare(".", DIR, mode=0o777), bare("f", uid=3), owner=(11, 12))
     assert stat.S_IMODE(world.stat().st_mode) == 0o711
     assert ((world / "f").stat().st_uid, (world / "f").stat().st_gid) == (11, 12)
 
@@ -363,14 +316,14 @@ def test_directories_and_files_do_not_replace_each_other_if_asked(world):
     (world / "d").mkdir()
     (world / "f").touch()
     with pytest.raises(InvalidArgument, match='cannot overwrite directory "d" with non-directory'):
-        plain_extract(io.BytesIO(make_tar({"d": b""})), world, keep_directories=True)
+        plain(world, files={"d": b""}, keep_directories=True)
     with pytest.raises(InvalidArgument, match='cannot overwrite non-directory "f"'):
-        plain_extract(io.BytesIO(make_tar({"f/": None})), world, keep_directories=True)
+        plain(world, files={"f/": None}, keep_directories=True)
 
 
 def test_many_directories_do_not_exhaust_descriptors(world):
     before = len(os.listdir("/proc/self/fd"))
-    layer(make_tar({f"d{number}/f": b"" for number in range(500)}), world)
+    layer(world, files={f"d{number}/f": b"" for number in range(500)})
     assert len(list(world.iterdir())) == 500
     assert len(os.listdir("/proc/self/fd")) == before
 
@@ -378,7 +331,7 @@ def test_many_directories_do_not_exhaust_descriptors(world):
 def test_a_hard_link_to_a_directory_is_a_bad_member(world):
     members = [bare("a", DIR), bare("b", HARD, linkname="a")]
     with pytest.raises(InvalidArgument, match="operation not permitted"):
-        layer(make_tar(members=members), world)
+        layer(world, *members)
 
 
 @pytest.mark.parametrize(
@@ -387,20 +340,17 @@ def test_a_hard_link_to_a_directory_is_a_bad_member(world):
 def test_attributes_that_the_kernel_refuses_are_bad_members(world, key):
     member = bare("a", pax_headers={key: "nonsense"})
     with pytest.raises(SampanError):
-        layer(make_tar(members=[member]), world)
+        layer(world, member)
 
 
 def test_a_directory_that_a_link_loop_replaced_has_no_times(world):
     members = [bare("d/e", DIR), bare("d", SYMLINK, linkname="d")]
-    plain_extract(io.BytesIO(make_tar(members=members)), world)
+    plain(world, *members)
     assert os.readlink(world / "d") == "d"
 
 
 def test_copies_of_one_name_at_the_same_time_all_succeed(world):
-    data = io.BytesIO()
-    with tarfile.open(fileobj=data, mode="w") as archive:
-        for _ in range(200):
-            archive.addfile(tarfile.TarInfo("same"))
+    data = make_tar(members=[bare("same")] * 200)
     with ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda _: plain_extract(io.BytesIO(data.getvalue()), world), range(4)))
+        list(pool.map(lambda _: plain_extract(io.BytesIO(data), world), range(4)))
     assert os.listdir(world) == ["same"]
