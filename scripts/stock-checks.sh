@@ -121,6 +121,35 @@ check_limits() {
     clear_containers
 }
 
+check_rootless() { # an account's own engine has limits, as its service and from a shell
+    local pid read='cd /sys/fs/cgroup; cat memory.max cpu.max pids.max | xargs'
+    id ann >/dev/null 2>&1 || useradd -m ann
+    loginctl enable-linger ann
+    await test -S "/run/user/$(id -u ann)/bus"
+    as_ann() { runuser -u ann -- env -C / -u DOCKER_HOST PATH="$PATH" XDG_RUNTIME_DIR="/run/user/$(id -u ann)" "$@"; }
+    docker() { as_ann sampan "$@"; }
+    docker setup --rootless -y
+    import_busybox
+    run_web own 8083 -m 32m --memory-swap 32m --cpus 0.5 --pids-limit 50
+    equal "$(docker exec own sh -c "$read")" "$((32 << 20)) 50000 100000 50"
+    pid=$(show .State.Pid own)
+    as_ann systemctl --user restart sampan
+    equal "$(show .State.Pid own) $(fetch 127.0.0.1:8083)" "$pid hello"
+    quietly docker pause own && quietly docker unpause own
+    has "$(docker stats --no-stream --format '{{.MemUsage}} {{.PIDs}}' own)" "/ 32MiB 1"
+
+    as_ann systemctl --user --quiet disable --now sampan
+    docker daemon --rootless --detach
+    quietly docker update --cpus 1 --pids-limit 60 own
+    equal "$(docker exec own sh -c "$read")" "$((32 << 20)) 100000 100000 60"
+    docker run --name greedy -m 16m --memory-swap 16m busybox dd if=/dev/zero of=/dev/null bs=100M count=1 || true
+    equal "$(show .State.OOMKilled greedy)" true
+    quietly docker rm -f own greedy
+    kill "$(cat "/run/user/$(id -u ann)/sampan.pid")"
+    await eval '! pgrep -u ann -f sampan'
+    loginctl disable-linger ann
+}
+
 check_restart() { # of the service alone: containers run on, and the journal doesn't complain
     local pid since
     ensure_service

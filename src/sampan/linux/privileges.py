@@ -27,10 +27,7 @@ _NS_GET_USERNS = 0xB701  # <linux/nsfs.h>
 _OWN_GROUPS = ("/sys/fs/cgroup/cgroup.procs", "/sys/fs/cgroup/freezer/cgroup.procs")  # 2, 1
 
 NESTING = "in an LXC container, turn nesting on (Proxmox: features: nesting=1)"
-DELEGATION = (
-    "a rootless engine gets them from systemd, with cgroup version 2, when it runs as the service"
-    " that `sampan setup --rootless` installs"
-)
+DELEGATION = "a rootless engine gets them from the account's systemd, with cgroup version 2"
 
 
 class Privileged(Enum):

@@ -14,6 +14,7 @@ import os
 import shlex
 import shutil
 import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import takewhile
@@ -22,13 +23,18 @@ from pathlib import Path
 from sampan.errors import Unsupported
 from sampan.lib import needs
 from sampan.linux import libc, mounts, namespaces
-from sampan.linux.cgroups import ROOT, CgroupLayout
+from sampan.linux.cgroups import ROOT, CgroupLayout, CgroupVersion
 from sampan.linux.idmap import IdRange
 from sampan.linux.pidfd import read_start_tick
 from sampan.linux.privileges import read_privileges
 from sampan.runtime.subids import find_own_ids
 
-_MAPPING_S = 30.0
+_ANSWER_S = 10.0
+_SCOPE_CALL = (
+    "--user call org.freedesktop.systemd1 /org/freedesktop/systemd1"
+    " org.freedesktop.systemd1.Manager StartTransientUnit ssa(sv)a(sa(sv))"
+    " sampan-{pid}.scope fail 2 PIDs au 1 {pid} Delegate b true 0"
+)
 
 
 class NoUserNamespaces(Unsupported):
@@ -44,6 +50,8 @@ class NoUserNamespaces(Unsupported):
 
 def enter(netns: Path) -> None:
     """Join the namespaces that have `netns` mounted, or create them and it. Raises Unsupported."""
+    if not find_delegated_groups():
+        _ask_for_scope()
     if not _join(netns):
         create_namespaces()
         with ThreadPoolExecutor(1) as thread:  # which can't come back
@@ -91,7 +99,7 @@ def create_namespaces() -> None:
             libc.unshare(libc.CLONE_NEWUSER | libc.CLONE_NEWNS)
         except OSError as error:
             raise NoUserNamespaces(error) from error
-        _, said = mapper.communicate("\n", _MAPPING_S)
+        _, said = mapper.communicate("\n", _ANSWER_S)
     if mapper.returncode:
         raise Unsupported(f"subordinate ids can't be mapped: {said.strip()}")
     try:
@@ -125,6 +133,22 @@ def find_delegated_groups() -> list[Path]:
     return list(
         takewhile(lambda one: os.access(one / "cgroup.procs", os.W_OK), [own, *own.parents])
     )
+
+
+def _ask_for_scope() -> None:
+    """Have the account's systemd, if one runs, move this process out of its login session.
+
+    Only the groups below that systemd are the account's own.
+    """
+    busctl = shutil.which("busctl")
+    if busctl is None or CgroupLayout.detect().version is not CgroupVersion.V2:
+        return
+    call = _SCOPE_CALL.format(pid=os.getpid()).split()
+    with suppress(subprocess.SubprocessError):
+        subprocess.run([busctl, *call], capture_output=True, timeout=_ANSWER_S, check=True)
+        deadline = time.monotonic() + _ANSWER_S
+        while not find_delegated_groups() and time.monotonic() < deadline:  # a job does the move
+            time.sleep(0.01)
 
 
 def mount_delegated_group() -> None:
