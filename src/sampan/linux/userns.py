@@ -107,7 +107,8 @@ class UserNamespace:
         except BaseException:
             self._maker.close()
             raise
-        self.path = f"/proc/{os.getpid()}/fd/{self._descriptor}"
+        # runc takes any path that begins with /proc/PID for that process's own namespace
+        self.path = f"/proc/./{os.getpid()}/fd/{self._descriptor}"
 
     def close(self) -> None:
         """Release the namespace; containers in it keep running."""

@@ -1,6 +1,7 @@
 """User namespaces and what they own, on the running kernel."""
 
 import os
+import re
 import signal
 from pathlib import Path
 
@@ -27,6 +28,12 @@ def makers():
     """Processes of ours in other user namespaces."""
     children = Path(f"/proc/{os.getpid()}/task/{os.getpid()}/children").read_text().split()
     return [int(pid) for pid in children if idmap.read(int(pid))]
+
+
+def test_its_path_is_not_taken_for_the_namespace_of_our_own_process(userns):
+    """Newer versions of runc read /proc/PID/uid_map for any path that begins with /proc/PID."""
+    assert not re.match(r"/proc/\d", userns.path)
+    assert Path(userns.path).samefile(f"/proc/{makers()[0]}/ns/user")
 
 
 def test_network_namespaces_go_on_when_their_maker_was_killed(userns):
