@@ -20,3 +20,11 @@ def program(*names: str) -> str:
     found = next(filter(None, (shutil.which(name, path=path) for name in names)), None)
     assert found, f"no {' or '.join(names)}: run scripts/setup --tests"
     return found
+
+
+def write_script(path, commands=""):
+    """Write a shell script that stands in for a program, and return its path."""
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(f"#!/bin/sh\n{commands}\n")
+    path.chmod(0o755)
+    return path

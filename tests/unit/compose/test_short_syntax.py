@@ -33,31 +33,25 @@ def test_ports(spec, expected):
     assert parse_ports(spec) == expected
 
 
+def volume(source, target, **options):
+    return {"type": "volume", "source": source, "target": target, "volume": options}
+
+
+def bind(source, target, **options):
+    options["create_host_path"] = True
+    return {"type": "bind", "source": source, "target": target, "bind": options}
+
+
 @pytest.mark.parametrize(
     ("spec", "expected"),
     [
         ("/data", {"type": "volume", "target": "/data", "volume": {}}),
         ("/a", {"type": "volume", "target": "/a"}),
-        ("vol:/d", {"type": "volume", "source": "vol", "target": "/d", "volume": {}}),
-        (
-            "./x:/y:ro,z",
-            {
-                "type": "bind",
-                "source": "./x",
-                "target": "/y",
-                "read_only": True,
-                "bind": {"selinux": "z", "create_host_path": True},
-            },
-        ),
-        (
-            "vol:/d:nocopy",
-            {"type": "volume", "source": "vol", "target": "/d", "volume": {"nocopy": True}},
-        ),
-        (
-            r"C:\x:/y",
-            {"type": "bind", "source": r"C:\x", "target": "/y", "bind": {"create_host_path": True}},
-        ),
-        ("${V:-a:b}:/y", {"type": "volume", "source": "${V:-a:b}", "target": "/y", "volume": {}}),
+        ("vol:/d", volume("vol", "/d")),
+        ("vol:/d:nocopy", volume("vol", "/d", nocopy=True)),
+        ("${V:-a:b}:/y", volume("${V:-a:b}", "/y")),
+        ("./x:/y:ro,z", bind("./x", "/y", selinux="z") | {"read_only": True}),
+        (r"C:\x:/y", bind(r"C:\x", "/y")),
     ],
 )
 def test_volumes(spec, expected):
@@ -108,21 +102,9 @@ def test_durations(text, nanoseconds, shown):
     assert (Duration.read(text), str(Duration.read(text))) == (nanoseconds, shown)
 
 
-BAD_PORTS = (
-    "",
-    "x",
-    "80/foo",
-    "1.2.3:80:80",
-    "80-70",
-    "70000",
-    "80-90:1-2",
-    "-1",
-    "1:",
-    "8 0",
-    "+5",
-)
+BAD_NUMBERS = ("80-70", "70000", "80-90:1-2", "-1", "+5")
 BAD = {
-    parse_ports: BAD_PORTS,
+    parse_ports: (*BAD_NUMBERS, "", "x", "80/foo", "1.2.3:80:80", "1:", "8 0"),
     parse_volume: ("", "aa::b", "abc:", "aa:bb:cc:dd", ":/abc"),
     split: ("'a", '"a', "a\\", "a(b)", "`a", "$(a"),
     Bytes.read: ("5x", "", 1.5),

@@ -1,28 +1,15 @@
 """Process 1 is asked whether the machine goes down."""
 
-import pytest
-
+from programs import write_script
 from sampan.daemon import machine_end
 
 
-@pytest.fixture
-def systemd(tmp_path, monkeypatch):
-    """`systemd("word")`: what `systemctl is-system-running` says, with its status."""
+def test_systemd_tells_the_end_of_the_machine_from_that_of_a_service(tmp_path, monkeypatch):
     monkeypatch.setattr(machine_end, "SYSTEMD", tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path))
-
-    def say(word):
-        program = tmp_path / "systemctl"
-        program.write_text(f"#!/bin/sh\n[ $1 = is-system-running ] && echo {word}\nexit 1\n")
-        program.chmod(0o755)
-
-    return say
-
-
-def test_systemd_tells_the_end_of_the_machine_from_that_of_a_service(systemd):
     assert not machine_end.is_machine_stopping()  # no systemctl: nobody knows
     for word, expected in (("stopping", True), ("running", False), ("degraded", False)):
-        systemd(word)
+        write_script(tmp_path / "systemctl", f"[ $1 = is-system-running ] && echo {word}; exit 1")
         assert machine_end.is_machine_stopping() is expected
 
 

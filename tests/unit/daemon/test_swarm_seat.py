@@ -53,67 +53,54 @@ class Networks:
         return self.name
 
 
-def _seat(folder, made):
+@pytest.fixture
+def made():
+    return []
+
+
+@pytest.fixture
+def seat(tmp_path, made):
     def make():
         made.append(Swarming())
         return made[-1]
 
-    seat = SwarmSeat(folder, Workers(1), make)
+    seat = SwarmSeat(tmp_path / "state.json", Workers(1), make)
     seat.system = "this engine"
     return seat
 
 
-def test_networks_and_info_do_without_a_swarm(tmp_path):
-    async def work() -> None:
-        made = []
-        seat = _seat(tmp_path / "state.json", made)
-        await seat.start()
-        await seat.refresh()
-        networks = seat.networks(Networks("own"))
-        assert await networks.list(Filters()) == ["own"]
-        assert await networks.create(NetworkCreate(Name="a", Driver="bridge")) == "own"
-        assert seat.standing().LocalNodeState == "inactive"
-        await seat.close()
-        assert made == []
-
-    asyncio.run(work())
+async def test_networks_and_info_do_without_a_swarm(seat, made):
+    await seat.start()
+    await seat.refresh()
+    networks = seat.networks(Networks("own"))
+    assert await networks.list(Filters()) == ["own"]
+    assert await networks.create(NetworkCreate(Name="a", Driver="bridge")) == "own"
+    assert seat.standing().LocalNodeState == "inactive"
+    await seat.close()
+    assert made == []
 
 
-def test_what_only_a_swarm_can_answer_takes_the_seat_once(tmp_path):
-    async def work() -> None:
-        made = []
-        seat = _seat(tmp_path / "state.json", made)
-        await asyncio.gather(*(SwarmRouteBackend(seat).refresh() for _ in range(3)))
-        assert (len(made), made[0].api.refreshed, made[0].system) == (1, 3, "this engine")
-        assert seat.standing().LocalNodeState == "active"
-        networks = seat.networks(Networks("own"))
-        assert await networks.create(NetworkCreate(Name="a", Driver="overlay")) == "swarm"
-        await seat.close()
-        assert made[0].closed
-
-    asyncio.run(work())
+async def test_what_only_a_swarm_can_answer_takes_the_seat_once(seat, made):
+    await asyncio.gather(*(SwarmRouteBackend(seat).refresh() for _ in range(3)))
+    assert (len(made), made[0].api.refreshed, made[0].system) == (1, 3, "this engine")
+    assert seat.standing().LocalNodeState == "active"
+    networks = seat.networks(Networks("own"))
+    assert await networks.create(NetworkCreate(Name="a", Driver="overlay")) == "swarm"
+    await seat.close()
+    assert made[0].closed
 
 
-def test_a_member_takes_its_seat_at_the_start(tmp_path):
-    async def work() -> None:
-        made = []
-        (tmp_path / "state.json").write_text("{}")
-        await _seat(tmp_path / "state.json", made).start()
-        assert len(made) == 1
-
-    asyncio.run(work())
+async def test_a_member_takes_its_seat_at_the_start(seat, made, tmp_path):
+    (tmp_path / "state.json").write_text("{}")
+    await seat.start()
+    assert len(made) == 1
 
 
-def test_new_modules_aren_t_loaded_into_an_old_daemon(tmp_path, monkeypatch):
-    async def work() -> None:
-        made = []
-        seat = _seat(tmp_path / "state.json", made)
-        monkeypatch.setattr(swarm_seat.provenance, "read_stamp", lambda: (1, 2))
-        with pytest.raises(DaemonUpgraded, match="restart the daemon"):
-            await seat.take()
-        assert made == []
-
-    asyncio.run(work())
+async def test_new_modules_aren_t_loaded_into_an_old_daemon(seat, made, monkeypatch):
+    monkeypatch.setattr(swarm_seat.provenance, "read_stamp", lambda: (1, 2))
+    with pytest.raises(DaemonUpgraded, match="restart the daemon"):
+        await seat.take()
+    assert made == []
 
 
 def test_the_engine_is_loaded_without_a_swarm():

@@ -118,12 +118,8 @@ def test_attributes_that_only_tell_something_warn_nobody(name):
 def test_limits_of_steps_reach_them():
     limits = {"memory": "9000000", "memswap": "-1", "cpuquota": "5000", "cpusetcpus": "0"}
     host = parse_options("dockerfile.v0", limits).host
-    assert (host.Memory, host.MemorySwap, host.CpuQuota, host.CpusetCpus) == (
-        9000000,
-        -1,
-        5000,
-        "0",
-    )
+    assert (host.Memory, host.MemorySwap) == (9000000, -1)
+    assert (host.CpuQuota, host.CpusetCpus) == (5000, "0")
 
 
 def test_newer_buildx_says_which_digest_it_shows():

@@ -1,12 +1,11 @@
 import pytest
 
+from sampan.engine.events import EventLog
 from sampan.engine.networks import LocalNetworks, view
 from sampan.errors import Denied, InvalidArgument
 from sampan.network.model import OPTION_ENABLE_IPV6, OPTION_MTU, LocalNetwork, Pool, SandboxEndpoint
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkConfigReference, NetworkCreate
-
-pytestmark = pytest.mark.anyio
 
 
 class Service:
@@ -46,13 +45,8 @@ class Service:
         return {"c": SandboxEndpoint("e", text, text)} if text in self.busy else {}
 
 
-class Events:
-    def publish(self, *facts):
-        pass
-
-
 def networks(service):
-    return LocalNetworks(service=service, containers=None, events=Events())
+    return LocalNetworks(service=service, containers=None, events=EventLog())
 
 
 async def test_prune_leaves_only_networks_in_which_a_container_runs():
@@ -65,25 +59,18 @@ async def test_prune_leaves_only_networks_in_which_a_container_runs():
 
 async def test_every_field_of_a_request_counts():
     service = Service()
-    await networks(service).create(
-        NetworkCreate(Name="n", ConfigOnly=True, Options={OPTION_ENABLE_IPV6: "true"})
-    )
-    await networks(service).create(
-        NetworkCreate(
-            Name="n",
-            ConfigFrom=NetworkConfigReference(Network="base"),
-            EnableIPv6=False,
-            Options={OPTION_ENABLE_IPV6: "true"},
-        )
-    )
+    create, ipv6 = networks(service).create, {OPTION_ENABLE_IPV6: "true"}
+    await create(NetworkCreate(Name="n", ConfigOnly=True, Options=ipv6))
+    base = NetworkConfigReference(Network="base")
+    await create(NetworkCreate(Name="n", ConfigFrom=base, EnableIPv6=False, Options=ipv6))
     first, second = service.specs
     assert (first.config_only, first.enable_ipv6) == (True, True)
     assert first.options[OPTION_MTU] == "1400"
     assert (second.config_from, second.enable_ipv6, second.options) == ("base", False, {})
     with pytest.raises(InvalidArgument, match="ParseBool"):
-        await networks(service).create(NetworkCreate(Name="n", Options={OPTION_ENABLE_IPV6: "x"}))
+        await create(NetworkCreate(Name="n", Options={OPTION_ENABLE_IPV6: "x"}))
     with pytest.raises(Denied, match='scope "global"'):
-        await networks(service).create(NetworkCreate(Name="n", Scope="global"))
+        await create(NetworkCreate(Name="n", Scope="global"))
 
 
 async def test_the_answer_to_create_carries_the_warnings():

@@ -137,13 +137,11 @@ def test_the_secret_of_a_host_comes_first():
     assert find("ssh://git@h:8/x.git") == ""
 
 
-def test_secrets_of_web_servers():
+async def test_secrets_of_web_servers():
     secrets = Secrets(HTTP_AUTH_TOKEN_h="t", HTTP_AUTH_HEADER_g="Basic x")
-    found = [
-        asyncio.run(find_web_authorization(secrets, url))
-        for url in ("https://h:8/f", "http://g/f", "http://other/f")
-    ]
-    assert found == ["Bearer t", "Basic x", ""]
+    assert await find_web_authorization(secrets, "https://h:8/f") == "Bearer t"
+    assert await find_web_authorization(secrets, "http://g/f") == "Basic x"
+    assert await find_web_authorization(secrets, "http://other/f") == ""
 
 
 def test_ssh_needs_an_agent_of_the_client(tmp_path):

@@ -2,23 +2,18 @@
 
 import socket
 
+import pytest
+
 from sampan.lib.systemd import notify
 
 
-def test_the_state_reaches_the_socket(tmp_path, monkeypatch):
+@pytest.mark.parametrize(("bound", "named"), [("", ""), ("\0", "@")], ids=["file", "abstract"])
+def test_the_state_reaches_the_socket(tmp_path, monkeypatch, bound, named):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
-        listener.bind(str(tmp_path / "s"))
-        monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "s"))
+        listener.bind(f"{bound}{tmp_path}/s")
+        monkeypatch.setenv("NOTIFY_SOCKET", f"{named}{tmp_path}/s")
         notify("READY=1")
         assert listener.recv(100) == b"READY=1"
-
-
-def test_an_abstract_name_begins_with_an_at_sign(monkeypatch):
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
-        listener.bind("\0sampan-notify-test")
-        monkeypatch.setenv("NOTIFY_SOCKET", "@sampan-notify-test")
-        notify("STOPPING=1")
-        assert listener.recv(100) == b"STOPPING=1"
 
 
 def test_nobody_there_is_no_failure(tmp_path, monkeypatch, caplog):

@@ -15,11 +15,8 @@ def test_only_the_user_differs_from_what_crun_knows(tmp_path):
 
     root = ensure_crun_root(state, kept, 1000)
 
-    assert {file.name for file in (root / "c1").iterdir()} == {
-        "config.json",
-        "status",
-        "seccomp.bpf",
-    }
+    copied = {file.name for file in (root / "c1").iterdir()}
+    assert copied == {"config.json", "status", "seccomp.bpf"}
     assert (root / "c1" / "seccomp.bpf").read_bytes() == b"filter"
     config["process"]["user"]["uid"] = 1000
     assert json.loads((root / "c1" / "config.json").read_text()) == config

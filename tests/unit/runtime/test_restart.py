@@ -4,19 +4,13 @@ from sampan.errors import InvalidArgument
 from sampan.runtime.restart import check, decide_after_exit, decide_at_daemon_start
 from sampan.wire.containers import RestartSettings
 
+FIRST_RUN = {"run_s": 1.0, "restart_count": 0, "last_delay_s": 0.0}
+FAILURE = {"exit_code": 1, "stopped_by_user": False}
 
-def decide(name: str, **changes):
-    facts = {
-        "exit_code": 1,
-        "run_s": 1.0,
-        "restart_count": 0,
-        "last_delay_s": 0.0,
-        "stopped_by_user": False,
-        "maximum": 0,
-        **changes,
-    }
-    policy = RestartSettings(Name=name, MaximumRetryCount=facts.pop("maximum"))
-    return decide_after_exit(policy, **facts)
+
+def decide(name, maximum=0, **changes):
+    policy = RestartSettings(Name=name, MaximumRetryCount=maximum)
+    return decide_after_exit(policy, **FIRST_RUN | FAILURE | changes)
 
 
 @pytest.mark.parametrize("name", ["", "no"])

@@ -8,25 +8,23 @@ from sampan.compose.apply.containers import ProjectContainers
 from sampan.compose.model.attributes import DependsOn, FileReference
 from sampan.compose.model.model import FileObject
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
-from sampan.compose.plan.plan import PlanOptions, plan_up
-from unit.compose.plan.test_plan import project_of, service_of
+from unit.compose.plan.test_plan import project_of, service_of, up
 
 STARTED = DependsOn(condition="service_started")
 
 
 def pairs_of(project, observed=None, **options):
-    return find_pairs(
-        project, plan_up(project, observed or ObservedProject(), PlanOptions(**options))
-    )
+    return find_pairs(project, up(project, observed or ObservedProject(), **options))
 
 
-def test_new_containers_go_together_dependencies_first():
-    web, db = service_of("web", depends_on={"db": STARTED}), service_of("db")
-    pairs = pairs_of(project_of(web, db))
-    assert [(pair.create.name, pair.after) for pair in pairs] == [
-        ("p-db-1", frozenset()),
-        ("p-web-1", {"p-db-1"}),
-    ]
+@pytest.fixture
+def pairs():
+    return pairs_of(project_of(service_of("web", depends_on={"db": STARTED}), service_of("db")))
+
+
+def test_new_containers_go_together_dependencies_first(pairs):
+    found = [(pair.create.name, pair.after) for pair in pairs]
+    assert found == [("p-db-1", frozenset()), ("p-web-1", {"p-db-1"})]
 
 
 @pytest.mark.parametrize(
@@ -70,12 +68,6 @@ def news_of(*rows):
                 yield {"Name": name, "Error": {"Status": 409, "Message": "no"}}
             case _:
                 yield {"Name": name, "Started": True}
-
-
-@pytest.fixture
-def pairs():
-    web, db = service_of("web", depends_on={"db": STARTED}), service_of("db")
-    return pairs_of(project_of(web, db))
 
 
 def test_progress_is_told_as_step_by_step(pairs):

@@ -67,6 +67,7 @@ def test_reset_takes_away_and_override_stays_and_both_are_reported():
         ("version: '2'\nservices:\nweb:\n  build: .\n   ports:\n", 5, "mapping values are not"),
         ("a: {1: b}\n", 1, "non-string key in a: 1"),
         ("a: *nobody\n", 1, "unknown anchor"),
+        ("a: &x 1\nb: *nope\n", 2, "line 2, column 4: unknown anchor 'nope' referenced"),
         ("a: &a {b: *a}\n", 1, "contains itself"),
         ("a: {<<: 5}\n", 1, "map merge requires map"),
         ("a: !!int x\n", 1, "cannot decode `x` as a !!int"),
@@ -101,8 +102,3 @@ def test_an_anchor_defined_again_counts_for_the_aliases_behind_it():
     text = "a: &x {k: 1}\nb: *x\nc: &x {k: 2}\nd: *x\ne: {<<: *x, l: 'yes'}\n"
     found = read(text).tree
     assert (found["b"], found["d"], found["e"]) == ({"k": 1}, {"k": 2}, {"k": 2, "l": "yes"})
-
-
-def test_an_unknown_anchor_is_named():
-    with pytest.raises(BadSyntax, match=r"line 2, column 4: unknown anchor 'nope' referenced"):
-        read("a: &x 1\nb: *nope\n")

@@ -1,5 +1,6 @@
 """Projects without files."""
 
+from sampan.compose.model.attributes import DependsOn
 from sampan.compose.model.labels import DEPENDENCIES, WORKING_DIR
 from sampan.compose.plan.from_labels import read_project_from_labels
 from sampan.compose.plan.observe import ObservedContainer
@@ -8,18 +9,10 @@ from sampan.compose.plan.observe import ObservedContainer
 def test_labels_tell_what_services_depend_on():
     text = "db:service_healthy:true,gone:service_started:false"
     labels = {DEPENDENCIES: text, WORKING_DIR: "/srv"}
-    found = read_project_from_labels(
-        "p",
-        [
-            ObservedContainer(id="1", name="p-web-1", service="web", labels=labels),
-            ObservedContainer(id="2", name="p-db-1", service="db"),
-        ],
-    )
+    web = ObservedContainer(id="1", name="p-web-1", service="web", labels=labels)
+    db = ObservedContainer(id="2", name="p-db-1", service="db")
+    found = read_project_from_labels("p", [web, db])
     needs = found.services["web"].depends_on
-    assert (needs["db"].condition, needs["db"].restart, needs["db"].required) == (
-        "service_healthy",
-        True,
-        True,
-    )
+    assert needs["db"] == DependsOn(condition="service_healthy", restart=True, required=True)
     assert not needs["gone"].required
     assert not found.services["db"].depends_on

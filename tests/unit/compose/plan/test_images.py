@@ -38,9 +38,8 @@ def test_policies_that_never_pull(policy):
 
 
 def test_always_pulls_and_the_flag_wins_over_the_policy():
-    assert [a.reason for a in planned(HERE, ImageChoice(), pull_policy="always")] == [
-        "the policy is always"
-    ]
+    (pull,) = planned(HERE, ImageChoice(), pull_policy="always")
+    assert pull.reason == "the policy is always"
     assert planned(HERE, ImageChoice(pull="missing"), pull_policy="always") == []
 
 
@@ -70,9 +69,8 @@ def test_build_alone_gets_the_name_of_project_and_service():
 
 
 def test_build_on_demand_and_not_at_all():
-    assert [a.id for a in planned(HERE, ImageChoice(build=True), build=BUILD)] == [
-        "build image busybox"
-    ]
+    (build,) = planned(HERE, ImageChoice(build=True), build=BUILD)
+    assert build.id == "build image busybox"
     assert planned(HERE, ImageChoice(build=True)) == []
     (pull,) = planned({}, ImageChoice(no_build=True), build=BUILD)
     assert pull == replace(pull, optional=False)
@@ -84,9 +82,8 @@ def test_what_one_service_builds_isnt_missing_for_another(names):
     project = project_of(*(known[name] for name in names))
     pull, build = plan_images(project, {}, ImageChoice())
     assert (pull.id, pull.optional, build.key) == ("pull image busybox", True, "web")
-    assert [a.id for a in plan_images(project, {}, ImageChoice(build=True))] == [
-        "build image busybox"
-    ]
+    (build,) = plan_images(project, {}, ImageChoice(build=True))
+    assert build.id == "build image busybox"
     (pull,) = plan_images(project, {}, ImageChoice(no_build=True))
     assert not pull.optional
 

@@ -293,8 +293,7 @@ def test_services_that_wait_for_each_other_are_refused():
 
 
 def test_untouched_services_only_get_their_networks():
-    options = PlanOptions(untouched=frozenset({"web"}))
-    plan = plan_up(project_of(service_of("web")), ObservedProject(), options)
+    plan = up(project_of(WEB), ObservedProject(), untouched=frozenset({"web"}))
     assert steps(plan) == "create p_default"
 
 
@@ -309,11 +308,8 @@ def test_down_takes_containers_before_the_rest_and_leaves_orphans():
     assert steps(plan) == "remove p-web-1, remove p_default"
     assert plan.actions[1].after == {"remove container p-web-1"}
     every = plan_down(project_of(web), present, DownOptions(volumes=True, remove_orphans=True))
-    assert {action.subject for action in every.actions} == {
-        Subject.CONTAINER,
-        Subject.NETWORK,
-        Subject.VOLUME,
-    }
+    subjects = {action.subject for action in every.actions}
+    assert subjects == {Subject.CONTAINER, Subject.NETWORK, Subject.VOLUME}
     assert "remove p-gone-1" in steps(every)
 
 

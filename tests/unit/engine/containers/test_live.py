@@ -32,7 +32,7 @@ def test_without_a_task_nothing_runs():
         LiveContainers().task("abc")
 
 
-def test_background_finishes_what_must_be_and_cancels_the_rest(caplog):
+async def test_background_finishes_what_must_be_and_cancels_the_rest(caplog):
     done = []
 
     async def important():
@@ -42,19 +42,16 @@ def test_background_finishes_what_must_be_and_cancels_the_rest(caplog):
     async def broken():
         raise ZeroDivisionError
 
-    async def main():
-        background = Background()
-        background.spawn(asyncio.sleep(60), what="idle")
-        background.spawn(broken(), what="broken")
-        caller = asyncio.ensure_future(background.finish(important(), what="important"))
-        await asyncio.sleep(0)
-        caller.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await caller
-        await background.aclose()
-
-    with caplog.at_level(logging.ERROR):
-        asyncio.run(main())
+    caplog.set_level(logging.ERROR)
+    background = Background()
+    background.spawn(asyncio.sleep(60), what="idle")
+    background.spawn(broken(), what="broken")
+    caller = asyncio.ensure_future(background.finish(important(), what="important"))
+    await asyncio.sleep(0)
+    caller.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await caller
+    await background.aclose()
     assert done == ["important"]
     assert "what=broken" in caplog.text
 

@@ -63,41 +63,22 @@ def test_a_failed_start_keeps_the_status():
     assert (after.state.status, after.state.error, after.state.exit_code) == ("created", "no", 127)
 
 
+def start(before, *, by_user):
+    facts = {"config": before.config, "networks": {}, "ports": (), "sandbox": "", "health": None}
+    return record.mark_started(before, pid=8, now_ns=11, restart_count=2, by_user=by_user, **facts)
+
+
 def test_a_new_run_forgets_the_last_one_s_facts():
-    before = full()
-    before = replace(
-        before, state=replace(before.state, error="x", exit_code=3, manually_stopped=True)
-    )
-    after = record.mark_started(
-        before,
-        pid=8,
-        now_ns=11,
-        config=before.config,
-        networks={},
-        ports=(),
-        sandbox="",
-        health=None,
-        restart_count=2,
-        by_user=True,
-    )
+    last = replace(full().state, error="x", exit_code=3, manually_stopped=True)
+    after = start(replace(full(), state=last), by_user=True)
     assert after.state == RunState(pid=8, started_ns=11)
     assert after.restart_count == 2
 
 
 def test_a_stop_asked_for_during_a_policy_s_start_stays():
     before = record.mark_stop_requested(container())
-    facts = {
-        "pid": 8,
-        "now_ns": 1,
-        "config": before.config,
-        "networks": {},
-        "ports": (),
-        "sandbox": "",
-        "health": None,
-        "restart_count": 1,
-    }
-    assert record.mark_started(before, **facts, by_user=False).state.manually_stopped
-    assert not record.mark_started(before, **facts, by_user=True).state.manually_stopped
+    assert start(before, by_user=False).state.manually_stopped
+    assert not start(before, by_user=True).state.manually_stopped
 
 
 def test_every_label_is_an_event_attribute():

@@ -1,5 +1,6 @@
 import asyncio
 from functools import partial
+from statistics import mode
 
 import pytest
 
@@ -14,18 +15,11 @@ from sampan.engine.containers.registry import (
 )
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
-from sampan.store.metadata import Database, Documents
+from sampan.store.metadata import Documents
 from unit.engine.containers.samples import container
 
 
-@pytest.fixture
-def open_registry(tmp_path):
-    database = Database(tmp_path / "db")
-    yield partial(opened, database)
-    database.close()
-
-
-async def opened(database) -> ContainerRegistry:
+async def reopen(database):
     registry = ContainerRegistry(documents=Documents(database, "container"), workers=Workers())
     await registry.load()
     return registry
@@ -38,8 +32,7 @@ async def added(registry, name="box"):
     return one
 
 
-async def test_containers_are_found_by_id_name_and_prefix(open_registry):
-    registry = await open_registry()
+async def test_containers_are_found_by_id_name_and_prefix(registry):
     one = await added(registry)
     for text in (one.id, "box", "/box", one.id[:8]):
         assert registry.get(text) is one
@@ -47,17 +40,12 @@ async def test_containers_are_found_by_id_name_and_prefix(open_registry):
         registry.get("nope")
     for number in range(17):
         await added(registry, f"b{number}")
-    twice = next(
-        digit
-        for digit in "0123456789abcdef"
-        if sum(other.id.startswith(digit) for other in registry.list()) > 1
-    )
+    twice = mode(other.id[0] for other in registry.list())
     with pytest.raises(AmbiguousId, match="Multiple IDs found with provided prefix"):
         registry.get(twice)
 
 
-async def test_a_name_has_one_holder_until_it_is_removed(open_registry):
-    registry = await open_registry()
+async def test_a_name_has_one_holder_until_it_is_removed(registry):
     one = await added(registry)
     with pytest.raises(ContainerNameTaken, match=f'name "/box" is already in use .* "{one.id}"'):
         registry.reserve("box", container().id)
@@ -68,37 +56,33 @@ async def test_a_name_has_one_holder_until_it_is_removed(open_registry):
     assert not registry.is_taken("box")
 
 
-async def test_committed_changes_survive_and_unsaved_ones_do_not(open_registry):
-    registry = await open_registry()
+async def test_committed_changes_survive_and_unsaved_ones_do_not(registry, database):
     one = await added(registry)
     await registry.update(one.id, partial(record.set_name, name="new"))
     await registry.update_unsaved(one.id, partial(record.set_paused, value=True))
     assert registry.get(one.id).state.paused
-    again = await open_registry()
+    again = await reopen(database)
     assert again.get(one.id).name == "new"
     assert not again.get(one.id).state.paused
 
 
-async def test_what_is_about_to_be_removed_is_saved_without_a_sync(open_registry, monkeypatch):
+async def test_what_is_about_to_be_removed_is_saved_without_a_sync(registry, database, monkeypatch):
     unsynced = []
     put = Documents.put_unsynced
     monkeypatch.setattr(
         Documents, "put_unsynced", lambda *words: (unsynced.append(words[1]), put(*words))
     )
-
-    registry = await open_registry()
     one, other = await added(registry), await added(registry, "other")
     with registry.leaving(one.id):
         await registry.update(one.id, record.mark_stop_requested)
         await registry.update(other.id, record.mark_stop_requested)
     await registry.update(one.id, partial(record.set_name, name="new"))
-    again = (await open_registry()).get(one.id)
+    again = (await reopen(database)).get(one.id)
     assert (again.state.manually_stopped, again.name) == (True, "new")
     assert unsynced == [one.id]
 
 
-async def test_concurrent_updates_do_not_lose_each_other(open_registry):
-    registry = await open_registry()
+async def test_concurrent_updates_do_not_lose_each_other(registry):
     one = await added(registry)
     await asyncio.gather(
         *(registry.update(one.id, partial(_count, by=1)) for _ in range(20)),
@@ -112,17 +96,15 @@ def _count(one, by):
     return replace(one, restart_count=one.restart_count + by)
 
 
-async def test_a_removed_container_can_not_be_changed(open_registry):
-    registry = await open_registry()
+async def test_a_removed_container_can_not_be_changed(registry, database):
     one = await added(registry)
     await registry.remove(one.id)
     with pytest.raises(NoSuchContainer):
         await registry.update(one.id, record.mark_stop_requested)
-    assert (await open_registry()).list() == []
+    assert (await reopen(database)).list() == []
 
 
-async def test_users_dont_wait_for_ever_behind_a_start_that_hangs(open_registry):
-    registry = await open_registry()
+async def test_users_dont_wait_for_ever_behind_a_start_that_hangs(registry):
     one = await added(registry)
     async with registry.lock(one.id):
         with pytest.raises(Busy, match="still being started or removed"):
@@ -132,8 +114,7 @@ async def test_users_dont_wait_for_ever_behind_a_start_that_hangs(open_registry)
         pass
 
 
-async def test_users_of_an_image_follow_every_change(open_registry):
-    registry = await open_registry()
+async def test_users_of_an_image_follow_every_change(registry):
     first, second = await added(registry, "a"), await added(registry, "b")
     assert {one.id for one in registry.using_image(first.image_id)} == {first.id, second.id}
     mounted = MountPoint(type="image", source="x", destination="/x", image_id="sha256:other")
@@ -144,8 +125,7 @@ async def test_users_of_an_image_follow_every_change(open_registry):
     assert {one.id for one in registry.using_image(first.image_id)} == {second.id, third.id}
 
 
-async def test_many_images_are_asked_for_with_one_look_at_the_containers(open_registry):
-    registry = await open_registry()
+async def test_many_images_are_asked_for_with_one_look_at_the_containers(registry):
     for number in range(50):
         await added(registry, f"c{number}")
     registry._records = records = CountingDict(registry._records)

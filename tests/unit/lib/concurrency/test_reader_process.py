@@ -34,13 +34,13 @@ def read(tmp_path, monkeypatch):
     return run
 
 
-def test_the_answer_comes_back_as_json(read):
+async def test_the_answer_comes_back_as_json(read):
     answer = read("return len(sys.stdin.buffer.read())", lambda file: file.write(b"x" * 300_000))
-    assert asyncio.run(answer) == b"300000"
+    assert await answer == b"300000"
 
 
-def test_a_reader_may_stop_early(read):
-    assert asyncio.run(read("return 1", lambda file: file.write(b"x" * 300_000))) == b"1"
+async def test_a_reader_may_stop_early(read):
+    assert await read("return 1", lambda file: file.write(b"x" * 300_000)) == b"1"
 
 
 @pytest.mark.parametrize(
@@ -53,30 +53,26 @@ def test_a_reader_may_stop_early(read):
         ("os.kill(os.getpid(), signal.SIGKILL)", "ended with status -9"),
     ],
 )
-def test_whatever_goes_wrong_is_a_reason(read, work, reason):
+async def test_whatever_goes_wrong_is_a_reason(read, work, reason):
     with pytest.raises(NotRead, match=reason):
-        asyncio.run(read(work))
+        await read(work)
 
 
-def test_what_can_not_be_sent_is_told_as_it_is(read):
+async def test_what_can_not_be_sent_is_told_as_it_is(read):
     def fail(_):
         raise FileNotFoundError("no layer")
 
     with pytest.raises(FileNotFoundError, match="no layer"):
-        asyncio.run(read("return len(sys.stdin.buffer.read())", fail))
+        await read("return len(sys.stdin.buffer.read())", fail)
 
 
-def test_who_leaves_ends_the_reader(read, tmp_path):
+async def test_who_leaves_ends_the_reader(read, tmp_path):
     os.mkfifo(tmp_path / "pid")
-
-    async def main():
-        work = "Path(sys.argv[1], 'pid').write_text(str(os.getpid())); signal.pause()"
-        task = asyncio.create_task(read(work))
-        reader = int(await asyncio.to_thread((tmp_path / "pid").read_text))
-        task.cancel()
-        with suppress(asyncio.CancelledError):
-            await task
-        return reader
-
+    work = "Path(sys.argv[1], 'pid').write_text(str(os.getpid())); signal.pause()"
+    task = asyncio.create_task(read(work))
+    reader = int(await asyncio.to_thread((tmp_path / "pid").read_text))
+    task.cancel()
+    with suppress(asyncio.CancelledError):
+        await task
     with pytest.raises(ProcessLookupError):
-        os.kill(asyncio.run(main()), 0)
+        os.kill(reader, 0)

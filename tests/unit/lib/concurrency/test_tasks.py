@@ -9,21 +9,30 @@ import pytest
 from sampan.lib.concurrency.tasks import TaskGroup, handle_signal, read_while, repeat, tasks_beside
 
 
-def test_what_fails_is_logged_and_done_again(caplog):
-    async def main():
-        times, done = [], asyncio.Event()
+async def fail():
+    raise ValueError("broken")
 
-        async def work():
-            times.append(len(times))
-            if len(times) == 1:
-                raise ValueError("once")
-            done.set()
 
-        task = asyncio.create_task(repeat(work, every_s=0, complaint="not counted"))
-        await done.wait()
-        task.cancel()
+async def wait(ended):
+    """Wait until cancelled, and note that in `ended`."""
+    try:
+        await asyncio.Event().wait()
+    finally:
+        ended.append(True)
 
-    asyncio.run(main())
+
+async def test_what_fails_is_logged_and_done_again(caplog):
+    times, done = [], asyncio.Event()
+
+    async def work():
+        times.append(len(times))
+        if len(times) == 1:
+            raise ValueError("once")
+        done.set()
+
+    task = asyncio.create_task(repeat(work, every_s=0, complaint="not counted"))
+    await done.wait()
+    task.cancel()
     (record,) = caplog.records
     assert record.getMessage() == "not counted"
     assert record.exc_info
@@ -31,23 +40,13 @@ def test_what_fails_is_logged_and_done_again(caplog):
 
 async def test_tasks_beside_end_with_the_body_and_a_failure_ends_it():
     ended = []
-
-    async def wait():
-        try:
-            await asyncio.Event().wait()
-        finally:
-            ended.append(True)
-
-    async def fail():
-        raise ValueError("broken")
-
     async with tasks_beside() as group:
-        group.create_task(wait())
+        group.create_task(wait(ended))
         await asyncio.sleep(0)
     assert ended == [True]
     with pytest.raises(ExceptionGroup) as failures:
         async with tasks_beside() as group:
-            group.create_task(wait())
+            group.create_task(wait(ended))
             group.create_task(fail())
             await asyncio.Event().wait()
     assert [str(error) for error in failures.value.exceptions] == ["broken"]
@@ -60,45 +59,31 @@ async def _numbers():
         await asyncio.sleep(0)
 
 
-def test_a_failure_comes_after_the_last_item():
-    async def main():
-        found = []
-
-        async def work():
-            raise ValueError("late")
-
-        with pytest.raises(ValueError, match="late"):
-            async for number in read_while(work, _numbers(), lambda: found.append("end")):
-                found.append(number)
-        return found
-
-    assert sorted(map(str, asyncio.run(main()))) == ["0", "1", "2", "end"]
+async def test_a_failure_comes_after_the_last_item():
+    found = []
+    with pytest.raises(ValueError, match="broken"):
+        async for number in read_while(fail, _numbers(), lambda: found.append("end")):
+            found.append(number)
+    assert sorted(map(str, found)) == ["0", "1", "2", "end"]
 
 
 async def test_a_reader_that_leaves_ends_the_work():
-    ended = asyncio.Event()
-
-    async def work():
-        try:
-            await asyncio.Event().wait()
-        finally:
-            ended.set()
-
-    reading = read_while(work, _numbers(), lambda: None)
+    ended = []
+    reading = read_while(lambda: wait(ended), _numbers(), lambda: None)
     await anext(reading)
     await asyncio.sleep(0)
     await reading.aclose()
-    assert ended.is_set()
+    assert ended
 
 
 async def test_a_task_that_fails_after_the_body_is_the_groups_failure():
-    async def fail():
+    async def fail_late():
         await asyncio.sleep(0)
-        raise ValueError("late")
+        await fail()
 
     with pytest.raises(ExceptionGroup):
         async with TaskGroup() as group:
-            group.create_task(fail())
+            group.create_task(fail_late())
     assert not asyncio.current_task().cancelling()
 
 

@@ -75,15 +75,14 @@ def test_the_failure_of_a_writer_whose_reader_has_left_is_not_logged(caplog) -> 
     assert not caplog.text
 
 
-async def test_consumed_feeds_the_reader_everything() -> None:
-    def read(source: BlockingSource) -> int:
-        total = 0
-        while data := source.read(1000):
-            total += len(data)
-        return total
+def read_to_end(source):
+    return b"".join(iter(lambda: source.read(1000), b""))
 
-    pieces = _pieces(*[b"y" * 70_000] * 40)
-    assert await stream_to_thread(pieces, read) == 70_000 * 40
+
+@pytest.mark.parametrize(("size", "count"), [(70_000, 40), (1 << 20, 12)])
+async def test_consumed_feeds_everything_in_order_also_past_the_buffer_limit(size, count):
+    data = [bytes([number]) * size for number in range(count)]
+    assert await stream_to_thread(_pieces(*data), read_to_end) == b"".join(data)
 
 
 async def test_consumed_does_not_wait_for_what_the_reader_does_not_want() -> None:
@@ -91,61 +90,32 @@ async def test_consumed_does_not_wait_for_what_the_reader_does_not_want() -> Non
     assert await stream_to_thread(pieces, lambda source: source.read(5)) == b"yyyyy"
 
 
-async def test_a_broken_source_fails_the_reader_too() -> None:
+@pytest.mark.parametrize("own_failure", [None, ValueError("truncated archive")])
+async def test_a_broken_source_fails_the_reader_and_wins_over_its_failure(own_failure):
     seen = []
 
-    async def broken() -> AsyncIterator[bytes]:
+    async def broken():
         yield b"z"
         raise ConnectionResetError("client went")
 
-    def read(source: BlockingSource) -> None:
+    def read(source):
         try:
-            while source.read(10):
-                pass
+            read_to_end(source)
         except OSError as error:
             seen.append(error)
-            raise
+            raise own_failure or error from None
 
     with pytest.raises(ConnectionResetError):
         await stream_to_thread(broken(), read)
     assert len(seen) == 1
 
 
-async def test_consumed_keeps_order_past_the_buffer_limit() -> None:
-    data = [bytes([number]) * (1 << 20) for number in range(12)]
-
-    def read(source: BlockingSource) -> bytes:
-        found = bytearray()
-        while chunk := source.read(70_000):
-            found += chunk
-        return bytes(found)
-
-    assert await stream_to_thread(_pieces(*data), read) == b"".join(data)
-
-
-async def test_the_sources_failure_wins_over_what_the_reader_makes_of_it() -> None:
-    async def broken() -> AsyncIterator[bytes]:
-        yield b"z"
-        raise ConnectionResetError("client went")
-
-    def read(source: BlockingSource) -> None:
-        try:
-            while source.read(10):
-                pass
-        except OSError as error:
-            raise ValueError("truncated archive") from error
-
-    with pytest.raises(ConnectionResetError):
-        await stream_to_thread(broken(), read)
-
-
-def test_cancelling_consumed_ends_the_reading_thread() -> None:
+async def test_cancelling_consumed_ends_the_reading_thread() -> None:
     ended = []
 
     def read(source: BlockingSource) -> None:
         try:
-            while source.read(10):
-                pass
+            read_to_end(source)
         except Cancelled:
             ended.append(True)
             raise
@@ -154,14 +124,11 @@ def test_cancelling_consumed_ends_the_reading_thread() -> None:
         yield b"x"
         await asyncio.sleep(60)
 
-    async def main() -> None:
-        task = asyncio.create_task(stream_to_thread(stalled(), read))
-        await asyncio.sleep(0.05)
-        task.cancel()
-        await asyncio.wait([task])
-        assert task.cancelled()
-
-    asyncio.run(main())
+    task = asyncio.create_task(stream_to_thread(stalled(), read))
+    await asyncio.sleep(0.05)
+    task.cancel()
+    await asyncio.wait([task])
+    assert task.cancelled()
     assert ended
 
 

@@ -89,40 +89,19 @@ def test_parse_errors_are_gos(text, message):
 
 
 @pytest.mark.parametrize(
-    ("text", "message"),
+    ("action", "column", "reason"),
     [
-        (
-            "{{.NoSuch}}",
-            'template: :1:2: executing "" at <.NoSuch>: map has no entry for key "NoSuch"',
-        ),
-        (
-            "{{.State.NoSuch}}",
-            'template: :1:8: executing "" at <.State.NoSuch>: map has no entry for key "NoSuch"',
-        ),
-        (
-            "{{index .Config.Env 9}}",
-            (
-                'template: :1:2: executing "" at <index .Config.Env 9>: '
-                "error calling index: index out of range: 9"
-            ),
-        ),
-        (
-            "{{.Name.X}}",
-            'template: :1:7: executing "" at <.Name.X>: can\'t evaluate field X in type string',
-        ),
-        (
-            '{{eq 1 "a"}}',
-            (
-                'template: :1:2: executing "" at <eq 1 "a">: error calling eq: '
-                "incompatible types for comparison"
-            ),
-        ),
+        (".NoSuch", 2, 'map has no entry for key "NoSuch"'),
+        (".State.NoSuch", 8, 'map has no entry for key "NoSuch"'),
+        ("index .Config.Env 9", 2, "error calling index: index out of range: 9"),
+        (".Name.X", 7, "can't evaluate field X in type string"),
+        ('eq 1 "a"', 2, "error calling eq: incompatible types for comparison"),
     ],
 )
-def test_execution_errors_are_gos(text, message):
+def test_execution_errors_are_gos(action, column, reason):
     with pytest.raises(TemplateError) as caught:
-        Template(text).render(DATA)
-    assert str(caught.value) == message
+        Template("{{" + action + "}}").render(DATA)
+    assert str(caught.value) == f'template: :1:{column}: executing "" at <{action}>: {reason}'
 
 
 def test_records_compute_fields_and_call_methods():

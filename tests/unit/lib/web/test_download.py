@@ -34,8 +34,8 @@ class Server:
             yield self
 
 
-async def fetch(url):
-    async with open_url(url, aiohttp.ClientTimeout(total=10)) as response:
+async def fetch(url, **options):
+    async with open_url(url, aiohttp.ClientTimeout(total=10), **options) as response:
         return response.status, await response.read()
 
 
@@ -51,26 +51,20 @@ def surroundings(monkeypatch, tmp_path):
     return monkeypatch
 
 
-def test_passwords_of_netrc_stay_at_home():
-    async def main():
-        async with Server().running() as server:
-            assert await fetch(f"http://{server.host}/x") == (200, b"hi")
-            return server.heads
-
-    (head,) = asyncio.run(main())
+async def test_passwords_of_netrc_stay_at_home():
+    async with Server().running() as server:
+        assert await fetch(f"http://{server.host}/x") == (200, b"hi")
+    (head,) = server.heads
     assert "authorization" not in head.lower()
 
 
-def test_proxies_of_the_environment_are_used_with_their_own_password_only(surroundings):
-    async def main():
-        async with Server().running() as proxy:
-            surroundings.setenv("HTTP_PROXY", f"ann:secret@{proxy.host}")
-            assert await fetch("http://files.example/x") == (200, b"hi")
-            surroundings.setenv("HTTP_PROXY", proxy.host)
-            await fetch("http://files.example/x")
-            return proxy.heads
-
-    first, second = asyncio.run(main())
+async def test_proxies_of_the_environment_are_used_with_their_own_password_only(surroundings):
+    async with Server().running() as proxy:
+        surroundings.setenv("HTTP_PROXY", f"ann:secret@{proxy.host}")
+        assert await fetch("http://files.example/x") == (200, b"hi")
+        surroundings.setenv("HTTP_PROXY", proxy.host)
+        await fetch("http://files.example/x")
+    first, second = proxy.heads
     assert first.startswith("GET http://files.example/x ")
     assert "Proxy-Authorization: Basic YW5uOnNlY3JldA==" in first
     assert "authorization" not in second.lower()
@@ -89,31 +83,15 @@ async def test_a_proxy_that_is_asked_by_tls_shows_its_certificate(surroundings, 
         assert await fetch("http://files.example/x") == (200, b"hi")
 
 
-def test_a_password_in_the_url_goes_to_its_own_host_only():
-    async def main():
-        async with Server().running() as first, Server().running() as second:
-            first.answer = f"302 Found\r\nLocation: http://{second.host}/y\r\n\r\n"
-            assert await fetch(f"http://ann:secret@{first.host}/x") == (200, b"hi")
-            return first.heads[0], second.heads[0]
-
-    first, second = asyncio.run(main())
-    assert "Authorization: Basic" in first
-    assert "authorization" not in second.lower()
-
-
-def test_an_authorization_stays_with_its_server():
-    async def main():
-        async with Server().running() as first, Server().running() as second:
-            first.answer = f"302 Found\r\nLocation: http://{second.host}/y\r\n\r\n"
-            limits = aiohttp.ClientTimeout(total=10)
-            url = f"http://ann:secret@{first.host}/x"
-            async with open_url(url, limits, authorization="Bearer t") as response:
-                assert response.status == 200
-            return first.heads[0], second.heads[0]
-
-    first, second = asyncio.run(main())
-    assert "Authorization: Bearer t\r\n" in first
-    assert "authorization" not in second.lower()
+@pytest.mark.parametrize(
+    ("options", "sent"), [({}, "Basic "), ({"authorization": "Bearer t"}, "Bearer t\r\n")]
+)
+async def test_a_password_in_the_url_or_an_authorization_stays_with_its_server(options, sent):
+    async with Server().running() as first, Server().running() as second:
+        first.answer = f"302 Found\r\nLocation: http://{second.host}/y\r\n\r\n"
+        assert await fetch(f"http://ann:secret@{first.host}/x", **options) == (200, b"hi")
+    assert f"Authorization: {sent}" in first.heads[0]
+    assert "authorization" not in second.heads[0].lower()
 
 
 async def test_redirects_have_an_end():

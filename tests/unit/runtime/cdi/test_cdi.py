@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from programs import write_script
 from sampan.errors import Internal, Unsupported
 from sampan.runtime.additions import SpecAdditions
 from sampan.runtime.cdi.files import read_catalogue
@@ -27,9 +28,7 @@ def edit(tmp_path):
     """Return the spec of a container with these requests, on a runtime with these features."""
 
     def apply(*requests, features=None, taken=(), linux=None, **settings):
-        runtime = tmp_path / "runtime"
-        runtime.write_text(f"#!/bin/sh\necho '{json.dumps({'linux': features})}'")
-        runtime.chmod(0o755)
+        runtime = write_script(tmp_path / "runtime", f"echo '{json.dumps({'linux': features})}'")
         host = HostSettings(DeviceRequests=list(requests))
         wanted = {"args": ("sh",), "env": ("A=0", "B=0"), "rootfs": "/r", "cgroup_path": "/c"}
         spec = build_spec(SpecInput(host=host, facts=HostLimits(), uid=5, gid=6, **wanted))

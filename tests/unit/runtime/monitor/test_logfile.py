@@ -23,6 +23,18 @@ def names(path):
     return sorted(entry.name for entry in path.parent.iterdir())
 
 
+def write_log(path, *pieces, **options):
+    """Write a log from its opening to its closing."""
+    log = LogFile(str(path), **options)
+    for piece in pieces:
+        log.write("stdout", piece)
+    log.close()
+
+
+def numbers(count):
+    return [b"%d\n" % number for number in range(count)]
+
+
 @pytest.fixture
 def path(tmp_path):
     return tmp_path / "x.log"
@@ -40,9 +52,7 @@ def path(tmp_path):
     ],
 )
 def test_text_comes_back_as_it_was(path, text):
-    log = LogFile(str(path))
-    log.write("stdout", text)
-    log.close()
+    write_log(path, text)
     assert texts(path).encode() == text
     assert len(rows(path)) == text.count(b"\n")
 
@@ -74,11 +84,8 @@ def test_lines_wait_for_their_end_but_not_for_the_other_stream(path):
 @pytest.mark.parametrize("size", [LINE_BYTES - 1, LINE_BYTES, LINE_BYTES + 1, 5 * LINE_BYTES + 7])
 @pytest.mark.parametrize("step", [1000, 65536])
 def test_long_lines_are_cut_and_only_the_last_piece_has_a_newline(path, size, step):
-    log = LogFile(str(path))
     text = b"x" * size + b"\nnext\n"
-    for start in range(0, len(text), step):
-        log.write("stdout", text[start : start + step])
-    log.close()
+    write_log(path, *(text[start : start + step] for start in range(0, len(text), step)))
     pieces = [row["log"] for row in rows(path)]
     assert "".join(pieces).encode() == text
     assert max(len(piece.rstrip("\n")) for piece in pieces) <= LINE_BYTES
@@ -93,10 +100,7 @@ def test_cutting_spares_characters(path):
 
 
 def test_rotation_keeps_so_many_files_and_loses_only_the_oldest(path):
-    log = LogFile(str(path), max_size_bytes=2000, max_files=3)
-    for number in range(200):
-        log.write("stdout", b"%04d\n" % number)
-    log.close()
+    write_log(path, *(b"%04d\n" % n for n in range(200)), max_size_bytes=2000, max_files=3)
     files = names(path)
     assert files == ["x.log", "x.log.1", "x.log.2"]
     found = [int(row["log"]) for name in reversed(files) for row in rows(path.parent / name)]
@@ -137,10 +141,7 @@ def test_rotated_files_are_compressed(path):
 
 def test_rotating_faster_than_compressing_loses_nothing_and_catches_up(path, monkeypatch):
     monkeypatch.setattr(rotation, "CLOSE_S", 20)  # a busy machine compresses slowly
-    log = LogFile(str(path), max_size_bytes=1000, max_files=30, compress=True)
-    for number in range(200):
-        log.write("stdout", b"%d\n" % number)
-    log.close()
+    write_log(path, *numbers(200), max_size_bytes=1000, max_files=30, compress=True)
     assert not [name for name in names(path) if name.endswith(".part")]
     files = [path, *(path.with_name(f"x.log.{n}.gz") for n in range(1, len(names(path))))]
     text = b"".join(
@@ -157,18 +158,13 @@ def test_a_compressor_that_takes_too_long_is_given_up_at_the_end(path, monkeypat
 
     monkeypatch.setattr(rotation, "compress_in_child", sleepy)
     monkeypatch.setattr(rotation, "CLOSE_S", 0.05)
-    log = LogFile(str(path), max_size_bytes=500, max_files=3, compress=True)
-    for number in range(20):
-        log.write("stdout", b"%d\n" % number)
-    log.close()
+    write_log(path, *numbers(20), max_size_bytes=500, max_files=3, compress=True)
     assert names(path) == ["x.log", "x.log.1", "x.log.2"]
 
 
 def test_a_half_record_of_a_power_cut_spoils_only_itself(path):
     path.write_bytes(b'{"log":"one\\n","stream":"std')
-    log = LogFile(str(path))
-    log.write("stdout", b"two\n")
-    log.close()
+    write_log(path, b"two\n")
     assert json.loads(path.read_bytes().splitlines()[1])["log"] == "two\n"
 
 
@@ -191,13 +187,9 @@ def test_a_full_disk_loses_lines_but_leaves_no_half_record(path, monkeypatch):
 
 def test_an_existing_log_is_continued(path):
     for text in (b"one\n", b"two\n"):
-        log = LogFile(str(path))
-        log.write("stdout", text)
-        log.close()
+        write_log(path, text)
     assert texts(path) == "one\ntwo\n"
 
 
 def test_a_log_that_cannot_be_written_stops_nobody(tmp_path):
-    log = LogFile(str(tmp_path / "no/such/folder"))
-    log.write("stdout", b"x\n")
-    log.close()
+    write_log(tmp_path / "no/such/folder", b"x\n")

@@ -26,14 +26,18 @@ def groups(tmp_path, *hierarchies):
     return found
 
 
-def test_a_created_container_gets_the_byte_it_waits_for(quick, state):
+@pytest.fixture
+def waiting(state):
+    """The end of the pipe at which a created container waits."""
     os.mkfifo(state / "exec.fifo")
-    waiting = os.open(state / "exec.fifo", os.O_RDONLY | os.O_NONBLOCK)
-    try:
-        assert quick.start("one")
-        assert os.read(waiting, 2) == b"\0"
-    finally:
-        os.close(waiting)
+    descriptor = os.open(state / "exec.fifo", os.O_RDONLY | os.O_NONBLOCK)
+    yield descriptor
+    os.close(descriptor)
+
+
+def test_a_created_container_gets_the_byte_it_waits_for(quick, state, waiting):
+    assert quick.start("one")
+    assert os.read(waiting, 2) == b"\0"
     assert not (state / "exec.fifo").exists()  # that's how crun sees that it runs
 
 
@@ -95,22 +99,11 @@ def test_a_scope_with_processes_is_left_to_crun_with_its_state(scope, state):
     assert (state / "status").exists()
 
 
-@pytest.mark.parametrize(
-    "argv",
-    [
-        ["/usr/bin/runc", "--root", "ROOT"],
-        ["/usr/bin/crun", "--debug", "--root", "ROOT"],
-    ],
-)
-def test_other_runtimes_and_options_are_called(argv, state, tmp_path):
+@pytest.mark.parametrize("words", [["/usr/bin/runc"], ["/usr/bin/crun", "--debug"]])
+def test_other_runtimes_and_options_are_called(words, state, waiting, tmp_path):
     groups(tmp_path, "memory")
-    os.mkfifo(state / "exec.fifo")
-    waiting = os.open(state / "exec.fifo", os.O_RDONLY | os.O_NONBLOCK)
-    words = [str(state.parent) if word == "ROOT" else word for word in argv]
-    quick = QuickRuntime(words, "/sampan/one", str(tmp_path / "cgroup"))
-    try:
-        assert not quick.start("one")
-        assert not quick.delete("one")
-    finally:
-        os.close(waiting)
+    argv = [*words, "--root", str(state.parent)]
+    quick = QuickRuntime(argv, "/sampan/one", str(tmp_path / "cgroup"))
+    assert not quick.start("one")
+    assert not quick.delete("one")
     assert (state / "status").exists()

@@ -6,7 +6,6 @@ import select
 
 import pytest
 
-from sampan.runtime.monitor.loop import Loop
 from sampan.runtime.monitor.stdio import Stdio
 
 
@@ -26,43 +25,25 @@ class Log:
         return
 
 
-class Process:
-    """A process's streams with a loop that runs in steps."""
-
-    def __init__(self, tmp_path, log: Log, *, terminal: bool = False) -> None:
-        self.loop = Loop()
-        self.reports = []
-        self.loop.report = self.reports.append
-        self.stdio = Stdio(
-            self.loop,
-            terminal=terminal,
-            open_stdin=terminal,
-            stdin_once=False,
-            log=log,
-            spool_dir=str(tmp_path),
-        )
-
-    def step(self, seconds: float = 0.02) -> None:
-        self.loop.running = True
-        self.loop.call_later(seconds, lambda: setattr(self.loop, "running", False))
-        self.loop.run()
+def open_stdio(loop, folder, log, *, terminal=False):
+    options = {"terminal": terminal, "open_stdin": terminal, "stdin_once": False}
+    return Stdio(loop, log=log, spool_dir=str(folder), **options)
 
 
-def test_stdout_comes_before_stderr_when_both_are_there(tmp_path):
+def test_stdout_comes_before_stderr_when_both_are_there(loop, tmp_path):
     log = Log()
-    process = Process(tmp_path, log)
-    _, out, err = process.stdio.child_ends
+    stdio = open_stdio(loop, tmp_path, log)
+    _, out, err = stdio.child_ends
     os.write(err, b"err\n")
     os.write(out, b"out\n")
-    process.stdio.connect(-1)
-    process.step()
-    process.stdio.finish()
+    stdio.connect(-1)
+    loop.step(0.02)
+    stdio.finish()
     assert log.written == [("stdout", b"out\n"), ("stderr", b"err\n")]
 
 
-def test_a_log_that_fails_keeps_nothing_from_clients(tmp_path):
-    process = Process(tmp_path, Log(OSError("disk")))
-    ours, theirs = os.pipe()
+def test_a_log_that_fails_keeps_nothing_from_clients(loop, tmp_path):
+    stdio = open_stdio(loop, tmp_path, Log(OSError("disk")))
     sent = []
 
     class Client:
@@ -72,67 +53,65 @@ def test_a_log_that_fails_keeps_nothing_from_clients(tmp_path):
         finish = staticmethod(lambda: None)
         read_input = staticmethod(lambda _: None)
 
-    process.stdio.outlets.append(Client())
-    os.write(process.stdio.child_ends[1], b"out\n")
-    process.stdio.connect(-1)
-    process.step()
-    process.stdio.finish()
+    stdio.outlets.append(Client())
+    os.write(stdio.child_ends[1], b"out\n")
+    stdio.connect(-1)
+    loop.step(0.02)
+    stdio.finish()
     assert sent == [b"\x01\0\0\0\0\0\0\x04out\n"]
-    assert [str(one) for one in process.reports] == ["disk"]
-    os.close(ours)
-    os.close(theirs)
+    assert [str(one) for one in loop.reports] == ["disk"]
 
 
 @pytest.fixture
-def terminal(tmp_path):
-    process = Process(tmp_path, Log(), terminal=True)
+def terminal(loop, tmp_path):
+    stdio = open_stdio(loop, tmp_path, Log(), terminal=True)
     master, slave = pty.openpty()
     path = os.ttyname(slave)
-    process.stdio.connect(master)
-    yield process, slave, path
-    process.stdio.finish()
+    stdio.connect(master)
+    yield stdio, slave, path
+    stdio.finish()
 
 
-def test_a_terminal_that_everybody_closed_is_read_again_when_it_is_opened(terminal, tmp_path):
-    process, slave, path = terminal
-    log = process.stdio._log
+def test_a_terminal_that_everybody_closed_is_read_again_when_it_is_opened(terminal, loop):
+    stdio, slave, path = terminal
+    log = stdio._log
     os.write(slave, b"1")
     os.close(slave)
-    process.step()
+    loop.step(0.02)
     for text in (b"2", b"3"):
         again = os.open(path, os.O_RDWR | os.O_NOCTTY)
         os.write(again, text)
         os.close(again)
-        process.step()
+        loop.step(0.02)
     assert b"".join(data for _, data in log.written) == b"123"
-    assert not process.stdio.ended
+    assert not stdio.ended
 
 
-def test_a_terminal_that_nobody_has_open_costs_nothing_and_takes_input_later(terminal):
-    process, slave, path = terminal
+def test_a_terminal_that_nobody_has_open_costs_nothing_and_takes_input_later(terminal, loop):
+    stdio, slave, path = terminal
     os.close(slave)
-    process.step()
-    assert process.loop._poll.poll(0) == []
+    loop.step(0.02)
+    assert loop._poll.poll(0) == []
     again = os.open(path, os.O_RDWR | os.O_NOCTTY)
-    process.stdio._on_input(b"typed\n")
-    process.step()
+    stdio._on_input(b"typed\n")
+    loop.step(0.02)
     assert select.select([again], [], [], 5)[0]
     assert os.read(again, 10) == b"typed\n"
     os.close(again)
 
 
-def test_a_terminal_ends_with_its_process(terminal):
-    process, slave, _ = terminal
+def test_a_terminal_ends_with_its_process(terminal, loop):
+    stdio, slave, _ = terminal
     os.close(slave)
-    process.step()
-    assert process.stdio.drain()
-    assert process.stdio.ended
+    loop.step(0.02)
+    assert stdio.drain()
+    assert stdio.ended
 
 
 def test_a_size_out_of_range_is_the_nearest_possible(terminal):
-    process, slave, _ = terminal
-    process.stdio.resize(70000, 80)
+    stdio, slave, _ = terminal
+    stdio.resize(70000, 80)
     assert os.get_terminal_size(slave) == (80, 65535)
-    process.stdio.resize(-1, 80)
+    stdio.resize(-1, 80)
     assert os.get_terminal_size(slave) == (80, 65535)
     os.close(slave)

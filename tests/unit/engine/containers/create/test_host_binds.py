@@ -53,24 +53,21 @@ def test_who_asks_for_dockers_logs_and_volumes_gets_this_engines(binds, tmp_path
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts need root")
-def test_the_end_of_the_engines_mounts_reaches_who_sees_them(binds, tmp_path):
-    subprocess.run(["mount", "-t", "tmpfs", "t", tmp_path], check=True)
-    try:
-        (tmp_path / "data").mkdir()
-        (tmp_path / "other").mkdir()
-        subprocess.run(["mount", "--make-shared", tmp_path], check=True)
+def test_the_end_of_the_engines_mounts_reaches_who_sees_them(binds, tmp_path, mount_tmpfs):
+    mount_tmpfs(tmp_path)
+    (tmp_path / "data").mkdir()
+    (tmp_path / "other").mkdir()
+    subprocess.run(["mount", "--make-shared", tmp_path], check=True)
 
-        def settled(text):
-            return binds.settle(parse_bind(text))[0].propagation
+    def settled(text):
+        return binds.settle(parse_bind(text))[0].propagation
 
-        assert settled(f"{tmp_path}:/host") == "rslave"
-        assert settled(f"{tmp_path}/data/volumes:/v") == "rslave"
-        assert settled(f"{tmp_path}/other:/o") == "rprivate"
-        assert settled(f"{tmp_path}/other:/o:private") == "private"
-        assert settled(f"{tmp_path}:/host:rshared") == "rshared"
-        with pytest.raises(InvalidArgument, match="within the daemon root"):
-            settled(f"{tmp_path}:/host:private")
-        subprocess.run(["mount", "--make-private", tmp_path], check=True)
-        assert settled(f"{tmp_path}:/host") == "rprivate"  # nothing else is possible there
-    finally:
-        subprocess.run(["umount", tmp_path], check=True)
+    assert settled(f"{tmp_path}:/host") == "rslave"
+    assert settled(f"{tmp_path}/data/volumes:/v") == "rslave"
+    assert settled(f"{tmp_path}/other:/o") == "rprivate"
+    assert settled(f"{tmp_path}/other:/o:private") == "private"
+    assert settled(f"{tmp_path}:/host:rshared") == "rshared"
+    with pytest.raises(InvalidArgument, match="within the daemon root"):
+        settled(f"{tmp_path}:/host:private")
+    subprocess.run(["mount", "--make-private", tmp_path], check=True)
+    assert settled(f"{tmp_path}:/host") == "rprivate"  # nothing else is possible there

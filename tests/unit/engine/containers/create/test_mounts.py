@@ -103,14 +103,10 @@ def test_a_default_of_tmpfs_goes_when_its_opposite_is_asked_for():
     assert point.options == ("nosuid", "nodev", "exec")
 
 
-def plan(volumes_from=(), **host):
-    config = ContainerConfig(Volumes=host.pop("volumes", None))
-    return {
-        one.point.destination: one.point
-        for one in plan_mounts(
-            config, HostSettings(VolumesFrom=list(volumes_from), **host), lambda _: DONOR
-        )
-    }
+def plan(volumes_from=(), volumes=None, **settings):
+    host = HostSettings(VolumesFrom=list(volumes_from), **settings)
+    planned = plan_mounts(ContainerConfig(Volumes=volumes), host, lambda _: DONOR)
+    return {one.point.destination: one.point for one in planned}
 
 
 DONOR = (
@@ -146,15 +142,12 @@ def test_two_mounts_at_one_place_clash():
 
 @pytest.mark.parametrize("path", ["/", "..", "../..", "/x/../.."])
 def test_an_image_cannot_declare_its_root_a_volume(path):
-    config = ContainerConfig(Volumes={path: {}})
     with pytest.raises(InvalidArgument, match="destination can't be '/'"):
-        plan_mounts(config, HostSettings(), lambda name: ())
+        plan(volumes={path: {}})
 
 
 def test_volumes_of_an_image_are_absolute_and_inside():
-    config = ContainerConfig(Volumes={"../data": {}, "/a/../b:x": {}})
-    found = plan_mounts(config, HostSettings(), lambda name: ())
-    assert [one.point.destination for one in found] == ["/data", "/b"]
+    assert list(plan(volumes={"../data": {}, "/a/../b:x": {}})) == ["/data", "/b"]
 
 
 def test_an_image_is_mounted_read_only_and_keeps_no_volume_in_use():

@@ -5,7 +5,6 @@ from sampan.errors import InvalidArgument
 from sampan.network.model import LocalNetwork, NoSuchNetwork
 from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettings
 
-pytestmark = pytest.mark.anyio
 MAC = "02:00:00:00:00:01"
 
 

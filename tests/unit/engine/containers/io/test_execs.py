@@ -1,6 +1,5 @@
 import asyncio
 import os
-from contextlib import asynccontextmanager
 
 import pytest
 
@@ -8,9 +7,7 @@ from sampan.engine.containers.io import execs as execs_module
 from sampan.engine.containers.io.exec_process import find_user, make_environment, with_home
 from sampan.engine.containers.io.execs import Execs, ProbeTimedOut
 from sampan.engine.containers.live import Background, LiveContainers
-from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import RunState
-from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.starts import Starts
 from sampan.engine.events import EventLog
 from sampan.errors import Conflict, Internal, NotFound
@@ -18,7 +15,6 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.runtime.monitor.control import MonitorGone
 from sampan.runtime.task_spec import LaunchFailed
-from sampan.store.metadata import Database, Documents
 from sampan.wire.execs import ExecCreate, ExecStart
 from sampan.wire.stdcopy import Stream, frame
 from unit.engine.containers.samples import container
@@ -89,65 +85,64 @@ class SlowTask:
         self.sizes.append((rows, columns))
 
 
-@asynccontextmanager
-async def execs_of(one, task, tmp_path):
-    paths = ContainerPaths(data_root=tmp_path, exec_root=tmp_path)
-    bundle = paths.bundle(one.id)
-    bundle.mkdir(parents=True)
-    (bundle / "config.json").write_text('{"process": {}}')
-    background, workers = Background(), Workers()
-    database = Database(tmp_path / "db")
-    registry = ContainerRegistry(documents=Documents(database, "container"), workers=workers)
-    await registry.add(one)
-    try:
-        yield Execs(
-            registry=registry,
-            live=task,
-            background=background,
-            paths=paths,
-            facts=None,
-            events=EventLog(),
-            workers=workers,
-        )
-    finally:
-        await background.aclose()
-        database.close()
+@pytest.fixture
+def one():
+    return container(state=RunState(pid=7, started_ns=1))
 
 
-async def test_a_resize_waits_for_the_start_under_way(tmp_path) -> None:
-    one, task = container(state=RunState(pid=7)), SlowTask()
-    async with execs_of(one, task, tmp_path) as execs:
-        made = await execs.create(one.id, ExecCreate(Cmd=["sh"], Tty=True))
-        starting = asyncio.ensure_future(execs.start(made, ExecStart(Tty=True)))
-        resizing = asyncio.ensure_future(execs.resize(made, rows=25, columns=80))
-        await asyncio.sleep(0.05)
-        assert not resizing.done()
-        task.go.set()
-        await starting
-        await resizing
-        assert task.sizes == [(25, 80)]
+@pytest.fixture
+def task():
+    return SlowTask()
 
 
-async def test_an_exec_waits_for_the_start_of_its_container(tmp_path) -> None:
-    one, task = container(state=RunState()), SlowTask()
-    async with execs_of(one, task, tmp_path) as execs:
-        with task.starts.underway(one.id):
-            making = asyncio.ensure_future(execs.create(one.id, ExecCreate(Cmd=["sh"])))
-            await asyncio.sleep(0.01)
-            await execs.registry.update(one.id, lambda old: replace(old, state=RunState(pid=7)))
-        assert await making
+@pytest.fixture
+def execs(one, task, registry, paths):
+    paths.bundle(one.id).mkdir(parents=True)
+    (paths.bundle(one.id) / "config.json").write_text('{"process": {}}')
+    asyncio.run(registry.add(one))
+    return Execs(
+        registry=registry,
+        live=task,
+        background=Background(),
+        paths=paths,
+        facts=None,
+        events=EventLog(),
+        workers=Workers(),
+    )
+
+
+async def set_state(execs, one, state):
+    await execs.registry.update(one.id, lambda old: replace(old, state=state))
+
+
+async def test_a_resize_waits_for_the_start_under_way(execs, one, task) -> None:
+    made = await execs.create(one.id, ExecCreate(Cmd=["sh"], Tty=True))
+    starting = asyncio.ensure_future(execs.start(made, ExecStart(Tty=True)))
+    resizing = asyncio.ensure_future(execs.resize(made, rows=25, columns=80))
+    await asyncio.sleep(0.05)
+    assert not resizing.done()
+    task.go.set()
+    await starting
+    await resizing
+    assert task.sizes == [(25, 80)]
+
+
+async def test_an_exec_waits_for_the_start_of_its_container(execs, one, task) -> None:
+    await set_state(execs, one, RunState())
+    with task.starts.underway(one.id):
+        making = asyncio.ensure_future(execs.create(one.id, ExecCreate(Cmd=["sh"])))
+        await asyncio.sleep(0.01)
+        await set_state(execs, one, RunState(pid=7))
+    assert await making
 
 
 async def test_a_resize_of_an_exec_that_nobody_starts_fails_in_the_end(
-    tmp_path, monkeypatch
+    execs, one, monkeypatch
 ) -> None:
     monkeypatch.setattr(execs_module, "START_S", 0.01)
-
-    one = container(state=RunState(pid=7))
-    async with execs_of(one, SlowTask(), tmp_path) as execs:
-        made = await execs.create(one.id, ExecCreate(Cmd=["sh"], Tty=True))
-        with pytest.raises(Internal, match="timeout waiting for exec session ready"):
-            await execs.resize(made, rows=25, columns=80)
+    made = await execs.create(one.id, ExecCreate(Cmd=["sh"], Tty=True))
+    with pytest.raises(Internal, match="timeout waiting for exec session ready"):
+        await execs.resize(made, rows=25, columns=80)
 
 
 class Said:
@@ -166,77 +161,68 @@ class Said:
         pass
 
 
-async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(tmp_path) -> None:
-    one, task = container(state=RunState(pid=7)), SlowTask()
+async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(
+    execs, one, task
+) -> None:
     task.stream, task.killed = Said(), []
     task.go.set()
-    async with execs_of(one, task, tmp_path) as execs:
-        with pytest.raises(ProbeTimedOut) as failure:
-            await execs.run(one, ("curl",), limit_s=0.05, keep_bytes=4096)
+    with pytest.raises(ProbeTimedOut) as failure:
+        await execs.run(one, ("curl",), limit_s=0.05, keep_bytes=4096)
     assert failure.value.output == b"a" + b"x" * 4095
     assert task.killed == [9]
 
 
-async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(tmp_path) -> None:
-    one, task = container(state=RunState(pid=7)), SlowTask()
+async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(execs, one, task) -> None:
     ended = asyncio.get_running_loop().create_future()
 
     async def kill(number):
         ended.set_result(number)
 
     task.stream, task.kill = Said(), kill
-    async with execs_of(one, task, tmp_path) as execs:
-        with pytest.raises(ProbeTimedOut):
-            await execs.run(one, ("curl",), limit_s=0.05, keep_bytes=4096)
-        task.go.set()
-        assert await asyncio.wait_for(ended, 10) == 9
+    with pytest.raises(ProbeTimedOut):
+        await execs.run(one, ("curl",), limit_s=0.05, keep_bytes=4096)
+    task.go.set()
+    assert await asyncio.wait_for(ended, 10) == 9
 
 
-async def test_an_exec_runs_once(tmp_path) -> None:
-    one, task = container(state=RunState(pid=7)), SlowTask()
+async def test_an_exec_runs_once(execs, one, task) -> None:
     task.stream = Said()
     task.go.set()
-    async with execs_of(one, task, tmp_path) as execs:
-        made = await execs.create(one.id, ExecCreate(Cmd=["sh"], DetachKeys="ctrl-a"))
+    made = await execs.create(one.id, ExecCreate(Cmd=["sh"], DetachKeys="ctrl-a"))
+    await execs.start(made, ExecStart())
+    with pytest.raises(Conflict, match=f"exec command {made} is already running"):
         await execs.start(made, ExecStart())
-        with pytest.raises(Conflict, match=f"exec command {made} is already running"):
-            await execs.start(made, ExecStart())
-        assert (await execs.inspect(made)).DetachKeys == "AQ=="
-        other = await execs.create(one.id, ExecCreate(Cmd=["sh"], WorkingDir="tmp"))
-        with pytest.raises(LaunchFailed, match="Cwd must be an absolute path"):
-            await execs.start(other, ExecStart())
-        with pytest.raises(Conflict, match=f"exec command {other} has already run"):
-            await execs.start(other, ExecStart())
-        with pytest.raises(NotFound, match="no such exec"):
-            await execs.resize(other, rows=1, columns=1)
-        task.task = LiveContainers().task  # which has none
-        with pytest.raises(Conflict, match="is not running"):
-            await execs.resize(made, rows=1, columns=1)
+    assert (await execs.inspect(made)).DetachKeys == "AQ=="
+    other = await execs.create(one.id, ExecCreate(Cmd=["sh"], WorkingDir="tmp"))
+    with pytest.raises(LaunchFailed, match="Cwd must be an absolute path"):
+        await execs.start(other, ExecStart())
+    with pytest.raises(Conflict, match=f"exec command {other} has already run"):
+        await execs.start(other, ExecStart())
+    with pytest.raises(NotFound, match="no such exec"):
+        await execs.resize(other, rows=1, columns=1)
+    task.task = LiveContainers().task  # which has none
+    with pytest.raises(Conflict, match="is not running"):
+        await execs.resize(made, rows=1, columns=1)
 
 
-async def test_an_exec_in_a_container_that_ends_in_this_moment_says_so(tmp_path) -> None:
-    one, task = container(state=RunState(pid=7)), SlowTask()
-
+async def test_an_exec_in_a_container_that_ends_in_this_moment_says_so(execs, one, task) -> None:
     async def exec_too_late(_spec):
         raise MonitorGone("no monitor")
 
     task.exec = exec_too_late
-    async with execs_of(one, task, tmp_path) as execs:
-        made = await execs.create(one.id, ExecCreate(Cmd=["sh"]))
-        with pytest.raises(Conflict, match=f"container {one.id} is not running"):
-            await execs.start(made, ExecStart())
+    made = await execs.create(one.id, ExecCreate(Cmd=["sh"]))
+    with pytest.raises(Conflict, match=f"container {one.id} is not running"):
+        await execs.start(made, ExecStart())
 
 
 @pytest.mark.parametrize("later", [RunState(started_ns=1), RunState(pid=8, started_ns=2)])
-async def test_an_exec_belongs_to_the_run_for_which_it_was_created(tmp_path, monkeypatch, later):
+async def test_an_exec_belongs_to_the_run_for_which_it_was_created(execs, one, monkeypatch, later):
     monkeypatch.setattr(execs_module, "KEPT_FINISHED", 1)
-    one = container(state=RunState(pid=7, started_ns=1))
-    async with execs_of(one, SlowTask(), tmp_path) as execs:
-        first, second = [await execs.create(one.id, ExecCreate(Cmd=["x"])) for _ in range(2)]
-        await execs.registry.update(one.id, lambda _: replace(one, state=later))
-        with pytest.raises(NotFound, match="No such exec instance"):
-            await execs.start(second, ExecStart())
-        await execs.registry.update(one.id, lambda _: replace(one, state=RunState(pid=9)))
-        await execs.create(one.id, ExecCreate(Cmd=["x"]))
-        with pytest.raises(NotFound):
-            await execs.inspect(first)
+    first, second = [await execs.create(one.id, ExecCreate(Cmd=["x"])) for _ in range(2)]
+    await set_state(execs, one, later)
+    with pytest.raises(NotFound, match="No such exec instance"):
+        await execs.start(second, ExecStart())
+    await set_state(execs, one, RunState(pid=9))
+    await execs.create(one.id, ExecCreate(Cmd=["x"]))
+    with pytest.raises(NotFound):
+        await execs.inspect(first)

@@ -39,12 +39,9 @@ class Engine:
             raise Conflict("no")
 
 
-def bring_up(engine, *wanted):
-    async def main():
-        together = BatchStarter(registry=engine, creator=engine, starter=engine)
-        return [one async for happened in together.bring_up(wanted) for one in happened]
-
-    return asyncio.run(main())
+async def bring_up(engine, *wanted):
+    together = BatchStarter(registry=engine, creator=engine, starter=engine)
+    return [one async for happened in together.bring_up(wanted) for one in happened]
 
 
 def wanted(name, *after):
@@ -55,48 +52,48 @@ def said(news):
     return [(one.name, bool(one.created), one.failure and one.failure.message) for one in news]
 
 
-def test_each_starts_after_those_it_comes_after():
+async def test_each_starts_after_those_it_comes_after():
     engine = Engine()
-    news = bring_up(engine, wanted("db"), wanted("web", "db"), wanted("proxy", "web"))
+    news = await bring_up(engine, wanted("db"), wanted("web", "db"), wanted("proxy", "web"))
     assert [name for what, name in engine.asked if what == "start"] == ["db", "web", "proxy"]
     assert said(news)[-1] == ("proxy", False, None)
     assert [one.created.warnings for one in news if one.created] == [["careful"]] * 3
 
 
-def test_starts_dont_wait_for_all_to_be_made():
+async def test_starts_dont_wait_for_all_to_be_made():
     names = [f"c{number}" for number in range(20)]
     engine = Engine()
-    bring_up(engine, *map(wanted, names))
+    await bring_up(engine, *map(wanted, names))
     assert engine.asked.index(("start", "c0")) < engine.asked.index(("make", "c19"))
 
 
 @pytest.mark.parametrize("fault", [{"refuses": ["web"]}, {"taken": ["web"]}])
-def test_nothing_is_made_when_one_cannot_be(fault):
+async def test_nothing_is_made_when_one_cannot_be(fault):
     engine = Engine(**fault)
     with pytest.raises((NotFound, ContainerNameTaken)):
-        bring_up(engine, wanted("db"), wanted("web"))
+        await bring_up(engine, wanted("db"), wanted("web"))
     assert engine.asked == []
 
 
-def test_after_a_failed_start_the_others_are_made_and_not_started():
+async def test_after_a_failed_start_the_others_are_made_and_not_started():
     engine = Engine(unstartable=["db"])
-    news = bring_up(engine, wanted("db"), wanted("web", "db"))
+    news = await bring_up(engine, wanted("db"), wanted("web", "db"))
     assert ("make", "web") in engine.asked
     assert ("start", "web") not in engine.asked
     assert ("db", False, "no") in said(news)
 
 
 @pytest.mark.parametrize("number", [0, 5, 19])
-def test_a_failed_creation_is_told_of_its_container_alone_and_ends_the_making(number):
+async def test_a_failed_creation_is_told_of_its_container_alone_and_ends_the_making(number):
     names = [f"c{one}" for one in range(20)]
     engine = Engine(unmakable=[names[number]])
-    news = said(bring_up(engine, *map(wanted, names)))
+    news = said(await bring_up(engine, *map(wanted, names)))
     assert [one for one in news if one[2]] == [(names[number], False, "no")]
     made = [name for what, name in engine.asked if what == "make"]
     assert made == names[:number]
 
 
 @pytest.mark.parametrize("asked", [[wanted("a"), wanted("a")], [wanted("a", "b"), wanted("b")]])
-def test_an_order_that_cannot_be_is_refused(asked):
+async def test_an_order_that_cannot_be_is_refused(asked):
     with pytest.raises(InvalidArgument):
-        bring_up(Engine(), *asked)
+        await bring_up(Engine(), *asked)

@@ -1,8 +1,9 @@
-"""Whom a container needs running, and whom it waits for."""
+"""Whom a container needs running, whom it waits for, and who stops before it."""
 
 from sampan.engine.containers.record import ContainerLink, NetworkMembership, RunState
 from sampan.engine.containers.run.dependencies import (
     find_network_owner,
+    group_to_stop,
     list_missing_owners,
     list_owners,
     needs,
@@ -63,3 +64,34 @@ def test_a_network_may_be_shared_by_several_steps():
     assert find_network_owner(app, found_in(web, app)) is None
     ring = sharing("one", NetworkMode="container:two"), sharing("two", NetworkMode="container:one")
     assert find_network_owner(ring[0], found_in(*ring)) in ring
+
+
+def names(*containers):
+    groups = group_to_stop(containers, found_in(*containers))
+    return [{one.name for one in group} for group in groups]
+
+
+def service(name, depends_on="", project="shop"):
+    labels = {"project": project, "service": name, "depends_on": depends_on}
+    labels = {f"com.docker.compose.{key}": value for key, value in labels.items()}
+    return container(f"{project}-{name}", Labels=labels)
+
+
+def test_services_stop_before_those_they_depend_on():
+    db, cache = service("db"), service("cache")
+    app = service("app", "db:service_healthy:true,cache:service_started:false")
+    web = service("web", "app:service_started:false")
+    other = service("db", "web:service_started:false", project="other")
+    groups = names(db, cache, app, web, other, container("alone"))
+    assert groups == [{"shop-web", "other-db", "alone"}, {"shop-app"}, {"shop-db", "shop-cache"}]
+
+
+def test_users_of_a_namespace_stop_before_its_owner():
+    app = sharing("app", NetworkMode="container:vpn")
+    assert names(container("vpn"), app) == [{"app"}, {"vpn"}]
+
+
+def test_containers_that_use_each_other_stop_together():
+    ring = [service("a", "b:x:y"), service("b", "a:x:y"), service("c", "a:x:y")]
+    assert names(*ring) == [{"shop-c"}, {"shop-a", "shop-b"}]
+    assert names() == []

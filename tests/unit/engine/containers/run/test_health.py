@@ -1,5 +1,4 @@
 import asyncio
-from contextlib import closing
 
 from sampan.engine.containers.live import Background
 from sampan.engine.containers.record import Health, RunState
@@ -7,7 +6,7 @@ from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.events import EventLog
 from sampan.lib.concurrency.workers import Workers
-from sampan.store.metadata import Database, Documents
+from sampan.store.metadata import Documents
 from sampan.wire.containers import HealthConfig
 from unit.engine.containers.samples import container
 
@@ -37,27 +36,23 @@ class Probes:
         return 0, b""
 
 
-def test_probes_go_on_when_the_machine_is_short_of_something(tmp_path):
-    async def scenario(database):
-        documents, background = FullDisk(database, "container"), Background()
-        registry = ContainerRegistry(documents=documents, workers=Workers())
-        every = HealthConfig(Test=["CMD", "true"], Interval=1_000_000)
-        one = container(state=RunState(pid=7, started_ns=1, health=Health()), Healthcheck=every)
-        await registry.add(one)
-        documents.is_full = True
-        probes, events = Probes(), EventLog()
-        unused = dict.fromkeys(("live", "paths", "workers"))
-        checks = HealthChecks(
-            registry=registry, execs=probes, events=events, background=background, **unused
-        )
-        checks.watch(one)
-        await asyncio.wait_for(probes.enough.wait(), 10)
-        health = registry.get(one.id).state.health
-        assert health.status == "healthy"
-        assert [result.exit_code for result in health.log[:2]] == [-1, 0]
-        assert "Too many open files" in health.log[0].output
-        assert [event.action for event in events.history(0)] == ["health_status: healthy"]
-        await background.aclose()
-
-    with closing(Database(tmp_path / "db")) as database:
-        asyncio.run(scenario(database))
+async def test_probes_go_on_when_the_machine_is_short_of_something(database):
+    documents, background = FullDisk(database, "container"), Background()
+    registry = ContainerRegistry(documents=documents, workers=Workers())
+    every = HealthConfig(Test=["CMD", "true"], Interval=1_000_000)
+    one = container(state=RunState(pid=7, started_ns=1, health=Health()), Healthcheck=every)
+    await registry.add(one)
+    documents.is_full = True
+    probes, events = Probes(), EventLog()
+    unused = dict.fromkeys(("live", "paths", "workers"))
+    checks = HealthChecks(
+        registry=registry, execs=probes, events=events, background=background, **unused
+    )
+    checks.watch(one)
+    await asyncio.wait_for(probes.enough.wait(), 10)
+    health = registry.get(one.id).state.health
+    assert health.status == "healthy"
+    assert [result.exit_code for result in health.log[:2]] == [-1, 0]
+    assert "Too many open files" in health.log[0].output
+    assert [event.action for event in events.history(0)] == ["health_status: healthy"]
+    await background.aclose()

@@ -1,3 +1,5 @@
+import pytest
+
 from sampan.engine.containers.record import (
     HEALTH_HEALTHY,
     HEALTH_STARTING,
@@ -27,9 +29,9 @@ def _result(code: int, at_s: float = 0) -> HealthResult:
     return HealthResult(int(at_s * SECOND), int(at_s * SECOND), code, "")
 
 
-def test_none_and_absent_mean_no_probe() -> None:
-    assert make_probe(None, None) is None
-    assert make_probe(HealthConfig(Test=["NONE"]), None) is None
+@pytest.mark.parametrize("config", [None, HealthConfig(Test=["NONE"]), HealthConfig(Test=["WHAT"])])
+def test_absent_none_and_unknown_kinds_mean_no_probe(config):
+    assert make_probe(config, None) is None
 
 
 def test_shell_form_uses_the_images_shell() -> None:
@@ -79,10 +81,6 @@ def test_an_image_can_not_have_it_probed_without_a_pause() -> None:
     for nonsense in (-5, 1):
         probe = _probe(Interval=nonsense, Timeout=nonsense, StartInterval=nonsense, Retries=-1)
         assert probe == _probe()
-
-
-def test_a_kind_that_there_is_not_means_no_probe() -> None:
-    assert make_probe(HealthConfig(Test=["WHAT"]), None) is None
 
 
 def test_the_beginning_of_what_a_probe_prints_is_kept() -> None:

@@ -3,14 +3,13 @@ import asyncio
 import pytest
 
 from sampan.engine.containers.record import Health, MountPoint, NetworkMembership, RunState
-from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
+from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.rows import summarise_row
 from sampan.errors import NotFound
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.network.model import PublishedPort
-from sampan.store.metadata import Database, Documents
 from sampan.wire.containers import EndpointSettings
 from sampan.wire.filters import Filters, InvalidFilter
 from unit.engine.containers.samples import container
@@ -49,30 +48,16 @@ class Images:
 
 
 @pytest.fixture
-def rows(tmp_path):
-    def ask(filters=None, means=None, **options):
-        async def main():
-            database = Database(tmp_path / "db")
-            try:
-                registry = ContainerRegistry(
-                    documents=Documents(database, "container"), workers=Workers()
-                )
-                for one in (ONE, TWO, THREE):
-                    registry.reserve(one.name, one.id)
-                    await registry.add(one)
-                lister = Lister(
-                    registry=registry,
-                    images=Images(means or {}),
-                    workers=Workers(),
-                    sizes=lambda _: (1, 2),
-                )
-                wanted = {key: tuple(values) for key, values in (filters or {}).items()}
-                found = await lister.rows(Filters(wanted), **options)
-                return [summarise_row(row) for row in found]
-            finally:
-                database.close()
+def rows(registry):
+    for one in (ONE, TWO, THREE):
+        registry.reserve(one.name, one.id)
+        asyncio.run(registry.add(one))
 
-        return asyncio.run(main())
+    def ask(filters=None, means=None, **options):
+        images = Images(means or {})
+        lister = Lister(registry=registry, images=images, workers=Workers(), sizes=lambda _: (1, 2))
+        wanted = {key: tuple(values) for key, values in (filters or {}).items()}
+        return [summarise_row(row) for row in asyncio.run(lister.rows(Filters(wanted), **options))]
 
     return ask
 
@@ -131,20 +116,10 @@ def test_filters(names, filters, found):
     assert names(filters, everything=True) == found
 
 
-@pytest.mark.parametrize(
-    "filters",
-    [
-        {"nosuch": ["1"]},
-        {"status": ["zz"]},
-        {"health": ["zz"]},
-        {"exited": ["zz"]},
-        {"publish": ["zz"]},
-        {"is-task": ["zz"]},
-    ],
-)
-def test_bad_filters_are_refused(names, filters):
+@pytest.mark.parametrize("key", ["nosuch", "status", "health", "exited", "publish", "is-task"])
+def test_bad_filters_are_refused(names, key):
     with pytest.raises(InvalidFilter, match="invalid filter"):
-        names(filters)
+        names({key: ["zz"]})
 
 
 def test_since_needs_a_container(names):

@@ -1,0 +1,38 @@
+import subprocess
+from contextlib import ExitStack, closing
+
+import pytest
+
+from sampan.engine.containers.paths import ContainerPaths
+from sampan.engine.containers.registry import ContainerRegistry
+from sampan.lib.concurrency.workers import Workers
+from sampan.store.metadata import Database, Documents
+
+
+@pytest.fixture
+def database(tmp_path):
+    with closing(Database(tmp_path / "db")) as opened:
+        yield opened
+
+
+@pytest.fixture
+def registry(database):
+    return ContainerRegistry(documents=Documents(database, "container"), workers=Workers())
+
+
+@pytest.fixture
+def paths(tmp_path):
+    return ContainerPaths(tmp_path / "data", tmp_path / "exec")
+
+
+@pytest.fixture
+def mount_tmpfs():
+    """`mount_tmpfs(folder, *options)` mounts one until the test ends."""
+
+    def mount(folder, *options):
+        folder.mkdir(parents=True, exist_ok=True)
+        subprocess.run(["mount", "-t", "tmpfs", *options, "t", folder], check=True)
+        mounted.callback(subprocess.run, ["umount", folder], check=True)
+
+    with ExitStack() as mounted:
+        yield mount
