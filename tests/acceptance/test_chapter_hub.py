@@ -110,7 +110,7 @@ def test_a_team_s_private_repository(client: Client, yard: Yard, hub: str) -> No
         browser.submit("main form", name="packt")
         browser.open(f"{home}/u/packt/members")
         for name in ("author", "reader"):
-            browser.submit("main li:last-child > form", member=name)
+            browser.submit("main li:first-child > form", member=name)
         browser.open(f"{home}/u/packt/teams")
         browser.submit("main form", team="authors")
         browser.submit("main form", member="author")
