@@ -1,5 +1,6 @@
 import pytest
 
+from programs import write_script
 from sampan.errors import Unavailable
 from sampan.runtime.runtimes import OciRuntime, Runtimes, UnknownRuntime
 
@@ -12,8 +13,7 @@ def install(tmp_path, monkeypatch):
 
     def add(*names):
         for name in names:
-            (tmp_path / name).write_text("#!/bin/sh\n")
-            (tmp_path / name).chmod(0o755)
+            write_script(tmp_path / name)
         return tmp_path
 
     return add

@@ -1,21 +1,14 @@
 """The `builder` object of daemon.json."""
 
-import json
-
 import pytest
 
 from sampan.daemon.configuration.builder_config import BuilderConfig
-from sampan.daemon.configuration.loader import InvalidConfig, load
+from sampan.daemon.configuration.loader import InvalidConfig
 
 
 @pytest.fixture
-def loaded(tmp_path):
-    def load_file(builder):
-        path = tmp_path / "daemon.json"
-        path.write_text(json.dumps({"builder": builder}))
-        return load(["--config-file", str(path)]).builder
-
-    return load_file
+def loaded(configured):
+    return lambda builder: configured({"builder": builder}).builder
 
 
 def test_defaults(loaded):

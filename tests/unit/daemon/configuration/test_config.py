@@ -1,6 +1,5 @@
 """Flags, daemon.json, and what they may not say."""
 
-import json
 from pathlib import Path
 
 import pytest
@@ -9,18 +8,6 @@ from sampan.daemon.configuration.config import SETTINGS, DaemonConfig, RuntimeCh
 from sampan.daemon.configuration.flags import BadDaemonUsage, HelpWanted, format_usage
 from sampan.daemon.configuration.loader import load
 from sampan.errors import InvalidArgument
-
-
-@pytest.fixture
-def configured(tmp_path):
-    """`configured({"debug": true}, "--flag")` loads a file and flags."""
-
-    def run(content, *flags) -> DaemonConfig:
-        path = tmp_path / "daemon.json"
-        path.write_text(content if isinstance(content, str) else json.dumps(content))
-        return load(["--config-file", str(path), *flags])
-
-    return run
 
 
 def test_defaults(configured):

@@ -1,23 +1,11 @@
 """daemon.json files and command lines as they were written for dockerd."""
 
-import json
-
 import pytest
 
 from sampan.daemon import main
 from sampan.daemon.configuration.loader import load
 from sampan.engine.builds.prune_wish import PruneWish
 from sampan.errors import InvalidArgument
-
-
-@pytest.fixture
-def configured(tmp_path):
-    def run(content, *flags):
-        path = tmp_path / "daemon.json"
-        path.write_bytes(content if isinstance(content, bytes) else json.dumps(content).encode())
-        return load(["--config-file", str(path), *flags])
-
-    return run
 
 
 def test_what_has_a_meaning_gets_it(configured):

@@ -12,6 +12,7 @@ import pytest
 from sampan.lib.tar.pax import CorruptTar, parse_pax_records, sum_bytes
 from sampan.lib.tar.reader import TarEntry, TarKind, TarReader, UnexpectedEof
 from sampan.lib.tar.writer import TarWriter, encode_header
+from tarballs import bare, packed
 
 
 class Dribble:
@@ -29,40 +30,36 @@ def entries(data):
     return list(TarReader(io.BytesIO(data)))
 
 
-def made_by_tarfile(members, fmt):
-    out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w", format=fmt) as archive:
-        for info, body in members:
-            info.size = len(body)
-            archive.addfile(info, io.BytesIO(body))
-    return out.getvalue()
+def file(name, body=b"", **facts):
+    return bare(name, size=len(body), **facts), body
 
 
-def info(name, **facts):
-    found = tarfile.TarInfo(name)
-    for key, value in facts.items():
-        setattr(found, key, value)
-    return found
+def patch_header(at, value, size=0):
+    """Return a header with `value` written at an offset, and the checksum that fits."""
+    block = bytearray(encode_header(TarEntry(name="x", size_bytes=size)))
+    block[at : at + len(value)] = value
+    block[148:156] = b" " * 8
+    block[148:156] = b"%06o\0 " % sum(block)
+    return bytes(block)
 
 
 FORMATS = [tarfile.USTAR_FORMAT, tarfile.GNU_FORMAT, tarfile.PAX_FORMAT]
+TWO_FILES = packed(file("a", b"x" * 1000), file("b", b"y"), fmt=tarfile.USTAR_FORMAT)
 
 
 @pytest.mark.parametrize("fmt", FORMATS)
 @pytest.mark.parametrize("step", [1 << 20, 700, 511, 13])
 def test_members_and_data_come_back(fmt, step):
     long = "/".join(["directory"] * 12) + "/file"
-    data = made_by_tarfile(
-        [
-            (info("a", mode=0o4755, uid=7, gid=8, mtime=1234), b"hello"),
-            (info(long), b"x" * 1500),
-            (info("link", type=tarfile.SYMTYPE, linkname="../a"), b""),
-            (info("hard", type=tarfile.LNKTYPE, linkname="a"), b""),
-            (info("null", type=tarfile.CHRTYPE, devmajor=1, devminor=3), b""),
-            (info("pipe", type=tarfile.FIFOTYPE), b""),
-            (info("dir", type=tarfile.DIRTYPE, mode=0o1777), b""),
-        ],
-        fmt,
+    data = packed(
+        file("a", b"hello", mode=0o4755, uid=7, gid=8, mtime=1234),
+        file(long, b"x" * 1500),
+        file("link", type=tarfile.SYMTYPE, linkname="../a"),
+        file("hard", type=tarfile.LNKTYPE, linkname="a"),
+        file("null", type=tarfile.CHRTYPE, devmajor=1, devminor=3),
+        file("pipe", type=tarfile.FIFOTYPE),
+        file("dir", type=tarfile.DIRTYPE, mode=0o1777),
+        fmt=fmt,
     )
     reader = TarReader(Dribble(data, step))
     found = [(entry, reader.read_all(4096)) for entry in reader]
@@ -82,21 +79,19 @@ def test_members_and_data_come_back(fmt, step):
 @pytest.mark.parametrize("fmt", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
 def test_long_names_and_links_of_both_families(fmt):
     name, link = "n" * 300, "l" * 300
-    data = made_by_tarfile([(info(name, type=tarfile.SYMTYPE, linkname=link), b"")], fmt)
+    data = packed(file(name, type=tarfile.SYMTYPE, linkname=link), fmt=fmt)
     (found,) = entries(data)
     assert (found.name, found.link) == (name, link)
 
 
 @pytest.mark.parametrize("fmt", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
 def test_owners_beyond_octal_fields(fmt):
-    (found,) = entries(made_by_tarfile([(info("a", uid=3_000_000_000, gid=2**31), b"")], fmt))
+    (found,) = entries(packed(file("a", uid=3_000_000_000, gid=2**31), fmt=fmt))
     assert (found.uid, found.gid) == (3_000_000_000, 2**31)
 
 
 def test_times_before_1970_and_fractions():
-    data = made_by_tarfile(
-        [(info("a", mtime=-5.25), b""), (info("b", mtime=1.5), b"")], tarfile.PAX_FORMAT
-    )
+    data = packed(file("a", mtime=-5.25), file("b", mtime=1.5))
     assert [entry.mtime_ns for entry in entries(data)] == [-5_250_000_000, 1_500_000_000]
 
 
@@ -110,8 +105,7 @@ def test_names_that_are_not_utf8_survive(tmp_path):
 
 
 def test_xattrs_are_read():
-    member = info("a", pax_headers={"SCHILY.xattr.user.note": "v\n=1"})
-    (found,) = entries(made_by_tarfile([(member, b"")], tarfile.PAX_FORMAT))
+    (found,) = entries(packed(file("a", pax_headers={"SCHILY.xattr.user.note": "v\n=1"})))
     assert found.xattrs == {"user.note": b"v\n=1"}
 
 
@@ -152,7 +146,7 @@ def test_global_headers_and_data_not_read_are_passed_over():
         fileobj=out, mode="w", format=tarfile.PAX_FORMAT, pax_headers={"comment": "c"}
     ) as archive:
         for name in "ab":
-            member = info(name, size=70_000)
+            member = bare(name, size=70_000)
             archive.addfile(member, io.BytesIO(bytes(70_000)))
     assert [entry.name for entry in entries(out.getvalue())] == ["a", "b"]
 
@@ -164,8 +158,7 @@ def test_an_empty_source_has_no_entries():
 
 @pytest.mark.parametrize("cut", [1, 511, 512 + 1, 512 + 600, 2048])
 def test_truncation_is_an_unexpected_eof(cut):
-    data = made_by_tarfile([(info("a"), b"x" * 1000), (info("b"), b"y")], tarfile.USTAR_FORMAT)
-    reader = TarReader(io.BytesIO(data[:cut]))
+    reader = TarReader(io.BytesIO(TWO_FILES[:cut]))
     with pytest.raises(UnexpectedEof, match="unexpected EOF"):
         for _ in reader:
             while reader.read():
@@ -174,8 +167,7 @@ def test_truncation_is_an_unexpected_eof(cut):
 
 @pytest.mark.parametrize("cut", [2048 + 1, 2048 + 100, 2048 + 512])
 def test_an_archive_may_end_after_the_data_of_an_entry(cut):
-    data = made_by_tarfile([(info("a"), b"x" * 1000), (info("b"), b"y")], tarfile.USTAR_FORMAT)
-    assert [entry.name for entry in entries(data[:cut])] == ["a", "b"]
+    assert [entry.name for entry in entries(TWO_FILES[:cut])] == ["a", "b"]
 
 
 def test_garbage_is_an_invalid_header():
@@ -184,7 +176,7 @@ def test_garbage_is_an_invalid_header():
 
 
 def test_a_changed_byte_fails_the_checksum():
-    data = bytearray(made_by_tarfile([(info("a"), b"x")], tarfile.USTAR_FORMAT))
+    data = bytearray(packed(file("a", b"x"), fmt=tarfile.USTAR_FORMAT))
     data[3] = ord("b")
     with pytest.raises(CorruptTar):
         entries(bytes(data))
@@ -200,29 +192,21 @@ def test_broken_pax_records_are_refused(body):
 
 
 def test_a_special_entry_that_fills_memory_is_refused():
-    huge = bytearray(encode_header(TarEntry(name="x", size_bytes=1 << 30)))
-    huge[156:157] = b"L"
-    total = sum(huge) - sum(huge[148:156]) + 256
-    huge[148:156] = b"%06o\0 " % total
     with pytest.raises(CorruptTar):
-        entries(bytes(huge))
+        entries(patch_header(156, b"L", size=1 << 30))
 
 
 @pytest.mark.parametrize("runs", [(5, 10, 0, 2), (0, 600), (0, -1)])
 def test_sparse_maps_that_lie_are_refused(runs):
     text = ",".join(str(number) for number in runs)
-    member = info("a", pax_headers={"GNU.sparse.map": text, "GNU.sparse.size": "100"})
-    data = made_by_tarfile([(member, b"x" * 12)], tarfile.PAX_FORMAT)
+    member = file("a", b"x" * 12, pax_headers={"GNU.sparse.map": text, "GNU.sparse.size": "100"})
     with pytest.raises(CorruptTar):
-        entries(data)
+        entries(packed(member))
 
 
 def test_negative_base_256_sizes_are_refused():
-    block = bytearray(encode_header(TarEntry(name="x")))
-    block[124:136] = b"\xff" * 12
-    block[148:156] = b"%06o\0 " % (sum(block) - sum(block[148:156]) + 256)
     with pytest.raises(CorruptTar):
-        entries(bytes(block))
+        entries(patch_header(124, b"\xff" * 12))
 
 
 def test_what_is_written_is_what_tarfile_reads():
@@ -274,11 +258,7 @@ def test_headers_are_plain_ustar_where_that_suffices():
 
 
 def made_pax(body):
-    block = bytearray(encode_header(TarEntry(name="x", size_bytes=len(body))))
-    block[156:157] = b"x"
-    block[148:156] = b" " * 8
-    block[148:156] = b"%06o\0 " % sum(block)
-    return bytes(block) + body + bytes(-len(body) % 512)
+    return patch_header(156, b"x", size=len(body)) + body + bytes(-len(body) % 512)
 
 
 def record(key, value):
@@ -299,12 +279,8 @@ def test_a_second_extended_header_replaces_the_first():
 
 @pytest.mark.parametrize("field", [b"0_000644", b"+000644 ", b"-000644 ", b"0 000644"])
 def test_numbers_are_octal_digits_and_nothing_else(field):
-    block = bytearray(encode_header(TarEntry(name="x")))
-    block[100:108] = field.ljust(8, b"\0")
-    block[148:156] = b" " * 8
-    block[148:156] = b"%06o\0 " % sum(block)
     with pytest.raises(CorruptTar):
-        entries(bytes(block) + bytes(1024))
+        entries(patch_header(100, field) + bytes(1024))
 
 
 @pytest.mark.parametrize("data", [b"1" * (8 << 20), b"65536\n" + b"7\n" * (4 << 20), b"9" * 600])

@@ -2,6 +2,7 @@ from importlib import resources
 
 import pytest
 
+from programs import write_script
 from sampan.runtime.spec import apparmor
 from sampan.runtime.spec.apparmor import NoAppArmor
 
@@ -55,11 +56,9 @@ def test_the_profile_keeps_containers_from_the_kernels_ciphers():
 @pytest.fixture
 def kernel(tmp_path, monkeypatch):
     """The kernel's list of profiles; a parser that loads what it is given."""
-    profiles, parser = tmp_path / "profiles", tmp_path / "apparmor_parser"
-    parser.write_text(
-        f'#!/bin/sh\nsed -n "s/^profile \\([^ ]*\\).*/\\1 (enforce)/p" >> {profiles}\n'
-    )
-    parser.chmod(0o755)
+    profiles = tmp_path / "profiles"
+    note = r'sed -n "s/^profile \([^ ]*\).*/\1 (enforce)/p"'
+    write_script(tmp_path / "apparmor_parser", f"{note} >> {profiles}")
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     monkeypatch.setattr(apparmor, "_PROFILES", profiles)
     return profiles
@@ -82,7 +81,7 @@ def test_no_profile_is_loaded_for_others(kernel, asked, privileged, supported):
 
 
 def test_where_it_cannot_be_loaded_only_who_asked_for_it_is_told_so(kernel, caplog):
-    (kernel.parent / "apparmor_parser").write_text("#!/bin/sh\necho no access >&2; exit 1\n")
+    write_script(kernel.parent / "apparmor_parser", "echo no access >&2; exit 1")
     assert apparmor.apply(None, privileged=False, supported=True) == ""
     assert "no access" in caplog.text
     asked = apparmor.apply("docker-default", privileged=False, supported=True)

@@ -15,47 +15,44 @@ WEAK = HostLimits(
 
 
 @pytest.mark.parametrize(
-    ("host", "text"),
+    ("asked", "text"),
     [
-        (HostSettings(Memory=1024), "Minimum memory limit allowed is 6MB"),
-        (HostSettings(MemorySwap=10 << 20), "You should always set the Memory limit"),
-        (HostSettings(Memory=10 << 20, MemorySwap=9 << 20), "Minimum memoryswap limit"),
-        (HostSettings(Memory=10 << 20, MemoryReservation=11 << 20), "memory reservation limit"),
-        (HostSettings(MemorySwappiness=101), "valid memory swappiness range is 0-100"),
+        ({"Memory": 1024}, "Minimum memory limit allowed is 6MB"),
+        ({"MemorySwap": 10 << 20}, "You should always set the Memory limit"),
+        ({"Memory": 10 << 20, "MemorySwap": 9 << 20}, "Minimum memoryswap limit"),
+        ({"Memory": 10 << 20, "MemoryReservation": 11 << 20}, "memory reservation limit"),
+        ({"MemorySwappiness": 101}, "valid memory swappiness range is 0-100"),
         (
-            HostSettings(NanoCpus=3_000_000_000),
+            {"NanoCpus": 3_000_000_000},
             "Range of CPUs is from 0.01 to 2.00, as there are only 2 CPUs available",
         ),
-        (HostSettings(NanoCpus=1, CpuPeriod=5000), "Conflicting options: Nano CPUs and CPU Period"),
+        ({"NanoCpus": 1, "CpuPeriod": 5000}, "Conflicting options: Nano CPUs and CPU Period"),
+        ({"CpusetCpus": "0-5"}, "Requested CPUs are not available - requested 0-5, available: 0-1"),
         (
-            HostSettings(CpusetCpus="0-5"),
-            "Requested CPUs are not available - requested 0-5, available: 0-1",
-        ),
-        (
-            HostSettings(CpusetMems="0,9"),
+            {"CpusetMems": "0,9"},
             "Requested memory nodes are not available - requested 0,9, available: 0",
         ),
-        (HostSettings(CpusetCpus="0-99999999999"), "Requested CPUs are not available"),
-        (HostSettings(CpusetCpus="x"), "Invalid value x for cpuset cpus: invalid format: x"),
-        (HostSettings(CpusetMems="1-0"), "Invalid value 1-0 for cpuset mems: invalid format: 1-0"),
-        (HostSettings(IOMaximumIOps=1), "linux does not support Maximum IO Bandwidth"),
-        (HostSettings(CpuPeriod=10), "CPU cfs period can not be less than 1ms"),
-        (HostSettings(BlkioWeight=5), "Range of blkio weight is from 10 to 1000"),
-        (HostSettings(CapAdd=["NOSUCH"]), 'invalid CapAdd: unknown capability: "CAP_NOSUCH"'),
-        (HostSettings(CapDrop=["NOSUCH"]), 'invalid CapDrop: unknown capability: "CAP_NOSUCH"'),
-        (HostSettings(Ulimits=[Ulimit(Name="x", Soft=1, Hard=1)]), "invalid ulimit type: x"),
-        (HostSettings(Ulimits=[Ulimit(Name="nofile", Soft=2, Hard=1)]), "ulimit soft limit must"),
-        (HostSettings(DeviceCgroupRules=["c 1"]), "invalid device cgroup rule format: 'c 1'"),
+        ({"CpusetCpus": "0-99999999999"}, "Requested CPUs are not available"),
+        ({"CpusetCpus": "x"}, "Invalid value x for cpuset cpus: invalid format: x"),
+        ({"CpusetMems": "1-0"}, "Invalid value 1-0 for cpuset mems: invalid format: 1-0"),
+        ({"IOMaximumIOps": 1}, "linux does not support Maximum IO Bandwidth"),
+        ({"CpuPeriod": 10}, "CPU cfs period can not be less than 1ms"),
+        ({"BlkioWeight": 5}, "Range of blkio weight is from 10 to 1000"),
+        ({"CapAdd": ["NOSUCH"]}, 'invalid CapAdd: unknown capability: "CAP_NOSUCH"'),
+        ({"CapDrop": ["NOSUCH"]}, 'invalid CapDrop: unknown capability: "CAP_NOSUCH"'),
+        ({"Ulimits": [Ulimit(Name="x", Soft=1, Hard=1)]}, "invalid ulimit type: x"),
+        ({"Ulimits": [Ulimit(Name="nofile", Soft=2, Hard=1)]}, "ulimit soft limit must"),
+        ({"DeviceCgroupRules": ["c 1"]}, "invalid device cgroup rule format: 'c 1'"),
         (
-            HostSettings(Annotations={"run.oci.delegate-cgroup": "../../../tmp"}),
+            {"Annotations": {"run.oci.delegate-cgroup": "../../../tmp"}},
             "invalid annotation run.oci.delegate-cgroup",
         ),
-        (HostSettings(ShmSize=-1), "SHM size can not be less than 0"),
+        ({"ShmSize": -1}, "SHM size can not be less than 0"),
     ],
 )
-def test_impossible_limits_are_refused_in_dockers_words(host, text):
+def test_impossible_limits_are_refused_in_dockers_words(asked, text):
     with pytest.raises(InvalidArgument) as failure:
-        limits.check(host, FACTS)
+        limits.check(HostSettings(**asked), FACTS)
     assert text in failure.value.message
 
 
@@ -122,20 +119,22 @@ def test_oom_score_is_not_lowered_without_the_right():
     assert limits.choose_oom_score_adj(HostSettings(OomScoreAdj=-5), FACTS) == -5
 
 
-def test_cpus_become_quota_and_period():
-    found = limits.build_resources(HostSettings(NanoCpus=500_000_000, CpuShares=512), FACTS)
-    assert found == {"cpu": {"shares": 512, "quota": 50_000, "period": 100_000}}
-
-
-@pytest.mark.parametrize(("asked", "given"), [(1, 2), (512, 512), (1 << 20, 1 << 18)])
-def test_shares_are_cut_to_the_kernels_range(asked, given):
-    assert limits.build_resources(HostSettings(CpuShares=asked), FACTS) == {
-        "cpu": {"shares": given}
-    }
-
-
-def test_no_quota_is_written_for_none():
-    assert limits.build_resources(HostSettings(CpuQuota=-1), FACTS) == {}
+@pytest.mark.parametrize(
+    ("asked", "cpu"),
+    [
+        (
+            {"NanoCpus": 5 * 10**8, "CpuShares": 512},
+            {"shares": 512, "quota": 50000, "period": 100000},
+        ),
+        ({"CpuShares": 1}, {"shares": 2}),
+        ({"CpuShares": 512}, {"shares": 512}),
+        ({"CpuShares": 1 << 20}, {"shares": 1 << 18}),
+        ({"CpuQuota": -1}, None),
+        ({}, None),
+    ],
+)
+def test_cpu_limits_are_written_in_the_kernels_units_and_range(asked, cpu):
+    assert limits.build_resources(HostSettings(**asked), FACTS) == ({"cpu": cpu} if cpu else {})
 
 
 def test_what_the_kernel_lacks_is_left_out_with_a_warning():
@@ -148,7 +147,3 @@ def test_what_the_kernel_lacks_is_left_out_with_a_warning():
         "Your kernel does not support Block I/O weight or the cgroup is not mounted",
     ]
     assert limits.build_resources(host, facts) == {"cpu": {"shares": 4}}
-
-
-def test_no_limits_make_an_empty_object():
-    assert limits.build_resources(HostSettings(), FACTS) == {}

@@ -1,7 +1,6 @@
-import os
-
 import pytest
 
+from programs import write_script
 from sampan.errors import Internal
 from sampan.linux.cgroups import CgroupLimits
 from sampan.runtime.spec.scope_limits import tell_systemd
@@ -11,21 +10,14 @@ CHANGE = CgroupLimits(pids=20, cpuset_cpus="8")
 
 
 @pytest.fixture
-def bus(tmp_path, monkeypatch):
-    """A busctl that writes down what it was told, and ends with the status given."""
-
-    def install(status=0):
-        program, told = tmp_path / "busctl", tmp_path / "told"
-        program.write_text(f'#!/bin/sh\necho "$@" >> {told}\necho No such unit >&2\nexit {status}')
-        program.chmod(0o755)
-        monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-        return told
-
-    return install
+def busctl(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    return tmp_path / "busctl"
 
 
-def test_the_unit_of_the_scope_is_told(bus):
-    told = bus()
+def test_the_unit_of_the_scope_is_told(busctl):
+    told = busctl.with_name("told")
+    write_script(busctl, f'echo "$@" >> {told}')
     tell_systemd(SCOPE, CHANGE)
     tell_systemd("/sampan/1f", CHANGE)
     said = "SetUnitProperties sba(sv) docker-1f.scope true 2 AllowedCPUs ay 2 0 1 TasksMax t 20\n"
@@ -33,7 +25,7 @@ def test_the_unit_of_the_scope_is_told(bus):
     assert told.read_text().count("\n") == 1
 
 
-def test_a_refusal_is_passed_on(bus):
-    bus(status=1)
+def test_a_refusal_is_passed_on(busctl):
+    write_script(busctl, "echo No such unit >&2; exit 1")
     with pytest.raises(Internal, match="systemd: No such unit"):
         tell_systemd(SCOPE, CHANGE)

@@ -31,13 +31,8 @@ def test_the_plain_container_has_dockers_defaults():
     found = spec()
     assert found["root"] == {"path": "/rootfs", "readonly": False}
     assert found["hostname"] == "box"
-    assert {n["type"] for n in found["linux"]["namespaces"]} == {
-        "mount",
-        "network",
-        "uts",
-        "pid",
-        "ipc",
-    }
+    kinds = {n["type"] for n in found["linux"]["namespaces"]}
+    assert kinds == {"mount", "network", "uts", "pid", "ipc"}
     assert found["process"]["capabilities"]["inheritable"] == []
     assert len(found["process"]["capabilities"]["bounding"]) == 14
     assert "/proc/kcore" in found["linux"]["maskedPaths"]
@@ -171,13 +166,9 @@ def test_open_files_are_limited_though_nobody_asked():
 
 
 def test_own_ulimits_win_over_the_daemons():
-    found = spec(
-        HostSettings(Ulimits=[Ulimit(Name="nofile", Soft=1, Hard=2)]),
-        default_ulimits=(
-            Ulimit(Name="nofile", Soft=8, Hard=9),
-            Ulimit(Name="nproc", Soft=3, Hard=4),
-        ),
-    )
+    daemons = (Ulimit(Name="nofile", Soft=8, Hard=9), Ulimit(Name="nproc", Soft=3, Hard=4))
+    own = HostSettings(Ulimits=[Ulimit(Name="nofile", Soft=1, Hard=2)])
+    found = spec(own, default_ulimits=daemons)
     assert found["process"]["rlimits"] == [
         {"type": "RLIMIT_NOFILE", "soft": 1, "hard": 2},
         {"type": "RLIMIT_NPROC", "soft": 3, "hard": 4},

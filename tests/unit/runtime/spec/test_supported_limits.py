@@ -27,9 +27,7 @@ def test_the_rest_goes_with_one_warning_each(wanted, left, beginnings):
     unsupported = {"Memory", "MemorySwap", "CpuPeriod", "CpuQuota", "PidsLimit"}
     found, warnings = discard(Resources(**wanted), unsupported)
     assert found == Resources(**left)
-    assert [text.startswith(start) for text, start in zip(warnings, beginnings, strict=True)] == [
-        True
-    ] * len(beginnings)
+    assert all(text.startswith(start) for text, start in zip(warnings, beginnings, strict=True))
 
 
 def test_version_one_tells_by_its_files(tmp_path):

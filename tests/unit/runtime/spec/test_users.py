@@ -57,11 +57,6 @@ def test_unknown_names_are_refused_as_docker_does(rootfs):
         resolve_user(rootfs, "web:nosuch")
 
 
-def test_huge_ids_are_refused(rootfs):
-    with pytest.raises(InvalidArgument, match="uids and gids must be in range"):
-        resolve_user(rootfs, "4294967295")
-
-
 def test_images_without_files_have_only_numbers(tmp_path):
     assert resolve_user(tmp_path, "5:6").gid == 6
     with pytest.raises(InvalidArgument):
@@ -76,9 +71,9 @@ def test_a_link_cannot_lead_out_of_the_image(tmp_path):
         resolve_user(tmp_path / "root", "evil")
 
 
-@pytest.mark.parametrize("text", ["9" * 5000, "0:" + "9" * 5000, "99999999999", "-1"])
-def test_endless_numbers_are_out_of_range(rootfs, text):
-    with pytest.raises(InvalidArgument, match="must be in range"):
+@pytest.mark.parametrize("text", ["9" * 5000, "0:" + "9" * 5000, "4294967295", "99999999999", "-1"])
+def test_huge_and_endless_numbers_are_out_of_range(rootfs, text):
+    with pytest.raises(InvalidArgument, match="uids and gids must be in range"):
         resolve_user(rootfs, text)
 
 

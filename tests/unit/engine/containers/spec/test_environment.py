@@ -13,10 +13,6 @@ def test_a_plain_container_has_dockers_three():
     assert found == (f"PATH={PATH}", "HOSTNAME=h", "HOME=/root")
 
 
-def test_an_own_home_stays():
+def test_an_own_home_stays_unless_it_is_empty():
     assert "HOME=/x" in build(ContainerConfig(Env=["HOME=/x"]), links=(), home="/root")
-
-
-def test_an_empty_home_counts_as_none():
-    found = build(ContainerConfig(Env=["HOME="]), links=(), home="/root")
-    assert "HOME=/root" in found
+    assert "HOME=/root" in build(ContainerConfig(Env=["HOME="]), links=(), home="/root")

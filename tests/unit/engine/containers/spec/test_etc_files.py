@@ -1,7 +1,6 @@
 import pytest
 
 from sampan.engine.containers.create.validate import NoHostGateway
-from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import NetworkMembership
 from sampan.engine.containers.spec import etc_files
 from sampan.engine.containers.spec.etc_files import EtcFacts, EtcFiles
@@ -15,16 +14,15 @@ NO_FACTS = EtcFacts()
 
 
 @pytest.fixture
-def written(tmp_path, monkeypatch):
-    paths = ContainerPaths(tmp_path / "data", tmp_path / "exec")
+def written(tmp_path, paths, monkeypatch):
     resolv_conf = tmp_path / "host"
     resolv_conf.write_text(RESOLV_CONF)
     monkeypatch.setattr(etc_files, "HOST_RESOLV_CONF", resolv_conf)
 
-    def write(host, facts=NO_FACTS):
+    def write(host, facts=NO_FACTS, **daemon):
         one = container(host=host)
         paths.resolv_conf(one.id).parent.mkdir(parents=True)
-        EtcFiles(paths=paths).write(one, facts)
+        EtcFiles(paths=paths, **daemon).write(one, facts)
         return paths.resolv_conf(one.id).read_text(), paths.hosts(one.id).read_text()
 
     return write
@@ -39,15 +37,11 @@ def test_what_was_asked_for_replaces_its_part_of_it(written):
     assert text == "nameserver 127.0.0.53\nsearch c\noptions edns0\n"
 
 
-def test_the_daemons_name_servers_serve_who_has_none_of_its_own(tmp_path, monkeypatch):
+def test_the_daemons_name_servers_serve_who_has_none_of_its_own(written, monkeypatch):
     monkeypatch.setattr(etc_files, "read_host_resolv_conf", lambda: RESOLV_CONF)
-    paths = ContainerPaths(tmp_path / "data", tmp_path / "exec")
     names = NameSettings(("9.9.9.9",), ("corp.test",), ("ndots:2",))
     for asked, server in ((None, "9.9.9.9"), (["1.1.1.1"], "1.1.1.1")):
-        one = container(host=HostSettings(NetworkMode="bridge", Dns=asked))
-        paths.resolv_conf(one.id).parent.mkdir(parents=True)
-        EtcFiles(paths=paths, names=names).write(one, NO_FACTS)
-        text = paths.resolv_conf(one.id).read_text()
+        text, _ = written(HostSettings(NetworkMode="bridge", Dns=asked), names=names)
         assert text == f"nameserver {server}\nsearch corp.test\noptions ndots:2\n"
 
 
@@ -67,10 +61,9 @@ def connected(one, *names):
     return replace(one, networks=networks)
 
 
-def test_a_running_container_keeps_what_it_wrote_when_its_networks_change(tmp_path, monkeypatch):
-    monkeypatch.setattr(etc_files, "HOST_RESOLV_CONF", tmp_path / "none")
+def test_a_running_container_keeps_what_it_wrote_when_its_networks_change(paths, monkeypatch):
+    monkeypatch.setattr(etc_files, "HOST_RESOLV_CONF", paths.data_root / "none")
     monkeypatch.setattr(etc_files, "read_host_resolv_conf", lambda: "nameserver 9.9.9.9\n")
-    paths = ContainerPaths(tmp_path / "data", tmp_path / "exec")
     one = container(host=HostSettings(NetworkMode="bridge"))
     hosts, resolv_conf = paths.hosts(one.id), paths.resolv_conf(one.id)
     hosts.parent.mkdir(parents=True)
@@ -95,8 +88,7 @@ def test_a_running_container_keeps_what_it_wrote_when_its_networks_change(tmp_pa
     assert hosts.stat().st_size == 2 << 20
 
 
-def test_servers_that_the_container_chose_stay(tmp_path):
-    paths = ContainerPaths(tmp_path / "data", tmp_path / "exec")
+def test_servers_that_the_container_chose_stay(paths):
     one = container(host=HostSettings(NetworkMode="bridge", Dns=["9.9.9.9"]))
     resolv_conf = paths.resolv_conf(one.id)
     resolv_conf.parent.mkdir(parents=True)

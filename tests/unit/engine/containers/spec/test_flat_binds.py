@@ -1,7 +1,6 @@
-import subprocess
-
 import pytest
 
+from programs import write_script
 from sampan.engine.containers.spec.flat_binds import find_flat, with_mounts_below
 from sampan.runtime.runtimes import OciRuntime, Runtimes
 from sampan.runtime.spec.spec_builder import SpecMount
@@ -10,15 +9,12 @@ ROOT = (700000, 700000)
 
 
 @pytest.fixture
-def nested(tmp_path):
+def nested(tmp_path, mount_tmpfs):
     """A directory with a mount in it, and one of the engine's own."""
     tmp_path.chmod(0o711)
-    for name in ("below", "own/rootfs"):
-        (tmp_path / name).mkdir(parents=True)
-        subprocess.run(["mount", "-t", "tmpfs", "t", tmp_path / name], check=True)
-    yield tmp_path
-    for name in ("below", "own/rootfs"):
-        subprocess.run(["umount", tmp_path / name], check=True)
+    mount_tmpfs(tmp_path / "below")
+    mount_tmpfs(tmp_path / "own/rootfs")
+    return tmp_path
 
 
 @pytest.mark.parametrize(
@@ -46,10 +42,7 @@ def test_binds_without_the_mounts_below_stay_as_they_are(nested):
 def test_only_old_versions_of_crun_need_it(tmp_path):
     runtimes = {}
     for name, said in (("old", "1.8.1"), ("edge", "1.9"), ("new", "1.21")):
-        program = tmp_path / name / "crun"
-        program.parent.mkdir()
-        program.write_text(f"#!/bin/sh\necho crun version {said}\n")
-        program.chmod(0o755)
+        program = write_script(tmp_path / name / "crun", f"echo crun version {said}")
         runtimes[name] = OciRuntime(name, str(program))
     found = find_flat(Runtimes(runtimes, default="old"))
     assert found & {"", *runtimes} == {"", "old"}

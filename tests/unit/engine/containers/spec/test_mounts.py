@@ -35,21 +35,17 @@ def test_non_recursive_binds_say_nothing_recursive(tmp_path):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts need root")
-def test_only_shared_mounts_can_be_shared(tmp_path):
+def test_only_shared_mounts_can_be_shared(tmp_path, mount_tmpfs):
     source = tmp_path / "source"
-    source.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "t", source], check=True)
-    try:
-        subprocess.run(["mount", "--make-private", source], check=True)
-        with pytest.raises(InvalidArgument, match=f"is mounted on {source} but it is not a shared"):
-            _mount(bind(source, propagation="rshared"))
-        with pytest.raises(InvalidArgument, match="not a shared or slave mount"):
-            _mount(bind(source, propagation="slave"))
-        subprocess.run(["mount", "--make-shared", source], check=True)
-        assert "rshared" in _mount(bind(source, propagation="rshared")).options
-        assert "slave" in _mount(bind(source, propagation="slave")).options
-    finally:
-        subprocess.run(["umount", source], check=True)
+    mount_tmpfs(source)
+    subprocess.run(["mount", "--make-private", source], check=True)
+    with pytest.raises(InvalidArgument, match=f"is mounted on {source} but it is not a shared"):
+        _mount(bind(source, propagation="rshared"))
+    with pytest.raises(InvalidArgument, match="not a shared or slave mount"):
+        _mount(bind(source, propagation="slave"))
+    subprocess.run(["mount", "--make-shared", source], check=True)
+    assert "rshared" in _mount(bind(source, propagation="rshared")).options
+    assert "slave" in _mount(bind(source, propagation="slave")).options
 
 
 def test_missing_sources_are_made_only_where_that_was_asked(tmp_path):
@@ -77,17 +73,10 @@ def test_a_tmpfs_has_the_mode_of_what_it_covers(tmp_path):
         assert mode("/root/sub", others=[SpecMount("bind", "/x", "/root")]) == ()
 
 
-def test_binds_for_a_user_namespace_keep_what_their_source_forbids(tmp_path):
-    flags = "nosuid,nodev,noexec"
-    subprocess.run(["mount", "-t", "tmpfs", "-o", flags, "t", tmp_path], check=True)
-    try:
-        bind, own = (
-            SpecMount("bind", str(tmp_path), "/x", ("rbind",)),
-            SpecMount("tmpfs", "t", "/t"),
-        )
-        found = with_locked_options((bind, own))
-    finally:
-        subprocess.run(["umount", tmp_path], check=True)
+def test_binds_for_a_user_namespace_keep_what_their_source_forbids(tmp_path, mount_tmpfs):
+    mount_tmpfs(tmp_path, "-o", "nosuid,nodev,noexec")
+    own = SpecMount("tmpfs", "t", "/t")
+    found = with_locked_options((SpecMount("bind", str(tmp_path), "/x", ("rbind",)), own))
     assert {"rbind", "nosuid", "nodev", "noexec"} <= set(found[0].options)
     assert found[1] == own
 

@@ -1,4 +1,5 @@
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,16 +13,12 @@ OFF = container("off")
 PRIVATE = container("private", state=RunState(pid=5), host=HostSettings(IpcMode="private"))
 SHARED = container("shared", state=RunState(pid=6), host=HostSettings(IpcMode="shareable"))
 SHARER = container("sharer", state=RunState(pid=7), host=HostSettings(IpcMode="container:shared"))
-
-
-class Registry:
-    def find(self, name):
-        return next((one for one in (OFF, PRIVATE, SHARED, SHARER) if one.name == name), None)
+BY_NAME = {one.name: one for one in (OFF, PRIVATE, SHARED, SHARER)}
 
 
 def resolved(**host):
     paths = ContainerPaths(Path("/data"), Path("/exec"))
-    namespaces = Namespaces(registry=Registry(), paths=paths)
+    namespaces = Namespaces(registry=SimpleNamespace(find=BY_NAME.get), paths=paths)
     return namespaces.resolve(container(host=HostSettings(**host)), "")
 
 
