@@ -41,7 +41,7 @@ def check_keys(database: HubDatabase, root: Path) -> None:
             mine = sha256((root / name).read_bytes().strip()).hexdigest()
             make = get_dialect_insert(connection)(hub_keys).values(name=name, fingerprint=mine)
             connection.execute(make.on_conflict_do_nothing())
-            known = select(hub_keys.c.fingerprint).where(hub_keys.c.name == name)
+            known = select(hub_keys.c.fingerprint).filter_by(name=name)
             if connection.execute(known).scalar_one() != mine:
                 raise OtherKey(root / name)
 

@@ -18,9 +18,7 @@ from sqlalchemy import (
     Row,
     Select,
     delete,
-    func,
     insert,
-    or_,
     select,
     update,
 )
@@ -33,7 +31,7 @@ from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import access_tokens
 from sampan.hub.accounts.users import get_now_ns
 from sampan.hub.audit.entries import note
-from sampan.hub.db.rows import get_namespace_name, make_record
+from sampan.hub.db.rows import count_rows, get_namespace_name, make_record
 from sampan.lib.dataclass import dataclass
 
 LABEL_MOST = 100
@@ -137,35 +135,23 @@ def check_label(label: str) -> str:
 
 def get(connection: Connection, account_id: int, token_id: str) -> AccessToken:
     """Raises TokenNotFound, also for another account's token."""
-    row = connection.execute(
-        select(access_tokens).where(
-            access_tokens.c.id == token_id, access_tokens.c.account_id == account_id
-        )
-    ).first()
-    if row is None:
+    found = _find(connection, access_tokens.c.id == token_id)
+    if found is None or found.account_id != account_id:
         raise TokenNotFound
-    return _make_token(row)
+    return found
 
 
 def list_tokens(
     connection: Connection, account_id: int, *, limit: int = 100, offset: int = 0
 ) -> tuple[list[AccessToken], int, int]:
     """Return one page of tokens, newest first, the number of all, and the number of usable ones."""
-    mine = access_tokens.c.account_id == account_id
-    rows = connection.execute(
-        select(access_tokens)
-        .where(mine)
-        .order_by(access_tokens.c.created_ns.desc(), access_tokens.c.id)
-        .limit(limit)
-        .offset(offset)
-    )
-    found = [_make_token(row) for row in rows]
-    count = select(func.count()).select_from(access_tokens).where(mine)
-    active = count.where(
-        access_tokens.c.is_active,
-        or_(access_tokens.c.expires_ns.is_(None), access_tokens.c.expires_ns > get_now_ns()),
-    )
-    return found, connection.execute(count).scalar_one(), connection.execute(active).scalar_one()
+    columns = access_tokens.c
+    mine = select(access_tokens).filter_by(account_id=account_id)
+    page = mine.order_by(columns.created_ns.desc(), columns.id).limit(limit).offset(offset)
+    unexpired = columns.expires_ns.is_(None) | (columns.expires_ns > get_now_ns())
+    found = [_make_token(row) for row in connection.execute(page)]
+    usable = mine.where(columns.is_active, unexpired)
+    return found, count_rows(connection, mine), count_rows(connection, usable)
 
 
 def edit(
@@ -191,9 +177,7 @@ def edit(
         values["is_active"] = is_active
     if values:
         _note(connection, "token.edit", account_id, found.label)
-        connection.execute(
-            update(access_tokens).where(access_tokens.c.id == token_id).values(**values)
-        )
+        connection.execute(update(access_tokens).filter_by(id=token_id).values(**values))
     if is_active is False:
         connection.execute(
             update(access_tokens)
@@ -205,7 +189,7 @@ def edit(
 
 def _select_made_by(token_id: str) -> Select[tuple[str]]:
     """Select the ids of the tokens that this token made, directly or through others."""
-    made = select(access_tokens.c.id).where(access_tokens.c.maker_id == token_id)
+    made = select(access_tokens.c.id).filter_by(maker_id=token_id)
     every = made.cte("made", recursive=True)
     return select(
         every.union(
@@ -217,7 +201,7 @@ def _select_made_by(token_id: str) -> Select[tuple[str]]:
 def remove(connection: Connection, account_id: int, token_id: str) -> None:
     """Delete a token, and with it all tokens that it made. Raises TokenNotFound."""
     _note(connection, "token.delete", account_id, get(connection, account_id, token_id).label)
-    connection.execute(delete(access_tokens).where(access_tokens.c.id == token_id))
+    connection.execute(delete(access_tokens).filter_by(id=token_id))
 
 
 def find(connection: Connection, value: str) -> AccessToken | None:

@@ -21,7 +21,7 @@ from sampan.hub.accounts.token_callers import find_caller
 from sampan.hub.accounts.users import Account, Principal, get_now_ns
 from sampan.hub.audit.entries import note
 from sampan.hub.audit.senders import get_sender
-from sampan.hub.db.rows import make_record
+from sampan.hub.db.rows import get_record, make_record
 from sampan.hub.db.schema import namespaces
 from sampan.lib.dataclass import dataclass
 
@@ -140,17 +140,15 @@ def list_invitations(
 
 def get(connection: Connection, invitation_id: str) -> Invited:
     """Raises InvitationNotFound."""
-    mine = (login_links.c.id == invitation_id) & (login_links.c.kind == INVITATION)
-    row = connection.execute(select(login_links).where(mine)).first()
-    if row is None:
-        raise InvitationNotFound
-    return _add_organisation(connection, make_record(OneTimeLink, row))
+    query = select(login_links).filter_by(id=invitation_id, kind=INVITATION)
+    link = get_record(connection, OneTimeLink, query, InvitationNotFound)
+    return _add_organisation(connection, link)
 
 
 def _add_organisation(connection: Connection, link: OneTimeLink) -> Invited:
     """Pair an invitation's link with its organisation's name, or "" if it has none."""
-    name = select(namespaces.c.name).where(namespaces.c.id == link.organisation_id)
-    return Invited(link, connection.execute(name).scalar() or "")
+    name = select(namespaces.c.name).filter_by(id=link.organisation_id)
+    return Invited(link, connection.scalar(name) or "")
 
 
 def withdraw(connection: Connection, invitation_id: str, organisation: Organisation | None) -> None:
@@ -158,7 +156,7 @@ def withdraw(connection: Connection, invitation_id: str, organisation: Organisat
     found = get(connection, invitation_id)
     if found.link.organisation_id != (organisation.id if organisation else None):
         raise InvitationNotFound
-    connection.execute(delete(login_links).where(login_links.c.id == invitation_id))
+    connection.execute(delete(login_links).filter_by(id=invitation_id))
     action = "org.member.uninvited" if organisation else "user.uninvited"
     note(connection, action, found.organisation, who=found.link.email)
 

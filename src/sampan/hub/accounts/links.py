@@ -17,7 +17,7 @@ from sampan.hub.accounts.passwords import hash_secret, make_session_id
 from sampan.hub.accounts.users import Account, find_by_id, get_now_ns, set_password
 from sampan.hub.audit.entries import note
 from sampan.hub.audit.senders import Asker, get_sender
-from sampan.hub.db.rows import make_record
+from sampan.hub.db.rows import get_record
 from sampan.lib.dataclass import dataclass
 
 CONFIRM, PASSWORD, INVITATION = "confirm", "password", "invitation"
@@ -63,8 +63,7 @@ def create(connection: Connection, kind: str, **values: object) -> str:
 
 def create_for(connection: Connection, kind: str, account: Account) -> str:
     """Create a link for the account, replacing its older ones of this kind; return the secret."""
-    mine = (login_links.c.account_id == account.id) & (login_links.c.kind == kind)
-    connection.execute(delete(login_links).where(mine))
+    connection.execute(delete(login_links).filter_by(account_id=account.id, kind=kind))
     values = {"account_id": account.id, "stamp": account.stamp, "email": account.email}
     return create(connection, kind, **values)
 
@@ -74,7 +73,7 @@ def renew(connection: Connection, link: OneTimeLink, **values: object) -> str:
     now, secret = get_now_ns(), make_session_id()
     connection.execute(
         update(login_links)
-        .where(login_links.c.id == link.id)
+        .filter_by(id=link.id)
         .values(
             fingerprint=hash_secret(secret),
             created_ns=now,
@@ -88,12 +87,8 @@ def renew(connection: Connection, link: OneTimeLink, **values: object) -> str:
 def find(connection: Connection, kind: str, secret: str) -> OneTimeLink:
     """Raises LinkOver."""
     wanted = (login_links.c.fingerprint == hash_secret(secret)) & (login_links.c.kind == kind)
-    row = connection.execute(
-        select(login_links).where(wanted, login_links.c.expires_ns > get_now_ns())
-    ).first()
-    if row is None:
-        raise LinkOver
-    return make_record(OneTimeLink, row)
+    query = select(login_links).where(wanted, login_links.c.expires_ns > get_now_ns())
+    return get_record(connection, OneTimeLink, query, LinkOver)
 
 
 def find_account(connection: Connection, kind: str, secret: str) -> Account:
@@ -110,9 +105,7 @@ def find_account(connection: Connection, kind: str, secret: str) -> Account:
 def remove(connection: Connection, kind: str, secret: str) -> None:
     """Delete the one-time link of this kind that has this secret."""
     mark = hash_secret(secret)
-    connection.execute(
-        delete(login_links).where(login_links.c.fingerprint == mark, login_links.c.kind == kind)
-    )
+    connection.execute(delete(login_links).filter_by(fingerprint=mark, kind=kind))
 
 
 def confirm_address(connection: Connection, secret: str) -> Account:
@@ -125,8 +118,7 @@ def confirm_address(connection: Connection, secret: str) -> Account:
 
 def set_confirmed(connection: Connection, account: Account) -> None:
     """Record that the account's present e-mail address is confirmed. Idempotent."""
-    mine = confirmed_addresses.c.account_id == account.id
-    connection.execute(delete(confirmed_addresses).where(mine))
+    connection.execute(delete(confirmed_addresses).filter_by(account_id=account.id))
     connection.execute(
         insert(confirmed_addresses).values(account_id=account.id, email=account.email)
     )
@@ -137,7 +129,7 @@ def is_confirmed(connection: Connection, account: Account) -> bool:
     """Tell whether the account's present email address has been confirmed."""
     columns = confirmed_addresses.c
     query = select(columns.email).where(columns.account_id == account.id)
-    return bool(account.email) and connection.execute(query).scalar() == account.email
+    return bool(account.email) and connection.scalar(query) == account.email
 
 
 def set_new_password(connection: Connection, secret: str, password_hash: str) -> Account:

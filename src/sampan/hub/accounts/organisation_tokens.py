@@ -123,7 +123,7 @@ def edit(
         _check(organisation, changes["limits"])
         changes["limits"] = limits.store(changes["limits"])
     if changes:
-        connection.execute(update(rows).where(rows.c.id == token_id).values(**changes))
+        connection.execute(update(rows).filter_by(id=token_id).values(**changes))
         note(connection, "token.edit", organisation.name, label=found.label)
     return get(connection, organisation, token_id)
 
@@ -131,7 +131,7 @@ def edit(
 def remove(connection: Connection, organisation: Organisation, token_id: str) -> None:
     """Raises TokenNotFound."""
     found = get(connection, organisation, token_id)
-    connection.execute(delete(rows).where(rows.c.id == token_id))
+    connection.execute(delete(rows).filter_by(id=token_id))
     note(connection, "token.delete", organisation.name, label=found.label)
 
 

@@ -30,7 +30,7 @@ from sampan.hub.accounts.schema import (
 )
 from sampan.hub.accounts.users import Account, Principal, list_by_ids
 from sampan.hub.audit.entries import note
-from sampan.hub.db.rows import get_namespace_name, make_record
+from sampan.hub.db.rows import find_record, get_namespace_name, list_records, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces
 from sampan.lib.dataclass import dataclass
 
@@ -104,8 +104,8 @@ def create(
 
 
 def find(connection: Connection, name: str) -> Organisation | None:
-    row = connection.execute(_select_organisations().where(namespaces.c.name == name)).first()
-    return make_record(Organisation, row) if row else None
+    query = _select_organisations().where(namespaces.c.name == name)
+    return find_record(connection, Organisation, query)
 
 
 def get(connection: Connection, name: str) -> Organisation:
@@ -139,10 +139,8 @@ def enter(
 
 
 def list_organisations(connection: Connection) -> list[Organisation]:
-    return [
-        make_record(Organisation, row)
-        for row in connection.execute(_select_organisations().order_by(namespaces.c.name))
-    ]
+    query = _select_organisations().order_by(namespaces.c.name)
+    return list_records(connection, Organisation, query)
 
 
 def edit(
@@ -150,7 +148,7 @@ def edit(
 ) -> None:
     connection.execute(
         update(organisations)
-        .where(organisations.c.id == organisation_id)
+        .filter_by(id=organisation_id)
         .values(full_name=full_name.strip()[:100], private_by_default=private_by_default)
     )
     note(connection, "org.edit", get_namespace_name(connection, organisation_id))
@@ -174,7 +172,7 @@ def is_shut_out(connection: Connection, organisation_id: int, account: Account) 
     if account.is_guarded:
         return False
     mine = organisations.c.id == organisation_id
-    return bool(connection.execute(select(organisations.c.needs_codes).where(mine)).scalar())
+    return bool(connection.scalar(select(organisations.c.needs_codes).where(mine)))
 
 
 def remove(connection: Connection, name: str) -> None:
@@ -198,12 +196,11 @@ def list_for_account(connection: Connection, account_id: int) -> list[tuple[Orga
 
 
 def find_role(connection: Connection, organisation_id: int, account_id: int) -> OrgRole | None:
-    role = connection.execute(
-        select(organisation_members.c.role).where(
-            organisation_members.c.organisation_id == organisation_id,
-            organisation_members.c.account_id == account_id,
+    role = connection.scalar(
+        select(organisation_members.c.role).filter_by(
+            organisation_id=organisation_id, account_id=account_id
         )
-    ).scalar_one_or_none()
+    )
     return OrgRole(role) if role else None
 
 
@@ -243,9 +240,7 @@ def list_members(connection: Connection, organisation_id: int) -> list[Organisat
 
 def list_unguarded(connection: Connection, organisation_id: int) -> frozenset[str]:
     """Return the names of the members who can sign in with a password alone."""
-    theirs = select(organisation_members.c.account_id).where(
-        organisation_members.c.organisation_id == organisation_id
-    )
+    theirs = select(organisation_members.c.account_id).filter_by(organisation_id=organisation_id)
     return frozenset(each.name for each in list_by_ids(connection, theirs) if not each.is_guarded)
 
 
@@ -267,10 +262,7 @@ def set_member(
         _keep_an_owner(connection, organisation, account)
     connection.execute(
         update(organisation_members)
-        .where(
-            organisation_members.c.organisation_id == organisation.id,
-            organisation_members.c.account_id == account.id,
-        )
+        .filter_by(organisation_id=organisation.id, account_id=account.id)
         .values(role=role.value)
     )
 
@@ -281,16 +273,15 @@ def remove_member(connection: Connection, organisation: Organisation, account: A
         raise MemberNotFound(account.name, organisation.name)
     _keep_an_owner(connection, organisation, account)
     note(connection, "org.member.removed", organisation.name, who=account.name)
-    own_teams = select(teams.c.id).where(teams.c.organisation_id == organisation.id)
+    own_teams = select(teams.c.id).filter_by(organisation_id=organisation.id)
     connection.execute(
         delete(team_members).where(
             team_members.c.account_id == account.id, team_members.c.team_id.in_(own_teams)
         )
     )
     connection.execute(
-        delete(organisation_members).where(
-            organisation_members.c.organisation_id == organisation.id,
-            organisation_members.c.account_id == account.id,
+        delete(organisation_members).filter_by(
+            organisation_id=organisation.id, account_id=account.id
         )
     )
 

@@ -35,7 +35,7 @@ class LastOwner(Conflict):
 def claim_name(connection: Connection, name: str, kind: str) -> int:
     """Create a namespace and return its id. Raises BadName, NameTaken."""
     check_namespace(name)
-    found = connection.execute(select(namespaces.c.id).where(namespaces.c.name == name)).first()
+    found = connection.execute(select(namespaces.c.id).filter_by(name=name)).first()
     if found is not None:
         return _adopt(connection, int(found.id), name, kind)
     made = connection.execute(
@@ -47,12 +47,10 @@ def claim_name(connection: Connection, name: str, kind: str) -> int:
 
 def _adopt(connection: Connection, namespace_id: int, name: str, kind: str) -> int:
     """Take over `library`, which a push may have made without an owner. Raises NameTaken."""
-    owned = connection.execute(
-        select(organisations.c.id).where(organisations.c.id == namespace_id)
-    ).first()
+    owned = connection.execute(select(organisations.c.id).filter_by(id=namespace_id)).first()
     if name != OFFICIAL or kind != ORGANISATION or owned is not None:
         raise NamespaceTaken(name)
-    connection.execute(update(namespaces).where(namespaces.c.id == namespace_id).values(kind=kind))
+    connection.execute(update(namespaces).filter_by(id=namespace_id).values(kind=kind))
     return namespace_id
 
 
@@ -66,8 +64,8 @@ def check_empty(connection: Connection, name: str, namespace_id: int) -> None:
 
 def remove_namespace(connection: Connection, namespace_id: int) -> None:
     """Delete an empty namespace, with the repositories of its unfinished first pushes."""
-    connection.execute(delete(repositories).where(repositories.c.namespace_id == namespace_id))
-    connection.execute(delete(namespaces).where(namespaces.c.id == namespace_id))
+    connection.execute(delete(repositories).filter_by(namespace_id=namespace_id))
+    connection.execute(delete(namespaces).filter_by(id=namespace_id))
 
 
 def list_sole_ownerships(connection: Connection, account_id: int) -> list[str]:

@@ -47,7 +47,7 @@ class PrivateFull(Denied):
 def find_quota(connection: Connection, name: str, plan: DefaultQuotas) -> int | None:
     """Return the storage quota in bytes of a namespace, which needn't exist yet."""
     row = connection.execute(
-        select(namespaces.c.kind, namespaces.c.quota_bytes).where(namespaces.c.name == name)
+        select(namespaces.c.kind, namespaces.c.quota_bytes).filter_by(name=name)
     ).first()
     if row is not None and row.quota_bytes is not None:
         return None if row.quota_bytes == UNLIMITED else int(row.quota_bytes)
@@ -99,9 +99,7 @@ def check_private(connection: Connection, name: str, plan: DefaultQuotas) -> Non
     """Raise PrivateFull unless the namespace may have one more private repository."""
     if plan.private_repositories is None:
         return
-    namespace_id = connection.execute(
-        select(namespaces.c.id).where(namespaces.c.name == name)
-    ).scalar_one_or_none()
+    namespace_id = connection.scalar(select(namespaces.c.id).filter_by(name=name))
     held = count_private(connection, namespace_id) if namespace_id is not None else 0
     if held >= plan.private_repositories:
         raise PrivateFull(name, plan.private_repositories)
@@ -110,5 +108,5 @@ def check_private(connection: Connection, name: str, plan: DefaultQuotas) -> Non
 def set_quota(connection: Connection, namespace_id: int, quota_bytes: int | None) -> None:
     """Set a namespace's own quota; None restores the plan's, UNLIMITED lifts it."""
     connection.execute(
-        update(namespaces).where(namespaces.c.id == namespace_id).values(quota_bytes=quota_bytes)
+        update(namespaces).filter_by(id=namespace_id).values(quota_bytes=quota_bytes)
     )

@@ -40,7 +40,7 @@ from sampan.hub.accounts.schema import (
     team_roles,
 )
 from sampan.hub.accounts.users import Account, Principal
-from sampan.hub.db.rows import find_record, make_record
+from sampan.hub.db.rows import find_record
 from sampan.hub.db.schema import namespaces, repositories
 from sampan.hub.v2.repositories import find_id
 from sampan.lib.dataclass import dataclass
@@ -110,8 +110,8 @@ def select_repositories() -> Select[Any]:
 def find_repository(connection: Connection, namespace: str, name: str) -> HubRepository | None:
     """Find a repository by its present or a former name."""
     found = find_id(connection, f"{namespace}/{name}")
-    row = connection.execute(select_repositories().where(repositories.c.id == found)).first()
-    return make_record(HubRepository, row) if row else None
+    query = select_repositories().where(repositories.c.id == found)
+    return find_record(connection, HubRepository, query)
 
 
 def get_repository(connection: Connection, repository_id: int) -> HubRepository:
@@ -171,16 +171,12 @@ def require_right(
 
 
 def _find_namespace_id(connection: Connection, namespace: str) -> int | None:
-    return connection.execute(
-        select(namespaces.c.id).where(namespaces.c.name == namespace)
-    ).scalar_one_or_none()
+    return connection.scalars(select(namespaces.c.id).filter_by(name=namespace)).first()
 
 
 def _find_granted_role(connection: Connection, repository_id: int, account_id: int) -> Role | None:
     """Return the account's highest role as a collaborator or through teams."""
-    own = select(collaborators.c.role).where(
-        collaborators.c.repository_id == repository_id, collaborators.c.account_id == account_id
-    )
+    own = select(collaborators.c.role).filter_by(repository_id=repository_id, account_id=account_id)
     by_team = (
         select(team_roles.c.role)
         .join(team_members, team_members.c.team_id == team_roles.c.team_id)
@@ -228,9 +224,7 @@ def _has_any_role(account_id: int) -> ColumnElement[bool]:
         organisation_members.c.account_id == account_id,
         organisation_members.c.role.in_([OrgRole.OWNER.value, OrgRole.EDITOR.value]),
     )
-    as_collaborator = select(collaborators.c.repository_id).where(
-        collaborators.c.account_id == account_id
-    )
+    as_collaborator = select(collaborators.c.repository_id).filter_by(account_id=account_id)
     by_team = (
         select(team_roles.c.repository_id)
         .join(team_members, team_members.c.team_id == team_roles.c.team_id)

@@ -52,13 +52,12 @@ def find_account(connection: Connection, session_id: str) -> Account | None:
 
 
 def close_session(connection: Connection, session_id: str) -> None:
-    connection.execute(delete(sessions).where(sessions.c.fingerprint == hash_secret(session_id)))
+    connection.execute(delete(sessions).filter_by(fingerprint=hash_secret(session_id)))
 
 
 def close_company_session(connection: Connection, company_session: str) -> None:
     """Delete the browser sessions that belong to a single sign-on session."""
-    mine = sessions.c.company_session == hash_secret(company_session)
-    connection.execute(delete(sessions).where(mine))
+    connection.execute(delete(sessions).filter_by(company_session=hash_secret(company_session)))
 
 
 def derive_form_token(session_id: str) -> str:

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from sqlalchemy import Connection, Row, delete, func, insert, select, update
+from sqlalchemy import Connection, Select, delete, func, insert, select, update
 
 from sampan.errors import AlreadyExists, Conflict, NotFound
 from sampan.hub.accounts.names import check_team
@@ -11,7 +11,7 @@ from sampan.hub.accounts.permissions import Role
 from sampan.hub.accounts.schema import accounts, collaborators, team_members, team_roles, teams
 from sampan.hub.accounts.users import Account
 from sampan.hub.audit.entries import note, note_repository
-from sampan.hub.db.rows import get_namespace_name
+from sampan.hub.db.rows import find_record, get_namespace_name, has_rows, list_records
 from sampan.hub.db.schema import namespaces, repositories
 from sampan.lib.dataclass import dataclass
 
@@ -22,7 +22,7 @@ class Team:
     organisation_id: int
     name: str
     description: str
-    members: int = 0
+    members: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,8 +48,9 @@ class OwnerNeedsNoRole(Conflict):
         super().__init__(f"{name} owns the repository")
 
 
-def _make_team(row: Row[Any], members: int = 0) -> Team:
-    return Team(row.id, row.organisation_id, row.name, row.description, members)
+def _select_teams(organisation_id: int) -> Select[Any]:
+    members = select(func.count()).where(team_members.c.team_id == teams.c.id).scalar_subquery()
+    return select(teams, members.label("members")).where(teams.c.organisation_id == organisation_id)
 
 
 def create(
@@ -69,10 +70,7 @@ def create(
 
 
 def find(connection: Connection, organisation: Organisation, name: str) -> Team | None:
-    row = connection.execute(
-        select(teams).where(teams.c.organisation_id == organisation.id, teams.c.name == name)
-    ).first()
-    return _make_team(row) if row else None
+    return find_record(connection, Team, _select_teams(organisation.id).where(teams.c.name == name))
 
 
 def get(connection: Connection, organisation: Organisation, name: str) -> Team:
@@ -84,47 +82,24 @@ def get(connection: Connection, organisation: Organisation, name: str) -> Team:
 
 
 def list_teams(connection: Connection, organisation_id: int) -> list[Team]:
-    counted = (
-        select(func.count())
-        .select_from(team_members)
-        .where(team_members.c.team_id == teams.c.id)
-        .scalar_subquery()
-    )
-    rows = connection.execute(
-        select(teams, counted.label("count"))
-        .where(teams.c.organisation_id == organisation_id)
-        .order_by(teams.c.name)
-    )
-    return [_make_team(row, row[-1]) for row in rows]
+    return list_records(connection, Team, _select_teams(organisation_id).order_by(teams.c.name))
 
 
 def edit(connection: Connection, team: Team, *, name: str, description: str) -> None:
     """Raises BadName, TeamExists."""
     check_team(name)
-    clash = connection.execute(
-        select(teams.c.id).where(
-            teams.c.organisation_id == team.organisation_id,
-            teams.c.name == name,
-            teams.c.id != team.id,
-        )
-    ).first()
-    if clash:
+    namesakes = _select_teams(team.organisation_id).where(teams.c.name == name)
+    if has_rows(connection, namesakes.where(teams.c.id != team.id)):
         raise TeamExists(name)
     connection.execute(
-        update(teams)
-        .where(teams.c.id == team.id)
-        .values(name=name, description=description.strip()[:255])
+        update(teams).filter_by(id=team.id).values(name=name, description=description.strip()[:255])
     )
 
 
 def remove(connection: Connection, team: Team) -> None:
-    note(
-        connection,
-        "org.team.delete",
-        get_namespace_name(connection, team.organisation_id),
-        team=team.name,
-    )
-    connection.execute(delete(teams).where(teams.c.id == team.id))
+    owner = get_namespace_name(connection, team.organisation_id)
+    note(connection, "org.team.delete", owner, team=team.name)
+    connection.execute(delete(teams).filter_by(id=team.id))
 
 
 def list_members(connection: Connection, team: Team) -> list[tuple[str, str, str]]:
@@ -141,7 +116,7 @@ def list_members(connection: Connection, team: Team) -> list[tuple[str, str, str
 
 def has_member(connection: Connection, team: Team, account: Account) -> bool:
     mine = (team_members.c.team_id == team.id) & (team_members.c.account_id == account.id)
-    return connection.execute(select(team_members.c.team_id).where(mine)).first() is not None
+    return has_rows(connection, select(team_members.c.team_id).where(mine))
 
 
 def list_member_teams(
@@ -171,9 +146,7 @@ def add_member(
 def remove_member(connection: Connection, team: Team, account: Account) -> None:
     """Raises MemberNotFound."""
     gone = connection.execute(
-        delete(team_members).where(
-            team_members.c.team_id == team.id, team_members.c.account_id == account.id
-        )
+        delete(team_members).filter_by(team_id=team.id, account_id=account.id)
     )
     if gone.rowcount == 0:
         raise MemberNotFound(account.name, team.name)
@@ -219,8 +192,7 @@ def set_team_role(
     """Set the team's role on a repository; None removes it."""
     given = {"who": f"the team {team.name}", "role": role.value if role else "none"}
     note_repository(connection, repository_id, "repo.collaborator", **given)
-    mine = (team_roles.c.repository_id == repository_id) & (team_roles.c.team_id == team.id)
-    connection.execute(delete(team_roles).where(mine))
+    connection.execute(delete(team_roles).filter_by(repository_id=repository_id, team_id=team.id))
     if role is not None:
         connection.execute(
             insert(team_roles).values(repository_id=repository_id, team_id=team.id, role=role.value)
@@ -232,7 +204,7 @@ def set_collaborator(
 ) -> None:
     """Set the account's role on a repository; None removes it. Raises OwnerNeedsNoRole."""
     owner_id = connection.execute(
-        select(repositories.c.namespace_id).where(repositories.c.id == repository_id)
+        select(repositories.c.namespace_id).filter_by(id=repository_id)
     ).scalar_one()
     if owner_id == account.id:
         raise OwnerNeedsNoRole(account.name)

@@ -81,7 +81,7 @@ class Codes:
         if account.has_codes:
             raise Conflict("two-factor codes are on already")
         mine = second_factors.c.account_id == account.id
-        held = connection.execute(select(second_factors.c.secret).where(mine)).scalar()
+        held = connection.scalar(select(second_factors.c.secret).where(mine))
         if held is not None and (opened := self._open(held)):
             return opened
         connection.execute(delete(second_factors).where(mine))
@@ -121,7 +121,7 @@ class Codes:
 
     def _make_recovery_codes(self, connection: Connection, account_id: int) -> list[str]:
         """Replace the account's recovery codes, and return the new ones in plain text."""
-        connection.execute(delete(recovery_codes).where(recovery_codes.c.account_id == account_id))
+        connection.execute(delete(recovery_codes).filter_by(account_id=account_id))
         made = []
         for _ in range(RECOVERY_CODES):
             spoken = base64.b32encode(secrets.token_bytes(_RECOVERY_BYTES)).decode().lower()
@@ -172,9 +172,8 @@ def count_recovery_codes(connection: Connection, account_id: int) -> int:
 
 def turn_off(connection: Connection, account: Account) -> None:
     """Delete the account's secret and recovery codes, and end its sessions. Raises NoCodes."""
-    mine = second_factors.c.account_id == account.id
-    gone = connection.execute(delete(second_factors).where(mine)).rowcount
-    connection.execute(delete(recovery_codes).where(recovery_codes.c.account_id == account.id))
+    gone = connection.execute(delete(second_factors).filter_by(account_id=account.id)).rowcount
+    connection.execute(delete(recovery_codes).filter_by(account_id=account.id))
     if not gone or not account.has_codes:
         raise NoCodes(account.name)
     end_sessions(connection, account.id)

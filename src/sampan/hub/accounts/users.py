@@ -41,7 +41,7 @@ from sampan.hub.accounts.ownership import (
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import accounts
 from sampan.hub.audit.entries import note
-from sampan.hub.db.rows import get_namespace_name, list_page, make_record
+from sampan.hub.db.rows import find_record, get_namespace_name, list_page, list_records, make_record
 from sampan.hub.db.schema import USER, namespaces
 from sampan.lib.dataclass import dataclass
 
@@ -205,13 +205,11 @@ def _is_linked(provider: str) -> ColumnElement[bool]:
 
 
 def find(connection: Connection, name: str) -> Account | None:
-    row = connection.execute(_select_accounts().where(namespaces.c.name == name)).first()
-    return make_record(Account, row) if row else None
+    return find_record(connection, Account, _select_accounts().where(namespaces.c.name == name))
 
 
 def find_by_id(connection: Connection, account_id: int) -> Account | None:
-    row = connection.execute(_select_accounts().where(accounts.c.id == account_id)).first()
-    return make_record(Account, row) if row else None
+    return find_record(connection, Account, _select_accounts().where(accounts.c.id == account_id))
 
 
 def find_by_email(connection: Connection, email: str) -> Account | None:
@@ -235,14 +233,11 @@ def _list_confirmers(connection: Connection, email: str) -> set[int]:
     """Return the ids of the accounts that have confirmed this email address."""
     columns = confirmed_addresses.c
     query = select(columns.account_id).where(func.lower(columns.email) == email.lower())
-    return set(connection.execute(query).scalars())
+    return set(connection.scalars(query))
 
 
 def list_by_ids(connection: Connection, ids: Select[tuple[int]]) -> list[Account]:
-    return [
-        make_record(Account, row)
-        for row in connection.execute(_select_accounts().where(accounts.c.id.in_(ids)))
-    ]
+    return list_records(connection, Account, _select_accounts().where(accounts.c.id.in_(ids)))
 
 
 def get(connection: Connection, name: str) -> Account:
@@ -333,7 +328,7 @@ def set_flags(
 
 
 def _update(connection: Connection, account_id: int, **values: object) -> None:
-    connection.execute(update(accounts).where(accounts.c.id == account_id).values(**values))
+    connection.execute(update(accounts).filter_by(id=account_id).values(**values))
 
 
 def remove(connection: Connection, name: str) -> None:

@@ -145,10 +145,10 @@ def note(
     token = ""
     if asker.token_id:
         labels = [
-            select(table.c.label).where(table.c.id == asker.token_id)
+            select(table.c.label).filter_by(id=asker.token_id)
             for table in (access_tokens, organisation_tokens)
         ]
-        token = connection.execute(union_all(*labels)).scalar() or asker.token_id
+        token = connection.scalar(union_all(*labels)) or asker.token_id
     said = {key: str(value)[:VALUE_MOST] for key, value in data.items()}
     connection.execute(
         insert(audit_log).values(
@@ -192,7 +192,7 @@ def list_entries(
     """
     condition = wanted.condition()
     if wanted.namespace is not None:
-        made = select(namespaces.c.created_ns).where(namespaces.c.name == wanted.namespace)
+        made = select(namespaces.c.created_ns).filter_by(name=wanted.namespace)
         condition &= audit_log.c.time_ns >= made.scalar_subquery()
     count = select(func.count()).select_from(audit_log).where(condition)
     query = select(audit_log).where(condition).order_by(audit_log.c.id.desc())

@@ -89,4 +89,4 @@ def _make(connection: Connection, repository: str, creation: Creation) -> None:
     if private:
         check_private(connection, namespace, creation.plan)
     made = repositories.ensure(connection, repository, is_private=private)
-    connection.execute(update(rows).where(rows.c.id == made).values(is_private=private))
+    connection.execute(update(rows).filter_by(id=made).values(is_private=private))

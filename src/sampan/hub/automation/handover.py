@@ -154,7 +154,7 @@ def list_tokens(connection: Connection, maker: str, namespace_id: int | None) ->
     )
     if namespace_id is not None:
         query = query.where(rows.organisation_id == namespace_id)
-    return list(connection.execute(query.order_by(namespaces.c.name, rows.label)).scalars())
+    return list(connection.scalars(query.order_by(namespaces.c.name, rows.label)))
 
 
 def change_rights(

@@ -144,7 +144,7 @@ def find_linked(connection: Connection, rules: AdmissionRules, subject: str) -> 
         & (outside_logins.c.issuer == rules.issuer)
         & (outside_logins.c.subject == subject[:SUBJECT_MOST])
     )
-    found = connection.execute(select(outside_logins.c.account_id).where(mine)).scalar()
+    found = connection.scalar(select(outside_logins.c.account_id).where(mine))
     return users.find_by_id(connection, found) if found else None
 
 
@@ -170,8 +170,7 @@ def link_account(
 
 
 def unlink_account(connection: Connection, provider: str, account: Account) -> None:
-    mine = (outside_logins.c.provider == provider) & (outside_logins.c.account_id == account.id)
-    connection.execute(delete(outside_logins).where(mine))
+    connection.execute(delete(outside_logins).filter_by(provider=provider, account_id=account.id))
 
 
 def release_account(connection: Connection, account: Account) -> None:
@@ -183,7 +182,7 @@ def release_account(connection: Connection, account: Account) -> None:
     links_gone = connection.execute(delete(outside_logins).where(mine)).rowcount
     if not links_gone:
         raise NotLinked(account.name)
-    connection.execute(delete(access_tokens).where(access_tokens.c.account_id == account.id))
+    connection.execute(delete(access_tokens).filter_by(account_id=account.id))
     users.end_sessions(connection, account.id)
     users.set_flags(
         connection, account.id, is_active=True, is_admin=False if account.is_admin else None
@@ -194,7 +193,7 @@ def release_account(connection: Connection, account: Account) -> None:
 def note_seen(connection: Connection, provider: str, account: Account) -> None:
     """Record that the provider knows the account's owner now, and end its suspension."""
     mine = (outside_logins.c.provider == provider) & (outside_logins.c.account_id == account.id)
-    rested = connection.execute(select(outside_logins.c.is_gone).where(mine)).scalar()
+    rested = connection.scalar(select(outside_logins.c.is_gone).where(mine))
     seen = {"seen_ns": get_now_ns(), "is_gone": False, "is_warned": False}
     connection.execute(update(outside_logins).where(mine).values(seen))
     if rested:

@@ -134,7 +134,7 @@ def _keep(
     connection: Connection,
 ) -> None:
     """Store a scan, unless another hub has stored one of this image."""
-    if connection.execute(select(scans.c.digest).where(scans.c.digest == digest)).first():
+    if connection.execute(select(scans.c.digest).filter_by(digest=digest)).first():
         return
     connection.execute(
         insert(scans).values(

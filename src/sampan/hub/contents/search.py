@@ -116,7 +116,7 @@ _COLUMNS = (
 
 def find_inventory(connection: Connection, digest: str) -> ScanResult | None:
     """Return an image's scan, or None before there is one. Checks no rights."""
-    row = connection.execute(select(scans).where(scans.c.digest == digest)).first()
+    row = connection.execute(select(scans).filter_by(digest=digest)).first()
     if row is None:
         return None
     found = connection.execute(

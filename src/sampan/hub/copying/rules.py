@@ -20,7 +20,7 @@ from sampan.errors import AlreadyExists, InvalidArgument, NotFound
 from sampan.hub.accounts.schema import accounts
 from sampan.hub.copying.names import CopySide, check_pair, parse_place
 from sampan.hub.copying.schema import copies
-from sampan.hub.db.rows import make_record
+from sampan.hub.db.rows import has_rows, make_record
 from sampan.hub.db.schema import namespaces
 from sampan.hub.tidying.retention import check_patterns
 from sampan.lib.dataclass import dataclass
@@ -91,7 +91,7 @@ def add(connection: Connection, wanted: NewCopyRule, creator: str) -> None:
     if wanted.at_push and not source.is_here:
         raise InvalidArgument("only pushes to this hub can begin a copy: give a time instead")
     check_patterns(wanted.tags)
-    if connection.execute(select(copies.c.id).where(copies.c.name == name)).first():
+    if connection.execute(select(copies.c.id).filter_by(name=name)).first():
         raise AlreadyExists(f"there is a copy {name} already")
     connection.execute(
         insert(copies).values(
@@ -112,13 +112,13 @@ def add(connection: Connection, wanted: NewCopyRule, creator: str) -> None:
 
 def remove(connection: Connection, name: str) -> None:
     """Delete the copy rule with this name, or raise CopyNotFound."""
-    if not connection.execute(delete(copies).where(copies.c.name == name)).rowcount:
+    if not connection.execute(delete(copies).filter_by(name=name)).rowcount:
         raise CopyNotFound(name)
 
 
 def run_now(connection: Connection, name: str) -> None:
     """Make the rule due; a running hub starts it within seconds. Raises CopyNotFound."""
-    change = update(copies).where(copies.c.name == name).values(due_ns=time.time_ns())
+    change = update(copies).filter_by(name=name).values(due_ns=time.time_ns())
     if not connection.execute(change).rowcount:
         raise CopyNotFound(name)
 
@@ -128,7 +128,7 @@ def list_rules(connection: Connection) -> list[CopyRule]:
 
 
 def get_rule(connection: Connection, name: str) -> CopyRule:
-    row = connection.execute(select(copies).where(copies.c.name == name)).first()
+    row = connection.execute(select(copies).filter_by(name=name)).first()
     if row is None:
         raise CopyNotFound(name)
     return _make_rule(row)
@@ -136,12 +136,7 @@ def get_rule(connection: Connection, name: str) -> CopyRule:
 
 def is_due(connection: Connection) -> bool:
     """Return whether any copy rule is due and can be claimed."""
-    return (
-        connection.execute(
-            select(copies.c.id).where(_is_claimable(time.time_ns())).limit(1)
-        ).first()
-        is not None
-    )
+    return has_rows(connection, select(copies.c.id).where(_is_claimable(time.time_ns())).limit(1))
 
 
 def _is_claimable(now: int) -> ColumnElement[bool]:
@@ -168,9 +163,7 @@ def claim_due(connection: Connection) -> CopyRule | None:
 def renew(connection: Connection, rule: CopyRule, log: str) -> bool:
     """Extend the claim and store the log so far; return False if the rule was removed."""
     values = {"claimed_ns": time.time_ns(), "log": log[-LOG_MOST:]}
-    return bool(
-        connection.execute(update(copies).where(copies.c.id == rule.id).values(values)).rowcount
-    )
+    return bool(connection.execute(update(copies).filter_by(id=rule.id).values(values)).rowcount)
 
 
 def end(connection: Connection, rule: CopyRule, *, copied: int, problem: str, log: str) -> None:
@@ -180,7 +173,7 @@ def end(connection: Connection, rule: CopyRule, *, copied: int, problem: str, lo
     following = copies.c.begun_ns + rule.every_s * 10**9 if rule.every_s else null()
     connection.execute(
         update(copies)
-        .where(copies.c.id == rule.id)
+        .filter_by(id=rule.id)
         .values(
             claimed_ns=None,
             due_ns=case((copies.c.due_ns > copies.c.begun_ns, copies.c.due_ns), else_=following),
@@ -200,7 +193,7 @@ def find_administrator(connection: Connection) -> str:
         .where(accounts.c.is_admin, accounts.c.is_active)
         .order_by(accounts.c.id)
     )
-    found = connection.execute(query.limit(1)).scalar_one_or_none()
+    found = connection.scalar(query.limit(1))
     if found is None:
         raise NotFound("the hub has no administrator", hint="sampan hub user add --admin")
     return str(found)

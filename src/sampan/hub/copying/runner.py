@@ -243,7 +243,7 @@ def _list_repositories(connection: Connection) -> list[str]:
     query = select(namespaces.c.name + "/" + repositories.c.name).join_from(
         repositories, namespaces
     )
-    return list(connection.execute(query.where(~repositories.c.is_pending)).scalars())
+    return list(connection.scalars(query.where(~repositories.c.is_pending)))
 
 
 def _find_pushed(connection: Connection) -> list[str]:

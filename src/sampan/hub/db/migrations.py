@@ -68,9 +68,7 @@ def migrate(database: HubDatabase, parts: Sequence[SchemaPart]) -> None:
 
 def _bring_up(connection: Connection, part: SchemaPart) -> None:
     """Create a part's tables, or run its missing steps. Raises NewerSchema."""
-    found = connection.execute(
-        select(_versions.c.version).where(_versions.c.part == part.name)
-    ).scalar_one_or_none()
+    found = connection.scalar(select(_versions.c.version).filter_by(part=part.name))
     known = len(part.steps)
     if found is None:
         for table in part.tables:
@@ -82,4 +80,4 @@ def _bring_up(connection: Connection, part: SchemaPart) -> None:
     for number, step in enumerate(part.steps[found:], start=found + 1):
         step(connection)
         log.info(fields("database upgraded", part=part.name, version=number))
-    connection.execute(update(_versions).where(_versions.c.part == part.name).values(version=known))
+    connection.execute(update(_versions).filter_by(part=part.name).values(version=known))

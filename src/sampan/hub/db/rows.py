@@ -25,6 +25,15 @@ def find_record(connection: Connection, kind: type[Record], query: Select[Any]) 
     return None if row is None else make_record(kind, row)
 
 
+def get_record(
+    connection: Connection, kind: type[Record], query: Select[Any], missing: type[Exception]
+) -> Record:
+    """Return the query's first row as a record, or raise `missing`."""
+    if (found := find_record(connection, kind, query)) is None:
+        raise missing
+    return found
+
+
 def list_records(connection: Connection, kind: type[Record], query: Select[Any]) -> list[Record]:
     return [make_record(kind, row) for row in connection.execute(query)]
 

@@ -14,7 +14,7 @@ from sampan.hub.accounts.repository_access import (
 from sampan.hub.accounts.schema import stars
 from sampan.hub.accounts.users import Principal
 from sampan.hub.automation.schema import build_sources
-from sampan.hub.db.rows import list_page
+from sampan.hub.db.rows import has_rows, list_page
 from sampan.hub.db.schema import blobs, namespaces, repositories, repository_blobs, tags
 from sampan.lib.dataclass import dataclass
 
@@ -100,7 +100,7 @@ def list_for_account(
 def list_starred(connection: Connection, caller: Principal, *, limit: int = PAGE) -> RepositoryPage:
     if caller.id is None:
         return [], 0
-    mine = select(stars.c.repository_id).where(stars.c.account_id == caller.id)
+    mine = select(stars.c.repository_id).filter_by(account_id=caller.id)
     wanted = repositories.c.id.in_(mine)
     return _list_visible(connection, caller, wanted, ORDERINGS["updated"], (limit, 0))
 
@@ -157,7 +157,7 @@ def filter_automated(connection: Connection, found: Iterable[HubRepository]) -> 
     """Return the ids of the repositories that are built from a source."""
     ids = [each.id for each in found]
     linked = select(build_sources.c.repository_id).where(build_sources.c.repository_id.in_(ids))
-    return frozenset(connection.execute(linked).scalars())
+    return frozenset(connection.scalars(linked))
 
 
 def count_stored_bytes(connection: Connection, found: Iterable[HubRepository]) -> dict[int, int]:
@@ -176,4 +176,4 @@ def has_starred(connection: Connection, caller: Principal, repository_id: int) -
     if caller.id is None:
         return False
     mine = (stars.c.account_id == caller.id) & (stars.c.repository_id == repository_id)
-    return connection.execute(select(stars.c.account_id).where(mine)).first() is not None
+    return has_rows(connection, select(stars.c.account_id).where(mine))

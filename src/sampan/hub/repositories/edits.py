@@ -60,7 +60,7 @@ def create(
     made = registry.ensure(connection, path, is_private=is_private)
     connection.execute(
         update(repositories)
-        .where(repositories.c.id == made)
+        .filter_by(id=made)
         .values(
             is_pending=False,
             is_private=is_private,  # a push may have begun it already
@@ -91,7 +91,7 @@ def edit(
         check_private(connection, found.namespace, plan)
     if is_private is not None:
         values["is_private"] = is_private
-    connection.execute(update(repositories).where(repositories.c.id == found.id).values(**values))
+    connection.execute(update(repositories).filter_by(id=found.id).values(**values))
     if description is not None or full_description is not None:
         note(connection, "repo.edit", found.path)
     if is_private not in {None, found.is_private}:
@@ -106,9 +106,9 @@ def remove(connection: Connection, caller: Principal, namespace: str, name: str)
     Its blobs are left to the garbage collection. Raises RepositoryNotFound, NotAllowed.
     """
     found = require_right(connection, caller, namespace, name, Right.DELETE).repository
-    under_way = select(uploads.c.id).where(uploads.c.repository_id == found.id)
+    under_way = select(uploads.c.id).filter_by(repository_id=found.id)
     ids = list(connection.scalars(under_way))
-    connection.execute(delete(repositories).where(repositories.c.id == found.id))
+    connection.execute(delete(repositories).filter_by(id=found.id))
     note(connection, "repo.delete", found.path)
     return ids
 
@@ -135,8 +135,7 @@ def set_star(
     repository_id = require_readable(connection, caller, namespace, name).repository.id
     if not caller.may_write or caller.is_organisation:  # after looking: a hidden one stays hidden
         raise ReadOnlyToken
-    mine = (stars.c.repository_id == repository_id) & (stars.c.account_id == caller.id)
-    connection.execute(delete(stars).where(mine))
+    connection.execute(delete(stars).filter_by(repository_id=repository_id, account_id=caller.id))
     if on:
         connection.execute(
             insert(stars).values(
@@ -144,6 +143,4 @@ def set_star(
             )
         )
     count = select(func.count()).where(stars.c.repository_id == repository_id).scalar_subquery()
-    connection.execute(
-        update(repositories).where(repositories.c.id == repository_id).values(star_count=count)
-    )
+    connection.execute(update(repositories).filter_by(id=repository_id).values(star_count=count))

@@ -78,7 +78,7 @@ def transfer(
     moved = _move(connection, caller, found, to, found.name)
     for path in (found.path, moved.path):  # both owners read of it
         note(connection, "repo.transfer", path, before=found.path, to=to)
-    connection.execute(delete(team_roles).where(team_roles.c.repository_id == found.id))
+    connection.execute(delete(team_roles).filter_by(repository_id=found.id))
     mine = collaborators.c.repository_id == found.id
     owner = collaborators.c.account_id == moved.namespace_id
     connection.execute(delete(collaborators).where(mine, owner))
@@ -96,11 +96,12 @@ def _move(
     connection: Connection, caller: Principal, found: HubRepository, namespace: str, name: str
 ) -> HubRepository:
     """Write the new name, which is free, and keep the old one."""
-    owner = select(namespaces.c.id).where(namespaces.c.name == namespace).scalar_subquery()
-    begun = (repositories.c.namespace_id == owner) & (repositories.c.name == name)
-    connection.execute(delete(repositories).where(begun))  # by a push that brought nothing yet
+    owner = select(namespaces.c.id).filter_by(name=namespace).scalar_subquery()
+    connection.execute(
+        delete(repositories).filter_by(namespace_id=owner, name=name)
+    )  # by a push that brought nothing yet
     values = {"namespace_id": owner, "name": name, "updated_ns": users.get_now_ns()}
-    connection.execute(update(repositories).where(repositories.c.id == found.id).values(values))
+    connection.execute(update(repositories).filter_by(id=found.id).values(values))
     connection.execute(
         insert(former_names).values(
             namespace_id=found.namespace_id, name=found.name, repository_id=found.id
@@ -120,7 +121,7 @@ def check_name_is_free(
     check_repository(name)
     path = f"{namespace}/{name}"
     found, facts = read_standing(connection, caller, namespace, name)
-    owner = select(namespaces.c.id).where(namespaces.c.name == namespace)
+    owner = select(namespaces.c.id).filter_by(name=namespace)
     if found is not None and found.path != path:  # the name is free again, its rights are not
         mine = former_names.c.namespace_id == owner.scalar_subquery()
         connection.execute(delete(former_names).where(mine, former_names.c.name == name))

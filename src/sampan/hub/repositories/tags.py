@@ -373,9 +373,7 @@ def _decode(payload: bytes) -> _Manifest:
 
 def get_image(connection: Connection, repository_id: int, platform: TagPlatform) -> ImageDetails:
     row = connection.execute(
-        select(manifests.c.payload).where(
-            manifests.c.repository_id == repository_id, manifests.c.digest == platform.digest
-        )
+        select(manifests.c.payload).filter_by(repository_id=repository_id, digest=platform.digest)
     ).first()
     found = _decode(row.payload) if row else _Manifest()
     return ImageDetails(

@@ -55,9 +55,7 @@ def parse_retention(stored: str | None) -> Retention | None:
 def read_immutable(connection: Connection, repository_id: int) -> tuple[str, ...]:
     """Return the patterns of the repository's immutable tags."""
     mine = repositories.c.id == repository_id
-    return parse_immutable(
-        connection.execute(select(repositories.c.immutable_tags).where(mine)).scalar_one_or_none()
-    )
+    return parse_immutable(connection.scalar(select(repositories.c.immutable_tags).where(mine)))
 
 
 def set_immutable(connection: Connection, repository_id: int, patterns: Sequence[str]) -> None:
@@ -74,14 +72,14 @@ def set_immutable(connection: Connection, repository_id: int, patterns: Sequence
 def list_fitting(connection: Connection, repository_id: int, patterns: Sequence[str]) -> list[str]:
     """Return the repository's tags that match the patterns. Raises BadRule, BadPattern."""
     check_patterns(patterns)
-    mine = select(tags.c.name).where(tags.c.repository_id == repository_id).order_by(tags.c.name)
-    return [name for name in connection.execute(mine).scalars() if matches_any(name, patterns)]
+    mine = select(tags.c.name).filter_by(repository_id=repository_id).order_by(tags.c.name)
+    return [name for name in connection.scalars(mine) if matches_any(name, patterns)]
 
 
 def check_move(connection: Connection, repository_id: int, name: str, digest: str) -> None:
     """Raise TagImmutable if an immutable tag would move to another digest."""
     mine = (tags.c.repository_id == repository_id) & (tags.c.name == name)
-    before = connection.execute(select(tags.c.digest).where(mine)).scalar_one_or_none()
+    before = connection.scalar(select(tags.c.digest).where(mine))
     if before not in {None, digest}:
         check_removal(connection, repository_id, [name])
 
@@ -97,16 +95,12 @@ def check_removal(connection: Connection, repository_id: int, names: Sequence[st
 def read_retention(connection: Connection, repository_id: int) -> Retention | None:
     """Return the repository's own rule, not its namespace's."""
     mine = repositories.c.id == repository_id
-    return parse_retention(
-        connection.execute(select(repositories.c.retention).where(mine)).scalar_one_or_none()
-    )
+    return parse_retention(connection.scalar(select(repositories.c.retention).where(mine)))
 
 
 def read_namespace_retention(connection: Connection, name: str) -> Retention | None:
     mine = namespaces.c.name == name
-    return parse_retention(
-        connection.execute(select(namespaces.c.retention).where(mine)).scalar_one_or_none()
-    )
+    return parse_retention(connection.scalar(select(namespaces.c.retention).where(mine)))
 
 
 def set_retention(connection: Connection, repository_id: int, rule: Retention | None) -> None:
@@ -122,7 +116,7 @@ def set_namespace_retention(connection: Connection, name: str, rule: Retention |
     `library` is created if need be, so its rule may come before its first push. Raises BadRule,
     BadPattern.
     """
-    mine, stored = update(namespaces).where(namespaces.c.name == name), _encode_rule(rule)
+    mine, stored = update(namespaces).filter_by(name=name), _encode_rule(rule)
     if not connection.execute(mine.values(retention=stored)).rowcount:
         if name != OFFICIAL:
             return False

@@ -62,10 +62,9 @@ def preview(connection: Connection, repository_id: int, rule: Retention) -> list
     columns = (tags.c.name, tags.c.digest, tags.c.pushed_ns, tags.c.pulled_ns)
     known = [Known(*row) for row in connection.execute(select(*columns).where(mine))]
     inside: dict[str, set[str]] = {}
-    held = select(manifest_references.c.manifest_digest, manifest_references.c.target_digest).where(
-        manifest_references.c.repository_id == repository_id,
-        manifest_references.c.kind == MANIFEST,
-    )
+    held = select(
+        manifest_references.c.manifest_digest, manifest_references.c.target_digest
+    ).filter_by(repository_id=repository_id, kind=MANIFEST)
     for index, image in connection.execute(held):
         inside.setdefault(index, set()).add(image)
     immutable = rules.read_immutable(connection, repository_id)
@@ -74,7 +73,7 @@ def preview(connection: Connection, repository_id: int, rule: Retention) -> list
         there = select(schema.manifests.c.digest).where(
             schema.manifests.c.repository_id == repository_id
         )
-        present.update(connection.execute(there).scalars())
+        present.update(connection.scalars(there))
     return decide(
         known, rule, time.time_ns(), immutable=immutable, contained=inside, present=present
     )
@@ -113,7 +112,7 @@ class Tidier:
     def _tidy(self, connection: Connection, ruled: Ruled) -> list[str]:
         """Remove the repository's tags that its retention rule doesn't keep; return them."""
         # pushes write this row, too: none moves a tag between the look at it and its removal
-        row = select(repositories.c.id).where(repositories.c.id == ruled.id)
+        row = select(repositories.c.id).filter_by(id=ruled.id)
         connection.execute(row.with_for_update())
         going = [
             each.tag.name for each in preview(connection, ruled.id, ruled.rule) if not each.kept_by

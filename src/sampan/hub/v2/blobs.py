@@ -162,7 +162,7 @@ class Blobs:
             if not marked:
                 return
             self._storage.remove(digest)
-            gone = delete(blobs).where(blobs.c.digest == digest, blobs.c.state == DELETING)
+            gone = delete(blobs).filter_by(digest=digest, state=DELETING)
             self._database.write_now(lambda connection: connection.execute(gone))
 
     async def mount(
@@ -194,10 +194,7 @@ class Blobs:
             if _is_needed(connection, repository_id, digest):
                 raise BlobInUse(digest)
             connection.execute(
-                delete(repository_blobs).where(
-                    repository_blobs.c.repository_id == repository_id,
-                    repository_blobs.c.digest == digest,
-                )
+                delete(repository_blobs).filter_by(repository_id=repository_id, digest=digest)
             )
 
         await self._database.write(run)
@@ -229,7 +226,7 @@ def _claim(connection: Connection, wanted: VerifiedUpload) -> str:
         .where(blobs.c.digest == digest, blobs.c.state != DELETING)
         .values(touched_ns=now)
     )
-    row = connection.execute(select(blobs.c.state).where(blobs.c.digest == digest)).one()
+    row = connection.execute(select(blobs.c.state).filter_by(digest=digest)).one()
     return str(row.state)
 
 
@@ -245,7 +242,7 @@ def _publish(connection: Connection, wanted: VerifiedUpload) -> bool:
         return False
     repositories.link(connection, wanted.repository_id, wanted.digest)
     if wanted.upload:
-        connection.execute(delete(uploads).where(uploads.c.id == wanted.upload))
+        connection.execute(delete(uploads).filter_by(id=wanted.upload))
     return True
 
 
@@ -260,11 +257,7 @@ def _is_needed(connection: Connection, repository_id: int, digest: str) -> bool:
     """Return whether a manifest of the repository refers to the blob."""
     found = connection.execute(
         select(manifest_references.c.manifest_digest)
-        .where(
-            manifest_references.c.repository_id == repository_id,
-            manifest_references.c.target_digest == digest,
-            manifest_references.c.kind == BLOB,
-        )
+        .filter_by(repository_id=repository_id, target_digest=digest, kind=BLOB)
         .limit(1)
     ).first()
     return found is not None

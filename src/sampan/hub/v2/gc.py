@@ -200,7 +200,7 @@ class HubGarbageCollector:
         """Remove uploads whose last byte, or else start, is too old; return their number."""
         cut = self._compute_cut(self._ages.upload_s)
         old = select(uploads.c.id).where(uploads.c.started_ns < cut)
-        listed = self._database.read_now(lambda connection: connection.execute(old).scalars().all())
+        listed = self._database.read_now(lambda connection: connection.scalars(old).all())
         count = 0
         for identifier in listed:
             path = self._staging / identifier
@@ -251,7 +251,7 @@ class HubGarbageCollector:
         """Remove a batch of blobs in state `deleting` and return their sizes. Needs the sweep
         lock.
         """
-        marked = select(blobs.c.digest, blobs.c.size).where(blobs.c.state == DELETING)
+        marked = select(blobs.c.digest, blobs.c.size).filter_by(state=DELETING)
         rows = self._database.read_now(
             lambda connection: connection.execute(marked.limit(SWEEP_BATCH)).all()
         )
@@ -309,7 +309,7 @@ def _drop(connection: Connection, table: Table, unneeded: ColumnElement[bool]) -
 def _mark(connection: Connection, garbage: ColumnElement[bool]) -> None:
     """Mark one batch of the blobs that match `garbage` as being deleted."""
     digests = select(blobs.c.digest).where(garbage).limit(SWEEP_BATCH)
-    found = connection.execute(digests).scalars().all()
+    found = connection.scalars(digests).all()
     if found:
         connection.execute(
             update(blobs).where(blobs.c.digest.in_(found), garbage).values(state=DELETING)
@@ -317,13 +317,13 @@ def _mark(connection: Connection, garbage: ColumnElement[bool]) -> None:
 
 
 def _forget_upload(connection: Connection, identifier: str) -> None:
-    connection.execute(delete(uploads).where(uploads.c.id == identifier))
+    connection.execute(delete(uploads).filter_by(id=identifier))
 
 
 def _list_known(connection: Connection, batch: list[StoredBlob]) -> set[str]:
     """Return the digests of the batch's blobs that have a row in the database."""
     asked = select(blobs.c.digest).where(blobs.c.digest.in_([blob.digest for blob in batch]))
-    return set(connection.execute(asked).scalars())
+    return set(connection.scalars(asked))
 
 
 def _condemn(connection: Connection, strays: list[StoredBlob]) -> None:

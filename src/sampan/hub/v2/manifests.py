@@ -68,9 +68,7 @@ def get(connection: Connection, repository: str, reference: str) -> Stored:
     if is_digest(reference):
         query = query.where(manifests.c.digest == reference)
     else:
-        digest = select(tags.c.digest).where(
-            tags.c.repository_id == repository_id, tags.c.name == reference
-        )
+        digest = select(tags.c.digest).filter_by(repository_id=repository_id, name=reference)
         query = query.where(manifests.c.digest == digest.scalar_subquery())
     row = connection.execute(query).first()
     if row is None:
@@ -83,7 +81,7 @@ def touch(connection: Connection, repository_id: int, digest: str) -> bool:
     return (
         connection.execute(
             update(manifests)
-            .where(manifests.c.repository_id == repository_id, manifests.c.digest == digest)
+            .filter_by(repository_id=repository_id, digest=digest)
             .values(touched_ns=time.time_ns(), is_released=False)
         ).rowcount
         > 0
@@ -111,9 +109,7 @@ def put(
     for name in names:
         _move_tag(connection, repository_id, name, pushed, now)
     connection.execute(
-        update(repositories)
-        .where(repositories.c.id == repository_id)
-        .values(updated_ns=now, is_pending=False)
+        update(repositories).filter_by(id=repository_id).values(updated_ns=now, is_pending=False)
     )
     return adds
 
@@ -192,16 +188,14 @@ def remove(
     else:
         mine = (tags.c.repository_id == repository_id) & (tags.c.digest == reference)
         named = tags.c.repository_id == repository_id, match_tags_of_image(repository_id, reference)
-        names = connection.execute(select(tags.c.name).where(*named)).scalars().all()
+        names = connection.scalars(select(tags.c.name).where(*named)).all()
         check_removal(connection, repository_id, names)
         connection.execute(delete(tags).where(mine))
         if releases_now:
             releases.release_manifests(connection, repository_id, [reference])
         gone = (
             connection.execute(
-                delete(manifests).where(
-                    manifests.c.repository_id == repository_id, manifests.c.digest == reference
-                )
+                delete(manifests).filter_by(repository_id=repository_id, digest=reference)
             ).rowcount
             > 0
         )
@@ -213,10 +207,8 @@ def remove(
 
 def match_tags_of_image(repository_id: int, digest: str) -> ColumnElement[bool]:
     """Return a condition on `tags`: the tag is the image's, or that of an index with it."""
-    indexes = select(manifest_references.c.manifest_digest).where(
-        manifest_references.c.repository_id == repository_id,
-        manifest_references.c.target_digest == digest,
-        manifest_references.c.kind == MANIFEST,
+    indexes = select(manifest_references.c.manifest_digest).filter_by(
+        repository_id=repository_id, target_digest=digest, kind=MANIFEST
     )
     return (tags.c.digest == digest) | tags.c.digest.in_(indexes)
 
@@ -226,7 +218,7 @@ def remove_tag(
 ) -> bool:
     """Remove a tag and leave its manifest to gc; return False if there is no such tag."""
     wanted = (tags.c.repository_id == repository_id) & (tags.c.name == name)
-    digest = connection.execute(select(tags.c.digest).where(wanted)).scalar_one_or_none()
+    digest = connection.scalar(select(tags.c.digest).where(wanted))
     connection.execute(delete(tags).where(wanted))
     if digest is not None:
         note_repository(connection, repository_id, "repo.tag.delete", tag=name, digest=digest)
@@ -246,7 +238,7 @@ def list_tags(
         .order_by(tags.c.name)
         .limit(most)
     )
-    return connection.execute(query).scalars().all()
+    return connection.scalars(query).all()
 
 
 @dataclass(frozen=True, slots=True)

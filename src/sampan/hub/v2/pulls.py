@@ -68,7 +68,7 @@ class PullCounts:
             for repository_id, count in pulls.items():
                 changed = connection.execute(
                     update(repositories)
-                    .where(repositories.c.id == repository_id)
+                    .filter_by(id=repository_id)
                     .values(pull_count=repositories.c.pull_count + count)
                 )
                 if changed.rowcount:  # it may have been removed since
@@ -107,7 +107,7 @@ def _note_private(
     """Write the counted pulls of private repositories to the audit log."""
     ids = {key[0] for key in askers}
     private = select(repositories.c.id).where(repositories.c.id.in_(ids), repositories.c.is_private)
-    found = set(connection.execute(private).scalars())
+    found = set(connection.scalars(private))
     for (repository_id, reference, *who), times in askers.items():
         if repository_id in found:
             path = get_repository_path(connection, repository_id)

@@ -120,7 +120,7 @@ def _list_unkept(connection: Connection, repository_id: int, digests: Sequence[s
         query = select(manifests.c.digest).where(
             manifests.c.repository_id == repository_id, wanted, ~manifests.c.is_released
         )
-        found += connection.execute(query.where(is_unkept())).scalars()
+        found += connection.scalars(query.where(is_unkept()))
     return found
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from sqlalchemy import Connection, Select, select, update
 from sqlalchemy.dialects import sqlite
 
+from sampan.hub.db.rows import has_rows
 from sampan.hub.db.schema import (
     LIVE,
     ORGANISATION,
@@ -58,21 +59,21 @@ def select_paths() -> Select[tuple[str]]:
 def find_id(connection: Connection, repository: str) -> int | None:
     """Return the id of the repository with this present or former name."""
     namespace, name = split(repository)
-    found = connection.execute(
+    found = connection.scalar(
         select(repositories.c.id)
         .join_from(repositories, namespaces)
         .where(namespaces.c.name == namespace, repositories.c.name == name)
-    ).scalar_one_or_none()
+    )
     return found if found is not None else find_renamed(connection, namespace, name)
 
 
 def find_renamed(connection: Connection, namespace: str, name: str) -> int | None:
     """Return the id of the repository that had this name before."""
-    return connection.execute(
+    return connection.scalars(
         select(former_names.c.repository_id)
         .join(namespaces, namespaces.c.id == former_names.c.namespace_id)
         .where(namespaces.c.name == namespace, former_names.c.name == name)
-    ).scalar_one_or_none()
+    ).first()
 
 
 def name_owner(connection: Connection, repository: str) -> str:
@@ -93,7 +94,7 @@ def get_id(connection: Connection, repository: str) -> int:
 def is_known(connection: Connection, repository: str) -> bool:
     """Return whether the repository exists and has had a manifest, or was created by hand."""
     wanted = repositories.c.id == find_id(connection, repository)
-    return connection.execute(select_paths().where(wanted)).first() is not None
+    return has_rows(connection, select_paths().where(wanted))
 
 
 def ensure(connection: Connection, repository: str, *, is_private: bool) -> int:
@@ -129,7 +130,7 @@ def ensure_namespace(connection: Connection, name: str) -> int:
     values = {"name": name, "kind": ORGANISATION, "created_ns": time.time_ns()}
     make = get_dialect_insert(connection)(namespaces).values(values)
     connection.execute(make.on_conflict_do_nothing())
-    return int(connection.scalars(select(namespaces.c.id).where(namespaces.c.name == name)).one())
+    return int(connection.scalars(select(namespaces.c.id).filter_by(name=name)).one())
 
 
 def find_link(connection: Connection, repository: str, digest: str) -> BlobLink | None:
@@ -151,10 +152,7 @@ def touch_link(connection: Connection, repository_id: int, digest: str) -> bool:
     return (
         connection.execute(
             update(repository_blobs)
-            .where(
-                repository_blobs.c.repository_id == repository_id,
-                repository_blobs.c.digest == digest,
-            )
+            .filter_by(repository_id=repository_id, digest=digest)
             .values(touched_ns=time.time_ns(), is_released=False)
         ).rowcount
         > 0
@@ -165,9 +163,7 @@ def touch_blob(connection: Connection, digest: str) -> bool:
     """Renew a blob's lease; return False if it is missing or being removed."""
     return (
         connection.execute(
-            update(blobs)
-            .where(blobs.c.digest == digest, blobs.c.state == LIVE)
-            .values(touched_ns=time.time_ns())
+            update(blobs).filter_by(digest=digest, state=LIVE).values(touched_ns=time.time_ns())
         ).rowcount
         > 0
     )

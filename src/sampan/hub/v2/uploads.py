@@ -88,12 +88,11 @@ class BlobUploads:
         """
 
         def run(connection: Connection) -> int | None:
-            return connection.execute(
-                select(uploads.c.repository_id).where(
-                    uploads.c.id == identifier,
-                    uploads.c.repository_id == repositories.find_id(connection, repository),
+            return connection.scalars(
+                select(uploads.c.repository_id).filter_by(
+                    id=identifier, repository_id=repositories.find_id(connection, repository)
                 )
-            ).scalar_one_or_none()
+            ).first()
 
         repository_id = await self._database.read(run)
         if repository_id is None:
@@ -133,7 +132,7 @@ class BlobUploads:
         """Delete an upload with its bytes."""
 
         def run(connection: Connection) -> None:
-            connection.execute(delete(uploads).where(uploads.c.id == session.id))
+            connection.execute(delete(uploads).filter_by(id=session.id))
 
         await self._database.write(run)
         await self.end(session.id)

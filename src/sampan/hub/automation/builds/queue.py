@@ -19,7 +19,7 @@ from sqlalchemy import Connection, delete, insert, select, update
 from sampan.errors import Conflict, NotFound
 from sampan.hub.automation.builds.rules import BuildRule, SourceRef
 from sampan.hub.automation.schema import builds
-from sampan.hub.db.rows import list_page, make_record
+from sampan.hub.db.rows import get_record, has_rows, list_page, make_record
 from sampan.lib.dataclass import dataclass
 
 ATTEMPTS = 3
@@ -100,20 +100,18 @@ def enqueue(
 ) -> int:
     """Queue a build and return its id, or that of an equal build that is already waiting."""
     waiting = connection.execute(
-        select(builds.c.id).where(
-            builds.c.repository_id == repository_id,
-            builds.c.state == BuildStatus.PENDING,
-            builds.c.source_type == ref.kind,
-            builds.c.source_ref == ref.name,
-            builds.c.tag == tag,
-            builds.c.dockerfile == rule.dockerfile,
-            builds.c.build_context == rule.build_context,
+        select(builds.c.id).filter_by(
+            repository_id=repository_id,
+            state=BuildStatus.PENDING,
+            source_type=ref.kind,
+            source_ref=ref.name,
+            tag=tag,
+            dockerfile=rule.dockerfile,
+            build_context=rule.build_context,
         )
     ).first()
     if waiting is not None:
-        connection.execute(
-            update(builds).where(builds.c.id == waiting.id).values(commit=commit[:64])
-        )
+        connection.execute(update(builds).filter_by(id=waiting.id).values(commit=commit[:64]))
         return int(waiting.id)
     made = connection.execute(
         insert(builds).values(
@@ -174,7 +172,7 @@ def claim(connection: Connection) -> AutomatedBuild | None:
         if row.state == BuildStatus.PENDING and (row.repository_id, row.tag) not in busy:
             connection.execute(
                 update(builds)
-                .where(builds.c.id == row.id)
+                .filter_by(id=row.id)
                 .values(
                     state=BuildStatus.RUNNING.value,
                     attempts=row.attempts + 1,
@@ -186,16 +184,14 @@ def claim(connection: Connection) -> AutomatedBuild | None:
 
 
 def has_pending(connection: Connection) -> bool:
-    query = select(builds.c.id).where(builds.c.state == BuildStatus.PENDING).limit(1)
-    return connection.execute(query).first() is not None
+    query = select(builds.c.id).filter_by(state=BuildStatus.PENDING).limit(1)
+    return has_rows(connection, query)
 
 
 def recover(connection: Connection) -> list[AutomatedBuild]:
     """Requeue or end the builds that ran when the hub stopped; return the requeued ones."""
     again = []
-    for row in connection.execute(
-        select(builds).where(builds.c.state == BuildStatus.RUNNING)
-    ).all():
+    for row in connection.execute(select(builds).filter_by(state=BuildStatus.RUNNING)).all():
         found = make_record(AutomatedBuild, row)
         if found.cancel_requested:
             finish(connection, found.id, BuildStatus.CANCELLED, "cancelled")
@@ -203,9 +199,7 @@ def recover(connection: Connection) -> list[AutomatedBuild]:
             finish(connection, found.id, BuildStatus.ERROR, f"cut off {ATTEMPTS} times")
         else:
             connection.execute(
-                update(builds)
-                .where(builds.c.id == found.id)
-                .values(state=BuildStatus.PENDING.value)
+                update(builds).filter_by(id=found.id).values(state=BuildStatus.PENDING.value)
             )
             again.append(found)
     return again
@@ -213,7 +207,7 @@ def recover(connection: Connection) -> list[AutomatedBuild]:
 
 def note_commit(connection: Connection, build_id: int, commit: str) -> None:
     """Record the git commit that the build uses."""
-    connection.execute(update(builds).where(builds.c.id == build_id).values(commit=commit[:64]))
+    connection.execute(update(builds).filter_by(id=build_id).values(commit=commit[:64]))
 
 
 def finish(
@@ -236,7 +230,7 @@ def request_cancel(connection: Connection, found: AutomatedBuild) -> None:
     """Cancel a waiting build, or flag a running one for its runner. Raises BuildEnded."""
     if not found.is_open:
         raise BuildEnded(found.state)
-    connection.execute(update(builds).where(builds.c.id == found.id).values(cancel_requested=True))
+    connection.execute(update(builds).filter_by(id=found.id).values(cancel_requested=True))
     if found.state == BuildStatus.PENDING:
         finish(connection, found.id, BuildStatus.CANCELLED, "cancelled before it began")
 
@@ -246,27 +240,24 @@ def list_unwanted(connection: Connection) -> Sequence[int]:
     query = select(builds.c.id).where(
         builds.c.state == BuildStatus.RUNNING, builds.c.cancel_requested
     )
-    return connection.execute(query).scalars().all()
+    return connection.scalars(query).all()
 
 
 def get(connection: Connection, build_id: int, repository_id: int | None = None) -> AutomatedBuild:
     """Raises BuildNotFound, also for another repository's build."""
-    query = select(builds).where(builds.c.id == build_id)
+    query = select(builds).filter_by(id=build_id)
     if repository_id is not None:
         query = query.where(builds.c.repository_id == repository_id)
-    row = connection.execute(query).first()
-    if row is None:
-        raise BuildNotFound
-    return make_record(AutomatedBuild, row)
+    return get_record(connection, AutomatedBuild, query, BuildNotFound)
 
 
 def list_builds(
     connection: Connection, repository_id: int, *, limit: int = 20, offset: int = 0
 ) -> tuple[list[AutomatedBuild], int]:
     """Return one page of builds, newest first, and the number of all."""
-    query = select(builds).where(builds.c.repository_id == repository_id)
+    query = select(builds).filter_by(repository_id=repository_id)
     return list_page(connection, AutomatedBuild, query.order_by(builds.c.id.desc()), limit, offset)
 
 
 def filter_known_ids(connection: Connection, ids: Sequence[int]) -> set[int]:
-    return set(connection.execute(select(builds.c.id).where(builds.c.id.in_(ids))).scalars())
+    return set(connection.scalars(select(builds.c.id).where(builds.c.id.in_(ids))))

@@ -28,7 +28,7 @@ from sampan.hub.automation.builds.rules import (
 from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import build_rules, build_source_refs, build_sources
 from sampan.hub.automation.sealing import SecretSealer
-from sampan.hub.db.rows import make_record
+from sampan.hub.db.rows import find_record, list_records
 from sampan.lib.dataclass import dataclass
 
 POLL_CHOICES_S = (0, 60, 300, 900, 3600, 86400)
@@ -114,18 +114,14 @@ def _make_key() -> tuple[str, str]:
 
 def unlink(connection: Connection, repository_id: int) -> None:
     """Remove the source but keep its builds. Raises NoSource."""
-    gone = connection.execute(
-        delete(build_sources).where(build_sources.c.repository_id == repository_id)
-    )
+    gone = connection.execute(delete(build_sources).filter_by(repository_id=repository_id))
     if not gone.rowcount:
         raise NoSource
 
 
 def find(connection: Connection, repository_id: int) -> GitBuildSource | None:
-    row = connection.execute(
-        select(build_sources).where(build_sources.c.repository_id == repository_id)
-    ).first()
-    return make_record(GitBuildSource, row) if row else None
+    query = select(build_sources).filter_by(repository_id=repository_id)
+    return find_record(connection, GitBuildSource, query)
 
 
 def get(connection: Connection, repository_id: int) -> GitBuildSource:
@@ -137,19 +133,15 @@ def get(connection: Connection, repository_id: int) -> GitBuildSource:
 
 
 def find_by_trigger(connection: Connection, trigger_id: str) -> GitBuildSource | None:
-    row = connection.execute(
-        select(build_sources).where(build_sources.c.trigger_id == trigger_id)
-    ).first()
-    return make_record(GitBuildSource, row) if row else None
+    query = select(build_sources).filter_by(trigger_id=trigger_id)
+    return find_record(connection, GitBuildSource, query)
 
 
 def list_rules(connection: Connection, repository_id: int) -> list[BuildRule]:
-    rows = connection.execute(
-        select(build_rules)
-        .where(build_rules.c.repository_id == repository_id)
-        .order_by(build_rules.c.position)
+    query = (
+        select(build_rules).filter_by(repository_id=repository_id).order_by(build_rules.c.position)
     )
-    return [make_record(BuildRule, row) for row in rows]
+    return list_records(connection, BuildRule, query)
 
 
 def set_rules(connection: Connection, repository_id: int, rules: Sequence[BuildRule]) -> None:
@@ -158,7 +150,7 @@ def set_rules(connection: Connection, repository_id: int, rules: Sequence[BuildR
         raise BadBuildRule(f"a source has at most {RULES_MOST} rules")
     checked = [check_rule(rule) for rule in rules]
     note_repository(connection, repository_id, "repo.builds")
-    connection.execute(delete(build_rules).where(build_rules.c.repository_id == repository_id))
+    connection.execute(delete(build_rules).filter_by(repository_id=repository_id))
     for position, rule in enumerate(checked):
         values = {name: getattr(rule, name) for name in BuildRule.__slots__}
         connection.execute(
@@ -207,10 +199,8 @@ def read_arguments(source: GitBuildSource, sealer: SecretSealer) -> dict[str, st
 def list_due(connection: Connection, now_ns: int) -> list[GitBuildSource]:
     """Return the sources whose time to be polled has come."""
     due_ns = build_sources.c.polled_ns + build_sources.c.poll_s * 10**9
-    rows = connection.execute(
-        select(build_sources).where(build_sources.c.poll_s > 0, due_ns <= now_ns)
-    )
-    return [make_record(GitBuildSource, row) for row in rows]
+    query = select(build_sources).where(build_sources.c.poll_s > 0, due_ns <= now_ns)
+    return list_records(connection, GitBuildSource, query)
 
 
 def note_poll(connection: Connection, repository_id: int, now_ns: int, error: str) -> None:
@@ -221,8 +211,8 @@ def note_poll(connection: Connection, repository_id: int, now_ns: int, error: st
 def read_known_refs(connection: Connection, repository_id: int) -> dict[str, str]:
     """Return the last seen commit of each ref of the repository's git source."""
     rows = connection.execute(
-        select(build_source_refs.c.ref, build_source_refs.c.commit).where(
-            build_source_refs.c.repository_id == repository_id
+        select(build_source_refs.c.ref, build_source_refs.c.commit).filter_by(
+            repository_id=repository_id
         )
     )
     return {row.ref: row.commit for row in rows}
@@ -241,9 +231,7 @@ def note_ref(connection: Connection, repository_id: int, ref: str, commit: str) 
     """Record a commit that a trigger reported, so that polling doesn't build it again."""
     refs = build_source_refs
     changed = connection.execute(
-        update(refs)
-        .where(refs.c.repository_id == repository_id, refs.c.ref == ref)
-        .values(commit=commit)
+        update(refs).filter_by(repository_id=repository_id, ref=ref).values(commit=commit)
     )
     if not changed.rowcount and read_known_refs(connection, repository_id):
         connection.execute(insert(refs).values(repository_id=repository_id, ref=ref, commit=commit))
@@ -251,13 +239,11 @@ def note_ref(connection: Connection, repository_id: int, ref: str, commit: str) 
 
 def _forget_refs(connection: Connection, repository_id: int) -> None:
     """Delete the recorded refs of the repository's git source."""
-    connection.execute(
-        delete(build_source_refs).where(build_source_refs.c.repository_id == repository_id)
-    )
+    connection.execute(delete(build_source_refs).filter_by(repository_id=repository_id))
 
 
 def _set(connection: Connection, repository_id: int, **values: object) -> None:
     """Update these columns of the repository's build source."""
     connection.execute(
-        update(build_sources).where(build_sources.c.repository_id == repository_id).values(**values)
+        update(build_sources).filter_by(repository_id=repository_id).values(**values)
     )

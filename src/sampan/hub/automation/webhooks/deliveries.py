@@ -32,7 +32,7 @@ from sampan.hub.automation.schema import (
 from sampan.hub.automation.webhooks.fairness import AT_ONCE, PER_HOST, DueDelivery, RetrySchedule
 from sampan.hub.automation.webhooks.hooks import Webhook, list_active
 from sampan.hub.automation.webhooks.payload import PUSH, TEST, Push, make_payload
-from sampan.hub.db.rows import has_rows, list_page, make_record
+from sampan.hub.db.rows import get_record, has_rows, list_page, make_record
 from sampan.hub.db.schema import push_events, repositories
 from sampan.lib.dataclass import dataclass
 
@@ -99,7 +99,7 @@ class DeliveryNotFound(NotFound):
 
 def has_events(connection: Connection) -> bool:
     """Return whether any push events wait to be turned into webhook deliveries."""
-    return connection.execute(select(push_events.c.id).limit(1)).first() is not None
+    return has_rows(connection, select(push_events.c.id).limit(1))
 
 
 def collect(connection: Connection, base_url: str, now_ns: int) -> int:
@@ -107,10 +107,11 @@ def collect(connection: Connection, base_url: str, now_ns: int) -> int:
     events = connection.execute(
         select(push_events).order_by(push_events.c.id).limit(EVENTS_AT_ONCE)
     ).all()
+    active = {each: list_active(connection, each) for each in {e.repository_id for e in events}}
     for event in events:
         hooks = [
             each
-            for each in list_active(connection, event.repository_id)
+            for each in active[event.repository_id]
             if each.created_ns <= event.time_ns  # it wasn't there when the tag was pushed
         ]
         if not hooks:
@@ -270,10 +271,7 @@ def record(
     """Record an attempt's outcome; do nothing if the webhook was removed meanwhile."""
     connection.execute(
         update(webhook_attempts)
-        .where(
-            webhook_attempts.c.delivery_id == claimed.id,
-            webhook_attempts.c.number == claimed.number,
-        )
+        .filter_by(delivery_id=claimed.id, number=claimed.number)
         .values(
             latency_ns=outcome.latency_ns,
             status=outcome.status or None,
@@ -293,9 +291,7 @@ def record(
 
 def _update_pending_delivery(connection: Connection, delivery_id: str, **values: object) -> None:
     connection.execute(
-        update(webhook_deliveries)
-        .where(webhook_deliveries.c.id == delivery_id, webhook_deliveries.c.state == PENDING)
-        .values(**values)
+        update(webhook_deliveries).filter_by(id=delivery_id, state=PENDING).values(**values)
     )
 
 
@@ -312,21 +308,15 @@ def list_deliveries(
     connection: Connection, webhook_id: int, *, limit: int = 25, offset: int = 0
 ) -> tuple[list[Delivery], int]:
     """Return one page of deliveries, newest first, and the number of all."""
-    query = select(webhook_deliveries).where(webhook_deliveries.c.webhook_id == webhook_id)
+    query = select(webhook_deliveries).filter_by(webhook_id=webhook_id)
     order = (webhook_deliveries.c.created_ns.desc(), webhook_deliveries.c.id)
     return list_page(connection, Delivery, query.order_by(*order), limit, offset)
 
 
 def get(connection: Connection, webhook_id: int, delivery_id: str) -> Delivery:
     """Raises DeliveryNotFound."""
-    row = connection.execute(
-        select(webhook_deliveries).where(
-            webhook_deliveries.c.id == delivery_id, webhook_deliveries.c.webhook_id == webhook_id
-        )
-    ).first()
-    if row is None:
-        raise DeliveryNotFound
-    return make_record(Delivery, row)
+    query = select(webhook_deliveries).filter_by(id=delivery_id, webhook_id=webhook_id)
+    return get_record(connection, Delivery, query, DeliveryNotFound)
 
 
 def list_attempts(

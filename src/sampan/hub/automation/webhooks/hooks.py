@@ -15,7 +15,7 @@ from sampan.hub.automation.outgoing import check_url
 from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import webhooks
 from sampan.hub.automation.sealing import SecretSealer
-from sampan.hub.db.rows import make_record
+from sampan.hub.db.rows import get_record, list_records
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
@@ -103,14 +103,8 @@ def check_name(text: str) -> str:
 
 def get(connection: Connection, repository_id: int, webhook_id: int) -> Webhook:
     """Raises WebhookNotFound, also for another repository's webhook."""
-    row = connection.execute(
-        select(webhooks).where(
-            webhooks.c.id == webhook_id, webhooks.c.repository_id == repository_id
-        )
-    ).first()
-    if row is None:
-        raise WebhookNotFound
-    return make_record(Webhook, row)
+    query = select(webhooks).filter_by(id=webhook_id, repository_id=repository_id)
+    return get_record(connection, Webhook, query, WebhookNotFound)
 
 
 def get_by_name(connection: Connection, repository_id: int, name: str) -> Webhook:
@@ -122,10 +116,8 @@ def get_by_name(connection: Connection, repository_id: int, name: str) -> Webhoo
 
 
 def list_webhooks(connection: Connection, repository_id: int) -> list[Webhook]:
-    rows = connection.execute(
-        select(webhooks).where(webhooks.c.repository_id == repository_id).order_by(webhooks.c.name)
-    )
-    return [make_record(Webhook, row) for row in rows]
+    query = select(webhooks).filter_by(repository_id=repository_id).order_by(webhooks.c.name)
+    return list_records(connection, Webhook, query)
 
 
 def list_active(connection: Connection, repository_id: int) -> list[Webhook]:
@@ -153,21 +145,17 @@ def switch(connection: Connection, found: Webhook, *, on: bool, who: str = "") -
     """Switch a webhook on or off; on, it acts in the name of `who` from then on."""
     more = {"creator": who} if on and who else {}
     _note(connection, found.repository_id, found.name, f"switched {'on' if on else 'off'}")
-    connection.execute(
-        update(webhooks).where(webhooks.c.id == found.id).values(is_active=on, **more)
-    )
+    connection.execute(update(webhooks).filter_by(id=found.id).values(is_active=on, **more))
 
 
 def renew_secret(connection: Connection, found: Webhook, sealer: SecretSealer) -> str:
     """Replace the secret and return it; waiting deliveries are signed with the new one."""
     secret = make_secret()
-    connection.execute(
-        update(webhooks).where(webhooks.c.id == found.id).values(secret=sealer.seal(secret))
-    )
+    connection.execute(update(webhooks).filter_by(id=found.id).values(secret=sealer.seal(secret)))
     return secret
 
 
 def remove(connection: Connection, found: Webhook) -> None:
     """Delete a webhook with all its deliveries, also waiting ones."""
     _note(connection, found.repository_id, found.name, "removed")
-    connection.execute(delete(webhooks).where(webhooks.c.id == found.id))
+    connection.execute(delete(webhooks).filter_by(id=found.id))
