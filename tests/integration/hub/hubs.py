@@ -1,23 +1,22 @@
 """A hub as a process of its own, that may be killed and started again with the same root."""
 
-import http.client
 import json
 import signal
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from programs import program
+from unit.hub.running import PASSWORD, RegistryClient, wait_for_server
 
 SAMPAN = Path(sys.executable).with_name("sampan")
 POLICY = {"default": [{"type": "insecureAcceptAnything"}]}
 
 
-class Hub:
+class Hub(RegistryClient):
     """`address` stays over restarts."""
 
     def __init__(self, home: Path, *options: str) -> None:
@@ -37,15 +36,11 @@ class Hub:
         words = [SAMPAN, "hub", "--root", self.root, "--listen", self.address, *self._options]
         with self.log.open("ab") as out:
             self.process = subprocess.Popen(list(map(str, words)), stdout=out, stderr=out)
-        deadline = time.monotonic() + 60
-        while not self._answers():
-            assert self.process.poll() is None, self.log.read_text()[-3000:]
-            assert time.monotonic() < deadline, "the hub doesn't answer"
-            time.sleep(0.05)
+        wait_for_server(self.process, self._answers, lambda: self.log.read_text()[-3000:])
 
     def _answers(self) -> bool:
         with suppress(OSError):
-            return self.call("GET", "/v2/").status in {200, 401}
+            return self.get("/v2/").status in {200, 401}
         return False
 
     def stop(self, number: signal.Signals = signal.SIGTERM) -> int:
@@ -56,41 +51,24 @@ class Hub:
         self.process = None
         return status
 
-    def call(self, method: str, path: str, body: bytes | None = None, **headers: str):
-        """The answer, read to its end: `body` in it. Header names have underscores."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
-        try:
-            named = {name.replace("_", "-"): value for name, value in headers.items()}
-            connection.request(method, path, body=body, headers=named)
-            answer = connection.getresponse()
-            answer.body = answer.read()
-            return answer
-        finally:
-            connection.close()
+    def sampan(self, *words: object, stdin: str = "", timeout_s: float = 25):
+        """Run `sampan hub WORDS --root ROOT`."""
+        return _run(SAMPAN, "hub", *words, "--root", self.root, input=stdin, timeout=timeout_s)
 
-    def sampan(
-        self, *words: object, stdin: str = "", timeout_s: float = 25
-    ) -> subprocess.CompletedProcess[str]:
-        """`sampan hub WORDS --root ROOT`."""
-        return subprocess.run(
-            [str(SAMPAN), "hub", *map(str, words), "--root", str(self.root)],
-            input=stdin,
-            capture_output=True,
-            text=True,
-            check=False,
-            timeout=timeout_s,
-        )
+    def add_user(self, *words: str) -> None:
+        added = self.sampan("user", "add", "--password-stdin", *words, stdin=PASSWORD)
+        assert added.returncode == 0, added.stderr
 
-    def skopeo(self, *words: object) -> str:
-        done = subprocess.run(
-            [program("skopeo"), "--policy", str(self._policy), *map(str, words)],
-            capture_output=True,
-            text=True,
-            check=False,
-            timeout=25,
-        )
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+    def skopeo(self, *words: object, fails: bool = False) -> str:
+        """Return skopeo's output, or its complaint if it `fails`."""
+        done = _run(program("skopeo"), "--policy", self._policy, *words, timeout=25)
+        assert bool(done.returncode) == fails, done.stderr
+        return done.stderr if fails else done.stdout
+
+
+def _run(*words: object, **more) -> subprocess.CompletedProcess[str]:
+    command = list(map(str, words))
+    return subprocess.run(command, capture_output=True, text=True, check=False, **more)
 
 
 @contextmanager

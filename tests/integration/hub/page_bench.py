@@ -79,13 +79,13 @@ def look_at(browser, visitor, paths, given):
             browser.evaluate(given.axe.read_text())
         for view, settings in VIEWS.items():
             browser.look(**settings)
-            if browser.evaluate("document.documentElement.scrollWidth") > settings.get(
-                "width", 1280
-            ):
+            width = browser.evaluate("document.documentElement.scrollWidth")
+            if width > settings.get("width", 1280):
                 yield f"{path}, {view}: wider than the window"
             if given.pictures:
                 who = "in" if "sampan_session" in visitor.cookies else "out"
                 name = f"{view}-{who}{path.replace('/', '_')}.png"
+                given.pictures.mkdir(exist_ok=True)
                 (given.pictures / name).write_bytes(browser.picture(whole=True))
             if given.axe:
                 for each in browser.evaluate("axe.run().then(found => found.violations)"):
@@ -99,11 +99,10 @@ def run(home, given):
     options += ["--public-url", "http://hub.example.org", "--builder", f"unix://{home}/unused"]
     with running_hub(home, *options) as hub:
         stranger, mei = Visitor(hub), Visitor(hub, "mei")
-        mei.open(f"{API}/builds")
         mei.send(f"{API}/builds/source", url="https://git.example.org/crew/api.git")
         hub.stop()
         hub.start()
-        hub.call("GET", "/static/hub.css")  # waits until the pages are loaded
+        hub.get("/static/hub.css")  # waits until the pages are loaded
         sys.stdout.write("  first ms processor  later ms processor\n")
         longest = max(time_pages(mei, SIGNED_IN), time_pages(stranger, SIGNED_OUT))
         sys.stdout.write(f"longest: {longest:.0f} ms of {LIMIT_MS} allowed\n")

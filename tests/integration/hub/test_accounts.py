@@ -8,10 +8,10 @@ import pytest
 
 from integration.harness import BUSYBOX, Engine, busybox_rootfs, docker_cli
 from integration.hub.browser import Browser
-from integration.hub.hubs import SAMPAN, Hub, running_hub
+from integration.hub.hubs import running_hub
 from integration.hub.layouts import make_layout
-
-PASSWORD = "ahoy-ahoy-7"
+from unit.hub.running import PASSWORD
+from unit.hub.whole import Tool
 
 
 @pytest.fixture(scope="module")
@@ -19,68 +19,19 @@ def port(tmp_path_factory):
     """A hub with accounts; users are made while it runs."""
     with running_hub(tmp_path_factory.mktemp("hub"), "--public-by-default") as found:
         for words in ("--admin harbour-master", "alice", "bob"):
-            more = ("--password-stdin", *words.split())
-            made = _hub(found, "user", "add", *more, stdin=PASSWORD + "\n")
-            assert made.returncode == 0, made.stderr
+            found.add_user(*words.split())
         yield found
 
 
-def _hub(hub: Hub, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [str(SAMPAN), "hub", *words[:2], "--root", str(hub.root), *words[2:]],
-        input=stdin,
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=25,
-    )
-
-
-def test_users_and_organisations_by_command(port):
-    listed = _hub(port, "user", "list", "--format", "{{.Name}} {{.Role}}").stdout.splitlines()
-    assert listed == ["alice user", "bob user", "harbour-master admin"]
-    again = _hub(port, "user", "add", "--password-stdin", "bob", stdin=PASSWORD)
-    assert (again.returncode, again.stderr) == (1, "the name bob is taken\n")
-    weak = _hub(port, "user", "add", "--password-stdin", "carol", stdin="short\n")
-    assert "at least 8 characters" in weak.stderr
-    assert _hub(port, "user", "add", "carol").returncode == 125, "no terminal, no --password-stdin"
-    assert _hub(port, "org", "add", "--owner", "alice", "yard").stdout == "yard\n"
-    assert _hub(port, "org", "member", "--role", "editor", "yard", "bob").returncode == 0
-    members = _hub(port, "org", "list", "--format", "{{.Members}}").stdout
-    assert members == "alice=owner,bob=editor\n"
-    last = _hub(port, "org", "member", "--role", "none", "yard", "alice")
-    assert "last owner" in last.stderr
-    assert _hub(port, "user", "remove", "alice").returncode == 1
-    assert _hub(port, "org", "remove", "yard").returncode == 0
-    changed = _hub(port, "user", "passwd", "--password-stdin", "bob", stdin="other-Pass-9\n")
-    assert changed.returncode == 0
-    assert port.call("POST", "/v2/users/login", _login("bob", PASSWORD)).status == 401
-    assert port.call("POST", "/v2/users/login", _login("bob", "other-Pass-9")).status == 200
-    assert _hub(port, "user", "remove", "bob").returncode == 0
-    _hub(port, "user", "add", "--password-stdin", "bob", stdin=PASSWORD)
-
-
-def _login(name: str, password: str) -> bytes:
-    return json.dumps({"username": name, "password": password}).encode()
-
-
 def test_skopeo_with_credentials(port, tmp_path):
-    layout = tmp_path / "image"
-    make_layout(layout, busybox_rootfs(), tag="v1")
+    make_layout(tmp_path / "image", busybox_rootfs(), tag="v1")
     target = f"docker://{port.address}/alice/by-skopeo:v1"
-    port.skopeo("copy", "--dest-tls-verify=false", "--dest-creds", f"alice:{PASSWORD}",
-                f"oci:{layout}:v1", target)  # fmt: skip
-    found = json.loads(
-        port.skopeo("inspect", "--tls-verify=false", "--creds", f"bob:{PASSWORD}", target)
-    )
-    assert len(found["Layers"]) == 1
-    refused = subprocess.run(
-        ["skopeo", "copy", "--dest-tls-verify=false", "--dest-creds", f"bob:{PASSWORD}",
-         f"oci:{layout}:v1", target],
-        capture_output=True, text=True, check=False, timeout=25,
-    )  # fmt: skip
-    assert refused.returncode != 0
-    assert "denied" in refused.stderr or "unauthorized" in refused.stderr
+    copy = ("copy", "--dest-tls-verify=false", f"oci:{tmp_path / 'image'}:v1", target)
+    port.skopeo(*copy, "--dest-creds", f"alice:{PASSWORD}")
+    found = port.skopeo("inspect", "--tls-verify=false", "--creds", f"bob:{PASSWORD}", target)
+    assert len(json.loads(found)["Layers"]) == 1
+    refused = port.skopeo(*copy, "--dest-creds", f"bob:{PASSWORD}", fails=True)
+    assert "denied" in refused or "unauthorized" in refused
 
 
 @pytest.mark.integration
@@ -113,13 +64,10 @@ def test_the_tutorial_s_steps_with_docker(port, tmp_path):
         assert "Mounted from alice/boat" in docker("push", again).stdout
 
         path = "/v2/repositories/alice/boat"
-        token = json.loads(port.call("POST", "/v2/users/login", _login("alice", PASSWORD)).body)
-        header = {"Authorization": "JWT " + token["token"]}
-        body = json.dumps({"description": "A small boat"}).encode()
-        assert port.call("PATCH", path, body, **header).status == 200
+        alice = Tool(port, "alice")
+        assert alice.patch(path, description="A small boat").status == 200
         assert "A small boat" in docker("search", f"{hub}/boat", home="bob").stdout
-        private = port.call("PATCH", path + "/privacy/", b'{"is_private": true}', **header)
-        assert private.status == 200
+        assert alice.patch(path + "/privacy/", is_private=True).status == 200
 
         docker("rmi", image)
         docker("login", hub, "-u", "bob", "--password-stdin", stdin=PASSWORD, home="bob")

@@ -1,5 +1,7 @@
 """Accounts, API and pages on PostgreSQL: the same tests as on SQLite."""
 
+from contextlib import closing
+
 import pytest
 from sqlalchemy import inspect
 
@@ -9,25 +11,28 @@ from sampan.hub.db.migrations import migrate
 from sampan.hub.tables import PARTS
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.api import test_api as api
-from unit.hub.conftest import _organise
 from unit.hub.db.test_migrations import check_that_links_are_kept
 from unit.hub.repositories import test_artifacts as artifacts
 from unit.hub.web import test_company_size as size
 from unit.hub.web import test_invitations as invitations
 from unit.hub.web import test_pages as pages
-from unit.hub.whole import Tool, Visitor, WholeHub, basic
+from unit.hub.whole import Tool, Visitor, basic, make_harbour
 
 pytestmark = pytest.mark.integration
 
 
 @pytest.fixture(scope="module")
 def harbour(tmp_path_factory, postgresql):
-    root = tmp_path_factory.mktemp("hub")
-    with WholeHub(
-        root, "alice bob eve edith max", admin="root-admin", database_url=postgresql.make_database()
+    with make_harbour(
+        tmp_path_factory.mktemp("hub"), database_url=postgresql.make_database()
     ) as hub:
-        hub.database.write_now(_organise)
         yield hub
+
+
+@pytest.fixture
+def database(postgresql):
+    with closing(HubDatabase(postgresql.make_database(), Workers())) as found:
+        yield found
 
 
 API = [
@@ -66,42 +71,32 @@ def test_pages_for_many_repositories(harbour):
     size.test_the_administration_begins_with_what_fails(harbour)
 
 
-def test_an_older_hub_gets_the_tables_of_log_ins(postgresql):
-    database = HubDatabase(postgresql.make_database(), Workers())
-    try:
-        migrate(database, PARTS)
-        named = ["hub_defaults", *(table.name for table in login_tables.TABLES)]
+def test_an_older_hub_gets_the_tables_of_log_ins(database):
+    migrate(database, PARTS)
+    named = ["hub_defaults", *(table.name for table in login_tables.TABLES)]
 
-        def strip(connection):
-            for name in reversed(named):
-                connection.exec_driver_sql(f"DROP TABLE {name}")
-            connection.exec_driver_sql("ALTER TABLE organisations DROP COLUMN needs_codes")
-            connection.exec_driver_sql("ALTER TABLE sessions DROP COLUMN company_session")
-            connection.exec_driver_sql(
-                "UPDATE schema_versions SET version = 2 WHERE part = 'accounts'"
-            )
+    def strip(connection):
+        for name in reversed(named):
+            connection.exec_driver_sql(f"DROP TABLE {name}")
+        connection.exec_driver_sql("ALTER TABLE organisations DROP COLUMN needs_codes")
+        connection.exec_driver_sql("ALTER TABLE sessions DROP COLUMN company_session")
+        connection.exec_driver_sql("UPDATE schema_versions SET version = 2 WHERE part = 'accounts'")
 
-        def describe(connection):
-            found = inspect(connection)
-            return {
-                name: [(each["name"], str(each["type"])) for each in found.get_columns(name)]
-                for name in (*named, "organisations", "sessions")
-            }
+    def describe(connection):
+        found = inspect(connection)
+        return {
+            name: [(each["name"], str(each["type"])) for each in found.get_columns(name)]
+            for name in (*named, "organisations", "sessions")
+        }
 
-        declared = database.read_now(describe)
-        database.write_now(strip)
-        migrate(database, PARTS)
-        assert database.read_now(describe) == declared
-    finally:
-        database.close()
+    declared = database.read_now(describe)
+    database.write_now(strip)
+    migrate(database, PARTS)
+    assert database.read_now(describe) == declared
 
 
-def test_links_with_the_company_are_kept(postgresql):
-    database = HubDatabase(postgresql.make_database(), Workers())
-    try:
-        check_that_links_are_kept(database)
-    finally:
-        database.close()
+def test_links_with_the_company_are_kept(database):
+    check_that_links_are_kept(database)
 
 
 def test_administration(harbour):
@@ -115,11 +110,11 @@ def test_administration(harbour):
 def test_text_that_can_not_be_stored_is_refused(harbour):
     alice = Tool(harbour, "alice")
     for path in ("/v2/auditlogs/alice?name=%00", "/v2/orgs/%00", "/v2/repositories/alice/%00"):
-        assert alice.call("GET", path).status == 400
-    assert alice.call("POST", "/v2/users/login", username="a\0b", password="x").status == 400
+        assert alice.get(path).status == 400
+    assert alice.post("/v2/users/login", username="a\0b", password="x").status == 400
     header = {"Authorization": basic("a\0b")}
-    assert harbour.call("GET", "/token?service=sampan-hub", **header).status == 401
-    assert harbour.call("GET", "/u/%00").status == 400
+    assert harbour.get("/token?service=sampan-hub", **header).status == 401
+    assert harbour.get("/u/%00").status == 400
 
 
 def test_artifacts(harbour):

@@ -1,17 +1,15 @@
 """git push -> build -> image pushed -> webhook, with a private engine; and kill -9 of the hub."""
 
-import hashlib
-import hmac
 import json
 import signal
 import sqlite3
-import time
 from contextlib import closing, suppress
 
 import pytest
 
 from integration.hub.receiver import Receiver
 from integration.hub.yard import Yard, git
+from unit.hub.automation.local_git import sign
 from unit.hub.running import wait_until
 
 pytestmark = pytest.mark.integration
@@ -25,19 +23,14 @@ def receiver():
 
 def test_a_git_push_becomes_an_image_and_a_webhook(tmp_path, engine, receiver):
     yard = Yard(tmp_path, "--builder", engine.host)
-    try:
+    with yard.building(engine):
         hook = yard.hook(receiver.url)
-        source = yard.repository(
-            "PUT",
-            "/autobuild",
-            source_url=f"file://{yard.bare}",
-            envvars={"WORD": "ahoy"},
-            build_settings=[
-                {"source": "main", "docker_tag": "latest"},
-                {"source_type": "tag", "source": r"/^v([0-9.]+)$/", "docker_tag": r"rel-{\1}"},
-            ],
-        )
-        yard.notify_after_push(source)
+        rules = [
+            {"source": "main", "docker_tag": "latest"},
+            {"source_type": "tag", "source": r"/^v([0-9.]+)$/", "docker_tag": r"rel-{\1}"},
+        ]
+        source = {"source_url": f"file://{yard.bare}", "envvars": {"WORD": "ahoy"}}
+        yard.notify_after_push(yard.repository("PUT", "/autobuild", **source, build_settings=rules))
         base = yard.publish_base(engine)
         dockerfile = f"FROM {base}\nARG WORD\nRUN echo said-$WORD > /word\nCOPY . /src\n"
         yard.commit(**{"Dockerfile": dockerfile, "kept": "1", "left.out": "2"})
@@ -61,8 +54,7 @@ def test_a_git_push_becomes_an_image_and_a_webhook(tmp_path, engine, receiver):
         assert payload["repository"]["repo_name"] == "alice/app"
         assert payload["repository"]["is_trusted"] is True
         headers, body = receiver.got[0]
-        expected = hmac.new(hook["secret"].encode(), body, hashlib.sha256).hexdigest()
-        assert headers["X-Hub-Signature-256"] == f"sha256={expected}"
+        assert headers["X-Hub-Signature-256"] == sign(body, hook["secret"])
         # a tag, by the second rule
         git(yard.work, "tag", "v1.2")
         git(yard.work, "push", "-q", "origin", "v1.2")
@@ -77,26 +69,16 @@ def test_a_git_push_becomes_an_image_and_a_webhook(tmp_path, engine, receiver):
         yard.commit(Dockerfile=f"FROM {base}\nRUN echo began; sleep 600\n")
         git(yard.work, "push", "-q", "origin", "main")
         yard.wait_for_build(4, "in progress")
-        while "began" not in yard.log(4):
-            time.sleep(0.1)
+        wait_until(lambda: "began" in yard.log(4))
         yard.hub.stop(signal.SIGKILL)
         yard.hub.start()
-        while yard.repository("GET", "/builds/4")["attempts"] < 2:
-            time.sleep(0.1)
+        wait_until(lambda: yard.repository("GET", "/builds/4")["attempts"] >= 2)
         assert "starting again" in yard.log(4)
         # and is cancelled
         yard.repository("POST", "/builds/4/cancel")
         yard.wait_for_build(4, "cancelled")
         assert len(receiver.got) == 2
         assert not list((yard.hub.root / "builds" / "scratch").iterdir())
-    finally:
-        yard.hub.stop()
-        engine.docker("rmi", "-f", *_images(engine, yard.hub.address), check=False)
-
-
-def _images(engine, address):
-    listed = engine.docker("images", "--format", "{{.Repository}}:{{.Tag}}").stdout.split()
-    return [name for name in listed if name.startswith(address)]
 
 
 def test_kill_9_loses_no_delivery_and_records_one_success(tmp_path, receiver):

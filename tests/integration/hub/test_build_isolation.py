@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from integration.hub.test_automation import _images
 from integration.hub.yard import Yard, git
 from sampan.hub.accounts.permissions import Role
 
@@ -16,11 +15,8 @@ CHANCE = "head -c 16 /dev/urandom | md5sum"
 @pytest.fixture(scope="module")
 def alice(tmp_path_factory, engine):
     found = Yard(tmp_path_factory.mktemp("yard"), "--builder", engine.host)
-    try:
+    with found.building(engine):
         yield found
-    finally:
-        found.hub.stop()
-        engine.docker("rmi", "-f", *_images(engine, found.hub.address), check=False)
 
 
 @pytest.fixture(scope="module")

@@ -10,8 +10,6 @@ from integration.hub.layouts import make_layout, make_tar
 
 pytestmark = pytest.mark.integration
 
-MANIFEST = "application/vnd.oci.image.manifest.v1+json"
-
 
 def test_skopeo_pushes_inspects_copies_and_deletes(hub, tmp_path):
     layout = tmp_path / "layout"

@@ -7,11 +7,10 @@ import threading
 
 import pytest
 
-from unit.hub.running import digest_of
+from unit.hub.running import MANIFEST, digest_of
 
 pytestmark = pytest.mark.integration
 
-MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 CHUNK = 256 << 10
 CHUNKS = 12
 
@@ -40,24 +39,24 @@ class Pusher(threading.Thread):
 
     def _push(self, tag: str) -> None:
         content = os.urandom(CHUNK * CHUNKS)
-        location = self._hub.call("POST", f"/v2/{self.name}/blobs/uploads/").headers["Location"]
+        location = self._hub.post(f"/v2/{self.name}/blobs/uploads/").headers["Location"]
         self.upload = (location, content, 0)
         for start in range(0, len(content), CHUNK):
             end = start + CHUNK
-            answer = self._hub.call(
-                "PATCH", location, content[start:end], Content_Range=f"{start}-{end - 1}"
+            answer = self._hub.patch(
+                location, content[start:end], Content_Range=f"{start}-{end - 1}"
             )
             assert answer.status == 202
             self.upload = (location, content, end)
         digest = digest_of(content)
-        answer = self._hub.call("PUT", f"{location}?digest={digest}")
+        answer = self._hub.put(f"{location}?digest={digest}")
         assert answer.status == 201
         self.upload = None
         self.blobs.append(digest)
         part = {"digest": digest, "size": len(content), "mediaType": "application/x"}
         payload = json.dumps({"schemaVersion": 2, "config": part, "layers": [part]}).encode()
         path = f"/v2/{self.name}/manifests/{tag}"
-        assert self._hub.call("PUT", path, payload, Content_Type=MANIFEST).status == 201
+        assert self._hub.put(path, payload, Content_Type=MANIFEST).status == 201
         self.tags[tag] = digest_of(payload)
 
 
@@ -82,10 +81,10 @@ def test_kill_under_push_load(hub):
 
 def check_what_was_acknowledged(hub, pusher) -> None:
     for digest in pusher.blobs:
-        answer = hub.call("GET", f"/v2/{pusher.name}/blobs/{digest}")
+        answer = hub.get(f"/v2/{pusher.name}/blobs/{digest}")
         assert (answer.status, digest_of(answer.body)) == (200, digest)
     for tag, digest in pusher.tags.items():
-        answer = hub.call("GET", f"/v2/{pusher.name}/manifests/{tag}")
+        answer = hub.get(f"/v2/{pusher.name}/manifests/{tag}")
         assert (answer.status, digest_of(answer.body)) == (200, digest)
 
 
@@ -95,16 +94,14 @@ def check_uploads_go_on(hub, pushers) -> None:
             continue
         location, content, acknowledged = pusher.upload
         digest = digest_of(content)
-        status = hub.call("GET", location)
+        status = hub.get(location)
         if status.status == 404:  # it was finished, and only the answer was lost
-            assert hub.call("HEAD", f"/v2/{pusher.name}/blobs/{digest}").status == 200
+            assert hub.head(f"/v2/{pusher.name}/blobs/{digest}").status == 200
             continue
         last = int(status.headers["Range"].partition("-")[2])
         stands = last + 1 if last else 0
         assert stands >= acknowledged
-        answer = hub.call(
-            "PATCH", location, content[stands:], Content_Range=f"{stands}-{len(content) - 1}"
-        )
+        answer = hub.patch(location, content[stands:], Content_Range=f"{stands}-{len(content) - 1}")
         assert answer.status == (202 if stands < len(content) else 400)
-        assert hub.call("PUT", f"{location}?digest={digest}").status == 201
-        assert hub.call("GET", f"/v2/{pusher.name}/blobs/{digest}").body == content
+        assert hub.put(f"{location}?digest={digest}").status == 201
+        assert hub.get(f"/v2/{pusher.name}/blobs/{digest}").body == content

@@ -86,7 +86,7 @@ def test_both_clients_make_the_same_lists(hub, images, engine, tmp_path):
     for folder in folders:
         folder.mkdir()
     docker = told(docker_cli(), folders[0], hub.address)
-    hub.call("DELETE", "/v2/other/app/manifests/all")  # its parts stay: nothing is mounted again
+    hub.delete("/v2/other/app/manifests/all")  # its parts stay: nothing is mounted again
     sampan = told(SAMPAN, folders[1], hub.address)
     for theirs, ours in zip(docker[0], sampan[0], strict=True):
         assert ours == theirs

@@ -1,7 +1,7 @@
 """The registry on PostgreSQL: the same answers, gc beside pushes, a restarted server."""
 
 import threading
-import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from sqlalchemy import inspect
@@ -14,7 +14,7 @@ from sampan.hub.db.migrations import migrate
 from sampan.hub.tidying import rules, tidier
 from sampan.hub.tidying.retention import Retention
 from sampan.lib.concurrency.workers import Workers
-from unit.hub.running import LEASE_S, RunningRegistry, digest_of
+from unit.hub.running import LEASE_S, RunningRegistry, digest_of, later
 
 pytestmark = pytest.mark.integration
 
@@ -27,30 +27,29 @@ def hub(postgresql, tmp_path):
 
 def test_schema_is_made_once(hub):
     migrate(hub.database, [schema.PART])
-    names = hub.database.read_now(lambda c: set(inspect(c).get_table_names()))
+    names = hub.read(lambda c: set(inspect(c).get_table_names()))
     assert {"manifests", "push_events", "schema_versions"} <= names
 
 
 def test_push_and_pull(hub):
     digest = hub.push_image("v1", b"layer")
     assert hub.push_image("v1", b"layer") == digest
-    assert hub.call("GET", "/v2/team/app/manifests/v1").headers["Docker-Content-Digest"] == digest
-    assert hub.call("GET", f"/v2/team/app/blobs/{digest_of(b'layer')}").body == b"layer"
-    path = f"/v2/team/b/blobs/uploads/?mount={digest_of(b'layer')}&from=team/app"
-    assert hub.call("POST", path).status == 201
+    assert hub.get("/v2/team/app/manifests/v1").headers["Docker-Content-Digest"] == digest
+    assert hub.get(f"/v2/team/app/blobs/{digest_of(b'layer')}").body == b"layer"
+    assert hub.mount(digest_of(b"layer"), "team/b").status == 201
     subject = {"mediaType": "x", "digest": digest, "size": 1}
     hub.push_image("", b"signature", subject=subject)
-    assert len(hub.call("GET", f"/v2/team/app/referrers/{digest}").json["manifests"]) == 1
-    assert hub.call("DELETE", f"/v2/team/app/manifests/{digest}").status == 202
+    assert len(hub.get(f"/v2/team/app/referrers/{digest}").json["manifests"]) == 1
+    assert hub.delete(f"/v2/team/app/manifests/{digest}").status == 202
 
 
 def test_lists_are_sorted_by_bytes_here_too(hub):
     for name in ("a-b/x", "a/x", "a/X".lower() + "y", "b/x"):
         for tag in ("b", "B", "a", "a-1"):
             hub.push_image(tag, name=name)
-    assert hub.call("GET", "/v2/a/x/tags/list?n=3").json["tags"] == ["B", "a", "a-1"]
-    assert hub.call("GET", "/v2/a/x/tags/list?n=3&last=a-1").json["tags"] == ["b"]
-    assert hub.call("GET", "/v2/_catalog").json["repositories"] == ["a-b/x", "a/x", "a/xy", "b/x"]
+    assert hub.get("/v2/a/x/tags/list?n=3").json["tags"] == ["B", "a", "a-1"]
+    assert hub.get("/v2/a/x/tags/list?n=3&last=a-1").json["tags"] == ["b"]
+    assert hub.get("/v2/_catalog").json["repositories"] == ["a-b/x", "a/x", "a/xy", "b/x"]
 
 
 def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, monkeypatch):
@@ -72,48 +71,30 @@ def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, monkeypatch):
 
     monkeypatch.setattr(tidier, "preview", look_slowly)
     rule = Retention(newest=1)
-    hub.database.write_now(lambda c: rules.set_namespace_retention(c, "team", rule))
+    hub.write(rules.set_namespace_retention, "team", rule)
     tidier.Tidier(command, DefaultQuotas()).apply()
     pushes[0].join()
     command.close()
-    assert hub.call("GET", "/v2/team/app/manifests/old").status == 200
+    assert hub.get("/v2/team/app/manifests/old").status == 200
 
 
 def test_pushes_beside_collections_lose_nothing(hub):
     """Every blob counts as garbage at once, but for what a push relies on at that moment."""
-    stop = threading.Event()
-    failures: list[BaseException] = []
-
-    def ahead() -> int:
-        return time.time_ns() + (LEASE_S - 2) * 10**9  # leases of two seconds
-
-    def collect() -> None:
-        collector = hub.collector(ahead)
-        while not stop.is_set():
-            collector.collect()
+    collector = hub.collector(later(1 - 2 / LEASE_S))  # leases of two seconds
 
     def push(number: int) -> None:
-        try:
-            for turn in range(6):
-                layer = f"shared {turn}".encode()
-                hub.push_image(f"t{number}", layer, name=f"team/app{number % 2}")
-                name = f"team/app{number % 2}"
-                got = hub.call("GET", f"/v2/{name}/manifests/t{number}").json
-                for part in [got["config"], *got["layers"]]:
-                    assert hub.call("GET", f"/v2/{name}/blobs/{part['digest']}").status == 200
-        except BaseException as error:
-            failures.append(error)
-            raise
+        name = f"team/app{number % 2}"
+        for turn in range(6):
+            hub.push_image(f"t{number}", f"shared {turn}".encode(), name)
+            got = hub.get(f"/v2/{name}/manifests/t{number}").json
+            for part in [got["config"], *got["layers"]]:
+                assert hub.get(f"/v2/{name}/blobs/{part['digest']}").status == 200
 
-    threads = [threading.Thread(target=push, args=(number,)) for number in range(6)]
-    collecting = threading.Thread(target=collect)
-    for thread in [*threads, collecting]:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    stop.set()
-    collecting.join()
-    assert failures == []
+    with ThreadPoolExecutor(6) as pool:
+        pushes = [pool.submit(push, number) for number in range(6)]
+        while not all(each.done() for each in pushes):
+            collector.collect()
+    assert [each.exception() for each in pushes] == [None] * 6
 
 
 def test_what_is_written_later_is_seen_later(hub):
@@ -131,7 +112,7 @@ def test_what_is_written_later_is_seen_later(hub):
 
     seen: list[entries.AuditEntry] = []
     later = threading.Thread(target=write_later)
-    hub.database.write_now(write)
+    hub.write(write)
     later.join()
     command.close()
     assert [each.name for each in seen] == ["first", "later"]
@@ -140,10 +121,10 @@ def test_what_is_written_later_is_seen_later(hub):
 def test_the_server_may_be_restarted(hub, postgresql):
     hub.push_image("before")
     postgresql.restart()
-    assert hub.call("GET", "/v2/team/app/manifests/before").status == 200
+    assert hub.get("/v2/team/app/manifests/before").status == 200
     hub.push_image("after", b"other")
     postgresql.stop()
-    answer = hub.call("GET", "/v2/team/app/manifests/before")
+    answer = hub.get("/v2/team/app/manifests/before")
     postgresql.start()
     assert (answer.status, answer.code) == (503, "UNAVAILABLE")
-    assert hub.call("GET", "/v2/team/app/tags/list").json["tags"] == ["after", "before"]
+    assert hub.get("/v2/team/app/tags/list").json["tags"] == ["after", "before"]

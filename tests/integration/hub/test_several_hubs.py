@@ -7,7 +7,8 @@ import signal
 import pytest
 
 from integration.hub.hubs import Hub
-from unit.hub.running import MANIFEST, digest_of, wait_until
+from unit.hub.running import LAYER, descriptor, digest_of, wait_until
+from unit.hub.whole import Tool
 
 pytestmark = pytest.mark.integration
 
@@ -54,18 +55,18 @@ def test_an_upload_goes_from_hub_to_hub(hubs, bucket):
     """Each request meets the other one, and one of them is killed and has lost its disk."""
     one, two = hubs
     parts = [b"a" * 70_000, b"b" * 5, b"c" * 9]
-    place = one.call("POST", "/v2/team/app/blobs/uploads/").headers["Location"]
-    assert two.call("PATCH", place, parts[0]).status == 202
-    assert one.call("GET", place).headers["Range"] == "0-69999"
-    assert one.call("PATCH", place, parts[1], Content_Range="70000-70004").status == 202
+    place = one.post("/v2/team/app/blobs/uploads/").headers["Location"]
+    assert two.patch(place, parts[0]).status == 202
+    assert one.get(place).headers["Range"] == "0-69999"
+    assert one.patch(place, parts[1], Content_Range="70000-70004").status == 202
     two.stop(signal.SIGKILL)
     shutil.rmtree(two.root)
     two.start()
     content = b"".join(parts)
-    done = two.call("PUT", f"{place}?digest={digest_of(content)}", parts[2])
+    done = two.put(f"{place}?digest={digest_of(content)}", parts[2])
     assert done.status == 201, done.body
-    assert one.call("GET", f"/v2/team/app/blobs/{digest_of(content)}").body == content
-    assert one.call("GET", place).status == 404
+    assert one.get(f"/v2/team/app/blobs/{digest_of(content)}").body == content
+    assert one.get(place).status == 404
     left = bucket[0].list_objects_v2(Bucket="hubs", Prefix="of/us/uploads/")
     assert left["KeyCount"] == 0
 
@@ -83,13 +84,12 @@ def test_accounts_have_the_same_keys(tmp_path, postgresql, bucket):
         for name in ("token-key.pem", "sealing.key"):
             shutil.copy(one.root / name, two.root / name)
         two.start()
-        words = ("user", "add", *options[1:3], "--password-stdin", "mate")
-        assert one.sampan(*words, stdin="ahoy-ahoy-7").returncode == 0
-        body = json.dumps({"username": "mate", "password": "ahoy-ahoy-7"}).encode()
-        login = two.call("POST", "/v2/users/login", body, Content_Type="application/json")
-        token = json.loads(login.body)["token"]
-        for hub in (one, two):
-            assert hub.call("GET", "/v2/user", Authorization=f"Bearer {token}").status == 200
+        one.add_user(*options[1:3], "mate")
+        header = Tool(two, "mate").header
+        assert [hub.get("/v2/user", Authorization=header).status for hub in (one, two)] == [
+            200,
+            200,
+        ]
     finally:
         one.stop()
         two.stop()
@@ -105,19 +105,14 @@ def test_the_other_takes_over_the_jobs(hubs):
 
 def test_images_go_between_them(hubs, tmp_path):
     one, two = hubs
-    config = b"{}"
-    for hub, blob in ((one, config), (two, b"layer")):
-        assert (
-            hub.call("POST", f"/v2/a/b/blobs/uploads/?digest={digest_of(blob)}", blob).status == 201
-        )
-    manifest = (
-        b'{"schemaVersion":2,"mediaType":"%s","config":{"mediaType":"x","digest":"%s","size":2},'
-        b'"layers":[{"mediaType":"y","digest":"%s","size":5}]}'
-        % (MANIFEST.encode(), digest_of(config).encode(), digest_of(b"layer").encode())
-    )
-    put = one.call("PUT", "/v2/a/b/manifests/v1", manifest, Content_Type=MANIFEST)
-    assert put.status == 201, put.body
+    manifest = two.image()
+    one.push_blob(b"one's")
+    manifest["layers"].append(descriptor(b"one's", LAYER))
+    one.push_manifest(manifest, "v1")
     two.skopeo(
-        "copy", "--src-tls-verify=false", f"docker://{two.address}/a/b:v1", f"dir:{tmp_path}/out"
+        "copy",
+        "--src-tls-verify=false",
+        f"docker://{two.address}/team/app:v1",
+        f"dir:{tmp_path}/out",
     )
-    assert (tmp_path / "out" / "manifest.json").read_bytes() == manifest
+    assert (tmp_path / "out" / "manifest.json").read_text() == json.dumps(manifest)

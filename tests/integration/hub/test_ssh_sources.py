@@ -3,7 +3,7 @@
 import pytest
 
 from integration.hub.sshd import Sshd
-from integration.hub.test_automation import Yard, _images, git
+from integration.hub.test_automation import Yard, git
 
 pytestmark = pytest.mark.integration
 
@@ -23,7 +23,7 @@ def _build(yard, number, *, seconds=40):
 def test_a_build_from_ssh_with_a_deploy_key(tmp_path, engine, sshd):
     yard = Yard(tmp_path, "--builder", engine.host, "--git-allow", "127.0.0.1/32")
     known = yard.hub.root / "builds" / "known_hosts"
-    try:
+    with yard.building(engine):
         yard.commit(
             Dockerfile=f"FROM {yard.publish_base(engine)}\nCOPY word /word\n", word="by ssh\n"
         )
@@ -57,6 +57,3 @@ def test_a_build_from_ssh_with_a_deploy_key(tmp_path, engine, sshd):
             assert built["state"] == "success", yard.log(4)
         assert len(known.read_text().splitlines()) == 2
         assert not list((yard.hub.root / "builds" / "scratch").iterdir())
-    finally:
-        yard.hub.stop()
-        engine.docker("rmi", "-f", *_images(engine, yard.hub.address), check=False)

@@ -3,23 +3,18 @@
 git push --> bare repository --(post-receive: the signed call of GitHub)--> hub --> builds
 """
 
-import hashlib
-import json
-import os
 import shlex
-import subprocess
 import sys
-import time
+from contextlib import contextmanager
+from functools import partial
 
 from integration.harness import BUSYBOX
 from integration.hub.hubs import Hub
-from sampan.hub.accounts import teams, users
-from sampan.hub.accounts.repository_access import find_repository
-from sampan.hub.config import HubConfig
-from sampan.hub.tables import open_database
-from sampan.lib.concurrency.workers import Workers
+from unit.hub.automation.local_git import git
+from unit.hub.running import PASSWORD, wait_until
+from unit.hub.whole import Tool, Visitor
 
-PASSWORD = "ahoy-ahoy-7"
+__all__ = ["PASSWORD", "Yard", "git"]
 # what a git server does after a push, in one line: the signed call of GitHub
 NOTIFY = """
 import hashlib, hmac, json, sys, urllib.request
@@ -30,20 +25,6 @@ for line in sys.stdin:
     headers = {"X-GitHub-Event": "push", "X-Hub-Signature-256": sign}
     urllib.request.urlopen(urllib.request.Request(URL, body, headers)).read()
 """
-
-
-def git(folder, *words):
-    environment = {
-        **os.environ,
-        **{f"GIT_{who}_{what}": "a@example.org" for who in ("AUTHOR", "COMMITTER")
-           for what in ("NAME", "EMAIL")},
-        "GIT_CONFIG_GLOBAL": "/dev/null",
-    }  # fmt: skip
-    done = subprocess.run(
-        ["git", *words], cwd=folder, env=environment, capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout.strip()
 
 
 class Yard:
@@ -65,9 +46,8 @@ class Yard:
         )  # fmt: skip
         if hub is None:
             self.hub.start()
-        added = self.hub.sampan("user", "add", "--password-stdin", account, stdin=PASSWORD)
-        assert added.returncode == 0, added.stderr
-        self.token = self.api("POST", "/users/login", username=account, password=PASSWORD)["token"]
+        self.hub.add_user(account)
+        self.tool = Tool(self.hub, account)
         self.api("POST", "/repositories", namespace=account, name=name, is_private=True)
 
     def neighbour(self, account):
@@ -75,18 +55,9 @@ class Yard:
         return Yard(self.home / "git" / account, account=account, hub=self.hub)
 
     def let(self, account, role):
-        """Make somebody a collaborator; without a role, no more."""
-
-        def work(connection):
-            found = find_repository(connection, *self.repository_name.split("/"))
-            other = users.get(connection, account)
-            teams.set_collaborator(connection, found.id, other, role)
-
-        database = open_database(HubConfig(root=self.hub.root), Workers())
-        try:
-            database.write_now(work)
-        finally:
-            database.close()
+        """Make somebody a collaborator."""
+        path = f"/r/{self.repository_name}/collaborators"
+        assert Visitor(self.hub, self.account).send(path, name=account, role=role).status == 200
 
     def publish_base(self, engine):
         """The engine's busybox as a public image here: builds take nothing from the engine."""
@@ -111,13 +82,9 @@ class Yard:
         )
 
     def api(self, method, path, **body):
-        headers = {"Content_Type": "application/json"}
-        if hasattr(self, "token"):
-            headers["Authorization"] = f"Bearer {self.token}"
-        content = json.dumps(body).encode() if body else None
-        answer = self.hub.call(method, "/v2" + path, content, **headers)
+        answer = self.tool.call(method, "/v2" + path, **body)
         assert answer.status < 400, (path, answer.body)
-        return json.loads(answer.body) if answer.body else None
+        return answer.json if answer.body else None
 
     def repository(self, method, tail, **body):
         return self.api(method, f"/repositories/{self.repository_name}{tail}", **body)
@@ -137,50 +104,30 @@ class Yard:
         git(self.work, "commit", "-q", "--allow-empty", "-m", "next")
 
     def wait_for_build(self, build_id, *states, seconds=25):
-        deadline = time.monotonic() + seconds
-        while True:
-            build = self.repository("GET", f"/builds/{build_id}")
-            if build["state"] in states:
-                return build
-            assert time.monotonic() < deadline, (build, self.log(build_id))
-            time.sleep(0.1)
+        read = partial(self.repository, "GET", f"/builds/{build_id}")
+        wait_until(lambda: read()["state"] in states, lambda: (read(), self.log(build_id)), seconds)
+        return read()
+
+    @contextmanager
+    def building(self, engine):
+        """Stop the hub afterwards, and remove its images from the engine."""
+        try:
+            yield self
+        finally:
+            self.hub.stop()
+            listed = engine.docker("images", "--format", "{{.Repository}}:{{.Tag}}").stdout.split()
+            mine = [name for name in listed if name.startswith(self.hub.address)]
+            engine.docker("rmi", "-f", *mine, check=False)
 
     def log(self, build_id):
         path = f"/v2/repositories/{self.repository_name}/builds/{build_id}/log"
-        answer = self.hub.call("GET", path, Authorization=f"Bearer {self.token}")
-        return answer.body.decode()
+        return self.tool.get(path).body.decode()
 
     def deliveries(self, name="ci"):
         return self.repository("GET", f"/webhook_pipeline/{name}/deliveries")["results"]
 
     def hook(self, url, name="ci"):
-        return self.repository(
-            "POST", "/webhook_pipeline", name=name, webhooks=[{"name": name, "hook_url": url}]
-        )
+        return self.tool.add_webhook(self.repository_name, name, url).json
 
     def push_tag(self, tag):
-        """An image without an engine."""
-        self._copy(self.image(), f"docker://{self.hub.address}/{self.repository_name}:{tag}")
-
-    def image(self):
-        folder = self.home / "image"
-        if not folder.exists():
-            (folder / "blobs/sha256").mkdir(parents=True)
-
-            def blob(content):
-                digest = hashlib.sha256(content).hexdigest()
-                (folder / "blobs/sha256" / digest).write_bytes(content)
-                return {"digest": f"sha256:{digest}", "size": len(content)}
-
-            kind = "application/vnd.oci.image."
-            config = blob(json.dumps({"os": "linux", "architecture": "amd64",
-                "rootfs": {"type": "layers", "diff_ids": []}}).encode())  # fmt: skip
-            manifest = blob(json.dumps({"schemaVersion": 2,
-                "mediaType": f"{kind}manifest.v1+json",
-                "config": {**config, "mediaType": f"{kind}config.v1+json"},
-                "layers": []}).encode())  # fmt: skip
-            index = {"schemaVersion": 2,
-                "manifests": [{**manifest, "mediaType": f"{kind}manifest.v1+json"}]}  # fmt: skip
-            (folder / "index.json").write_text(json.dumps(index))
-            (folder / "oci-layout").write_text('{"imageLayoutVersion": "1.0.0"}')
-        return f"oci:{folder}"
+        self.hub.push(self.repository_name, tag, who=self.account)

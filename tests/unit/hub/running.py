@@ -1,17 +1,21 @@
 """A hub in this process, on a thread of its own, and plain HTTP calls to it."""
 
 import asyncio
+import base64
 import hashlib
 import http.client
 import json
 import threading
 import time
 from collections import defaultdict
+from contextlib import closing
 from dataclasses import dataclass, field
+from functools import partialmethod
 from pathlib import Path
+from urllib.parse import urlencode
 
 from aiohttp import web
-from sqlalchemy import insert, update
+from sqlalchemy import Connection, insert, update
 
 from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.db import schema
@@ -34,6 +38,7 @@ from sampan.hub.v2.uploads import BlobUploads
 from sampan.lib.concurrency.workers import Workers
 
 LEASE_S = 3600
+PASSWORD = "ahoy-ahoy-7"
 MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 INDEX = "application/vnd.oci.image.index.v1+json"
 CONFIG = "application/vnd.oci.image.config.v1+json"
@@ -66,20 +71,127 @@ class Answer:
     def code(self) -> str:
         return self.json["errors"][0]["code"]
 
+    def __contains__(self, text: str) -> bool:
+        return text.encode() in self.body
 
-class HubThread:
-    """Runs the subclass's `_serve` on a thread of its own for the time of a `with`."""
+
+class Methods:
+    """`get(...)` for `call("GET", ...)`, and so on."""
+
+    def _send(self, method, /, *arguments, **named):
+        return self.call(method, *arguments, **named)
+
+    get, head = partialmethod(_send, "GET"), partialmethod(_send, "HEAD")
+    post, put = partialmethod(_send, "POST"), partialmethod(_send, "PUT")
+    patch, delete = partialmethod(_send, "PATCH"), partialmethod(_send, "DELETE")
+
+
+class RegistryClient(Methods):
+    """Calls to the hub at `port`, with `header` as Authorization; pushes go to `name`."""
+
+    name, header = "team/app", ""
 
     def call(self, method: str, path: str, body: bytes | None = None, **headers) -> Answer:
         """Header names are written with underscores."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
-        try:
-            named = {name.replace("_", "-"): value for name, value in headers.items()}
+        named = {"Authorization": self.header} if self.header else {}
+        named |= {name.replace("_", "-"): value for name, value in headers.items()}
+        with closing(self.connect()) as connection:
             connection.request(method, path, body=body, headers=named)
             answer = connection.getresponse()
             return Answer(answer.status, answer.headers, answer.read())
-        finally:
-            connection.close()
+
+    def connect(self) -> http.client.HTTPConnection:
+        return http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
+
+    def post_form(self, path: str, fields: dict, method: str = "POST", **headers) -> Answer:
+        body, kind = urlencode(fields, doseq=True).encode(), "application/x-www-form-urlencoded"
+        return self.call(method, path, body, Content_Type=kind, **headers)
+
+    def begin(self, name: str = "", query: str = "", content: bytes | None = None) -> Answer:
+        return self.post(f"/v2/{name or self.name}/blobs/uploads/{query}", content)
+
+    def upload(self, content: bytes, name: str = "") -> Answer:
+        return self.begin(name, f"?digest={digest_of(content)}", content)
+
+    def mount(self, digest: str, name: str, source: str = "team/app") -> Answer:
+        return self.begin(name, f"?mount={digest}&from={source}")
+
+    def put_manifest(self, document: dict, reference: str = "", name: str = "") -> Answer:
+        payload = json.dumps(document).encode()
+        path = f"/v2/{name or self.name}/manifests/{reference or digest_of(payload)}"
+        return self.put(path, payload, Content_Type=document["mediaType"])
+
+    def push_blob(self, content: bytes, name: str = "") -> str:
+        return _get_digest(self.upload(content, name))
+
+    def push_manifest(self, document: dict, reference: str = "", name: str = "") -> str:
+        return _get_digest(self.put_manifest(document, reference, name))
+
+    def push_image(self, tag: str = "", layer: bytes = b"layer", name: str = "", **more) -> str:
+        return self.push_manifest(self.image(layer, name, **more), tag, name)
+
+    def image(self, layer: bytes = b"layer", name: str = "", **more) -> dict:
+        """Push the blobs, and return the manifest."""
+        config = b'{"os":"linux","architecture":"arm64","variant":"v8"}'
+        self.push_blob(config, name)
+        self.push_blob(layer, name)
+        parts = {"config": descriptor(config, CONFIG), "layers": [descriptor(layer, LAYER)]}
+        return {"schemaVersion": 2, "mediaType": MANIFEST, **parts, **more}
+
+    def token(self, scope: str = "", *, who: str = "", secret: str = PASSWORD) -> str:
+        """Return a registry token's Authorization header."""
+        headers = {"Authorization": basic(who, secret)} if who else {}
+        query = urlencode([("service", "sampan-hub"), *(("scope", s) for s in scope.split())])
+        answer = self.get(f"/token?{query}", **headers)
+        assert answer.status == 200, answer.body
+        return "Bearer " + answer.json["token"]
+
+    def docker(self, name: str, who: str = "", actions="pull,push", secret=PASSWORD):
+        """Return a client with a registry token for the repository."""
+        found = RegistryClient()
+        found.port, found.name = self.port, name
+        found.header = self.token(f"repository:{name}:{actions}", who=who, secret=secret)
+        return found
+
+    def push(self, name: str, tag: str, *, who: str, layer: bytes = b"layer") -> tuple[str, str]:
+        """Return the digests of the manifest and the layer."""
+        return self.docker(name, who).push_image(tag, layer), digest_of(layer)
+
+
+def _get_digest(answer: Answer) -> str:
+    assert answer.status == 201, answer.body
+    return answer.headers["Docker-Content-Digest"]
+
+
+def basic(name: str, secret: str = PASSWORD) -> str:
+    return "Basic " + base64.b64encode(f"{name}:{secret}".encode()).decode()
+
+
+def index_of(*digests: str, platforms=()) -> dict:
+    parts = [{"mediaType": MANIFEST, "digest": each, "size": 1} for each in digests]
+    for part, platform in zip(parts, platforms, strict=False):
+        part["platform"] = platform
+    return {"schemaVersion": 2, "mediaType": INDEX, "manifests": parts}
+
+
+class Transactions:
+    """Calls functions of a connection in a transaction of `database`."""
+
+    def read(self, work, /, *arguments, **named):
+        return self.database.read_now(lambda connection: work(connection, *arguments, **named))
+
+    def write(self, work, /, *arguments, **named):
+        return self.database.write_now(lambda connection: work(connection, *arguments, **named))
+
+    def execute(self, statement) -> None:
+        self.write(Connection.execute, statement)
+
+    def select(self, query) -> list:
+        return self.read(lambda connection: connection.execute(query).all())
+
+
+class HubThread(RegistryClient, Transactions):
+    """Runs the subclass's `_serve` on a thread of its own for the time of a `with`."""
 
     def __enter__(self):
         self._ready = threading.Event()
@@ -175,43 +287,17 @@ class RunningRegistry(HubThread):
             clock_ns=clock_ns,
         )
 
-    def start(self, name: str = "team/app") -> str:
-        return self.call("POST", f"/v2/{name}/blobs/uploads/").headers["Location"]
+    def start(self, name: str = "") -> str:
+        return self.begin(name).headers["Location"]
 
-    def push_blob(self, content: bytes, name: str = "team/app") -> str:
-        digest = digest_of(content)
-        answer = self.call("POST", f"/v2/{name}/blobs/uploads/?digest={digest}", content)
-        assert answer.status == 201, answer
-        return digest
+    def collect(self, leases: float, **ages):
+        """Collect garbage, so many leases from now."""
+        return self.collector(later(leases), **ages).collect()
 
-    def push_manifest(self, document: dict, reference: str = "", name: str = "team/app") -> str:
-        payload = json.dumps(document).encode()
-        digest = digest_of(payload)
-        answer = self.call(
-            "PUT",
-            f"/v2/{name}/manifests/{reference or digest}",
-            payload,
-            Content_Type=document["mediaType"],
-        )
-        assert answer.status == 201, (answer, answer.body)
-        return digest
 
-    def push_image(self, tag: str = "", layer: bytes = b"layer", name: str = "team/app", **more):
-        """Returns the manifest's digest."""
-        return self.push_manifest(self.image(layer, name, **more), tag, name)
-
-    def image(self, layer: bytes = b"layer", name: str = "team/app", **more) -> dict:
-        """Pushes the blobs, returns the manifest."""
-        config = b'{"os":"linux","architecture":"arm64","variant":"v8"}'
-        self.push_blob(config, name)
-        self.push_blob(layer, name)
-        return {
-            "schemaVersion": 2,
-            "mediaType": MANIFEST,
-            "config": descriptor(config, CONFIG),
-            "layers": [descriptor(layer, LAYER)],
-            **more,
-        }
+def later(leases: float = 1.5):
+    """Return a clock that is so many leases ahead."""
+    return lambda: time.time_ns() + int(leases * LEASE_S * 10**9)
 
 
 def descriptor(content: bytes, media_type: str) -> dict:

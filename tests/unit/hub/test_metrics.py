@@ -15,14 +15,14 @@ def figures(answer) -> dict[str, float]:
 
 
 def test_health_needs_no_login_and_figures_do(harbour):
-    assert harbour.call("GET", "/healthz").body == b"ok\n"
-    assert harbour.call("GET", "/metrics").status == 401
-    assert harbour.call("GET", "/metrics", Authorization=basic("alice")).status == 401
+    assert harbour.get("/healthz").body == b"ok\n"
+    assert harbour.get("/metrics").status == 401
+    assert harbour.get("/metrics", Authorization=basic("alice")).status == 401
     root = Tool(harbour, "root-admin")
-    small = root.call("POST", "/v2/access-tokens", token_label="p", scopes=["repo:public_read"])
+    small = root.make_token("repo:public_read", "p")
     harbour.push("alice/counted", "1", who="alice")
     given = basic("root-admin", small.json["token"])
-    answer = harbour.call("GET", "/metrics", Authorization=given)
+    answer = harbour.get("/metrics", Authorization=given)
     assert answer.headers["Content-Type"].startswith("text/plain")
     found = figures(answer)
     assert found['sampan_hub_requests_total{part="registry",method="PUT",code="201"}'] >= 1
@@ -34,18 +34,18 @@ def test_health_needs_no_login_and_figures_do(harbour):
 
 def test_without_accounts(tmp_path):
     with WholeHub(tmp_path, accounts=False) as hub:
-        assert hub.call("GET", "/healthz").status == 200
-        assert figures(hub.call("GET", "/metrics"))["sampan_hub_repositories"] == 0
+        assert hub.get("/healthz").status == 200
+        assert figures(hub.get("/metrics"))["sampan_hub_repositories"] == 0
 
 
 def test_pulls_of_private_images_are_in_the_audit_log(tmp_path):
     with RunningRegistry(tmp_path) as hub:
-        hub.database.write_now(lambda c: shown_repository(c, "a/secret", is_private=True))
+        hub.write(shown_repository, "a/secret", is_private=True)
         for name in ("a/secret", "a/open"):
             hub.push_image("1", name=name)
             for _ in range(2):
-                hub.call("GET", f"/v2/{name}/manifests/1")
+                hub.get(f"/v2/{name}/manifests/1")
         hub.run(hub.pulls.flush())
         pulled = select(audit_log.c.name, audit_log.c.data).where(audit_log.c.action == "repo.pull")
-        rows = hub.database.read_now(lambda c: c.execute(pulled).all())
+        rows = hub.select(pulled)
         assert rows == [("a/secret", '{"reference":"1","times":"2"}')]

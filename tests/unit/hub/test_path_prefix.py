@@ -36,7 +36,7 @@ def test_every_link_stays_below_the_path(hub):
         assert len(links) > 8
         assert all(each.startswith("/images/") for each in links)
         for each in {each for each in links if "static" in each or each.endswith("/tags")}:
-            assert hub.call("GET", each).status == 200
+            assert hub.get(each).status == 200
     assert "docker pull example.org/alice/app:1" in Below(hub).open("/r/alice/app").body.decode()
 
 
@@ -44,24 +44,23 @@ def test_forms_and_redirects_lead_below_it(hub):
     visitor = Below(hub)
     answer = visitor.open("/settings")
     assert answer.headers["Location"] == "/images/login?next=%2Fsettings"
-    visitor.open("/login?next=%2Fsettings")
     answer = visitor.send("/login", name="alice", password=PASSWORD, next="/settings", follow=False)
     assert answer.headers["Location"] == "/images/settings"
     assert "Path=/images" in answer.headers["Set-Cookie"]
 
 
 def test_a_proxy_may_cut_the_path_off(hub):
-    assert '"/images/explore"' in hub.call("GET", "/explore").body.decode()
+    assert '"/images/explore"' in hub.get("/explore").body.decode()
 
 
 def test_docker_finds_the_registry_and_its_tokens(hub):
-    answer = hub.call("GET", "/v2/")
+    answer = hub.get("/v2/")
     assert 'realm="http://example.org/images/token"' in answer.headers["WWW-Authenticate"]
-    assert hub.call("GET", "/images/token?service=sampan-hub").status == 200
-    listed = hub.call("GET", "/images/v2/repositories/alice/?page_size=1")
+    assert hub.get("/images/token?service=sampan-hub").status == 200
+    listed = hub.get("/images/v2/repositories/alice/?page_size=1")
     assert listed.json["count"] == 1
-    assert hub.call("GET", "/images/none").status == 404
-    assert hub.call("PUT", "/images/v2/users/login").status in {404, 405}
+    assert hub.get("/images/none").status == 404
+    assert hub.put("/images/v2/users/login").status in {404, 405}
 
 
 def test_texts_stay_as_they_are():

@@ -2,6 +2,7 @@
 
 import ipaddress
 import os
+from functools import partialmethod
 
 import pytest
 
@@ -10,62 +11,54 @@ from sampan.hub.accounts import throttle
 from sampan.hub.config import HubConfig
 from sampan.hub.proxies import ForwardedClient, find_client
 from sampan.hub.wiring import Hub
+from unit.hub.running import RegistryClient
 from unit.hub.whole import Visitor, WholeHub, basic
 
 FREE = 3  # failures, so that the test needn't hash thirty passwords
+PROXY, CALLER = "10.0.0.2", "198.51.100.7"
 TRUSTED = tuple(map(ipaddress.ip_network, ("10.0.0.0/8", "fd00::/8")))
 
 
 @pytest.mark.parametrize(
     ("peer", "forwarded", "schemes", "expected"),
     [
-        ("10.0.0.2", ["198.51.100.7"], ["https"], ForwardedClient("198.51.100.7", "https")),
+        (PROXY, [CALLER], ["https"], (CALLER, "https")),
         # whatever the caller wrote stands left of what proxies know
-        ("10.0.0.2", ["1.1.1.1", "10.9.9.9", "198.51.100.7"], [], ForwardedClient("198.51.100.7")),
+        (PROXY, ["1.1.1.1", "10.9.9.9", CALLER], [], (CALLER,)),
         # two proxies, each of which appended
-        (
-            "10.0.0.2",
-            ["6.6.6.6", "198.51.100.7", "10.0.0.9"],
-            ["gopher", "https", "http"],
-            ForwardedClient("198.51.100.7", "https"),
-        ),
-        (
-            "10.0.0.2",
-            ["198.51.100.7", "10.0.0.9"],
-            ["https"],
-            ForwardedClient("198.51.100.7", "https"),
-        ),
+        (PROXY, ["6.6.6.6", CALLER, "10.0.0.9"], ["gopher", "https", "http"], (CALLER, "https")),
+        (PROXY, [CALLER, "10.0.0.9"], ["https"], (CALLER, "https")),
         # nobody who isn't a trusted proxy is believed
-        ("198.51.100.7", ["10.0.0.1"], ["https"], ForwardedClient("198.51.100.7")),
-        ("198.51.100.7", [], [], ForwardedClient("198.51.100.7")),
+        (CALLER, ["10.0.0.1"], ["https"], (CALLER,)),
+        (CALLER, [], [], (CALLER,)),
         # a proxy's own request, or one that only proxies passed on
-        ("10.0.0.2", [], [], ForwardedClient("10.0.0.2")),
-        ("10.0.0.2", ["10.0.0.5"], [], ForwardedClient("10.0.0.5")),
+        (PROXY, [], [], (PROXY,)),
+        (PROXY, ["10.0.0.5"], [], ("10.0.0.5",)),
         # other ways to write addresses; what can't be read ends the list
-        ("::ffff:10.0.0.2", ["[2001:db8::1]:443"], [], ForwardedClient("2001:db8::1")),
-        ("fd00::2", ["198.51.100.7:5000"], [], ForwardedClient("198.51.100.7")),
-        ("10.0.0.2", ["1.1.1.1", "unknown", "10.0.0.7"], [], ForwardedClient("10.0.0.7")),
-        ("10.0.0.2", ["198.51.100.7"], ["javascript"], ForwardedClient("198.51.100.7")),
-        ("", ["198.51.100.7"], ["https"], ForwardedClient("")),
+        ("::ffff:10.0.0.2", ["[2001:db8::1]:443"], [], ("2001:db8::1",)),
+        ("fd00::2", [f"{CALLER}:5000"], [], (CALLER,)),
+        (PROXY, ["1.1.1.1", "unknown", "10.0.0.7"], [], ("10.0.0.7",)),
+        (PROXY, [CALLER], ["javascript"], (CALLER,)),
+        ("", [CALLER], ["https"], ("",)),
     ],
 )
 def test_the_rightmost_that_is_no_proxy(peer, forwarded, schemes, expected):
-    assert find_client(peer, forwarded, schemes, TRUSTED) == expected
+    assert find_client(peer, forwarded, schemes, TRUSTED) == ForwardedClient(*expected)
 
 
 @pytest.mark.parametrize(
     ("peer", "hosts", "expected"),
     [
-        ("10.0.0.2", ["Hub.Example:8443"], "hub.example:8443"),
-        ("10.0.0.2", ["evil.example", "hub.example"], "hub.example"),
-        ("10.0.0.2", ["[2001:db8::1]:5000"], "[2001:db8::1]:5000"),
-        ("10.0.0.2", ["hub.example/x"], ""),
-        ("10.0.0.2", ['hub"'], ""),
-        ("198.51.100.7", ["hub.example"], ""),
+        (PROXY, ["Hub.Example:8443"], "hub.example:8443"),
+        (PROXY, ["evil.example", "hub.example"], "hub.example"),
+        (PROXY, ["[2001:db8::1]:5000"], "[2001:db8::1]:5000"),
+        (PROXY, ["hub.example/x"], ""),
+        (PROXY, ['hub"'], ""),
+        (CALLER, ["hub.example"], ""),
     ],
 )
 def test_the_host_that_the_caller_asked(peer, hosts, expected):
-    assert find_client(peer, ["198.51.100.7"], [], TRUSTED, hosts).host == expected
+    assert find_client(peer, [CALLER], [], TRUSTED, hosts).host == expected
 
 
 @pytest.fixture
@@ -81,7 +74,7 @@ def proxied(tmp_path):
 
 def _fail(hub, number, address):
     header = basic(f"user{number}", "wrong-wrong")
-    return hub.call("GET", "/token", Authorization=header, X_Forwarded_For=address).status
+    return hub.get("/token", Authorization=header, X_Forwarded_For=address).status
 
 
 def test_failed_logins_count_for_the_caller_s_address(proxied, few):
@@ -96,60 +89,58 @@ def test_without_the_setting_nobody_is_believed(tmp_path, few):
         for number in range(FREE):
             _fail(hub, number, f"198.51.100.{number}")
         assert _fail(hub, "x", "198.51.100.200") == 429
-        answer = hub.call("GET", "/v2/", Authorization=basic("x", "wrong-wrong"))
+        answer = hub.get("/v2/", Authorization=basic("x", "wrong-wrong"))
         assert (answer.status, answer.code) == (429, "TOOMANYREQUESTS")
         assert int(answer.headers["Retry-After"]) >= 1
         said = {"X_Forwarded_Proto": "https", "X_Forwarded_Host": "evil.example"}
-        answer = hub.call("GET", "/v2/", Host="hub.example", **said)
+        answer = hub.get("/v2/", Host="hub.example", **said)
         assert 'realm="http://hub.example/token"' in answer.headers["WWW-Authenticate"]
 
 
 @pytest.mark.parametrize("trusted", [(), ("10.0.0.0/8",)])
 def test_a_forgotten_proxy_is_named_in_the_log_once(tmp_path, caplog, trusted):
     with WholeHub(tmp_path, trusted_proxies=trusted) as hub:
-        hub.call("GET", "/v2/", X_Forwarded_For="198.51.100.7")
+        hub.get("/v2/", X_Forwarded_For=CALLER)
         assert "X-Forwarded-Proto" not in caplog.text
         for _ in range(3):
-            hub.call("GET", "/v2/", X_Forwarded_Proto="https")
+            hub.get("/v2/", X_Forwarded_Proto="https")
     (line,) = [each for each in caplog.messages if "X-Forwarded-Proto" in each]
     assert "address=127.0.0.1" in line
     assert "--trusted-proxy" in line
 
 
 def test_a_trusted_proxy_is_no_matter_for_the_log(proxied, caplog):
-    proxied.call("GET", "/v2/", X_Forwarded_Proto="https")
+    proxied.get("/v2/", X_Forwarded_Proto="https")
     assert "X-Forwarded-Proto" not in caplog.text
 
 
 def test_the_scheme_is_the_caller_s(proxied):
-    seen = {"Host": "hub.example", "X_Forwarded_For": "198.51.100.7", "X_Forwarded_Proto": "https"}
-    answer = proxied.call("GET", "/v2/", **seen)
+    seen = {"Host": "hub.example", "X_Forwarded_For": CALLER, "X_Forwarded_Proto": "https"}
+    answer = proxied.get("/v2/", **seen)
     assert 'realm="https://hub.example/token"' in answer.headers["WWW-Authenticate"]
-    page = proxied.call("GET", "/login", **seen)
+    page = proxied.get("/login", **seen)
     assert "Secure" in page.headers["Set-Cookie"]
 
 
 def test_addresses_in_answers_have_the_host_that_the_caller_asked(proxied):
     """The proxy asks the hub by another name, as Apache's does."""
-    seen = {"X_Forwarded_For": "198.51.100.7", "X_Forwarded_Host": "hub.example"}
-    answer = proxied.call("GET", "/v2/", Host="127.0.0.1:5000", **seen)
+    seen = {"X_Forwarded_For": CALLER, "X_Forwarded_Host": "hub.example"}
+    answer = proxied.get("/v2/", Host="127.0.0.1:5000", **seen)
     assert 'realm="http://hub.example/token"' in answer.headers["WWW-Authenticate"]
     proxied.push("alice/app", "1", who="alice")
-    assert b"docker pull hub.example/alice/app" in proxied.call("GET", "/r/alice/app", **seen).body
+    assert b"docker pull hub.example/alice/app" in proxied.get("/r/alice/app", **seen).body
 
 
-def test_pages_and_the_registry_work_through_a_proxy(proxied):
+def test_pages_and_the_registry_work_through_a_proxy(proxied, monkeypatch):
     """Forms and uploads read their bodies behind the middleware; files are still sent as such."""
-    call = proxied.call
-    proxied.call = lambda *words, **headers: call(
-        *words, **headers, X_Forwarded_For="198.51.100.7", X_Forwarded_Proto="https"
-    )
+    said = {"X_Forwarded_For": CALLER, "X_Forwarded_Proto": "https"}
+    monkeypatch.setattr(RegistryClient, "call", partialmethod(RegistryClient.call, **said))
     visitor = Visitor(proxied, "alice")
     assert visitor.open("/settings").status == 200
     layer = os.urandom(300_000)
     _, digest = proxied.push("alice/app", "1", who="alice", layer=layer)
     header = proxied.token("repository:alice/app:pull", who="alice")
-    answer = proxied.call("GET", f"/v2/alice/app/blobs/{digest}", Authorization=header)
+    answer = proxied.get(f"/v2/alice/app/blobs/{digest}", Authorization=header)
     assert answer.body == layer
 
 

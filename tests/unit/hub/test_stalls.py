@@ -45,27 +45,23 @@ async def _connect(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("sent", [b"", PUT, PUT + b"Content-Length: 9\r\n\r\nhalf", GET % b"large"])
-def test_a_client_that_neither_reads_nor_sends_is_disconnected(tmp_path, monkeypatch, caplog, sent):
-    async def run():
-        async with _connect(tmp_path, monkeypatch) as (client, survives):
-            client.sendall(sent)
-            while await survives():
-                pass
-
-    asyncio.run(run())
+async def test_a_client_that_neither_reads_nor_sends_is_disconnected(
+    tmp_path, monkeypatch, caplog, sent
+):
+    async with _connect(tmp_path, monkeypatch) as (client, survives):
+        client.sendall(sent)
+        while await survives():
+            pass
     assert "stalled client disconnected" in caplog.text
 
 
 @pytest.mark.parametrize(
     ("head", "drop"), [(PUT + b"Content-Length: 9\r\n\r\n", b"x"), (GET % b"wait", b"")]
 )
-def test_a_slow_client_and_a_waiting_one_stay(tmp_path, monkeypatch, caplog, head, drop):
-    async def run():
-        async with _connect(tmp_path, monkeypatch) as (client, survives):
-            client.sendall(head)
-            for _ in range(5):
-                client.sendall(drop)
-                assert await survives()
-
-    asyncio.run(run())
+async def test_a_slow_client_and_a_waiting_one_stay(tmp_path, monkeypatch, caplog, head, drop):
+    async with _connect(tmp_path, monkeypatch) as (client, survives):
+        client.sendall(head)
+        for _ in range(5):
+            client.sendall(drop)
+            assert await survives()
     assert "stalled" not in caplog.text

@@ -1,9 +1,8 @@
 """The whole hub in this process, with accounts; tools and browsers as plain HTTP clients of it."""
 
-import base64
 import json
 import re
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, contextmanager
 from http.cookies import SimpleCookie
 from pathlib import Path
 from unittest.mock import patch
@@ -11,20 +10,18 @@ from urllib.parse import urlencode
 
 from argon2 import PasswordHasher
 
-from sampan.hub.accounts import users
+from sampan.hub.accounts import organisations, teams, users
+from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.config import HubConfig
+from sampan.hub.v2.repositories import get_id
 from sampan.hub.web.pages import Pages
 from sampan.hub.wiring import Hub
-from unit.hub.running import CONFIG, LAYER, MANIFEST, Answer, HubThread, descriptor, digest_of
+from unit.hub.running import PASSWORD, Answer, HubThread, Methods, basic
 
-PASSWORD = "ahoy-ahoy-7"
 # what a password costs is for the tests of passwords alone
 CHEAP = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1)
+__all__ = ["PASSWORD", "Tool", "Visitor", "WholeHub", "basic"]
 PAGES = Pages()  # templates are compiled once for all hubs
-
-
-def basic(name: str, secret: str = PASSWORD) -> str:
-    return "Basic " + base64.b64encode(f"{name}:{secret}".encode()).decode()
 
 
 class WholeHub(HubThread):
@@ -59,53 +56,36 @@ class WholeHub(HubThread):
         return self.services.database
 
     def user(self, name: str, *, admin: bool = False) -> None:
-        hashed = self.services.passwords.hash(PASSWORD)
-        self.database.write_now(
-            lambda connection: users.create(connection, name, password_hash=hashed, is_admin=admin)
-        )
+        self.write(users.create, name, password_hash=CHEAP.hash(PASSWORD), is_admin=admin)
 
-    def token(self, scope: str = "", *, who: str = "", secret: str = PASSWORD) -> str:
-        """A registry token's Authorization header."""
-        headers = {"Authorization": basic(who, secret)} if who else {}
-        query = urlencode([("service", "sampan-hub"), *(("scope", s) for s in scope.split())])
-        answer = self.call("GET", f"/token?{query}", **headers)
-        assert answer.status == 200, answer.body
-        return "Bearer " + answer.json["token"]
+    def account(self, name: str):
+        return self.read(users.get, name)
 
-    def push(self, name: str, tag: str, *, who: str, layer: bytes = b"layer") -> tuple[str, str]:
-        """The digests of the manifest and the layer."""
-        header = self.token(f"repository:{name}:pull,push", who=who)
-        config = json.dumps({"os": "linux", "architecture": "arm64"}).encode()
-        for blob in (config, layer):
-            path = f"/v2/{name}/blobs/uploads/?digest={digest_of(blob)}"
-            answer = self.call("POST", path, blob, Authorization=header)
-            assert answer.status == 201, answer.body
-        manifest = json.dumps(
-            {
-                "schemaVersion": 2,
-                "mediaType": MANIFEST,
-                "config": descriptor(config, CONFIG),
-                "layers": [descriptor(layer, LAYER)],
-            }
-        ).encode()
-        answer = self.call(
-            "PUT",
-            f"/v2/{name}/manifests/{tag}",
-            manifest,
-            Authorization=header,
-            Content_Type=MANIFEST,
-        )
-        assert answer.status == 201, answer.body
-        return digest_of(manifest), digest_of(layer)
+    def organise(self, name: str, owner: str, **roles: str):
+        """Make an organisation, whose members have the given roles."""
+        made = self.write(organisations.create, name, owner=self.account(owner))
+        for member, role in roles.items():
+            self.write(organisations.set_member, made, self.account(member), OrgRole(role))
+        return made
+
+    def share(self, path: str, who: str, role) -> None:
+        self.write(teams.set_collaborator, self.read(get_id, path), self.account(who), role)
+
+    def prefer_private(self, name: str) -> None:
+        profile = {"full_name": "", "email": "", "private_by_default": True}
+        self.write(users.set_profile, self.account(name).id, **profile)
+
+    def knock(self, name: str, secret: str = PASSWORD, path: str = "/token") -> Answer:
+        return self.get(path, Authorization=basic(name, secret))
 
 
-class Tool:
+class Tool(Methods):
     """A program that uses the HTTP API; `header` is its Authorization."""
 
     def __init__(self, hub: WholeHub, name: str = "", secret: str = PASSWORD) -> None:
         self.hub, self.header = hub, ""
         if name:
-            answer = self.call("POST", "/v2/users/login", username=name, password=secret)
+            answer = self.post("/v2/users/login", username=name, password=secret)
             assert answer.status == 200, answer.body
             self.header = "JWT " + answer.json["token"]
 
@@ -113,6 +93,13 @@ class Tool:
         headers = {"Authorization": self.header} if self.header else {}
         content = json.dumps(body).encode() if body else None
         return self.hub.call(method, path, content, **headers)
+
+    def make_token(self, scope: str, label: str = "x", **more) -> Answer:
+        return self.post("/v2/access-tokens", token_label=label, scopes=[scope], **more)
+
+    def add_webhook(self, repository: str, name: str, url: str, **more) -> Answer:
+        path, hooks = f"/v2/repositories/{repository}/webhook_pipeline/", [{"hook_url": url}]
+        return self.post(path, name=name, webhooks=hooks, **more)
 
 
 class Visitor:
@@ -124,9 +111,12 @@ class Visitor:
             self.submit("/login", name=name, password=PASSWORD)
             assert "sampan_session" in self.cookies
 
+    @property
+    def cookie(self) -> str:
+        return "; ".join(f"{name}={value}" for name, value in self.cookies.items())
+
     def _call(self, method: str, path: str, body: bytes | None = None, **headers) -> Answer:
-        cookie = "; ".join(f"{name}={value}" for name, value in self.cookies.items())
-        answer = self.hub.call(method, path, body, Cookie=cookie, **headers)
+        answer = self.hub.call(method, path, body, Cookie=self.cookie, **headers)
         for line in answer.headers.get_all("Set-Cookie") or []:
             for name, morsel in SimpleCookie(line).items():
                 if morsel["max-age"] == "0":
@@ -141,12 +131,12 @@ class Visitor:
 
     @property
     def form_token(self) -> str:
-        found = re.search(r'name="form_token" value="([0-9a-f]+)"', self.page)
-        assert found, self.page
-        return found[1]
+        if "form_token" not in self.page:
+            self.open("/none")  # every page has it
+        return re.search(r'name="form_token" value="([0-9a-f]+)"', self.page)[1]
 
     def send(self, path: str, /, *, follow: bool = True, **fields) -> Answer:
-        """Post a form of the page that is open, and follow the redirect."""
+        """Post a form with the token of the page that is open, and follow the redirect."""
         body = urlencode({"form_token": self.form_token, **fields}, doseq=True).encode()
         kind = "application/x-www-form-urlencoded"
         answer = self._call("POST", path, body, Content_Type=kind)
@@ -158,3 +148,22 @@ class Visitor:
         """Open the page and post its form, which has the same path."""
         self.open(path)
         return self.send(path, **fields)
+
+    def press(self, path: str, /, **button) -> Answer:
+        """Send the open page's hidden fields with a button, as its question does."""
+        hidden = re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', self.page)
+        return self.send(path, **dict(hidden) | button)
+
+
+@contextmanager
+def make_harbour(root: Path, **settings):
+    """Yield a hub with an administrator, and the organisation `yard` with its team `crew`."""
+    with WholeHub(root, "alice bob eve edith max", admin="root-admin", **settings) as hub:
+        yard = hub.organise("yard", "alice", edith="editor", max="member")
+        hub.write(teams.add_member, yard, hub.write(teams.create, yard, "crew"), hub.account("max"))
+        yield hub
+
+
+def resource(path: str, *scopes: str) -> dict:
+    """Return an entry of an organisation token's `resources`."""
+    return {"type": "TYPE_REPO", "path": path, "scopes": [f"scope-image-{s}" for s in scopes]}

@@ -56,7 +56,7 @@ def test_a_crowd_that_logs_in_doesn_t_keep_others_waiting(hub):
             ]
             try:
                 threading.Event().wait(0.3)
-                assert hub.call("GET", "/v2/repositories/bob").status == 200
+                assert hub.get("/v2/repositories/bob").status == 200
                 assert not any(each.done() for each in crowd)
             finally:
                 for _ in range(HASHES_AT_ONCE):

@@ -7,7 +7,7 @@ from sampan.hub.accounts.limits import RepositoryLimit, find_scope, make_limits
 from sampan.hub.accounts.names import BadName
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.commands.accounts import organisation_entry
-from unit.hub.whole import Tool, Visitor, basic
+from unit.hub.whole import Tool, Visitor, basic, resource
 
 
 @pytest.fixture(scope="module")
@@ -15,7 +15,7 @@ def yard(harbour):
     """Private repositories of the organisation and of alice."""
     alice = Tool(harbour, "alice")
     for namespace, name in (("yard", "boat"), ("yard", "oar"), ("alice", "diary")):
-        alice.call("POST", "/v2/repositories/", namespace=namespace, name=name, is_private=True)
+        alice.post("/v2/repositories/", namespace=namespace, name=name, is_private=True)
         harbour.push(f"{namespace}/{name}", "1", who="alice")
     return alice
 
@@ -31,48 +31,43 @@ def may(hub, who, secret, path) -> str:
     return found.strip()
 
 
-def resource(path, *scopes) -> dict:
-    return {"type": "TYPE_REPO", "path": path, "scopes": [f"scope-image-{s}" for s in scopes]}
-
-
 def test_an_organisation_s_token_outlives_its_maker(harbour, yard):
     harbour.user("leaver")
-    yard.call("PUT", "/v2/orgs/yard/members/leaver", role="owner")
-    made = Tool(harbour, "leaver").call(
-        "POST",
+    yard.put("/v2/orgs/yard/members/leaver", role="owner")
+    made = Tool(harbour, "leaver").post(
         "/v2/orgs/yard/access-tokens",
         label="CI",
         resources=[resource("yard/boat", "pull", "push"), resource("yard/o*", "pull")],
     )
     assert (made.status, made.json["created_by"]) == (201, "leaver")
     secret = made.json["token"]
-    yard.call("DELETE", "/v2/orgs/yard/members/leaver")
-    harbour.database.write_now(lambda connection: users.remove(connection, "leaver"))
+    yard.delete("/v2/orgs/yard/members/leaver")
+    harbour.write(users.remove, "leaver")
     assert may(harbour, "yard", secret, "yard/boat") == "pull push"
     assert may(harbour, "yard", secret, "yard/oar") == "pull"
     assert may(harbour, "yard", secret, "yard/other") == ""
     assert may(harbour, "yard", secret, "alice/diary") == ""
     harbour.push("yard/boat", "2", who="alice")
     machine = Tool(harbour, "yard", secret)
-    listed = machine.call("GET", "/v2/repositories/yard/?page_size=50").json["results"]
+    listed = machine.get("/v2/repositories/yard/?page_size=50").json["results"]
     assert {"boat", "oar"} <= {each["name"] for each in listed}
-    assert machine.call("POST", "/v2/repositories/yard/boat/stars").status == 403
-    assert machine.call("GET", "/v2/access-tokens").status == 403
-    assert machine.call("GET", "/v2/orgs/yard/members").status in {403, 404}
-    assert machine.call("DELETE", "/v2/repositories/yard/boat").status == 403
-    assert harbour.call("GET", "/v2/_catalog", Authorization=basic("yard", secret)).status == 200
+    assert machine.post("/v2/repositories/yard/boat/stars").status == 403
+    assert machine.get("/v2/access-tokens").status == 403
+    assert machine.get("/v2/orgs/yard/members").status in {403, 404}
+    assert machine.delete("/v2/repositories/yard/boat").status == 403
+    assert harbour.get("/v2/_catalog", Authorization=basic("yard", secret)).status == 200
     place = f"/v2/orgs/yard/access-tokens/{made.json['id']}"
-    assert yard.call("PATCH", place, is_active=False).json["is_active"] is False
-    assert harbour.call("GET", "/v2/", Authorization=basic("yard", secret)).status == 401
-    assert machine.call("GET", "/v2/repositories/yard/boat").status == 401
-    assert yard.call("DELETE", place).status == 204
-    assert yard.call("GET", place).status == 404
+    assert yard.patch(place, is_active=False).json["is_active"] is False
+    assert harbour.get("/v2/", Authorization=basic("yard", secret)).status == 401
+    assert machine.get("/v2/repositories/yard/boat").status == 401
+    assert yard.delete(place).status == 204
+    assert yard.get(place).status == 404
 
 
 def test_only_owners_make_them_and_only_for_its_repositories(harbour, yard):
     wanted = {"label": "x", "resources": [resource("yard/*", "pull")]}
     for name in ("edith", "max", "eve"):
-        refused = Tool(harbour, name).call("POST", "/v2/orgs/yard/access-tokens", **wanted)
+        refused = Tool(harbour, name).post("/v2/orgs/yard/access-tokens", **wanted)
         assert refused.status in {403, 404}
     for bad in (
         [],
@@ -81,26 +76,26 @@ def test_only_owners_make_them_and_only_for_its_repositories(harbour, yard):
         [resource("yard/boat")],
         [{**resource("yard/boat", "pull"), "type": "TYPE_ORG"}],
     ):
-        refused = yard.call("POST", "/v2/orgs/yard/access-tokens", label="x", resources=bad)
+        refused = yard.post("/v2/orgs/yard/access-tokens", label="x", resources=bad)
         assert refused.status == 400, bad
 
 
 def test_a_person_s_token_for_one_repository(harbour, yard):
     asked = {"token_label": "x", "scopes": ["repo:write"], "repositories": ["alice/diary"]}
-    made = yard.call("POST", "/v2/access-tokens", **asked).json
+    made = yard.post("/v2/access-tokens", **asked).json
     assert made["repositories"] == ["alice/diary"]
     assert may(harbour, "alice", made["token"], "alice/diary") == "pull push"
     assert may(harbour, "alice", made["token"], "yard/boat") == ""
     tool = Tool(harbour, "alice", made["token"])
-    assert tool.call("GET", "/v2/repositories/alice/diary").status == 200
-    assert tool.call("GET", "/v2/repositories/yard/boat").status == 404
-    assert tool.call("GET", "/v2/repositories/yard/").json["count"] == 0
-    assert tool.call("POST", "/v2/repositories/", namespace="alice", name="new").status == 403
+    assert tool.get("/v2/repositories/alice/diary").status == 200
+    assert tool.get("/v2/repositories/yard/boat").status == 404
+    assert tool.get("/v2/repositories/yard/").json["count"] == 0
+    assert tool.post("/v2/repositories/", namespace="alice", name="new").status == 403
     header = harbour.token("registry:catalog:*", who="alice", secret=made["token"])
-    catalog = harbour.call("GET", "/v2/_catalog", Authorization=header).json["repositories"]
+    catalog = harbour.get("/v2/_catalog", Authorization=header).json["repositories"]
     assert "alice/diary" in catalog
     assert "yard/boat" not in catalog
-    refused = yard.call("POST", "/v2/access-tokens", **{**asked, "scopes": ["repo:admin"]})
+    refused = yard.post("/v2/access-tokens", **{**asked, "scopes": ["repo:admin"]})
     assert refused.status == 400
 
 

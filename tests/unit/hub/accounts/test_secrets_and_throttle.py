@@ -4,7 +4,6 @@ import subprocess
 import sys
 
 import pytest
-from argon2 import PasswordHasher
 
 from sampan.hub.accounts import names
 from sampan.hub.accounts.passwords import Passwords, hash_secret, make_access_token
@@ -18,8 +17,7 @@ from sampan.hub.accounts.throttle import (
     TooManyAttempts,
 )
 from unit.hub.running import Clock
-
-CHEAP = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1)
+from unit.hub.whole import CHEAP
 
 
 def test_a_password_matches_its_own_hash_only() -> None:

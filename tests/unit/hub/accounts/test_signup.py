@@ -1,17 +1,13 @@
-"""Sign-up policies and limits, and the quota of private repositories."""
-
-import subprocess
-import sys
-from pathlib import Path
+"""Sign-up policies and limits, the quota of private repositories, and private pushes by default."""
 
 import pytest
 
 from sampan.hub.accounts.signup import SignUps, TooManySignUps
 from sampan.hub.accounts.throttle import make_address_key
+from sampan.hub.commands.accounts import user_entry
+from sampan.hub.config import BadHubUsage, load
 from unit.hub.running import Clock
-from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub, basic
-
-SAMPAN = Path(sys.executable).with_name("sampan")
+from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub
 
 
 def test_accounts_of_one_address_are_counted_for_an_hour():
@@ -48,7 +44,7 @@ def test_a_form_sent_too_often_is_told_to_wait(tmp_path):
         refused = visitor.submit("/signup", name="erin", password=PASSWORD)
         assert refused.status == 429
         assert int(refused.headers["Retry-After"]) > 3000
-        assert hub.call("GET", "/v2/users/erin").status == 404
+        assert hub.get("/v2/users/erin").status == 404
 
 
 def test_an_administrator_switches_new_accounts_on(tmp_path):
@@ -60,7 +56,7 @@ def test_an_administrator_switches_new_accounts_on(tmp_path):
         mate.submit("/signup", name="mate", password=PASSWORD)
         assert "An administrator has to switch it on" in mate.page
         assert "sampan_session" not in mate.cookies
-        assert hub.call("GET", "/token", Authorization=basic("mate")).status == 401
+        assert hub.knock("mate").status == 401
         captain.send("/admin/users/mate", action="on")
         assert "sampan_session" in Visitor(hub, "mate").cookies
 
@@ -76,51 +72,71 @@ def small(tmp_path):
 def test_one_private_repository_on_the_plan(small):
     alice = Tool(small, "alice")
     new = {"namespace": "alice", "is_private": True}
-    assert alice.call("POST", "/v2/repositories", name="one", **new).status == 201
-    refused = alice.call("POST", "/v2/repositories", name="two", **new)
+    assert alice.post("/v2/repositories", name="one", **new).status == 201
+    refused = alice.post("/v2/repositories", name="two", **new)
     assert refused.status == 403
     assert "at most one private repository" in refused.json["detail"]
-    assert alice.call("POST", "/v2/repositories", name="open", namespace="alice").status == 201
+    assert alice.post("/v2/repositories", name="open", namespace="alice").status == 201
     path = "/v2/repositories/alice/"
     for tail in ("open", "open/privacy"):
-        assert alice.call("PATCH", path + tail, is_private=True).status == 403
-    assert alice.call("GET", path + "open").json["is_private"] is False
-    assert alice.call("PATCH", path + "one", is_private=True, description="x").status == 200
+        assert alice.patch(path + tail, is_private=True).status == 403
+    assert alice.get(path + "open").json["is_private"] is False
+    assert alice.patch(path + "one", is_private=True, description="x").status == 200
     visitor = Visitor(small, "alice")
-    visitor.open("/r/alice/open/settings")
     assert visitor.send("/r/alice/open/visibility", visibility="private").status == 409
     assert "At most one private repository" in visitor.page.replace("at most", "At most")
     assert visitor.submit("/new", name="three", visibility="private").status == 400
-    assert alice.call("PATCH", path + "one/privacy", is_private=False).status == 200
-    assert alice.call("PATCH", path + "open/privacy", is_private=True).status == 200
+    assert alice.patch(path + "one/privacy", is_private=False).status == 200
+    assert alice.patch(path + "open/privacy", is_private=True).status == 200
 
 
 def test_a_push_never_makes_a_public_one_instead(small):
     visitor = Visitor(small, "alice")
     visitor.submit("/settings", visibility="private")
     small.push("alice/one", "1", who="alice")
-    header = small.token("repository:alice/two:pull,push", who="alice")
-    answer = small.call("POST", "/v2/alice/two/blobs/uploads/", Authorization=header)
+    answer = small.docker("alice/two", "alice").begin()
     assert (answer.status, answer.code) == (403, "DENIED")
     assert "private" in answer.json["errors"][0]["message"]
-    assert Tool(small, "alice").call("GET", "/v2/repositories/alice/two").status == 404
+    assert Tool(small, "alice").get("/v2/repositories/alice/two").status == 404
 
 
-def test_the_account_s_page_shows_what_is_held(small, tmp_path):
+def test_the_account_s_page_shows_what_is_held(small, tmp_path, capsys):
     small.push("alice/app", "1", who="alice", layer=b"x" * 2_000_000)
     visitor = Visitor(small, "alice")
-    visitor.open("/settings")
-    assert "2.0 MB of 5.0 MB" in visitor.page
+    assert "2.0 MB of 5.0 MB" in visitor.open("/settings")
     assert "0 of 1" in visitor.page
-    done = subprocess.run(
-        [SAMPAN, "hub", "user", "quota", "--root", tmp_path, "alice", "1m"],
-        capture_output=True, text=True, check=False, timeout=25,
-    )  # fmt: skip
-    assert done.stdout == "alice\n", done.stderr
-    visitor.open("/settings")
-    assert "2.0 MB of 1.0 MB" in visitor.page
+    assert user_entry(["quota", "--root", str(tmp_path), "alice", "1m"]) == 0
+    assert capsys.readouterr().out == "alice\n"
+    assert "2.0 MB of 1.0 MB" in visitor.open("/settings")
     for name in ("alice/app", "alice/another"):
-        header = small.token(f"repository:{name}:pull,push", who="alice")
-        answer = small.call("POST", f"/v2/{name}/blobs/uploads/", Authorization=header)
+        answer = small.docker(name, "alice").begin()
         assert (answer.status, answer.code) == (403, "DENIED")
-    assert small.call("GET", "/v2/repositories/alice/another").status == 404, "not begun either"
+    assert small.get("/v2/repositories/alice/another").status == 404, "not begun either"
+
+
+def is_public(hub, name):
+    hub.push(name, "1", who="alice")
+    return Visitor(hub).open(f"/r/{name}").status == 200
+
+
+def test_a_new_hub_is_private_until_an_owner_chooses_public(tmp_path):
+    with WholeHub(tmp_path, admin="alice", public_by_default=False) as hub:
+        alice = Visitor(hub, "alice")
+        alice.submit("/organisations/new", name="crew")
+        assert not any(is_public(hub, f"{owner}/app") for owner in ("alice", "crew", "library"))
+        alice.submit("/settings", visibility="public")
+        assert is_public(hub, "alice/open")
+        assert not is_public(hub, "crew/other")
+
+
+def test_the_flag_for_public_pushes_is_remembered(tmp_path):
+    with WholeHub(tmp_path, public_by_default=True):
+        pass
+    with WholeHub(tmp_path, admin="alice", public_by_default=False) as hub:
+        assert is_public(hub, "alice/app")
+        assert is_public(hub, "library/app")
+
+
+def test_both_flags_together_are_refused():
+    with pytest.raises(BadHubUsage, match="either"):
+        load(["--root", "/x", "--public-by-default", "--private-by-default"])

@@ -13,47 +13,35 @@ def _in_days(days):
     return (datetime.now(UTC) + timedelta(days=days)).isoformat()
 
 
-@pytest.fixture(scope="module")
-def alice(harbour):
-    return Tool(harbour, "alice")
-
-
 @pytest.fixture
 def short(harbour, alice):
     """A program with a token for everything, which ends tomorrow, and that token."""
-    made = alice.call(
-        "POST", TOKENS, token_label="short", scopes=["repo:admin"], expires_at=_in_days(1)
-    ).json
+    made = alice.make_token("repo:admin", "short", expires_at=_in_days(1)).json
     return Tool(harbour, "alice", made["token"]), made
 
 
 def test_a_token_that_ends_makes_none_that_outlives_it(short):
     tool, own = short
     for wanted in (2, 400):
-        refused = tool.call(
-            "POST", TOKENS, token_label="x", scopes=["repo:read"], expires_at=_in_days(wanted)
-        )
+        refused = tool.make_token("repo:read", expires_at=_in_days(wanted))
         assert refused.status == 403
         assert "later end" in refused.json["detail"]
-    sooner = tool.call(
-        "POST", TOKENS, token_label="x", scopes=["repo:admin"], expires_at=_in_days(0.5)
-    )
+    sooner = tool.make_token("repo:admin", expires_at=_in_days(0.5))
     assert sooner.status == 201
     for path, body in (
         (TOKENS, {"token_label": "x", "scopes": ["repo:admin"]}),
         ("/v2/api_tokens", {"description": "x"}),
     ):
-        made = tool.call("POST", path, **body)
+        made = tool.post(path, **body)
         assert made.status == 201
         assert made.json["expires_at"] == own["expires_at"], "without an end: the maker's"
 
 
 def test_nor_by_basic_credentials_nor_by_one_that_it_made(harbour, alice, short):
     tool, own = short
-    child = tool.call("POST", TOKENS, token_label="c", scopes=["repo:admin"]).json["token"]
+    child = tool.make_token("repo:admin", "c").json["token"]
     for secret in (own["token"], child):
-        answer = harbour.call(
-            "POST",
+        answer = harbour.post(
             TOKENS,
             b'{"token_label": "x", "scopes": ["repo:admin"]}',
             Authorization=basic("alice", secret),
@@ -63,58 +51,58 @@ def test_nor_by_basic_credentials_nor_by_one_that_it_made(harbour, alice, short)
 
 def test_it_switches_none_on_that_outlives_it(alice, short):
     tool, _ = short
-    lasting = alice.call("POST", TOKENS, token_label="old", scopes=["repo:read"]).json["uuid"]
+    lasting = alice.make_token("repo:read", "old").json["uuid"]
     path = f"{TOKENS}/{lasting}"
-    assert tool.call("PATCH", path, is_active=False).status == 200
-    assert tool.call("PATCH", path, is_active=True).status == 403
-    assert alice.call("GET", path).json["is_active"] is False
-    assert tool.call("PATCH", path, token_label="renamed").status == 200
-    assert alice.call("PATCH", path, is_active=True).json["is_active"] is True
+    assert tool.patch(path, is_active=False).status == 200
+    assert tool.patch(path, is_active=True).status == 403
+    assert alice.get(path).json["is_active"] is False
+    assert tool.patch(path, token_label="renamed").status == 200
+    assert alice.patch(path, is_active=True).json["is_active"] is True
 
 
 def _line(harbour, alice):
     """A token, one that it made, and one that this made: their ids, values, and the last's tool."""
     maker, made = alice, []
     for label in ("first", "second", "third"):
-        made.append(maker.call("POST", TOKENS, token_label=label, scopes=["repo:admin"]).json)
+        made.append(maker.make_token("repo:admin", label).json)
         maker = Tool(harbour, "alice", made[-1]["token"])
     return [each["uuid"] for each in made], [each["token"] for each in made], maker
 
 
 def _opens(harbour, secret):
-    return harbour.call("GET", "/v2/", Authorization=basic("alice", secret)).status
+    return harbour.get("/v2/", Authorization=basic("alice", secret)).status
 
 
 def test_what_a_token_made_is_revoked_with_it(harbour, alice):
     ids, secrets, last = _line(harbour, alice)
     assert [_opens(harbour, each) for each in secrets] == [200, 200, 200]
-    assert alice.call("DELETE", f"{TOKENS}/{ids[0]}").status == 204
+    assert alice.delete(f"{TOKENS}/{ids[0]}").status == 204
     assert [_opens(harbour, each) for each in secrets] == [401, 401, 401]
-    assert last.call("GET", TOKENS).status == 401, "nor what was signed for it"
-    assert alice.call("GET", f"{TOKENS}/{ids[2]}").status == 404
+    assert last.get(TOKENS).status == 401, "nor what was signed for it"
+    assert alice.get(f"{TOKENS}/{ids[2]}").status == 404
 
 
 def test_what_a_token_made_is_switched_off_with_it(harbour, alice):
     ids, _, last = _line(harbour, alice)
 
     def switch(on):
-        assert alice.call("PATCH", f"{TOKENS}/{ids[1]}", is_active=on).status == 200
-        return [alice.call("GET", f"{TOKENS}/{each}").json["is_active"] for each in ids]
+        assert alice.patch(f"{TOKENS}/{ids[1]}", is_active=on).status == 200
+        return [alice.get(f"{TOKENS}/{each}").json["is_active"] for each in ids]
 
     assert switch(on=False) == [True, False, False]
-    assert last.call("GET", TOKENS).status == 401
+    assert last.get(TOKENS).status == 401
     assert switch(on=True) == [True, True, False], "one by one"
 
 
 @pytest.mark.parametrize("scope", ["repo:public_read", "repo:read"])
 def test_a_token_that_reads_leaves_no_star(harbour, alice, scope):
     harbour.push("bob/lighthouse", "latest", who="bob")
-    secret = alice.call("POST", TOKENS, token_label="r", scopes=[scope]).json["token"]
+    secret = alice.make_token(scope, "r").json["token"]
     reader = Tool(harbour, "alice", secret)
     stars = "/v2/repositories/bob/lighthouse/stars"
-    assert reader.call("POST", stars).status == 403
-    assert alice.call("GET", "/v2/repositories/bob/lighthouse").json["star_count"] == 0
-    assert alice.call("POST", stars).status == 204
-    assert reader.call("DELETE", stars).status == 403
-    assert alice.call("GET", "/v2/repositories/bob/lighthouse").json["star_count"] == 1
-    assert alice.call("DELETE", stars).status == 204
+    assert reader.post(stars).status == 403
+    assert alice.get("/v2/repositories/bob/lighthouse").json["star_count"] == 0
+    assert alice.post(stars).status == 204
+    assert reader.delete(stars).status == 403
+    assert alice.get("/v2/repositories/bob/lighthouse").json["star_count"] == 1
+    assert alice.delete(stars).status == 204

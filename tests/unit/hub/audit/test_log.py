@@ -2,16 +2,9 @@
 
 import json
 
-import pytest
-
 from sampan.hub.accounts import users
 from sampan.hub.commands.audit import audit_entry
 from unit.hub.whole import PASSWORD, Tool, Visitor, basic
-
-
-@pytest.fixture(scope="module")
-def alice(harbour):
-    return Tool(harbour, "alice")
 
 
 def lines(hub, capsys, *words) -> list[dict]:
@@ -20,21 +13,11 @@ def lines(hub, capsys, *words) -> list[dict]:
 
 
 def test_a_push_by_token_and_its_removal(harbour, alice):
-    made = alice.call(
-        "POST", "/v2/access-tokens", token_label="CI of the shop", scopes=["repo:write"]
-    ).json
-    header = harbour.token("repository:alice/shop:pull,push", who="alice", secret=made["token"])
+    made = alice.make_token("repo:write", "CI of the shop").json
     digest, _ = harbour.push("alice/shop", "v1", who="alice")
-    manifest = harbour.call("GET", f"/v2/alice/shop/manifests/{digest}", Authorization=header)
-    harbour.call(
-        "PUT",
-        "/v2/alice/shop/manifests/v2",
-        manifest.body,
-        Authorization=header,
-        Content_Type=manifest.headers["Content-Type"],
-    )
-    alice.call("DELETE", "/v2/repositories/alice/shop/tags/v1")
-    logs = alice.call("GET", "/v2/auditlogs/alice?name=shop").json["logs"]
+    harbour.docker("alice/shop", "alice", secret=made["token"]).push_image("v2")
+    alice.delete("/v2/repositories/alice/shop/tags/v1")
+    logs = alice.get("/v2/auditlogs/alice?name=shop").json["logs"]
     assert [each["action"] for each in logs] == ["repo.tag.delete", *2 * ["repo.tag.push"]]
     pushed = logs[1]
     assert (pushed["actor"], pushed["name"]) == ("alice", "alice/shop")
@@ -45,28 +28,28 @@ def test_a_push_by_token_and_its_removal(harbour, alice):
         "token": "CI of the shop",
     }
     assert pushed["action_description"] == "pushed the tag v2 to alice/shop"
-    some = alice.call("GET", "/v2/auditlogs/alice?action=repo.tag.delete&page_size=1").json["logs"]
+    some = alice.get("/v2/auditlogs/alice?action=repo.tag.delete&page_size=1").json["logs"]
     assert len(some) == 1
-    assert alice.call("GET", "/v2/auditlogs/alice?from=2999-01-01T00:00:00Z").json == {"logs": []}
-    assert alice.call("GET", "/v2/auditlogs/alice?from=soon").status == 400
+    assert alice.get("/v2/auditlogs/alice?from=2999-01-01T00:00:00Z").json == {"logs": []}
+    assert alice.get("/v2/auditlogs/alice?from=soon").status == 400
 
 
 def test_actions_are_listed_and_strangers_see_nothing(harbour, alice):
-    actions = alice.call("GET", "/v2/auditlogs/alice/actions").json["actions"]
+    actions = alice.get("/v2/auditlogs/alice/actions").json["actions"]
     assert {"name": "tag.push", "label": "Tag pushed", "description": "Tag pushed events"} in (
         actions["repo"]["actions"]
     )
     eve = Tool(harbour, "eve")
     for path in ("/v2/auditlogs/alice", "/v2/auditlogs/yard", "/v2/auditlogs/alice/actions"):
-        assert eve.call("GET", path).status == 403
-        assert Tool(harbour).call("GET", path).status == 401
+        assert eve.get(path).status == 403
+        assert Tool(harbour).get(path).status == 401
 
 
 def test_sign_ins_and_failed_ones(harbour, capsys):
     visitor = Visitor(harbour)
     visitor.submit("/login", name="bob", password="wrong-one")
     visitor.send("/login", name="bob", password=PASSWORD)
-    docker = harbour.call("GET", "/token?service=sampan-hub", Authorization=basic("bob"))
+    docker = harbour.get("/token?service=sampan-hub", Authorization=basic("bob"))
     assert docker.status == 200
     harbour.token("repository:bob/x:pull", who="bob")  # a pull is no login
     found = lines(harbour, capsys, "--since", "1h", "bob")
@@ -80,13 +63,13 @@ def test_sign_ins_and_failed_ones(harbour, capsys):
 
 
 def test_settings_are_in_it_and_secrets_are_not(harbour, alice, capsys):
-    alice.call("POST", "/v2/repositories/", namespace="alice", name="kept", is_private=True)
-    alice.call("PATCH", "/v2/repositories/alice/kept", is_private=False, description="new")
-    alice.call("PUT", "/v2/orgs/yard/members/bob", role="editor")
-    alice.call("POST", "/v2/orgs/yard/groups", name="deck")
-    token = alice.call("POST", "/v2/access-tokens", token_label="x", scopes=["repo:read"]).json
-    alice.call("DELETE", f"/v2/access-tokens/{token['uuid']}")
-    alice.call("DELETE", "/v2/repositories/alice/kept")
+    alice.post("/v2/repositories/", namespace="alice", name="kept", is_private=True)
+    alice.patch("/v2/repositories/alice/kept", is_private=False, description="new")
+    alice.put("/v2/orgs/yard/members/bob", role="editor")
+    alice.post("/v2/orgs/yard/groups", name="deck")
+    token = alice.make_token("repo:read").json
+    alice.delete(f"/v2/access-tokens/{token['uuid']}")
+    alice.delete("/v2/repositories/alice/kept")
     found = lines(harbour, capsys, "--actor", "alice")
     assert {
         *("repo.create", "repo.edit", "repo.change_privacy", "repo.delete", "org.member.role"),
@@ -97,8 +80,7 @@ def test_settings_are_in_it_and_secrets_are_not(harbour, alice, capsys):
 
 def test_on_pages(harbour):
     root = Visitor(harbour, "root-admin")
-    root.open("/admin/audit?action=user.login&actor=root-admin")
-    assert "signed in" in root.page
+    assert "signed in" in root.open("/admin/audit?action=user.login&actor=root-admin")
     assert "127.0.0.1" in root.page
     answer = root.open("/admin/audit.jsonl?actor=root-admin")
     assert {json.loads(line)["actor"] for line in answer.body.splitlines()} == {"root-admin"}
@@ -113,9 +95,9 @@ def test_on_pages(harbour):
 def test_who_takes_a_name_over_does_not_see_what_was_before(harbour):
     harbour.user("shared")
     Tool(harbour, "shared")
-    harbour.database.write_now(lambda connection: users.remove(connection, "shared"))
+    harbour.write(users.remove, "shared")
     harbour.user("shared")
-    logs = Tool(harbour, "shared").call("GET", "/v2/auditlogs/shared").json["logs"]
+    logs = Tool(harbour, "shared").get("/v2/auditlogs/shared").json["logs"]
     assert [each["action"] for each in logs] == ["user.login", "user.create"]
     for who, path, seen in (
         ("shared", "/u/shared/activity", False),

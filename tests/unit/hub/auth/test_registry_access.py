@@ -1,55 +1,42 @@
 """Docker's token flow end to end: what each caller's token opens, and what it never does."""
 
 import itertools
-from urllib.parse import urlencode
 
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from sqlalchemy import update
 
-from sampan.hub.accounts import access_tokens, teams, users
-from sampan.hub.accounts.organisations import get as get_organisation
+from sampan.hub.accounts import access_tokens, users
 from sampan.hub.accounts.permissions import Right, Role, TokenScope, decide
 from sampan.hub.accounts.repository_access import (
     filter_visible_paths,
-    find_repository,
     read_standing,
 )
 from sampan.hub.accounts.schema import access_tokens as table
 from sampan.hub.accounts.scopes import Grant
 from sampan.hub.accounts.signing import Signer
 from sampan.hub.accounts.users import NOBODY, Principal
-from sampan.hub.db.schema import repositories
-from unit.hub.whole import basic
+from unit.hub.whole import Visitor, WholeHub, basic
 
 LAYER = b"a layer that only this repository has"
 
 
 @pytest.fixture(scope="module")
-def port(harbour):
+def port(harbour, alice):
     """alice/secret and yard/secret are private, alice/open is public; bob reads, max pushes."""
-    hub = harbour
-    found = {}
-    for name in ("alice/secret", "alice/open", "yard/secret"):
-        found[name] = hub.push(name, "v1", who="alice", layer=LAYER + name.encode())
+    harbour.images = {
+        name: harbour.push(name, "v1", who="alice", layer=LAYER + name.encode()) for name in NAMES
+    }
+    for name in ("alice/secret", "yard/secret"):
+        alice.patch(f"/v2/repositories/{name}", is_private=True)
+        harbour.share(name, "bob", Role.READ)
+    Visitor(harbour, "alice").send("/r/yard/secret/collaborators/teams", team="crew", role="write")
+    return harbour
 
-    def share(connection):
-        for namespace in ("alice", "yard"):
-            repository = find_repository(connection, namespace, "secret")
-            connection.execute(
-                update(repositories)
-                .where(repositories.c.id == repository.id)
-                .values(is_private=True)
-            )
-            bob = users.get(connection, "bob")
-            teams.set_collaborator(connection, repository.id, bob, Role.READ)
-        crew = teams.get(connection, get_organisation(connection, "yard"), "crew")
-        teams.set_team_role(connection, repository.id, crew, Role.WRITE)
 
-    hub.database.write_now(share)
-    hub.images = found
-    return hub
+def make_token(port, who, scope=TokenScope.READ):
+    return port.write(access_tokens.create, port.account(who).id, label="t", scope=scope)
 
 
 def paths(port, name):
@@ -118,102 +105,62 @@ def test_basic_credentials_decide_the_same(port, who, position):
             assert answer.status == (403 if "pull" in allowed else 404), (method, path)
 
 
-def test_what_is_hidden_looks_like_what_is_not_there(port):
+@pytest.mark.parametrize("who", ["", "eve"])
+@pytest.mark.parametrize("by_token", [True, False])
+def test_what_is_hidden_looks_like_what_is_not_there(port, who, by_token):
     """The same status, headers but for the name, and body."""
-    for who, (method, tail) in itertools.product(
-        ("", "eve"),
-        [
-            ("GET", "manifests/v1"),
-            ("GET", "tags/list"),
-            ("POST", "blobs/uploads/"),
-            ("GET", f"blobs/{port.images['alice/secret'][1]}"),
-            ("DELETE", "manifests/v1"),
-        ],
-    ):
-        for scheme in ("bearer", "basic"):
-            seen = []
-            for name in ("alice/secret", "alice/absent"):
-                header = (
-                    port.token(f"repository:{name}:pull,push,delete", who=who)
-                    if scheme == "bearer"
-                    else (basic(who) if who else None)
-                )
-                headers = {"Authorization": header} if header else {}
-                answer = port.call(method, f"/v2/{name}/{tail}", **headers)
-                told = str(sorted(answer.headers.items())) + answer.body.decode()
-                seen.append((answer.status, told.replace("absent", "secret")))
-            dateless = [
-                (status, told[: told.find("('Date'")] + told[told.find("GMT") :])
-                for status, told in seen
-            ]
-            assert dateless[0] == dateless[1]
+
+    def ask(name, method, tail):
+        docker = port.docker(name, who, "pull,push,delete")
+        docker.header = docker.header if by_token else who and basic(who)
+        answer = docker.call(method, f"/v2/{name}/{tail}")
+        del answer.headers["Date"]
+        return answer.status, f"{answer.headers}{answer.body}".replace("absent", "secret")
+
+    reads = ("manifests/v1", "tags/list", f"blobs/{port.images['alice/secret'][1]}")
+    writes = (("POST", "blobs/uploads/"), ("DELETE", "manifests/v1"))
+    for request in (*(("GET", tail) for tail in reads), *writes):
+        assert ask("alice/secret", *request) == ask("alice/absent", *request)
 
 
 def test_a_blob_of_a_private_repository_is_in_no_other(port):
     """Try its digest in a readable repository, and a mount into one's own."""
     _, layer = port.images["alice/secret"]
-    header = port.token("repository:alice/open:pull", who="eve")
-    assert port.call("GET", f"/v2/alice/open/blobs/{layer}", Authorization=header).status == 404
-    scope = "repository:eve/mine:pull,push repository:alice/secret:pull"
-    header = port.token(scope, who="eve")
+    assert port.docker("alice/open", "eve").get(f"/v2/alice/open/blobs/{layer}").status == 404
+    and_source = "pull,push repository:alice/secret:pull"
+    eve = port.docker("eve/mine", "eve", and_source)
     for source in ("&from=alice/secret", ""):
-        answer = port.call(
-            "POST",
-            f"/v2/eve/mine/blobs/uploads/?mount={layer}{source}",
-            Authorization=header,
-        )
-        assert answer.status == 202, "mounted somebody else's blob"
-    assert port.call("GET", f"/v2/eve/mine/blobs/{layer}", Authorization=header).status == 404
-    mine = port.token("repository:alice/copy:pull,push repository:alice/secret:pull", who="alice")
-    answer = port.call(
-        "POST",
-        f"/v2/alice/copy/blobs/uploads/?mount={layer}&from=alice/secret",
-        Authorization=mine,
-    )
-    assert answer.status == 201
+        assert eve.begin(query=f"?mount={layer}{source}").status == 202, "mounted another's blob"
+    assert eve.get(f"/v2/eve/mine/blobs/{layer}").status == 404
+    alice = port.docker("alice/copy", "alice", and_source)
+    assert alice.mount(layer, "alice/copy", "alice/secret").status == 201
 
 
 def test_the_catalog_shows_what_one_may_see(port):
     def listed(who):
         header = port.token("registry:catalog:*", who=who)
-        return set(
-            port.call("GET", "/v2/_catalog?n=100", Authorization=header).json["repositories"]
-        )
+        return set(port.get("/v2/_catalog?n=100", Authorization=header).json["repositories"])
 
     assert listed("alice") >= {"alice/secret", "yard/secret", "alice/open"}
     assert not listed("eve") & {"alice/secret", "yard/secret"}
     assert listed("max") & {"alice/secret", "yard/secret"} == {"yard/secret"}
     for header in ({}, {"Authorization": port.token("registry:catalog:*")}):
-        assert port.call("GET", "/v2/_catalog", **header).status == 401
+        assert port.get("/v2/_catalog", **header).status == 401
     other = port.token("repository:alice/open:pull", who="alice")
-    assert port.call("GET", "/v2/_catalog", Authorization=other).status == 401
+    assert port.get("/v2/_catalog", Authorization=other).status == 401
 
 
 def test_lists_and_decisions_agree(port):
-    def check(connection):
-        every = ["alice/secret", "alice/open", "yard/secret"]
-        for who, scope in itertools.product(MAY, [None, *TokenScope]):
-            account = users.find(connection, who) if who else None
-            caller = Principal(account, scope) if account else NOBODY
-            one_by_one = {
-                path
-                for path in every
-                if decide(
-                    read_standing(connection, caller, *path.split("/"))[1], Right.PULL
-                ).allowed
-            }
-            assert filter_visible_paths(connection, caller, every) == one_by_one, (who, scope)
-
-    port.database.read_now(check)
+    for who, scope in itertools.product(MAY, [None, *TokenScope]):
+        caller = Principal(port.account(who), scope) if who else NOBODY
+        facts = {path: port.read(read_standing, caller, *path.split("/"))[1] for path in NAMES}
+        one_by_one = {path for path in NAMES if decide(facts[path], Right.PULL).allowed}
+        assert port.read(filter_visible_paths, caller, list(NAMES)) == one_by_one, (who, scope)
 
 
 @pytest.mark.parametrize("scope", list(TokenScope))
 def test_an_access_token_opens_no_more_than_its_scope(port, scope):
-    def make(connection):
-        alice = users.get(connection, "alice")
-        return access_tokens.create(connection, alice.id, label="t", scope=scope)[1]
-
-    secret = port.database.write_now(make)
+    _, secret = make_token(port, "alice", scope)
     reach = {
         TokenScope.PUBLIC_READ: (set(), {"pull"}),
         TokenScope.READ: ({"pull"}, {"pull"}),
@@ -226,39 +173,20 @@ def test_an_access_token_opens_no_more_than_its_scope(port, scope):
             answer = port.call(method, path, Authorization=header)
             assert (answer.status == 401) == (action not in allowed), (scope, method, path)
     header = port.token("registry:catalog:*", who="alice", secret=secret)
-    listed = port.call("GET", "/v2/_catalog?n=100", Authorization=header).json["repositories"]
+    listed = port.get("/v2/_catalog?n=100", Authorization=header).json["repositories"]
     assert ("alice/secret" in listed) == (scope is not TokenScope.PUBLIC_READ)
-
-
-def _revoked(port, change):
-    """An access token, then `change(connection, account, token)`."""
-
-    def make(connection):
-        bob = users.get(connection, "bob")
-        return access_tokens.create(connection, bob.id, label="t", scope=TokenScope.READ)
-
-    token, secret = port.database.write_now(make)
-
-    def work(connection):
-        change(connection, users.get(connection, "bob"), token)
-
-    port.database.write_now(work)
-    return secret
 
 
 @pytest.mark.parametrize("way", ["switched off", "removed", "expired", "somebody else's name"])
 def test_a_dead_access_token_opens_nothing(port, way):
-    def change(connection, bob, token):
-        if way == "switched off":
-            access_tokens.edit(connection, bob.id, token.id, is_active=False)
-        elif way == "removed":
-            access_tokens.remove(connection, bob.id, token.id)
-        elif way == "expired":
-            connection.execute(update(table).where(table.c.id == token.id).values(expires_ns=1))
-
-    secret = _revoked(port, change)
-    name = "alice" if way == "somebody else's name" else "bob"
-    assert port.call("GET", "/token", Authorization=basic(name, secret)).status == 401
+    token, secret = make_token(port, "bob")
+    if way == "switched off":
+        port.write(access_tokens.edit, token.account_id, token.id, is_active=False)
+    elif way == "removed":
+        port.write(access_tokens.remove, token.account_id, token.id)
+    elif way == "expired":
+        port.execute(update(table).filter_by(id=token.id).values(expires_ns=1))
+    assert port.knock("alice" if way == "somebody else's name" else "bob", secret).status == 401
 
 
 def test_wrong_credentials_never_become_anonymous(port):
@@ -269,10 +197,10 @@ def test_wrong_credentials_never_become_anonymous(port):
         "Basic YWxpY2U=",
         "X y",
     ):
-        assert port.call("GET", "/token", Authorization=header).status == 401
-        assert port.call("GET", "/v2/", Authorization=header).status == 401
+        assert port.get("/token", Authorization=header).status == 401
+        assert port.get("/v2/", Authorization=header).status == 401
         path = "/v2/alice/open/manifests/v1"
-        assert port.call("GET", path, Authorization=header).status == 401
+        assert port.get(path, Authorization=header).status == 401
 
 
 def test_foreign_and_broken_tokens(port, tmp_path):
@@ -280,7 +208,7 @@ def test_foreign_and_broken_tokens(port, tmp_path):
     signer = port.services.signer
     foreign = Signer(Ed25519PrivateKey.generate())
     late = Signer(signer._key, clock=lambda: 1_000_000)
-    account = port.database.read_now(lambda connection: users.get(connection, "alice"))
+    account = port.read(users.get, "alice")
     good = signer.registry_token("alice", "sampan-hub", [grant])
     head, body, signature = good.split(".")
     tokens = [
@@ -295,22 +223,22 @@ def test_foreign_and_broken_tokens(port, tmp_path):
         "",
     ]
     path = "/v2/alice/secret/manifests/v1"
-    assert port.call("GET", path, Authorization=f"Bearer {good}").status == 200
+    assert port.get(path, Authorization=f"Bearer {good}").status == 200
     for token in tokens:
-        answer = port.call("GET", path, Authorization=f"Bearer {token}")
+        answer = port.get(path, Authorization=f"Bearer {token}")
         assert answer.status == 401, token
         assert 'error="invalid_token"' in answer.headers["WWW-Authenticate"]
-        assert port.call("GET", "/v2/", Authorization=f"Bearer {token}").status == 401
+        assert port.get("/v2/", Authorization=f"Bearer {token}").status == 401
         for method, reading in reading_paths(port):
             answer = port.call(method, reading, Authorization=f"Bearer {token}")
             assert answer.status == 401, (method, reading, token)
             assert LAYER not in answer.body
     for scheme in ("Bearer", "JWT"):  # and a registry's token is none of the API
-        assert port.call("GET", "/v2/user", Authorization=f"{scheme} {good}").status == 401
+        assert port.get("/v2/user", Authorization=f"{scheme} {good}").status == 401
 
 
 def test_the_challenge_names_the_token_server(port):
-    answer = port.call("GET", "/v2/alice/secret/manifests/v1")
+    answer = port.get("/v2/alice/secret/manifests/v1")
     assert answer.headers["WWW-Authenticate"] == (
         f'Bearer realm="http://127.0.0.1:{port.port}/token",service="sampan-hub",'
         'scope="repository:alice/secret:pull"'
@@ -318,8 +246,7 @@ def test_the_challenge_names_the_token_server(port):
 
 
 def _post(port, **fields):
-    kind = "application/x-www-form-urlencoded"
-    return port.call("POST", "/token", urlencode(fields).encode(), Content_Type=kind)
+    return port.post_form("/token", fields)
 
 
 def test_oauth_grants(port):
@@ -327,11 +254,11 @@ def test_oauth_grants(port):
     login = {"username": "alice", "password": "ahoy-ahoy-7", "service": "sampan-hub"}
     answer = _post(port, grant_type="password", scope=scope, access_type="offline", **login).json
     path = "/v2/alice/secret/manifests/v1"
-    opened = port.call("GET", path, Authorization="Bearer " + answer["access_token"])
+    opened = port.get(path, Authorization="Bearer " + answer["access_token"])
     assert opened.status == 200
     refresh = {"grant_type": "refresh_token", "refresh_token": answer["refresh_token"]}
     again = _post(port, scope=scope, **refresh).json
-    opened = port.call("GET", path, Authorization="Bearer " + again["access_token"])
+    opened = port.get(path, Authorization="Bearer " + again["access_token"])
     assert opened.status == 200
     assert "refresh_token" not in _post(port, grant_type="password", **login).json
     assert _post(port, grant_type="password", **{**login, "password": "no"}).status == 401
@@ -341,11 +268,7 @@ def test_oauth_grants(port):
 
 
 def test_a_refresh_token_dies_with_the_password_and_the_access_token(port):
-    def pat(connection):
-        max_ = users.get(connection, "max")
-        return access_tokens.create(connection, max_.id, label="t", scope=TokenScope.READ)
-
-    token, secret = port.database.write_now(pat)
+    token, secret = make_token(port, "max")
     common = {"grant_type": "password", "access_type": "offline", "username": "max"}
     by_pat = _post(port, password=secret, **common).json["refresh_token"]
     by_password = _post(port, password="ahoy-ahoy-7", **common).json["refresh_token"]
@@ -354,50 +277,37 @@ def test_a_refresh_token_dies_with_the_password_and_the_access_token(port):
         return _post(port, grant_type="refresh_token", refresh_token=refresh).status == 200
 
     assert works(by_pat)
-    port.database.write_now(
-        lambda connection: access_tokens.edit(
-            connection, token.account_id, token.id, is_active=False
-        )
-    )
+    port.write(access_tokens.edit, token.account_id, token.id, is_active=False)
     assert not works(by_pat)
     assert works(by_password)
     hashed = port.services.passwords.hash("ahoy-ahoy-7")
-    port.database.write_now(
-        lambda connection: users.set_password(connection, token.account_id, hashed)
-    )
+    port.write(users.set_password, token.account_id, hashed)
     assert not works(by_password)
-
-
-def test_the_first_push_makes_the_repository_as_its_owner_wants(port):
-    def settle(connection):
-        bob = users.get(connection, "bob")
-        users.set_profile(connection, bob.id, full_name="", email="", private_by_default=True)
-
-    port.push("bob/before", "v1", who="bob")
-    port.database.write_now(settle)
-    port.push("bob/after", "v1", who="bob")
-
-    def private(connection):
-        return [find_repository(connection, "bob", name).is_private for name in ("before", "after")]
-
-    assert port.database.read_now(private) == [False, True]
 
 
 @pytest.mark.parametrize(
     ("who", "name"), [("eve", "bob/x"), ("max", "yard/x"), ("alice", "ghost/x"), ("alice", "x")]
 )
 def test_nobody_makes_repositories_elsewhere(port, who, name):
-    header = port.token(f"repository:{name}:pull,push", who=who)
-    answer = port.call("POST", f"/v2/{name}/blobs/uploads/", Authorization=header)
+    answer = port.docker(name, who).begin()
     assert answer.status == 401
-    answer = port.call("POST", f"/v2/{name}/blobs/uploads/", Authorization=basic(who))
+    answer = port.post(f"/v2/{name}/blobs/uploads/", Authorization=basic(who))
     assert answer.status == 404
 
 
 def test_login_is_throttled(port):
-    statuses = [
-        port.call("GET", "/token", Authorization=basic("edith", f"guess-{number}")).status
-        for number in range(7)
-    ]
+    statuses = [port.knock("edith", f"guess-{number}").status for number in range(7)]
     assert statuses[:5] == [401] * 5
     assert 429 in statuses
+
+
+def test_the_build_engine_is_sent_to_the_address_that_it_reaches(tmp_path):
+    settings = {"public_url": "https://hub.example", "builder_registry": "inside:5000"}
+    with WholeHub(tmp_path, **settings) as hub:
+
+        def realm(host):
+            answer = hub.get("/v2/", Host=host)
+            return answer.headers["WWW-Authenticate"].partition('realm="')[2].partition('"')[0]
+
+        assert realm("hub.example") == realm("else:80") == "https://hub.example/token"
+        assert realm("inside:5000") == "http://inside:5000/token"

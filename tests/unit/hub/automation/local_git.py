@@ -1,7 +1,11 @@
-"""A repository in a folder, and what checks it out."""
+"""A repository in a folder, what checks it out, and the calls of a git server."""
 
+import hashlib
+import hmac
+import json
 import os
 import subprocess
+from urllib.parse import urlsplit
 
 from sampan.hub.automation.addresses import AddressGuard
 from sampan.hub.automation.builds.checkout import Checkout
@@ -19,16 +23,22 @@ def git(folder, *words):
     return done.stdout.decode().strip()
 
 
+def init(folder, **files):
+    """Make a repository with one commit."""
+    folder.mkdir(parents=True, exist_ok=True)
+    git(folder, "init", "-q", "-b", "main")
+    for name, text in files.items():
+        (folder / name).write_text(text)
+    git(folder, "add", "-A")
+    git(folder, "commit", "-q", "--allow-empty", "-m", "one")
+    return folder
+
+
 def make_repository(tmp_path):
     folder = tmp_path / "open" / "app"
-    folder.mkdir(parents=True)
-    git(folder, "init", "-q", "-b", "main")
-    (folder / "Dockerfile").write_text("FROM scratch\n")
-    (folder / "sub").mkdir()
-    (folder / "sub" / "x.txt").write_text("x")
+    (folder / "sub").mkdir(parents=True)
     (folder / "out").symlink_to("/etc")
-    git(folder, "add", "-A")
-    git(folder, "commit", "-q", "-m", "one")
+    init(folder, **{"Dockerfile": "FROM scratch\n", "sub/x.txt": "x"})
     git(folder, "tag", "-a", "v1", "-m", "annotated")
     return folder
 
@@ -46,3 +56,15 @@ def scratch(tmp_path, name="scratch"):
     found = tmp_path / name
     found.mkdir()
     return found
+
+
+def tell(hub, branch="main", *, secret="", path=""):
+    """Report a push as the git server of `hub.source` does."""
+    body = json.dumps({"ref": f"refs/heads/{branch}", "after": "a" * 40}).encode()
+    proof = sign(body, secret or hub.source["trigger_secret"])
+    path = path or urlsplit(hub.source["trigger_url"]).path
+    return hub.post(path, body, X_GitHub_Event="push", X_Hub_Signature_256=proof)
+
+
+def sign(body, secret):
+    return "sha256=" + hmac.new(secret.encode(), body, hashlib.sha256).hexdigest()

@@ -23,6 +23,7 @@ REFUSED = [
     *("64:ff9b:1:a00:0:100:808:808", "64:ff9b:1:a:0:1:808:808", "64:ff9b:1:0:a:0:100:0"),
     *("64:ff9b:1:a00:0:100::", "64:ff9b:1:a:0:1::", "64:ff9b:1::"),
 ]
+REBINDING = [["127.0.0.2"], ["127.0.0.3"]]  # an allowed address first, then a forbidden one
 PERMITTED = [
     *("8.8.8.8", "93.184.216.34", "2606:4700::1111", "::ffff:8.8.8.8", "64:ff9b::808:808"),
     *(
@@ -73,8 +74,8 @@ def test_urls_that_are_refused(url):
 class Receiver:
     """Answers with `status`; keeps what it got."""
 
-    def __init__(self, host, status=204, headers=None, body=b""):
-        self.host, self.got = host, []
+    def __init__(self, host, status=204, headers=None, body=b"", tls=None):
+        self.host, self.got, self._tls = host, [], tls
         self.answer = (status, headers or {}, body)
 
     async def __aenter__(self):
@@ -82,7 +83,7 @@ class Receiver:
         application.router.add_route("*", "/{path:.*}", self._take)
         self._runner = web.AppRunner(application, access_log=None)
         await self._runner.setup()
-        await web.TCPSite(self._runner, self.host, 0).start()
+        await web.TCPSite(self._runner, self.host, 0, ssl_context=self._tls).start()
         self.port = self._runner.addresses[0][1]
         await web.TCPSite(self._runner, "127.0.0.3", self.port).start()  # where names turn to
         return self
@@ -96,143 +97,98 @@ class Receiver:
         return web.Response(status=status, headers=headers, body=body)
 
 
-def allowing(*texts, resolve=None):
-    networks = [ipaddress.ip_network(text) for text in texts]
-    return AddressGuard(networks, resolve=resolve) if resolve else AddressGuard(networks)
+def allowing(answers=(), asked=None):
+    """Return a guard that lets 127.0.0.2 pass. Names get the `answers`, the last ever after."""
+    asked = [] if asked is None else asked
+
+    async def resolve(host, port):
+        asked.append(host)
+        return answers[min(len(asked), len(answers)) - 1]
+
+    networks = [ipaddress.ip_network("127.0.0.2/32")]
+    return AddressGuard(networks, resolve=resolve) if answers else AddressGuard(networks)
 
 
 def post(poster, url):
     return poster.post(url, b"{}", {"X-Hub-Event": "push"})
 
 
-def test_the_connection_goes_to_the_address_that_was_checked():
-    """The name answers with an allowed address first and with a forbidden one ever after."""
-
-    async def run():
-        asked = []
-
-        async def rebinding(host, port):
-            asked.append(host)
-            return ["127.0.0.2"] if len(asked) == 1 else ["127.0.0.3"]
-
-        async with Receiver("127.0.0.2") as good:
-            poster = Poster(allowing("127.0.0.2/32", resolve=rebinding))
-            url = f"http://hooks.example:{good.port}/x"
-            first, second = await post(poster, url), await post(poster, url)
-        assert (first.status, second.status) == (204, 0)
-        assert "isn't a public address" in second.error
-        assert [got[0]["Host"] for got in good.got] == [f"hooks.example:{good.port}"]
-        assert asked == ["hooks.example", "hooks.example"], "once for each connection"
-
-    asyncio.run(run())
+async def test_the_connection_goes_to_the_address_that_was_checked():
+    asked = []
+    async with Receiver("127.0.0.2") as good:
+        poster = Poster(allowing(REBINDING, asked))
+        url = f"http://hooks.example:{good.port}/x"
+        first, second = await post(poster, url), await post(poster, url)
+    assert (first.status, second.status) == (204, 0)
+    assert "isn't a public address" in second.error
+    assert [got[0]["Host"] for got in good.got] == [f"hooks.example:{good.port}"]
+    assert asked == ["hooks.example", "hooks.example"], "once for each connection"
 
 
-def test_a_name_with_good_and_bad_addresses_reaches_the_good_one_only():
-    async def run():
-        async def both(host, port):
-            return ["127.0.0.1", "127.0.0.2"]
-
-        guard = allowing("127.0.0.2/32", resolve=both)
-        assert await guard.choose("h", 80) == "127.0.0.2"
-
-    asyncio.run(run())
+async def test_a_name_with_good_and_bad_addresses_reaches_the_good_one_only():
+    assert await allowing([["127.0.0.1", "127.0.0.2"]]).choose("h", 80) == "127.0.0.2"
 
 
 @pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
-def test_redirects_lead_nowhere_else(status):
-    async def run():
-        async with Receiver("127.0.0.1") as inner:
-            to = {"Location": f"http://127.0.0.1:{inner.port}/secret"}
-            async with Receiver("127.0.0.2", status, to) as outer:
-                poster = Poster(allowing("127.0.0.2/32"))
-                outcome = await post(poster, f"http://127.0.0.2:{outer.port}/")
-        assert not inner.got
-        assert not outcome.succeeded
-
-    asyncio.run(run())
-
-
-def test_a_redirect_within_the_host_is_checked_again():
-    async def run():
-        asked = []
-
-        async def rebinding(host, port):
-            asked.append(host)
-            return ["127.0.0.2" if len(asked) == 1 else "127.0.0.3"]
-
-        async with Receiver("127.0.0.2", 307, {"Location": "/there"}) as outer:
-            poster = Poster(allowing("127.0.0.2/32", resolve=rebinding))
-            outcome = await post(poster, f"http://h.example:{outer.port}/")
-        assert "isn't a public address" in outcome.error
-        assert len(outer.got) == 1
-
-    asyncio.run(run())
-
-
-def test_a_redirect_that_goes_round_ends():
-    async def run():
-        async with Receiver("127.0.0.2", 308, {"Location": "/again"}) as outer:
-            poster = Poster(allowing("127.0.0.2/32"))
+async def test_redirects_lead_nowhere_else(status):
+    async with Receiver("127.0.0.1") as inner:
+        to = {"Location": f"http://127.0.0.1:{inner.port}/secret"}
+        async with Receiver("127.0.0.2", status, to) as outer:
+            poster = Poster(allowing())
             outcome = await post(poster, f"http://127.0.0.2:{outer.port}/")
-        assert outcome.error == "too many redirects"
-        assert len(outer.got) == 3
-
-    asyncio.run(run())
+    assert not inner.got
+    assert not outcome.succeeded
 
 
-def test_answers_are_bounded_in_size_and_time():
-    async def run():
-        async with Receiver("127.0.0.2", 500, body=b"x" * 10_000_000) as outer:
-            poster = Poster(allowing("127.0.0.2/32"))
-            outcome = await post(poster, f"http://127.0.0.2:{outer.port}/")
-        assert (outcome.status, len(outcome.response)) == (500, 2048)
-
-        gone = asyncio.Event()
-
-        async def never(reader, writer):
-            await reader.read()
-            writer.close()
-            await writer.wait_closed()
-            gone.set()
-
-        server = await asyncio.start_server(never, "127.0.0.2", 0)
-        port = server.sockets[0].getsockname()[1]
-        poster = Poster(allowing("127.0.0.2/32"), limit_s=0.2)
-        outcome = await post(poster, f"http://127.0.0.2:{port}/")
-        await gone.wait()
-        server.close()
-        assert outcome.error == "no answer within 0.2 s"
-
-    asyncio.run(run())
+async def test_a_redirect_within_the_host_is_checked_again():
+    async with Receiver("127.0.0.2", 307, {"Location": "/there"}) as outer:
+        poster = Poster(allowing(REBINDING))
+        outcome = await post(poster, f"http://h.example:{outer.port}/")
+    assert "isn't a public address" in outcome.error
+    assert len(outer.got) == 1
 
 
-def test_certificates_are_checked_for_the_name(tmp_path):
-    async def run():
-        authority = trustme.CA()
-        server = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-        authority.issue_cert("hooks.example").configure_cert(server)
-        trust = ssl.create_default_context()
-        authority.configure_trust(trust)
+async def test_a_redirect_that_goes_round_ends():
+    async with Receiver("127.0.0.2", 308, {"Location": "/again"}) as outer:
+        outcome = await post(Poster(allowing()), f"http://127.0.0.2:{outer.port}/")
+    assert outcome.error == "too many redirects"
+    assert len(outer.got) == 3
 
-        async def ok(request):
-            return web.Response(status=202)
 
-        async def resolve(host, port):
-            return ["127.0.0.2"]
+async def test_answers_are_bounded_in_size_and_time():
+    async with Receiver("127.0.0.2", 500, body=b"x" * 10_000_000) as outer:
+        outcome = await post(Poster(allowing()), f"http://127.0.0.2:{outer.port}/")
+    assert (outcome.status, len(outcome.response)) == (500, 2048)
 
-        application = web.Application()
-        application.router.add_post("/", ok)
-        runner = web.AppRunner(application, access_log=None)
-        await runner.setup()
-        await web.TCPSite(runner, "127.0.0.2", 0, ssl_context=server).start()
-        port = runner.addresses[0][1]
-        guard = allowing("127.0.0.2/32", resolve=resolve)
-        good = await post(Poster(guard, trust=trust), f"https://hooks.example:{port}/")
-        other = await post(Poster(guard, trust=trust), f"https://other.example:{port}/")
-        untrusted = await post(Poster(guard), f"https://hooks.example:{port}/")
-        await runner.cleanup()
-        assert good.status == 202
-        assert "certificate" in other.error
-        assert "certificate" in untrusted.error
+    gone = asyncio.Event()
 
-    asyncio.run(run())
+    async def never(reader, writer):
+        await reader.read()
+        writer.close()
+        await writer.wait_closed()
+        gone.set()
+
+    server = await asyncio.start_server(never, "127.0.0.2", 0)
+    port = server.sockets[0].getsockname()[1]
+    poster = Poster(allowing(), limit_s=0.2)
+    outcome = await post(poster, f"http://127.0.0.2:{port}/")
+    await gone.wait()
+    server.close()
+    assert outcome.error == "no answer within 0.2 s"
+
+
+async def test_certificates_are_checked_for_the_name(tmp_path):
+    authority = trustme.CA()
+    server = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    authority.issue_cert("hooks.example").configure_cert(server)
+    trust = ssl.create_default_context()
+    authority.configure_trust(trust)
+    guard = allowing(answers=[["127.0.0.2"]])
+    async with Receiver("127.0.0.2", 202, tls=server) as receiver:
+        url = f"https://hooks.example:{receiver.port}/"
+        good = await post(Poster(guard, trust=trust), url)
+        other = await post(Poster(guard, trust=trust), url.replace("hooks", "other"))
+        untrusted = await post(Poster(guard), url)
+    assert good.status == 202
+    assert "certificate" in other.error
+    assert "certificate" in untrusted.error

@@ -2,16 +2,12 @@
 
 import asyncio
 import os
-from functools import partial
+import shutil
 from types import SimpleNamespace
 
 import pytest
-from cryptography.fernet import Fernet
 
 from sampan.errors import Conflict
-from sampan.hub.accounts import schema as accounts
-from sampan.hub.accounts import users
-from sampan.hub.automation import schema
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.manual import start_builds
@@ -19,81 +15,65 @@ from sampan.hub.automation.builds.polling import PER_HOST, Poller, enqueue_match
 from sampan.hub.automation.builds.queue import BuildStatus, Trigger
 from sampan.hub.automation.builds.remotes import GitRemote
 from sampan.hub.automation.builds.rules import BuildRule, SourceRef
-from sampan.hub.automation.builds.runner import BuildRunner
+from sampan.hub.automation.builds.runner import BuildRunner, _clear
 from sampan.hub.automation.builds.work import Ending
-from sampan.hub.automation.sealing import SecretSealer
-from sampan.hub.db import schema as registry
-from sampan.hub.db.engine import HubDatabase, make_default_url
-from sampan.hub.db.migrations import migrate
 from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.automation.local_git import checkout, git, scratch
+from unit.hub.automation.world import SEALER
 from unit.hub.running import shown_repository
 
-SEALER = SecretSealer(Fernet.generate_key())
 MAIN = SourceRef("branch", "main")
 
 
-@pytest.fixture
-def database(tmp_path):
-    found = HubDatabase(make_default_url(tmp_path), Workers())
-    migrate(found, [registry.PART, accounts.PART, schema.PART])
-    found.write_now(lambda c: users.create(c, "alice", password_hash="x"))
-    found.write_now(lambda c: shown_repository(c, "alice/app"))
-    yield found
-    found.close()
-
-
-def enqueue(database, tag="latest", ref=MAIN):
+def enqueue(world, tag="latest", ref=MAIN):
     rule = BuildRule(ref.kind, ref.name, tag)
-    return database.write_now(
-        lambda c: queue.enqueue(c, 1, ref, rule, tag, trigger=Trigger.PUSH, commit="c")
-    )
+    return world.write(queue.enqueue, 1, ref, rule, tag, trigger=Trigger.PUSH, commit="c")
 
 
-def states(database):
-    listed = database.read_now(lambda c: queue.list_builds(c, 1))[0]
+def states(world):
+    listed = world.read(queue.list_builds, 1)[0]
     return {each.id: each.state for each in listed}
 
 
-def test_one_build_of_a_tag_at_a_time_the_oldest_first(database):
-    first, other = enqueue(database), enqueue(database, "edge")
-    assert enqueue(database) == first, "one that waits for the same isn't queued twice"
-    assert database.write_now(queue.claim).id == first
-    second = enqueue(database)
+def test_one_build_of_a_tag_at_a_time_the_oldest_first(world):
+    first, other = enqueue(world), enqueue(world, "edge")
+    assert enqueue(world) == first, "one that waits for the same isn't queued twice"
+    assert world.write(queue.claim).id == first
+    second = enqueue(world)
     assert second != first
-    assert database.write_now(queue.claim).id == other
-    assert database.write_now(queue.claim) is None, "its tag is being built"
-    database.write_now(lambda c: queue.finish(c, first, BuildStatus.SUCCESS, digest="sha256:1"))
-    assert database.write_now(queue.claim).id == second
+    assert world.write(queue.claim).id == other
+    assert world.write(queue.claim) is None, "its tag is being built"
+    world.write(queue.finish, first, BuildStatus.SUCCESS, digest="sha256:1")
+    assert world.write(queue.claim).id == second
 
 
-def test_a_build_under_way_at_a_crash_is_taken_up_again_three_times_at_most(database):
-    build = enqueue(database)
+def test_a_build_under_way_at_a_crash_is_taken_up_again_three_times_at_most(world):
+    build = enqueue(world)
     for attempt in (1, 2, 3):
-        claimed = database.write_now(queue.claim)
+        claimed = world.write(queue.claim)
         assert (claimed.id, claimed.attempts) == (build, attempt)
-        again = database.write_now(queue.recover)
+        again = world.write(queue.recover)
         assert [each.id for each in again] == ([build] if attempt < 3 else [])
-    found = database.read_now(lambda c: queue.get(c, build))
+    found = world.read(queue.get, build)
     assert (found.state, found.reason) == ("error", "cut off 3 times")
 
 
-def test_cancelling(database):
-    waiting, running = enqueue(database, "a"), enqueue(database, "b")
+def test_cancelling(world):
+    waiting, running = enqueue(world, "a"), enqueue(world, "b")
 
-    def cancel(connection, build_id):
-        queue.request_cancel(connection, queue.get(connection, build_id))
+    def cancel(build_id):
+        world.write(queue.request_cancel, world.read(queue.get, build_id))
 
-    database.write_now(queue.claim)
-    database.write_now(lambda c: cancel(c, running))
-    assert states(database) == {waiting: "in progress", running: "cancelled"}
-    database.write_now(lambda c: cancel(c, waiting))
-    assert states(database)[waiting] == "in progress", "until its runner has stopped it"
-    assert not database.write_now(queue.recover), "a crash doesn't undo the wish"
-    assert states(database)[waiting] == "cancelled"
+    world.write(queue.claim)
+    cancel(running)
+    assert states(world) == {waiting: "in progress", running: "cancelled"}
+    cancel(waiting)
+    assert states(world)[waiting] == "in progress", "until its runner has stopped it"
+    assert not world.write(queue.recover), "a crash doesn't undo the wish"
+    assert states(world)[waiting] == "cancelled"
     with pytest.raises(Conflict, match="ended already: cancelled"):
-        database.write_now(lambda c: cancel(c, waiting))
+        cancel(waiting)
 
 
 class Slow:
@@ -122,11 +102,11 @@ async def until(condition):
             await asyncio.sleep(0.01)
 
 
-def runner(database, tmp_path, work, parallel=2):
+def runner(world, tmp_path, work, parallel=2):
     workers = Workers()
     (tmp_path / "builds").mkdir(exist_ok=True)
     return BuildRunner(
-        database=database,
+        database=world.database,
         workers=workers,
         work=work,
         logs=BuildLogs(tmp_path / "builds", workers),
@@ -135,55 +115,43 @@ def runner(database, tmp_path, work, parallel=2):
     )
 
 
-def test_the_runner_is_bounded_cancels_and_outlives_what_breaks(database, tmp_path):
-    ids = [enqueue(database, tag) for tag in ("a", "bad", "c", "d")]
-
-    async def run():
-        work = Slow()
-        found = runner(database, tmp_path, work)
-        async with tasks_beside() as tasks:
-            tasks.create_task(found.run())
-            await until(lambda: work.running == set(ids[:2]))
-            await database.write(lambda c: queue.request_cancel(c, queue.get(c, ids[0])))
-            found.cancel(ids[0])
-            await until(lambda: work.running == {ids[1], ids[2]})
-            work.release.set()
-            await until(lambda: "pending" not in states(database).values())
-            await until(lambda: "in progress" not in states(database).values())
-        assert work.most == 2
-
-    asyncio.run(run())
-    assert states(database) == dict(
+async def test_the_runner_is_bounded_cancels_and_outlives_what_breaks(world, tmp_path):
+    ids = [enqueue(world, tag) for tag in ("a", "bad", "c", "d")]
+    work = Slow()
+    found = runner(world, tmp_path, work)
+    async with tasks_beside() as tasks:
+        tasks.create_task(found.run())
+        await until(lambda: work.running == set(ids[:2]))
+        world.write(queue.request_cancel, world.read(queue.get, ids[0]))
+        found.cancel(ids[0])
+        await until(lambda: work.running == {ids[1], ids[2]})
+        work.release.set()
+        await until(lambda: "pending" not in states(world).values())
+        await until(lambda: "in progress" not in states(world).values())
+    assert work.most == 2
+    assert states(world) == dict(
         zip(ids, ["cancelled", "error", "success", "success"], strict=True)
     )
 
 
-def test_what_runs_when_the_hub_stops_stays_in_progress(database, tmp_path):
-    build = enqueue(database)
-
-    async def run():
-        work = Slow()
-        async with tasks_beside() as tasks:
-            tasks.create_task(runner(database, tmp_path, work).run())
-            await work.started.wait()
-
-    asyncio.run(run())
-    assert states(database)[build] == "in progress"
+async def test_what_runs_when_the_hub_stops_stays_in_progress(world, tmp_path):
+    build = enqueue(world)
+    work = Slow()
+    async with tasks_beside() as tasks:
+        tasks.create_task(runner(world, tmp_path, work).run())
+        await work.started.wait()
+    assert states(world)[build] == "in progress"
 
 
-def test_logs_are_plain_bounded_and_go_with_their_builds(database, tmp_path, monkeypatch):
+async def test_logs_are_plain_bounded_and_go_with_their_builds(world, tmp_path, monkeypatch):
     monkeypatch.setattr("sampan.hub.automation.builds.logs.MOST_BYTES", 60)
     logs = BuildLogs(tmp_path, Workers())
-
-    async def run():
-        out = logs.writer(7)
-        out.write("\x1b[31mred\x1b[0m\r\n\x00a\x1b]0;title\x07b\n")
+    out = logs.writer(7)
+    out.write("\x1b[31mred\x1b[0m\r\n\x00a\x1b]0;title\x07b\n")
+    await out.flush()
+    for _ in range(9):
+        out.write("0123456789\n")
         await out.flush()
-        for _ in range(9):
-            out.write("0123456789\n")
-            await out.flush()
-
-    asyncio.run(run())
     text = logs.read(7).decode()
     assert text.startswith("red\nab\n0123456789\n")
     assert text.endswith("[the log is too long: the rest isn't kept]\n")
@@ -194,7 +162,7 @@ def test_logs_are_plain_bounded_and_go_with_their_builds(database, tmp_path, mon
 
 
 @pytest.fixture
-def poll(database, tmp_path):
+def poll(world, tmp_path):
     """`poll(61)` lets so many seconds pass and polls what is due, to its end."""
     clock = [10**18]
 
@@ -208,7 +176,7 @@ def poll(database, tmp_path):
 
     run.queued, run.folder = [], scratch(tmp_path)
     run.poller = Poller(
-        database=database,
+        database=world.database,
         sealer=SEALER,
         checkout=checkout(tmp_path),
         scratch=run.folder,
@@ -219,89 +187,82 @@ def poll(database, tmp_path):
     return run
 
 
-def _link(database, url, repository_id=1):
-    def link(connection):
-        sources.link(connection, repository_id, GitRemote(url, "file"), who="alice", sealer=SEALER)
-        sources.set_poll(connection, repository_id, 60)
-
-    database.write_now(link)
+def _link(world, url, repository_id=1):
+    world.write(sources.link, repository_id, GitRemote(url, "file"), who="alice", sealer=SEALER)
+    world.write(sources.set_poll, repository_id, 60)
 
 
-def _build_by_hand(database, repository):
+def _build_by_hand(world, repository):
     git(repository, "commit", "-q", "--allow-empty", "-m", "four")
     commit = git(repository, "rev-parse", "HEAD")
-    for build in database.write_now(lambda c: start_builds(c, 1, "branch", "main", who="alice")):
-        database.write_now(partial(queue.note_commit, build_id=build, commit=commit))
-        database.write_now(partial(queue.finish, build_id=build, state=BuildStatus.SUCCESS))
+    for build in world.write(start_builds, 1, "branch", "main", who="alice"):
+        world.write(queue.note_commit, build_id=build, commit=commit)
+        world.write(queue.finish, build_id=build, state=BuildStatus.SUCCESS)
 
 
-def test_polling_builds_what_moved_and_not_what_was_there(database, repository, poll):
-    _link(database, f"file://{repository}")
+def test_polling_builds_what_moved_and_not_what_was_there(world, repository, poll):
+    _link(world, f"file://{repository}")
     rules = [BuildRule("branch", "main", "latest"), BuildRule("tag", "/^v/", "{sourceref}")]
     rules.append(BuildRule("branch", "main", "x", autobuild=False))
-    database.write_now(lambda c: sources.set_rules(c, 1, rules))
+    world.write(sources.set_rules, 1, rules)
     poll()
-    assert not states(database), "the first look only takes note"
+    assert not states(world), "the first look only takes note"
     git(repository, "commit", "-q", "--allow-empty", "-m", "two")
     git(repository, "tag", "v2")
     poll()
-    assert not states(database), "not before its time"
+    assert not states(world), "not before its time"
     poll(61)
-    listed = database.read_now(lambda c: queue.list_builds(c, 1))[0]
+    listed = world.read(queue.list_builds, 1)[0]
     assert sorted((each.source_ref, each.tag, each.trigger) for each in listed) == [
         ("main", "latest", "poll"),
         ("v2", "v2", "poll"),
     ]
     assert poll.queued == [1]
     poll(61)
-    assert len(states(database)) == 2
+    assert len(states(world)) == 2
     git(repository, "commit", "-q", "--allow-empty", "-m", "three")
     commit = git(repository, "rev-parse", "HEAD")
-
-    def told(connection):
-        sources.note_ref(connection, 1, "refs/heads/main", commit)
-        return enqueue_matching(connection, 1, MAIN, commit, Trigger.PUSH)
-
-    database.write_now(queue.claim)
-    database.write_now(queue.claim)
-    assert len(database.write_now(told)) == 1
+    world.write(queue.claim)
+    world.write(queue.claim)
+    world.write(sources.note_ref, 1, "refs/heads/main", commit)
+    assert len(world.write(enqueue_matching, 1, MAIN, commit, Trigger.PUSH)) == 1
     poll(61)
-    assert len(states(database)) == 3, "what a trigger told of isn't found again"
-    _build_by_hand(database, repository)
-    made = len(states(database))
+    assert len(states(world)) == 3, "what a trigger told of isn't found again"
+    _build_by_hand(world, repository)
+    made = len(states(world))
     poll(61)
-    assert len(states(database)) == made, "nor what somebody had built"
+    assert len(states(world)) == made, "nor what somebody had built"
     git(repository, "reset", "-q", "--hard", "HEAD^")
     poll(61)
-    assert len(states(database)) == made + 1, "an older commit is built again"
+    assert len(states(world)) == made + 1, "an older commit is built again"
     (repository / ".git").rename(repository / "gone")
     poll(61)
-    found = database.read_now(lambda c: sources.get(c, 1))
+    found = world.read(sources.get, 1)
     assert "does not appear to be a git repository" in found.poll_error
     assert not list(poll.folder.iterdir())
 
 
-def test_polling_builds_nothing_for_who_lost_the_right(database, repository, poll):
-    _link(database, f"file://{repository}")
+def test_polling_builds_nothing_for_who_lost_the_right(world, repository, poll):
+    _link(world, f"file://{repository}")
     poll()
-    database.write_now(lambda c: sources._set(c, 1, linked_by="bob"))
+    world.write(sources._set, 1, linked_by="bob")
     git(repository, "commit", "-q", "--allow-empty", "-m", "two")
     poll(61)
-    assert not states(database)
-    assert "bob linked" in database.read_now(lambda c: sources.get(c, 1)).poll_error
-    _link(database, f"file://{repository}")
+    assert not states(world)
+    assert "bob linked" in world.read(sources.get, 1).poll_error
+    _link(world, f"file://{repository}")
     poll()
-    assert len(states(database)) == 1, "what moved meanwhile is built for who took it over"
+    assert len(states(world)) == 1, "what moved meanwhile is built for who took it over"
 
 
-def test_a_git_server_that_hangs_or_breaks_keeps_no_other_waiting(database, poll):
+def test_a_git_server_that_hangs_or_breaks_keeps_no_other_waiting(world, poll):
     hosts = ["hangs"] * (PER_HOST + 2) + ["breaks", "answers"]
     looked = []
 
     def link(host):
         name = f"team/{os.urandom(4).hex()}"
-        made = database.write_now(lambda c: shown_repository(c, name))
-        _link(database, f"https://{host}.invalid/x", made)
+        made = world.write(shown_repository, name)
+        _link(world, f"https://{host}.invalid/x", made)
         return made
 
     async def refs(remote, _scratch, key):
@@ -322,4 +283,23 @@ def test_a_git_server_that_hangs_or_breaks_keeps_no_other_waiting(database, poll
     poll.poller._checkout = SimpleNamespace(refs=refs)
     asyncio.run(run())
     assert sorted(looked) == ["answers", "breaks", *["hangs"] * PER_HOST, "later"], "each once"
-    assert "went wrong" in database.read_now(lambda c: sources.get(c, ids["breaks"])).poll_error
+    assert "went wrong" in world.read(sources.get, ids["breaks"]).poll_error
+
+
+def test_a_poll_may_begin_while_leftovers_are_removed(tmp_path, monkeypatch):
+    scratch = tmp_path / "scratch"
+    (scratch / "1-left" / "tree").mkdir(parents=True)
+    remove = shutil.rmtree
+
+    def remove_slowly(path, **more):
+        remove(path, **more)
+        (scratch / "poll-x").mkdir(parents=True)
+
+    monkeypatch.setattr(shutil, "rmtree", remove_slowly)
+    _clear(scratch)
+    assert [each.name for each in scratch.iterdir()] == ["poll-x"]
+
+
+def test_the_scratch_folder_is_made(tmp_path):
+    _clear(tmp_path / "new" / "scratch")
+    assert (tmp_path / "new" / "scratch").stat().st_mode & 0o777 == 0o700

@@ -2,10 +2,8 @@
 
 import asyncio
 
-import pytest
 from sqlalchemy import update
 
-from sampan.hub.accounts import users
 from sampan.hub.automation import schema
 from sampan.hub.automation.outgoing import PostOutcome
 from sampan.hub.automation.webhooks.fairness import (
@@ -16,7 +14,6 @@ from sampan.hub.automation.webhooks.fairness import (
     DueDelivery,
     choose,
 )
-from unit.hub.automation.test_webhooks import World
 
 
 def _many(count, *, host="slow", owner=1, start=0):
@@ -50,49 +47,32 @@ def test_among_equals_the_longest_waiting_goes_first():
     assert choose(waiting, []) == waiting[:AT_ONCE]
 
 
-@pytest.fixture
-def world(tmp_path):
-    found = World(tmp_path)
-    found.repository_id = found.repository()
-    yield found
-    found.database.close()
-
-
-def test_thousands_for_a_slow_receiver_don_t_hide_the_others(world):
+async def test_thousands_for_a_slow_receiver_don_t_hide_the_others(world):
     """The slow receiver's deliveries have waited longer, and its first ones never come back."""
     for number in range(3):
         world.hook(f"slow{number}", "https://slow.example/")
-    for number in range(400):
-        world.push(str(number))
+    world.push(*map(str, range(400)))
+    release = asyncio.Event()
 
-    async def run():
-        release = asyncio.Event()
+    async def post(url, body, headers):
+        world.got.append(url)
+        if "slow" in url:
+            await release.wait()
+        return PostOutcome(200, "", "", 5)
 
-        async def post(url, body, headers):
-            world.got.append(url)
-            if "slow" in url:
-                await release.wait()
-            return PostOutcome(200, "", "", 5)
-
-        world.post = post
-        async with asyncio.TaskGroup() as tasks:
-            for _ in range(5):  # the outbox, a part of it each time; then what is due
-                await world.dispatcher.round(tasks)
-            slow = len(world.got)
-            world.database.write_now(
-                lambda connection: users.create(connection, "bob", password_hash="x")
-            )
-            world.repository_id = world.repository("bob/app")
-            world.hook("quick", "https://quick.example/")
-            world.push("1")
-            world.now += 60 * SECOND_NS
-            for _ in range(3):
-                await world.dispatcher.round(tasks)
-                await asyncio.sleep(0.01)
-            assert world.got[slow:] == ["https://quick.example/"]
-            assert slow == PER_HOST
-            release.set()
-            world.database.write_now(lambda c: c.execute(update(schema.webhook_deliveries).values(
-                state="failed", next_try_ns=None)))  # fmt: skip
-
-    asyncio.run(run())
+    world.post = post
+    async with asyncio.TaskGroup() as tasks:
+        for _ in range(5):  # the outbox, a part of it each time; then what is due
+            await world.dispatcher.round(tasks)
+        slow = len(world.got)
+        world.add_repository("bob/app")
+        world.hook("quick", "https://quick.example/")
+        world.push("1")
+        world.now += 60 * SECOND_NS
+        for _ in range(3):
+            await world.dispatcher.round(tasks)
+            await asyncio.sleep(0.01)
+        assert world.got[slow:] == ["https://quick.example/"]
+        assert slow == PER_HOST
+        release.set()
+        world.execute(update(schema.webhook_deliveries).values(state="failed", next_try_ns=None))

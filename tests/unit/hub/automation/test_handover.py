@@ -1,17 +1,14 @@
 """An organisation's webhooks and builds go on when their maker leaves, or an owner is told."""
 
-import re
-
 import pytest
 
-from sampan.hub.accounts import organisation_tokens, organisations, teams, users
-from sampan.hub.accounts.permissions import OrgRole, Role
-from sampan.hub.accounts.repository_access import find_repository
+from sampan.hub.accounts import organisation_tokens
+from sampan.hub.accounts.permissions import Role
 from sampan.hub.automation import schema
 from sampan.hub.automation_setup import _BuildTokens
 from sampan.hub.commands.accounts import organisation_entry
-from unit.hub.automation.test_rights import tell
-from unit.hub.whole import Tool, Visitor, WholeHub
+from unit.hub.automation.local_git import tell
+from unit.hub.whole import Tool, Visitor, WholeHub, resource
 
 BASE = "/v2/repositories/crew/shop"
 SOURCE = "https://git.example.org/shop.git"
@@ -22,24 +19,15 @@ HOOK = "https://ci.example.org/deploy"
 def yard(tmp_path):
     """olga owns crew, eddy is its editor; both are for its shop."""
     with WholeHub(tmp_path, "olga eddy", admin="admiral") as hub:
-
-        def work(connection):
-            made = organisations.create(connection, "crew", owner=users.get(connection, "olga"))
-            eddy = users.get(connection, "eddy")
-            organisations.set_member(connection, made, eddy, OrgRole.EDITOR)
-
-        hub.database.write_now(work)
+        hub.organise("crew", "olga", eddy="editor")
         hub.push("crew/shop", "1.0", who="eddy")
         yield hub
 
 
 def set_up(hub, who):
     tool = Tool(hub, who)
-    hub.source = tool.call("PUT", f"{BASE}/autobuild", source_url=SOURCE).json
-    hooks = [{"name": "deploy", "hook_url": HOOK}]
-    assert (
-        tool.call("POST", f"{BASE}/webhook_pipeline", name="deploy", webhooks=hooks).status == 201
-    )
+    hub.source = tool.put(f"{BASE}/autobuild", source_url=SOURCE).json
+    assert tool.add_webhook("crew/shop", "deploy", HOOK).status == 201
 
 
 def is_on(hub):
@@ -49,21 +37,13 @@ def is_on(hub):
     return "deploy" in visitor.page and "may no longer" not in visitor.page
 
 
-def press(visitor, path, **button):
-    """A button of the question, which has the first form's fields."""
-    hidden = re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', visitor.page)
-    return visitor.send(path, **{**dict(hidden), **button})
-
-
 def test_builds_of_an_editor_are_taken_over_at_the_removal(yard):
     set_up(yard, "eddy")
     olga = Visitor(yard, "olga")
-    olga.submit("/u/crew/members", member="eddy", role="none")
-    assert SOURCE in olga.page
+    assert SOURCE in olga.submit("/u/crew/members", member="eddy", role="none")
     assert HOOK not in olga.page, "the webhook is the organisation's already"
     assert tell(yard).status == 202, "nothing is done before the answer"
-    press(olga, "/u/crew/members", automation="take")
-    assert "/u/eddy" not in olga.page
+    assert "/u/eddy" not in olga.press("/u/crew/members", automation="take")
     assert tell(yard).status == 202
     assert is_on(yard)
 
@@ -73,31 +53,28 @@ def test_builds_stop_if_the_owner_says_so(yard):
     olga = Visitor(yard, "olga")
     olga.submit("/u/crew/members", member="eddy", role="member")
     assert "Change the role of eddy?" in olga.page
-    press(olga, "/u/crew/members", automation="leave")
+    olga.press("/u/crew/members", automation="leave")
     assert tell(yard).status == 403
 
 
 def test_what_an_owner_set_up_is_no_question(yard):
     set_up(yard, "olga")
     yard.user("otto")
-    Tool(yard, "olga").call("PUT", "/v2/orgs/crew/members/otto", role="owner")
+    Tool(yard, "olga").put("/v2/orgs/crew/members/otto", role="owner")
     otto = Visitor(yard, "otto")
-    otto.submit("/u/crew/members", member="olga", role="none")
-    assert "/u/olga" not in otto.page
+    assert "/u/olga" not in otto.submit("/u/crew/members", member="olga", role="none")
     assert tell(yard).status == 202
 
 
 def test_tokens_that_an_owner_made_are_shown_at_the_removal(yard):
     yard.user("otto")
     olga, otto = Tool(yard, "olga"), Visitor(yard, "otto")
-    olga.call("PUT", "/v2/orgs/crew/members/otto", role="owner")
-    resources = [{"type": "TYPE_REPO", "path": "crew/*", "scopes": ["scope-image-pull"]}]
-    made = olga.call("POST", "/v2/orgs/crew/access-tokens", label="CI", resources=resources)
+    olga.put("/v2/orgs/crew/members/otto", role="owner")
+    resources = [resource("crew/*", "pull")]
+    made = olga.post("/v2/orgs/crew/access-tokens", label="CI", resources=resources)
     assert made.status == 201, made.body
-    otto.submit("/u/crew/members", member="olga", role="none")
-    assert "crew: CI" in otto.page
-    press(otto, "/u/crew/members", automation="leave")
-    assert "/u/olga" not in otto.page
+    assert "crew: CI" in otto.submit("/u/crew/members", member="olga", role="none")
+    assert "/u/olga" not in otto.press("/u/crew/members", automation="leave")
 
 
 def test_webhooks_that_older_hubs_kept_for_a_person_are_the_organisation_s(yard):
@@ -107,10 +84,10 @@ def test_webhooks_that_older_hubs_kept_for_a_person_are_the_organisation_s(yard)
         connection.exec_driver_sql("UPDATE webhooks SET creator = 'eddy'")
         schema._give_to_organisations(connection)
 
-    yard.database.write_now(work)
-    assert Tool(yard, "olga").call("DELETE", "/v2/orgs/crew/members/eddy").status == 204
+    yard.write(work)
+    assert Tool(yard, "olga").delete("/v2/orgs/crew/members/eddy").status == 204
     assert is_on(yard)
-    said = Tool(yard, "olga").call("GET", "/v2/auditlogs/crew?action=repo.stopped").json["logs"]
+    said = Tool(yard, "olga").get("/v2/auditlogs/crew?action=repo.stopped").json["logs"]
     assert [each["action_description"] for each in said] == [
         "stopped automated builds of crew/shop: eddy lost the right"
     ]
@@ -119,11 +96,9 @@ def test_webhooks_that_older_hubs_kept_for_a_person_are_the_organisation_s(yard)
 def test_two_factor_codes_ask_about_who_has_none(yard):
     set_up(yard, "eddy")
     admiral = Visitor(yard, "admiral")
-    admiral.open("/u/crew/settings")
-    admiral.send("/u/crew/codes", needed="yes")
-    assert SOURCE in admiral.page
+    assert SOURCE in admiral.send("/u/crew/codes", needed="yes")
     assert tell(yard).status == 202
-    press(admiral, "/u/crew/codes", automation="take")
+    admiral.press("/u/crew/codes", automation="take")
     assert tell(yard).status == 202
     assert "Required" in admiral.page
 
@@ -133,64 +108,54 @@ def test_an_administrator_hears_what_an_account_leaves_behind(yard, action):
     """In somebody else's own repository it waits for that owner."""
     set_up(yard, "eddy")
     yard.push("olga/own", "1", who="olga")
-
-    def let(connection):
-        own = find_repository(connection, "olga", "own")
-        teams.set_collaborator(connection, own.id, users.get(connection, "eddy"), Role.ADMIN)
-
-    yard.database.write_now(let)
-    hooks = [{"name": "private", "hook_url": HOOK}]
-    path = "/v2/repositories/olga/own/webhook_pipeline"
-    assert Tool(yard, "eddy").call("POST", path, name="private", webhooks=hooks).status == 201
+    yard.share("olga/own", "eddy", Role.ADMIN)
+    assert Tool(yard, "eddy").add_webhook("olga/own", "private", HOOK).status == 201
     admiral = Visitor(yard, "admiral")
-    admiral.open("/admin/users")
-    admiral.send("/admin/users/eddy", action=action, sure="yes")
-    assert SOURCE in admiral.page
+    assert SOURCE in admiral.send("/admin/users/eddy", action=action, sure="yes")
     assert "olga can switch it on again" in admiral.page
-    press(admiral, "/admin/users/eddy", automation="take")
+    admiral.press("/admin/users/eddy", automation="take")
     assert tell(yard).status == 202
     olga = Visitor(yard, "olga")
-    olga.open("/r/olga/own/webhooks")
-    assert "eddy may no longer change this repository" in olga.page
+    assert "eddy may no longer change this repository" in olga.open("/r/olga/own/webhooks")
 
 
 def test_by_the_api_one_asks_first(yard):
     set_up(yard, "eddy")
     olga, member = Tool(yard, "olga"), "/v2/orgs/crew/members/eddy"
-    asked = olga.call("DELETE", f"{member}?automation=ask")
+    asked = olga.delete(f"{member}?automation=ask")
     assert asked.status == 409
     assert "automated builds of crew/shop" in asked.json["message"]
     admiral, codes = Tool(yard, "admiral"), "/v2/orgs/crew?automation=ask"
-    assert admiral.call("PATCH", codes, two_factor_required=True).status == 409
-    assert olga.call("DELETE", f"{member}?automation=perhaps").status == 400
+    assert admiral.patch(codes, two_factor_required=True).status == 409
+    assert olga.delete(f"{member}?automation=perhaps").status == 400
     assert tell(yard).status == 202
-    assert olga.call("DELETE", f"{member}?automation=take").status == 204
+    assert olga.delete(f"{member}?automation=take").status == 204
     assert tell(yard).status == 202
-    said = olga.call("GET", "/v2/auditlogs/crew?action=repo.taken").json["logs"]
+    said = olga.get("/v2/auditlogs/crew?action=repo.taken").json["logs"]
     assert "automated builds of crew/shop from eddy to crew" in said[0]["action_description"]
 
 
 def test_the_organisation_builds_with_its_own_images_only(yard):
     yard.push("olga/secret", "1", who="olga")
-    Tool(yard, "olga").call("PATCH", "/v2/repositories/olga/secret", is_private=True)
-    caller = yard.database.read_now(lambda c: organisation_tokens.find_itself(c, "crew"))
+    Tool(yard, "olga").patch("/v2/repositories/olga/secret", is_private=True)
+    caller = yard.read(organisation_tokens.find_itself, "crew")
     tokens = _BuildTokens(yard.services.signer)
     pull = tokens.to_pull(caller, 600)
 
     def reads(name):
         form = f"grant_type=refresh_token&refresh_token={pull}&scope=repository:{name}:pull"
         kind = "application/x-www-form-urlencoded"
-        token = yard.call("POST", "/token", form.encode(), Content_Type=kind).json["token"]
+        token = yard.post("/token", form.encode(), Content_Type=kind).json["token"]
         path = f"/v2/{name}/manifests/1"
-        return yard.call("GET", path, Authorization=f"Bearer {token}").status
+        return yard.get(path, Authorization=f"Bearer {token}").status
 
     yard.push("crew/base", "1", who="olga")
-    Tool(yard, "olga").call("PATCH", "/v2/repositories/crew/base", is_private=True)
+    Tool(yard, "olga").patch("/v2/repositories/crew/base", is_private=True)
     assert (reads("crew/base"), reads("olga/secret")) == (200, 401)
     push = f"Bearer {tokens.to_push(caller, 'crew/shop', 1800)}"
     start = "/v2/crew/shop/blobs/uploads/"
-    assert yard.call("POST", start, Authorization=push).status == 202
-    assert yard.call("POST", "/v2/crew/base/blobs/uploads/", Authorization=push).status == 401
+    assert yard.post(start, Authorization=push).status == 202
+    assert yard.post("/v2/crew/base/blobs/uploads/", Authorization=push).status == 401
 
 
 @pytest.mark.parametrize("more", [[], ["--take-over"]])

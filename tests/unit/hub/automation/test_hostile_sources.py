@@ -4,33 +4,10 @@ import asyncio
 
 import pytest
 
-from sampan.hub.automation.addresses import AddressGuard
-from sampan.hub.automation.builds.checkout import Checkout
 from sampan.hub.automation.builds.remotes import BadSourceUrl, parse_remote
-from sampan.hub.automation.builds.rules import SourceRef
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.git import Git, GitFailed
-from unit.hub.automation.local_git import git
-
-MAIN = SourceRef("branch", "main")
-
-
-def repository(folder, content):
-    folder.mkdir(parents=True)
-    git(folder, "init", "-q", "-b", "main")
-    (folder / "file").write_text(content)
-    git(folder, "add", "-A")
-    git(folder, "commit", "-q", "-m", "one")
-    return folder
-
-
-def link(outer, name, path, source):
-    """A submodule as a hostile author writes it: with an index entry made by hand."""
-    head = git(source, "rev-parse", "HEAD")
-    git(outer, "update-index", "--add", "--cacheinfo", f"160000,{head},{path}")
-    with (outer / ".gitmodules").open("a") as out:
-        out.write(f'[submodule "{name}"]\n\tpath = "{path}"\n\turl = "file://{source}"\n')
-    git(outer, "add", ".gitmodules")
+from unit.hub.automation.local_git import git, init
+from unit.hub.automation.test_sources import check_out, link
 
 
 @pytest.mark.parametrize(
@@ -57,14 +34,14 @@ def test_hosts_that_are_read_by_all_alike(url):
 
 @pytest.mark.parametrize("tail", ["open/%2e%2e/closed", "open/%2E./closed"])
 def test_a_file_url_can_t_leave_its_folder_by_encoding(tmp_path, tail):
-    repository(tmp_path / "closed", "secret")
+    init(tmp_path / "closed")
     (tmp_path / "open").mkdir()
     with pytest.raises(BadSourceUrl, match="closed on this hub"):
         parse_remote(f"file://{tmp_path}/{tail}", [tmp_path / "open"])
 
 
 def test_a_file_url_names_no_host_and_keeps_odd_names(tmp_path):
-    place = repository(tmp_path / "open" / "100% mine", "x")
+    place = init(tmp_path / "open" / "100% mine")
     with pytest.raises(BadSourceUrl, match="file:///path"):
         parse_remote(f"file://etc{tmp_path}/open", [tmp_path / "open"])
     remote = parse_remote(f"file://{tmp_path}/open/100%25%20mine", [tmp_path / "open"])
@@ -73,53 +50,25 @@ def test_a_file_url_names_no_host_and_keeps_odd_names(tmp_path):
     assert git(tmp_path, "ls-remote", remote.url)
 
 
-def test_a_submodule_s_path_takes_no_other_submodule_along(tmp_path):
-    good = repository(tmp_path / "open" / "good", "good")
-    closed = repository(tmp_path / "closed", "secret")
-    outer = repository(tmp_path / "open" / "outer", "outer")
-    link(outer, "first", "? ", good)
-    link(outer, "second", "z", closed)
-    git(outer, "commit", "-q", "-m", "two")
-    found = Checkout(
-        guard=AddressGuard(),
-        folders=(tmp_path / "open",),
-        known_hosts=tmp_path / "known_hosts",
-        workers=Workers(),
-    )
-    scratch = tmp_path / "scratch"
-    scratch.mkdir()
-    remote = parse_remote(f"file://{outer}", [tmp_path / "open"])
-    with pytest.raises(BadSourceUrl, match="closed on this hub"):
-        asyncio.run(found.tree(remote, MAIN, scratch, key=""))
-    assert (scratch / "tree" / "? " / "file").read_text() == "good"
-    assert not (scratch / "tree" / "z" / "file").exists(), "fetched before it was looked at"
-
-
-def test_passwords_in_addresses_are_hidden_in_what_the_hub_says(tmp_path):
-    outer = repository(tmp_path / "open" / "outer", "x")
-    (outer / ".gitmodules").write_text(
-        '[submodule "s"]\n\tpath = s\n\turl = https://ann:ahoy@h.example/s\n'
-    )
-    head = git(outer, "rev-parse", "HEAD")
-    git(outer, "update-index", "--add", "--cacheinfo", f"160000,{head},s")
-    git(outer, "add", ".gitmodules")
-    git(outer, "commit", "-q", "-m", "two")
-    found = Checkout(
-        guard=AddressGuard(),
-        folders=(tmp_path / "open",),
-        known_hosts=tmp_path / "known",
-        workers=Workers(),
-    )
-    remote = parse_remote(f"file://{outer}", [tmp_path / "open"])
-    scratch = tmp_path / "scratch"
-    scratch.mkdir()
+def test_passwords_in_addresses_are_hidden_in_what_the_hub_says(tmp_path, repository):
+    link(repository, "s", "s", repository, "https://ann:ahoy@h.example/s")
     with pytest.raises(BadSourceUrl, match=r"submodule https://\w+:\w+@h\.example/s") as refused:
-        asyncio.run(found.tree(remote, MAIN, scratch, key=""))
+        check_out(tmp_path, repository)
     assert "ahoy" not in refused.value.message
 
 
 def test_git_s_own_words_are_shown_without_passwords(tmp_path):
-    folder = repository(tmp_path / "x", "x")
+    folder = init(tmp_path / "x")
     with pytest.raises(GitFailed, match="No such remote 'https://") as failed:
         asyncio.run(Git(folder, home=tmp_path).run("remote", "get-url", "https://ann:ahoy@h/x"))
     assert "ahoy" not in failed.value.message
+
+
+def test_a_submodule_is_no_file_of_this_machine_and_takes_no_other_along(tmp_path, repository):
+    link(repository, "first", "? ", init(tmp_path / "open" / "good", file="good"))
+    link(repository, "second", "z", init(tmp_path / "closed", file="secret"))
+    with pytest.raises(BadSourceUrl, match="file URLs are closed on this hub"):
+        check_out(tmp_path, repository)
+    tree = tmp_path / "scratch" / "tree"
+    assert (tree / "? " / "file").read_text() == "good"
+    assert not (tree / "z" / "file").exists(), "fetched before it was looked at"

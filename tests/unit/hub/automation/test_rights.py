@@ -1,15 +1,11 @@
 """Automation acts with the rights that an account has at that moment, not once had."""
 
-import hashlib
-import hmac
-import json
-
 import pytest
 
-from sampan.hub.accounts import teams, users
+from sampan.hub.accounts import users
 from sampan.hub.accounts.permissions import Role
-from sampan.hub.accounts.repository_access import find_repository
 from sampan.hub.accounts.scopes import Grant
+from unit.hub.automation.local_git import tell
 from unit.hub.whole import Tool, Visitor, WholeHub
 
 BASE = "/v2/repositories/alice/app"
@@ -22,38 +18,20 @@ def yard(tmp_path):
     with WholeHub(tmp_path, "alice bob", private_by_default=True) as hub:
         hub.push("alice/app", "1.0", who="alice")
         let(hub, Role.ADMIN)
-        hub.source = Tool(hub, "bob").call("PUT", f"{BASE}/autobuild", source_url=SOURCE).json
+        hub.source = Tool(hub, "bob").put(f"{BASE}/autobuild", source_url=SOURCE).json
         yield hub
 
 
 def let(hub, role):
-    def work(connection):
-        found = find_repository(connection, "alice", "app")
-        teams.set_collaborator(connection, found.id, users.get(connection, "bob"), role)
-
-    hub.database.write_now(work)
-
-
-def switch_off(hub):
-    bob = hub.database.read_now(lambda c: users.get(c, "bob"))
-    hub.database.write_now(lambda c: users.set_flags(c, bob.id, is_active=False))
+    hub.share("alice/app", "bob", role)
 
 
 WAYS = {
     "collaborator no more": lambda hub: let(hub, None),
     "may only push": lambda hub: let(hub, Role.WRITE),
-    "switched off": switch_off,
-    "removed": lambda hub: hub.database.write_now(lambda c: users.remove(c, "bob")),
+    "switched off": lambda hub: hub.write(users.set_flags, hub.account("bob").id, is_active=False),
+    "removed": lambda hub: hub.write(users.remove, "bob"),
 }
-
-
-def tell(hub):
-    """bob's git server, of a push."""
-    body = json.dumps({"ref": "refs/heads/main", "after": "a" * 40}).encode()
-    proof = hmac.new(hub.source["trigger_secret"].encode(), body, hashlib.sha256).hexdigest()
-    path = "/hooks/" + hub.source["trigger_url"].partition("/hooks/")[2]
-    sign = f"sha256={proof}"
-    return hub.call("POST", path, body, X_GitHub_Event="push", X_Hub_Signature_256=sign)
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -62,20 +40,19 @@ def test_the_source_of_who_lost_the_right_is_not_built(yard, way):
     WAYS[way](yard)
     assert tell(yard).status == 403
     alice = Tool(yard, "alice")
-    assert alice.call("GET", f"{BASE}/builds").json["count"] == 1
-    refused = alice.call("POST", f"{BASE}/builds", source_name="main")
+    assert alice.get(f"{BASE}/builds").json["count"] == 1
+    refused = alice.post(f"{BASE}/builds", source_name="main")
     assert refused.status == 400
     assert "bob linked the source and may no longer change alice/app" in refused.json["message"]
     # until somebody who may takes it over
     visitor = Visitor(yard, "alice")
-    visitor.open("/r/alice/app/builds")
-    assert "bob linked the source" in visitor.page
+    assert "bob linked the source" in visitor.open("/r/alice/app/builds")
     assert visitor.send("/r/alice/app/builds/source", url=SOURCE).status == 200
     assert tell(yard).status == 202
 
 
 def test_giving_the_same_address_takes_a_source_from_nobody_who_has_the_right(yard):
-    Tool(yard, "alice").call("PUT", f"{BASE}/autobuild", source_url=SOURCE, envvars={"A": "1"})
+    Tool(yard, "alice").put(f"{BASE}/autobuild", source_url=SOURCE, envvars={"A": "1"})
     let(yard, None)
     assert tell(yard).status == 403, "it still was bob's"
 
@@ -84,9 +61,7 @@ def test_a_token_for_a_long_push_ends_with_the_right(yard):
     def put(life_s):
         grant = Grant("repository", "alice/app", ("pull", "push"))
         token = yard.services.signer.registry_token("bob", "sampan-hub", [grant], life_s=life_s)
-        return yard.call(
-            "POST", "/v2/alice/app/blobs/uploads/", Authorization=f"Bearer {token}"
-        ).status
+        return yard.post("/v2/alice/app/blobs/uploads/", Authorization=f"Bearer {token}").status
 
     assert put(1800) == 202
     let(yard, Role.READ)

@@ -1,4 +1,4 @@
-"""Allowed addresses of sources, checkouts and build contexts, with local repositories."""
+"""Addresses of sources, checkouts and build contexts, with local and with hostile repositories."""
 
 import asyncio
 import os
@@ -14,32 +14,39 @@ from sampan.hub.automation.builds.context import NoContext, NoDockerfile, pack
 from sampan.hub.automation.builds.remotes import BadSourceUrl, GitRemote, parse_remote
 from sampan.hub.automation.builds.rules import SourceRef
 from sampan.lib.git import GitFailed
-from unit.hub.automation.local_git import checkout, git, scratch
+from unit.hub.automation.local_git import checkout, git, init, scratch
 
 MAIN = SourceRef("branch", "main")
 
 
+def check_out(tmp_path, folder, ref=MAIN, into="scratch"):
+    remote = parse_remote(f"file://{folder}", [tmp_path / "open"])
+    return asyncio.run(checkout(tmp_path).tree(remote, ref, scratch(tmp_path, into), key=""))
+
+
+def link(outer, name, path, source, url=""):
+    """Commit a submodule as a hostile author writes it: with an index entry made by hand."""
+    head = git(source, "rev-parse", "HEAD")
+    git(outer, "update-index", "--add", "--cacheinfo", f"160000,{head},{path}")
+    with (outer / ".gitmodules").open("a") as out:
+        out.write(f'[submodule "{name}"]\n\tpath = "{path}"\n\turl = "{url or source.as_uri()}"\n')
+    git(outer, "add", ".gitmodules")
+    git(outer, "commit", "-q", "-m", name)
+
+
 def test_checking_out_branches_tags_and_submodules(tmp_path, repository):
-    inner = tmp_path / "open" / "inner"
-    inner.mkdir()
-    git(inner, "init", "-q", "-b", "main")
-    (inner / "deep.txt").write_text("deep")
-    git(inner, "add", "-A")
-    git(inner, "commit", "-q", "-m", "inner")
-    git(repository, "submodule", "--quiet", "add", f"file://{inner}", "module")
-    git(repository, "commit", "-q", "-m", "two")
-    remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
-    found = checkout(tmp_path)
-    tree = asyncio.run(found.tree(remote, MAIN, scratch(tmp_path), key=""))
+    link(repository, "module", "module", init(tmp_path / "open" / "inner", deep="deep"))
+    tree = check_out(tmp_path, repository)
     assert tree.commit == git(repository, "rev-parse", "HEAD")
-    assert (tree.path / "module" / "deep.txt").read_text() == "deep"
+    assert (tree.path / "module" / "deep").read_text() == "deep"
     assert not list(tree.path.rglob(".git"))
-    old = asyncio.run(found.tree(remote, SourceRef("tag", "v1"), scratch(tmp_path, "b"), key=""))
+    old = check_out(tmp_path, repository, SourceRef("tag", "v1"), "b")
     assert old.commit == git(repository, "rev-parse", "v1^{commit}")
     assert not (old.path / "module").exists()
     with pytest.raises(RefGone, match="no branch gone"):
-        asyncio.run(found.tree(remote, SourceRef("branch", "gone"), scratch(tmp_path, "c"), key=""))
-    refs = asyncio.run(found.refs(remote, scratch(tmp_path, "d"), key=""))
+        check_out(tmp_path, repository, SourceRef("branch", "gone"), "c")
+    remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
+    refs = asyncio.run(checkout(tmp_path).refs(remote, scratch(tmp_path, "d"), key=""))
     assert refs["refs/tags/v1"] == old.commit, "the commit, not the annotated tag"
 
 
@@ -47,21 +54,7 @@ def test_checking_out_branches_tags_and_submodules(tmp_path, repository):
 def test_a_local_repository_may_be_anybody_s(tmp_path, repository):
     for path in [repository, *repository.rglob("*")]:
         os.chown(path, 65534, 65534, follow_symlinks=False)
-    remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
-    tree = asyncio.run(checkout(tmp_path).tree(remote, MAIN, scratch(tmp_path), key=""))
-    assert (tree.path / "sub" / "x.txt").read_text() == "x"
-
-
-def test_a_submodule_can_t_name_a_file_of_this_machine(tmp_path, repository):
-    secret = tmp_path / "closed"
-    secret.mkdir()
-    git(secret, "init", "-q", "-b", "main")
-    git(secret, "commit", "-q", "--allow-empty", "-m", "x")
-    git(repository, "submodule", "--quiet", "add", f"file://{secret}", "module")
-    git(repository, "commit", "-q", "-m", "two")
-    remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
-    with pytest.raises(BadSourceUrl, match="file URLs are closed"):
-        asyncio.run(checkout(tmp_path).tree(remote, MAIN, scratch(tmp_path), key=""))
+    assert (check_out(tmp_path, repository).path / "sub" / "x.txt").read_text() == "x"
 
 
 @pytest.mark.parametrize("start", ["http://127.0.0.1", "https://127.1", "ssh://localhost"])
@@ -71,38 +64,34 @@ def test_sources_on_this_machine_are_refused(tmp_path, start):
         asyncio.run(checkout(tmp_path).refs(remote, scratch(tmp_path), key=""))
 
 
-def test_git_goes_to_the_address_that_was_checked(tmp_path):
+async def test_git_goes_to_the_address_that_was_checked(tmp_path):
     """The name means nothing to this machine's resolver: only what the guard found is used."""
+    asked = asyncio.Event()
+    lines = []
 
-    async def run():
-        asked = asyncio.Event()
-        lines = []
+    async def serve(reader, writer):
+        lines.append(await reader.readuntil(b"\r\n\r\n"))
+        writer.write(b"HTTP/1.1 302 Found\r\nLocation: /elsewhere\r\n"
+                     b"Content-Length: 0\r\nConnection: close\r\n\r\n")  # fmt: skip
+        await writer.drain()
+        writer.close()
+        await writer.wait_closed()
+        asked.set()
 
-        async def serve(reader, writer):
-            lines.append(await reader.readuntil(b"\r\n\r\n"))
-            writer.write(b"HTTP/1.1 302 Found\r\nLocation: /elsewhere\r\n"
-                         b"Content-Length: 0\r\nConnection: close\r\n\r\n")  # fmt: skip
-            await writer.drain()
-            writer.close()
-            await writer.wait_closed()
-            asked.set()
+    async def resolve(host, port):
+        return ["127.0.0.2"]
 
-        async def resolve(host, port):
-            return ["127.0.0.2"]
-
-        server = await asyncio.start_server(serve, "127.0.0.2", 0)
-        port = server.sockets[0].getsockname()[1]
-        found = checkout(tmp_path)
-        found.guard = AddressGuard([ip_network("127.0.0.2")], resolve=resolve)
-        remote = parse_remote(f"http://git.invalid:{port}/app.git")
-        with pytest.raises(GitFailed, match=r"302|redirect"):
-            await found.refs(remote, scratch(tmp_path), key="")
-        await asked.wait()
-        assert len(lines) == 1
-        server.close()
-        assert f"Host: git.invalid:{port}".encode() in lines[0]
-
-    asyncio.run(run())
+    server = await asyncio.start_server(serve, "127.0.0.2", 0)
+    port = server.sockets[0].getsockname()[1]
+    found = checkout(tmp_path)
+    found.guard = AddressGuard([ip_network("127.0.0.2")], resolve=resolve)
+    remote = parse_remote(f"http://git.invalid:{port}/app.git")
+    with pytest.raises(GitFailed, match=r"302|redirect"):
+        await found.refs(remote, scratch(tmp_path), key="")
+    await asked.wait()
+    assert len(lines) == 1
+    server.close()
+    assert f"Host: git.invalid:{port}".encode() in lines[0]
 
 
 @pytest.mark.parametrize(

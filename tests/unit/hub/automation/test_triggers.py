@@ -8,6 +8,7 @@ import pytest
 
 from sampan.hub.automation.builds.rules import SourceRef
 from sampan.hub.automation.builds.triggers import BadPayload, NotProven, PushedRef, read_trigger
+from unit.hub.automation.local_git import sign
 
 SECRET = "s3cret"
 COMMIT = "a" * 40
@@ -30,10 +31,6 @@ SERVER = {
 }
 MAIN = PushedRef(SourceRef("branch", "main"), COMMIT)
 V1 = PushedRef(SourceRef("tag", "v1"), COMMIT)
-
-
-def sign(body, secret=SECRET):
-    return "sha256=" + hmac.new(secret.encode(), body, hashlib.sha256).hexdigest()
 
 
 def call(shape, event, *, secret=SECRET, body=None):

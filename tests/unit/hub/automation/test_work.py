@@ -7,12 +7,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 from aiohttp import web
-from cryptography.fernet import Fernet
 
-from sampan.hub.accounts import schema as accounts
-from sampan.hub.accounts import teams, users
+from sampan.hub.accounts import users
 from sampan.hub.accounts.permissions import Role
-from sampan.hub.automation import schema
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.engine import Engine
 from sampan.hub.automation.builds.logs import BuildLogs
@@ -20,15 +17,10 @@ from sampan.hub.automation.builds.queue import Trigger
 from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.rules import BuildRule, SourceRef
 from sampan.hub.automation.builds.work import BuildSettings, BuildWork
-from sampan.hub.automation.sealing import SecretSealer
-from sampan.hub.db import schema as registry
-from sampan.hub.db.engine import HubDatabase, make_default_url
-from sampan.hub.db.migrations import migrate
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.automation.local_git import checkout, scratch
-from unit.hub.running import shown_repository
+from unit.hub.automation.world import SEALER
 
-SEALER = SecretSealer(Fernet.generate_key())
 IMAGE = "sha256:" + "1" * 64
 STAGE = "2" * 12
 NAME = "hub:5000/alice/app"
@@ -99,38 +91,24 @@ def _lines(*messages):
 
 
 @pytest.fixture
-def database(tmp_path, repository):
-    found = HubDatabase(make_default_url(tmp_path), Workers())
-    migrate(found, [registry.PART, accounts.PART, schema.PART])
-
-    def fill(connection):
-        for name in ("alice", "bob"):
-            users.create(connection, name, password_hash="x")
-        let(connection, shown_repository(connection, "alice/app"), Role.ADMIN)
-        remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
-        sources.link(connection, 1, remote, who="bob", sealer=SEALER)
-        own = {"WORD": "ahoy", "BUILDKIT_CACHE_MOUNT_NS": "alice's"}
-        sources.set_arguments(connection, 1, own, SEALER)
-
-    found.write_now(fill)
-    yield found
-    found.close()
+def engine(world, tmp_path, repository):
+    """An engine for the builds of alice/app, whose source bob has linked."""
+    world.write(users.create, "bob", password_hash="x")
+    world.let("bob", Role.ADMIN)
+    remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
+    world.write(sources.link, 1, remote, who="bob", sealer=SEALER)
+    own = {"WORD": "ahoy", "BUILDKIT_CACHE_MOUNT_NS": "alice's"}
+    world.write(sources.set_arguments, 1, own, SEALER)
+    return FakeEngine(tmp_path / "sock")
 
 
-def let(connection, repository_id, role):
-    teams.set_collaborator(connection, repository_id, users.get(connection, "bob"), role)
-
-
-def build(database, tmp_path, engine, *, caching=True, who="bob"):
+def build(world, engine, *, caching=True, who="bob"):
     """How it ended, and its log."""
-    database.write_now(lambda c: sources._set(c, 1, linked_by=who))
+    world.write(sources._set, 1, linked_by=who)
     rule = BuildRule("branch", "main", "latest", build_caching=caching)
-    database.write_now(
-        lambda c: queue.enqueue(
-            c, 1, SourceRef("branch", "main"), rule, "latest", trigger=Trigger.PUSH
-        )
-    )
-    claimed = database.write_now(queue.claim)
+    world.write(queue.enqueue, 1, SourceRef("branch", "main"), rule, "latest", trigger=Trigger.PUSH)
+    claimed = world.write(queue.claim)
+    tmp_path = engine.path.parent
     folder, workers = tmp_path / "builds", Workers()
     folder.mkdir(exist_ok=True)
     logs = BuildLogs(folder, workers)
@@ -140,7 +118,7 @@ def build(database, tmp_path, engine, *, caching=True, who="bob"):
         async with engine.serving() as client:
             work = BuildWork(
                 BuildSettings(registry="hub:5000", scratch=place, folders=(tmp_path / "open",)),
-                database=database,
+                database=world.database,
                 workers=workers,
                 sealer=SEALER,
                 checkout=checkout(tmp_path),
@@ -151,13 +129,12 @@ def build(database, tmp_path, engine, *, caching=True, who="bob"):
             return await work.run(claimed)
 
     ending = asyncio.run(run())
-    database.write_now(lambda c: queue.finish(c, claimed.id, ending.state))
+    world.write(queue.finish, claimed.id, ending.state)
     return ending, logs.read(claimed.id).decode()
 
 
-def test_a_build_takes_from_the_engine_only_what_its_account_left(database, tmp_path):
-    engine = FakeEngine(tmp_path / "sock")
-    ending, log = build(database, tmp_path, engine)
+def test_a_build_takes_from_the_engine_only_what_its_account_left(world, engine):
+    ending, log = build(world, engine)
     assert (ending.state, ending.digest) == ("success", "sha256:d")
     assert "[WORD] were not consumed" in log
     asked = engine.build
@@ -169,37 +146,35 @@ def test_a_build_takes_from_the_engine_only_what_its_account_left(database, tmp_
     assert engine.credentials["hub:5000"]["identitytoken"] == "bob pulls"
     kept = [f"{asked['t']}:stage-0"]
     assert [*engine.names] == kept, "nobody finds it by the repository's name"
-    build(database, tmp_path, engine)
+    build(world, engine)
     assert json.loads(engine.build["cachefrom"]) == [asked["t"], *kept]
     # another account's source, or one that isn't to be cached
-    build(database, tmp_path, engine, who="alice")
+    build(world, engine, who="alice")
     assert engine.build["t"] != asked["t"]
     assert json.loads(engine.build["buildargs"])["BUILDKIT_CACHE_MOUNT_NS"] != space
-    build(database, tmp_path, engine, caching=False)
+    build(world, engine, caching=False)
     assert engine.build["nocache"] == "1"
     assert not {"t", "cachefrom"} & engine.build.keys()
 
 
-def test_what_was_built_is_pushed_though_others_pull_the_name_meanwhile(database, tmp_path):
-    engine = FakeEngine(tmp_path / "sock")
+def test_what_was_built_is_pushed_though_others_pull_the_name_meanwhile(world, engine):
     engine.pulled_by_others = 1
-    assert build(database, tmp_path, engine)[0].state == "success"
+    assert build(world, engine)[0].state == "success"
     assert engine.asked.count(("POST", f"/images/{NAME}/push")) == 2
     engine.pulled_by_others = 9
-    ending, _ = build(database, tmp_path, engine)
+    ending, _ = build(world, engine)
     assert (ending.state, "try again" in ending.reason) == ("failed", True)
     assert f"{NAME}:latest" not in engine.names
 
 
-def test_a_right_lost_during_the_build_ends_it_before_the_push(database, tmp_path):
-    engine = FakeEngine(tmp_path / "sock")
-    engine.during = lambda: database.write_now(lambda c: let(c, 1, None))
-    ending, _ = build(database, tmp_path, engine)
+def test_a_right_lost_during_the_build_ends_it_before_the_push(world, engine):
+    engine.during = lambda: world.let("bob", None)
+    ending, _ = build(world, engine)
     assert ending.state == "failed"
     assert "bob linked the source and may no longer change alice/app" in ending.reason
     assert ("POST", "/build") in engine.asked
     assert not any(path.endswith("/push") for _, path in engine.asked)
     engine.asked.clear()
-    again, _ = build(database, tmp_path, engine)
+    again, _ = build(world, engine)
     assert again.state == "failed"
     assert not engine.asked, "not even built"

@@ -9,14 +9,15 @@ import pytest
 from sampan.cli.main import main
 from sampan.hub.commands.completion import list_flags
 from sampan.hub.config import make_hub_parser
+from unit.hub.running import PASSWORD
 
 
 @pytest.fixture
 def hub(tmp_path, monkeypatch, capsys):
     """`hub("user", "list")`: status, output, errors; the root holds one account."""
 
-    def run(*words, root=tmp_path):
-        monkeypatch.setattr("sys.stdin", io.StringIO("correct horse 5\n"))
+    def run(*words, root=tmp_path, stdin="correct horse 5\n"):
+        monkeypatch.setattr("sys.stdin", io.StringIO(stdin))
         status = main(["hub", *words, "--root", str(root)], {})
         return status, *capsys.readouterr()
 
@@ -42,9 +43,24 @@ def test_accounts_are_listed_like_everything_else(hub):
     assert [row["Name"] for row in rows] == ["captain", "mate"]
 
 
-def test_organisations_are_too(hub):
-    assert hub("org", "add", "--owner", "captain", "crew")[0] == 0
-    assert hub("org", "list")[1] == "NAME      MEMBERS\ncrew      captain=owner\n"
+def test_organisations_and_their_people_come_and_go(hub):
+    add = ("user", "add", "--password-stdin")
+    assert hub(*add, "captain") == (1, "", "the name captain is taken\n")
+    assert "at least 8 characters" in hub(*add, "mate", stdin="short\n")[2]
+    assert hub("user", "add", "mate")[0] == 125, "no terminal, no --password-stdin"
+    assert hub(*add, "mate")[0] == 0
+    assert hub("org", "add", "--owner", "captain", "crew") == (0, "crew\n", "")
+    assert hub("org", "member", "--role", "editor", "crew", "mate")[0] == 0
+    assert hub("org", "list")[1] == "NAME      MEMBERS\ncrew      captain=owner,mate=editor\n"
+    assert "last owner" in hub("org", "member", "--role", "none", "crew", "captain")[2]
+    assert hub("user", "remove", "captain")[0] == 1
+    assert hub("org", "remove", "crew")[0] == hub("user", "remove", "mate")[0] == 0
+
+
+def test_a_password_is_set_beside_the_running_hub(hub, harbour):
+    words = ("user", "passwd", "--password-stdin", "bob")
+    assert hub(*words, root=harbour.root, stdin="other-Pass-9\n")[0] == 0
+    assert [harbour.knock("bob", each).status for each in (PASSWORD, "other-Pass-9")] == [401, 200]
 
 
 @pytest.mark.parametrize("words", [("user", "list"), ("org", "list"), ("gc",)])

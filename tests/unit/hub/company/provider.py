@@ -3,6 +3,7 @@
 import json
 import ssl
 import threading
+from functools import cache
 from http.client import HTTPSConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, urlsplit
@@ -17,10 +18,16 @@ from pyop.userinfo import Userinfo
 
 CLIENT, SECRET = "sampan-hub", "s3cret: of the/hub"
 AUTHORITY = trustme.CA()
+BACK = "/login/company/back"
+
+
+@cache
+def _generate_key(_name: str):
+    return RSA.generate(2048)
 
 
 def _key(name: str, algorithm: str = "RS256") -> RSAKey:
-    return RSAKey(key=RSA.generate(2048), alg=algorithm, kid=name)
+    return RSAKey(key=_generate_key(name), alg=algorithm, kid=name)
 
 
 class Company:
@@ -82,6 +89,15 @@ class Company:
             extra_scopes={"groups": ["groups"]},
         )
 
+    def configure(self, root, more: str = "") -> None:
+        """Write the logins.toml of a hub in `root`."""
+        AUTHORITY.cert_pem.write_to_path(root / "ca.pem")
+        (root / "secret").write_text(SECRET + "\n")
+        (root / "logins.toml").write_text(
+            f'[oidc]\nissuer = "{self.issuer}"\nclient-id = "{CLIENT}"\n'
+            f'client-secret-file = "secret"\nca = "{root / "ca.pem"}"\n{more}'
+        )
+
     def rotate(self) -> None:
         """Another key from now on; the old one isn't published any more."""
         self._keys += 1
@@ -132,7 +148,7 @@ class Company:
         return f"{back.path}?{back.query}"
 
     def __enter__(self):
-        threading.Thread(target=self._server.serve_forever).start()
+        threading.Thread(target=self._server.serve_forever, args=(0.01,)).start()
         return self
 
     def __exit__(self, *_):

@@ -77,27 +77,16 @@ class Slapd:
         mine.cert_chain_pems[0].write_to_path(self.home / "cert.pem")
         mine.private_key_pem.write_to_path(self.home / "key.pem")
         strict = "security simple_bind=128" if encrypted_only else ""
-        facts = {
-            "home": self.home,
-            "base": BASE,
-            "service": SERVICE,
-            "strict": strict,
-            "most": most,
-        }
+        facts = {"home": self.home, "base": BASE, "service": SERVICE, "most": most}
         self._conf = self.home / "slapd.conf"
-        self._conf.write_text(_CONF.format(**facts))
+        self._conf.write_text(_CONF.format(**facts, strict=strict))
         self.port, self.tls_port = _free_ports()
         self._process = None
         self._run("slapadd", "-f", self._conf, text=_TREE)
 
     def _run(self, name: str, *words: object, text: str = "") -> None:
-        done = subprocess.run(
-            [program(name), *map(str, words)],
-            input=text,
-            text=True,
-            capture_output=True,
-            check=False,
-        )
+        command = [program(name), *map(str, words)]
+        done = subprocess.run(command, input=text, text=True, capture_output=True, check=False)
         assert done.returncode == 0, done.stderr
 
     def _change(self, tool: str, *words: object, text: str = "") -> None:

@@ -1,16 +1,15 @@
 """The company's directory (slapd) as a door of the hub: pages, API, docker's login, tokens."""
 
 import socket
-import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from sampan.cli.main import main
-from sampan.hub.accounts import organisations, users
 from sampan.hub.company.directory import DirectoryAway, LdapDirectory, _make_clause
 from sampan.hub.company.settings import Ldap
 from unit.hub.company.slapd import BASE, SERVICE, SERVICE_PASSWORD, Slapd
-from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub, basic
+from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub
 
 COMPANY = "ahoy-company-1"
 
@@ -50,15 +49,8 @@ def hub(tmp_path_factory, slapd):
         group = "cn=sailors,ou=groups,{BASE}"
         team = "yard/crew"
     """)
-    with WholeHub(root) as found:
-        for name in ("root-admin", "local"):
-            found.user(name, admin=name == "root-admin")
-
-        def organise(connection):
-            owner = users.get(connection, "root-admin")
-            organisations.create(connection, "yard", owner=owner)
-
-        found.database.write_now(organise)
+    with WholeHub(root, "local", admin="root-admin") as found:
+        found.organise("yard", "root-admin")
         yield found
 
 
@@ -67,11 +59,8 @@ def test_people_are_found_by_search_and_checked_by_their_password(slapd, scheme)
     port = slapd.tls_port if scheme == "ldaps" else slapd.port
     found = LdapDirectory(_settings(slapd, server=f"{scheme}://127.0.0.1:{port}"))
     jane = found.check("jane.doe", COMPANY)
-    assert (jane.name, jane.email, jane.full_name) == (
-        "jane.doe",
-        "jane.doe@yard.example",
-        "jane.doe X",
-    )
+    assert (jane.name, jane.full_name) == ("jane.doe", "jane.doe X")
+    assert jane.email == "jane.doe@yard.example"
     assert "sailors" in jane.groups
     for name, secret in (
         ("jane.doe", "wrong"),
@@ -108,13 +97,12 @@ def test_a_server_with_another_s_certificate_gets_no_password(slapd):
 
 
 def test_the_company_s_password_opens_pages_and_docker_s_login(hub):
-    assert hub.call("GET", "/token", Authorization=basic("jane.doe", COMPANY)).status == 200
-    assert hub.call("GET", "/token", Authorization=basic("jane.doe", "wrong")).status == 401
+    assert hub.knock("jane.doe", COMPANY).status == 200
+    assert hub.knock("jane.doe", "wrong").status == 401
     visitor = Visitor(hub)
     visitor.submit("/login", name="Jane.Doe@yard.example", password=COMPANY, next="/u/yard/members")
     assert '<span class="badge">crew</span>' in visitor.page
-    visitor.open("/settings")
-    assert "its password is changed there" in visitor.page
+    assert "its password is changed there" in visitor.open("/settings")
     refused = visitor.send("/settings/password", password=COMPANY, new_password="other-Pass-9")
     assert refused.status == 409, "a second password would never count"
 
@@ -122,29 +110,26 @@ def test_the_company_s_password_opens_pages_and_docker_s_login(hub):
 def test_accounts_of_the_hub_keep_their_passwords(hub):
     for name in ("root-admin", "local"):
         assert Tool(hub, name, PASSWORD).header
-        assert hub.call("GET", "/token", Authorization=basic(name, COMPANY)).status == 401
+        assert hub.knock(name, COMPANY).status == 401
 
 
 def test_who_leaves_the_company_loses_tokens_and_sessions_until_they_are_back(hub, slapd):
     tool = Tool(hub, "brief", COMPANY)
-    made = tool.call("POST", "/v2/access-tokens", token_label="ci", scopes=["repo:read"])
-    header = {"Authorization": basic("brief", made.json["token"])}
+    token = tool.make_token("repo:read", "ci").json["token"]
     hub.services.logins._directory.look_around()
-    assert hub.call("GET", "/token", **header).status == 200
+    assert hub.knock("brief", token).status == 200
     slapd.remove("brief")
     hub.services.logins._directory.look_around()
-    assert hub.call("GET", "/token", **header).status == 401
-    assert tool.call("GET", "/v2/user").status == 401
+    assert hub.knock("brief", token).status == 401
+    assert tool.get("/v2/user").status == 401
     assert Tool(hub, "local", PASSWORD).header
     slapd.add("brief")  # a new entry: another person as far as anybody knows
     hub.services.logins._directory.look_around()
-    assert hub.call("GET", "/token", **header).status == 401
-    assert hub.call("GET", "/token", Authorization=basic("brief", COMPANY)).status == 401
-    admin = Visitor(hub, "root-admin")
-    admin.open("/admin/users/brief")
-    admin.send("/admin/users/brief/unlink")
+    assert hub.knock("brief", token).status == 401
+    assert hub.knock("brief", COMPANY).status == 401
+    Visitor(hub, "root-admin").send("/admin/users/brief/unlink")
     assert Tool(hub, "brief", COMPANY).header, "an administrator gives them the account"
-    assert hub.call("GET", "/token", **header).status == 401, "not the other's tokens"
+    assert hub.knock("brief", token).status == 401, "not the other's tokens"
 
 
 def test_people_are_looked_up_in_a_company_larger_than_a_search_may_show(tmp_path):
@@ -193,13 +178,11 @@ def test_settings_are_tried_by_command(hub, capsys):
 def test_groups_are_looked_at_without_a_sign_in(hub, slapd):
     Tool(hub, "bill", COMPANY)
     admin = Visitor(hub, "root-admin")
-    admin.open("/u/yard/teams/crew")
-    assert 'href="/u/bill"' in admin.page
+    assert 'href="/u/bill"' in admin.open("/u/yard/teams/crew")
     slapd.remove_group("sailors")
     slapd.set_group("sailors", "jane.doe")
     hub.services.logins._directory.look_around()
-    admin.open("/u/yard/members")
-    assert 'href="/u/bill"' not in admin.page
+    assert 'href="/u/bill"' not in admin.open("/u/yard/members")
 
 
 def test_a_directory_that_hangs_keeps_nobody_of_the_hub_waiting(tmp_path):
@@ -208,20 +191,10 @@ def test_a_directory_that_hangs_keeps_nobody_of_the_hub_waiting(tmp_path):
             f'[ldap]\nserver = "ldap-plain://127.0.0.1:{silent.getsockname()[1]}"\n'
             f'base = "{BASE}"\ntimeout = 2\n'
         )
-        with WholeHub(tmp_path, "local") as hub:
-            statuses = []
-
-            def knock(number):
-                header = basic(f"somebody-{number}", COMPANY)
-                statuses.append(hub.call("GET", "/token", Authorization=header).status)
-
-            waiting = [threading.Thread(target=knock, args=(each,)) for each in range(12)]
-            for each in waiting:
-                each.start()
+        with WholeHub(tmp_path, "local") as hub, ThreadPoolExecutor(12) as pool:
+            waiting = [pool.submit(hub.knock, f"somebody-{n}", COMPANY) for n in range(12)]
             assert Tool(hub, "local", PASSWORD).header
-            for each in waiting:
-                each.join()
-            assert statuses == [503] * 12
+            assert [each.result().status for each in waiting] == [503] * 12
             visitor = Visitor(hub)
             visitor.submit("/login", name="jane", password=COMPANY)
             assert "directory can&#39;t be asked" in visitor.page

@@ -3,19 +3,19 @@
 import re
 import socket
 import time
-from urllib.parse import urlencode
+from unittest.mock import patch
 
 import jwt
 import pytest
 from sqlalchemy import select, update
 
-from sampan.hub.accounts import links, organisations, users
+from sampan.hub.accounts import links, users
 from sampan.hub.accounts.login_tables import OIDC, outside_logins
 from sampan.hub.company.suspension import suspend_unseen
-from unit.hub.company.provider import AUTHORITY, CLIENT, SECRET, Company, query_of
-from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub, basic
+from unit.hub.company.provider import BACK, CLIENT, Company, query_of
+from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub
 
-BACK = "/login/company/back"
+EVENTS = {"http://schemas.openid.net/event/backchannel-logout": {}}
 PEOPLE = {
     "1": {
         "preferred_username": "Jane.Doe",
@@ -40,34 +40,21 @@ def company():
 @pytest.fixture(scope="module")
 def hub(tmp_path_factory, company):
     root = tmp_path_factory.mktemp("hub")
-    AUTHORITY.cert_pem.write_to_path(root / "ca.pem")
-    (root / "secret").write_text(SECRET + "\n")
-    (root / "logins.toml").write_text(f"""
-        [oidc]
-        issuer = "{company.issuer}"
-        client-id = "{CLIENT}"
-        client-secret-file = "secret"
+    more = """
         title = "Yard account"
         scopes = ["openid", "profile", "email", "groups"]
         link = "email"
-        ca = "{root / "ca.pem"}"
         [[teams]]
         group = "sailors"
         team = "yard/crew"
         [[teams]]
         group = "cooks"
         team = "yard/galley"
-    """)
-    with WholeHub(root) as found:
+    """
+    company.configure(root, more)
+    with WholeHub(root, "alice", admin="root-admin") as found:
         company.register(f"http://127.0.0.1:{found.port}{BACK}")
-        found.user("root-admin", admin=True)
-        found.user("alice")
-
-        def organise(connection):
-            owner = users.get(connection, "root-admin")
-            organisations.create(connection, "yard", owner=owner)
-
-        found.database.write_now(organise)
+        found.organise("yard", "root-admin")
         yield found
 
 
@@ -83,26 +70,21 @@ def _go(hub, company, person: str, visitor: Visitor | None = None, start="/login
 def test_somebody_new_gets_an_account_and_the_teams_of_their_groups(hub, company):
     visitor, answer = _go(hub, company, "1", start="/login/company?next=/u/yard/members")
     assert (answer.status, answer.headers["Location"]) == (303, "/u/yard/members")
-    visitor.open("/u/yard/members")
-    assert 'href="/u/jane.doe"' in visitor.page
+    assert 'href="/u/jane.doe"' in visitor.open("/u/yard/members")
     assert '<span class="badge">crew</span>' in visitor.page
-    visitor.open("/settings")
-    assert "You sign in with your company" in visitor.page
+    assert "You sign in with your company" in visitor.open("/settings")
     assert "jane@example.org" in visitor.page
-    assert hub.call("GET", "/token", Authorization=basic("jane.doe", "")).status == 401
+    assert hub.knock("jane.doe", "").status == 401
 
 
-def test_groups_count_anew_at_each_sign_in_and_keys_may_change(hub, company):
+def test_groups_count_anew_at_each_sign_in_and_keys_may_change(hub, company, monkeypatch):
     _go(hub, company, "1")
     company.rotate()
     PEOPLE["1"]["groups"] = ["cooks"]
-    provider_waits = "sampan.hub.company.oidc.KEYS_AGAIN_S"
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(provider_waits, 0)
-        visitor, answer = _go(hub, company, "1")
+    monkeypatch.setattr("sampan.hub.company.oidc.KEYS_AGAIN_S", 0)
+    visitor, answer = _go(hub, company, "1")
     assert answer.status == 303, visitor.page
-    visitor.open("/u/yard/members")
-    assert '<span class="badge">galley</span>' in visitor.page
+    assert '<span class="badge">galley</span>' in visitor.open("/u/yard/members")
     assert '<span class="badge">crew</span>' not in visitor.page
     PEOPLE["1"]["groups"] = []
     _go(hub, company, "1")
@@ -113,13 +95,11 @@ def test_teams_stay_as_they_are_while_the_provider_doesn_t_tell_the_groups(hub, 
     PEOPLE["1"]["groups"] = ["Sailors"]
     _go(hub, company, "1")
     PEOPLE["1"]["groups"] = []
-    company.tamper = lambda shape: {"_claim_names": {"groups": "src1"}, **shape}
-    try:
+    with patch.object(
+        company, "tamper", lambda shape: {"_claim_names": {"groups": "src1"}, **shape}
+    ):
         visitor, _ = _go(hub, company, "1")
-    finally:
-        company.tamper = lambda shape: shape
-    visitor.open("/u/yard/members")
-    assert '<span class="badge">crew</span>' in visitor.page
+    assert '<span class="badge">crew</span>' in visitor.open("/u/yard/members")
     _go(hub, company, "1")
     assert visitor.open("/u/yard/members").status == 404
 
@@ -129,34 +109,23 @@ def test_an_account_that_is_there_is_only_its_owner_s(hub, company):
     assert answer.status == 401
     assert "another account alice" in visitor.page
     alice = Visitor(hub, "alice")
-    alice.open("/settings/codes")
     sent = alice.send("/settings/company", follow=False)
     url = sent.headers["Refresh"].partition("url=")[2]
     alice.open(company.visit(url))
-    alice.open("/settings/codes")
-    assert "linked" in alice.page
+    assert "linked" in alice.open("/settings/codes")
     again, _ = _go(hub, company, "2")
-    again.open("/settings")
-    assert 'value="alice"' in again.page
-    again.open("/settings/codes")
+    assert 'value="alice"' in again.open("/settings")
     again.send("/settings/company", action="unlink")
     assert _go(hub, company, "2")[1].status == 401
 
 
 def test_a_confirmed_address_links_an_account_that_is_there(hub, company):
     hub.user("somebody")
-
-    def confirm(connection):
-        account = users.get(connection, "somebody")
-        users.set_profile(
-            connection, account.id, full_name="", email="confirmed@b.c", private_by_default=False
-        )
-        links.set_confirmed(connection, users.get(connection, "somebody"))
-
-    hub.database.write_now(confirm)
+    profile = {"full_name": "", "email": "confirmed@b.c", "private_by_default": False}
+    hub.write(users.set_profile, hub.account("somebody").id, **profile)
+    hub.write(links.set_confirmed, hub.account("somebody"))
     visitor, _ = _go(hub, company, "3")
-    visitor.open("/settings/codes")
-    assert "linked" in visitor.page
+    assert "linked" in visitor.open("/settings/codes")
     assert Tool(hub, "somebody", PASSWORD).header, "its password goes on"
 
 
@@ -183,11 +152,8 @@ def test_answers_that_were_meddled_with_are_refused(hub, company):
             return {**shape, "id_token": f"{head}.{body}.AAAA"}
         return shape
 
-    company.tamper = swap
-    try:
+    with patch.object(company, "tamper", swap):
         visitor, answer = _go(hub, company, "5")
-    finally:
-        company.tamper = lambda shape: shape
     assert answer.status == 401
     assert "Signature" in visitor.page
 
@@ -200,9 +166,9 @@ def test_a_name_that_can_t_be_one_here_is_told(hub, company):
         answer = _choose(company, visitor, name)
         assert answer.status == 401, "somebody else's, and a bad one"
     assert _choose(company, visitor, "Exclaimer").status == 303
-    assert 'href="/u/exclaimer"' in (visitor.open("/settings") and visitor.page)
+    assert 'href="/u/exclaimer"' in visitor.open("/settings")
     again, _ = _go(hub, company, "4")
-    assert 'href="/u/exclaimer"' in (again.open("/settings") and again.page)
+    assert 'href="/u/exclaimer"' in again.open("/settings")
 
 
 def _choose(company, visitor, name: str):
@@ -212,41 +178,31 @@ def _choose(company, visitor, name: str):
 
 def test_signing_out_offers_to_sign_out_there_too(hub, company):
     visitor, _ = _go(hub, company, "1")
-    visitor.open("/")
-    visitor.send("/logout")
-    assert f"{company.issuer}/leave?client_id={CLIENT}" in visitor.page
+    assert f"{company.issuer}/leave?client_id={CLIENT}" in visitor.send("/logout")
 
 
 def _say_farewell(hub, company, claims: dict) -> int:
     key = company.provider.signing_key
     head = {"kid": key.kid}
     token = jwt.encode(claims, key.key.export_key(), algorithm="RS256", headers=head)
-    body = urlencode({"logout_token": token}).encode()
-    kind = "application/x-www-form-urlencoded"
-    return hub.call("POST", "/logout/company", body, Content_Type=kind).status
+    return hub.post_form("/logout/company", {"logout_token": token}).status
 
 
 def test_the_provider_ends_sessions_of_who_signs_out_there(hub, company):
     visitor, _ = _go(hub, company, "5")
-    subject = hub.database.read_now(
-        lambda c: c.execute(
-            select(outside_logins.c.subject).where(
-                outside_logins.c.account_id == users.get(c, "dan").id
-            )
-        ).scalar_one()
-    )
-    event = "http://schemas.openid.net/event/backchannel-logout"
+    dans = select(outside_logins.c.subject).filter_by(account_id=hub.account("dan").id)
+    [(subject,)] = hub.select(dans)
     claims = {"iss": company.issuer, "aud": CLIENT, "iat": time.time(), "sub": subject}
 
     def tell(**more):
         return _say_farewell(hub, company, claims | more)
 
     assert tell() == 400, "no such event"
-    assert tell(events={event: {}}, nonce="x") == 400, "an ID token"
-    assert tell(events={event: {}}, aud="another") == 400
-    assert tell(events={event: {}}, iat=time.time() - 3600) == 400
+    assert tell(events=EVENTS, nonce="x") == 400, "an ID token"
+    assert tell(events=EVENTS, aud="another") == 400
+    assert tell(events=EVENTS, iat=time.time() - 3600) == 400
     assert visitor.open("/settings").status == 200
-    assert tell(events={event: {}}) == 200
+    assert tell(events=EVENTS) == 200
     assert visitor.open("/settings").status == 303
 
 
@@ -257,8 +213,7 @@ def test_the_provider_ends_one_session_that_it_names(hub, company):
     PEOPLE["5"]["sid"] = "desk"
     desk, _ = _go(hub, company, "5")
     company.id_token_claims = ()
-    event = "http://schemas.openid.net/event/backchannel-logout"
-    claims = {"iss": company.issuer, "aud": CLIENT, "iat": time.time(), "events": {event: {}}}
+    claims = {"iss": company.issuer, "aud": CLIENT, "iat": time.time(), "events": EVENTS}
     assert _say_farewell(hub, company, claims) == 400, "of nobody"
     assert _say_farewell(hub, company, {**claims, "sid": "phone"}) == 200
     assert (phone.open("/settings").status, desk.open("/settings").status) == (303, 200)
@@ -269,30 +224,23 @@ def test_a_provider_that_is_away_leaves_passwords_alone(tmp_path):
         mine.bind(("127.0.0.1", 0))
         issuer = f"https://127.0.0.1:{mine.getsockname()[1]}"
         (tmp_path / "logins.toml").write_text(f'[oidc]\nissuer = "{issuer}"\nclient-id = "x"\n')
-        _sign_in_without(tmp_path)
-
-
-def _sign_in_without(root):
-    with WholeHub(root, "bob") as hub:
-        visitor = Visitor(hub)
-        visitor.open("/login/company")
-        assert "page can&#39;t be used" in visitor.page
-        assert Visitor(hub, "bob").open("/settings").status == 200
+        with WholeHub(tmp_path, "bob") as hub:
+            assert "page can&#39;t be used" in Visitor(hub).open("/login/company")
+            assert Visitor(hub, "bob").open("/settings").status == 200
 
 
 def test_who_hasn_t_come_for_long_loses_tokens_until_they_do(hub, company):
     visitor, _ = _go(hub, company, "5")
     visitor.submit("/settings/tokens", label="ci", scope="repo:read", life="90", repositories="")
     token = re.search(r"smp_pat_[\w-]+", visitor.page)[0]
-    header = {"Authorization": basic("dan", token)}
 
     def rest(days):
-        hub.database.write_now(lambda c: suspend_unseen(c, OIDC, days))
-        return hub.call("GET", "/token", **header).status
+        hub.write(suspend_unseen, OIDC, days)
+        return hub.knock("dan", token).status
 
     assert rest(30) == 200
-    hub.database.write_now(lambda c: c.execute(update(outside_logins).values(seen_ns=1)))
+    hub.execute(update(outside_logins).values(seen_ns=1))
     assert rest(30) == 401
     assert Tool(hub, "alice", PASSWORD).header, "who has a password of the hub stays"
     assert _go(hub, company, "5")[1].status == 303
-    assert hub.call("GET", "/token", **header).status == 200
+    assert hub.knock("dan", token).status == 200

@@ -36,11 +36,11 @@ def test_a_name_in_other_letters_gives_way_to_the_address(tmp_path):
 
         def come(name, address):
             person = Person(name, name, address)
-            return hub.database.write_now(lambda c: admit(c, RULES, person)).name
+            return hub.write(admit, RULES, person).name
 
         assert come("\u738b\u82b3", "Wang.Fang@example.org") == "wang.fang"
         for name, address in (("m\u00fcller", ""), ("\u738b\u4f1f", "wang.wei@example.org")):
             with pytest.raises(TakenByAnother):  # whatever `link` says: they are called otherwise
                 come(name, address)
         assert come("muller", "") == "muller"
-        assert hub.database.read_now(lambda c: users.get(c, "muller")).by_oidc
+        assert hub.read(users.get, "muller").by_oidc

@@ -28,15 +28,9 @@ def authority(tmp_path) -> str:
 
 def _sign_in(company: Company, authority: str) -> Person:
     async def travel() -> Person:
+        given = {"client_id": CLIENT, "client_secret": SECRET, "ca": authority}
         scopes = ("openid", "profile", "email", "groups")
-        settings = Oidc(
-            issuer=company.issuer,
-            client_id=CLIENT,
-            client_secret=SECRET,
-            scopes=scopes,
-            ca=authority,
-        )
-        provider = OidcProvider(settings)
+        provider = OidcProvider(Oidc(issuer=company.issuer, scopes=scopes, **given))
         url, journey = await provider.begin(BACK)
         code = query_of(company.visit(url))["code"]
         return (await provider.finish(code, journey, BACK)).person

@@ -10,28 +10,15 @@ from sampan.hub.accounts.login_tables import outside_logins
 from sampan.hub.login_setup import LogIns
 from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.lib.concurrency.workers import Workers
-from unit.hub.company.provider import AUTHORITY, CLIENT, SECRET, Company
+from unit.hub.company.provider import BACK, Company
 from unit.hub.mail.receiver import Receiver
-from unit.hub.whole import Visitor, WholeHub, basic
+from unit.hub.whole import Visitor, WholeHub
 
-BACK = "/login/company/back"
 DAY_NS = 24 * 3600 * 10**9
 
 
 def _person(name: str) -> dict:
     return {"preferred_username": name, "email": f"{name}@b.c", "email_verified": True}
-
-
-def _settings(root, company, more: str = "") -> None:
-    AUTHORITY.cert_pem.write_to_path(root / "ca.pem")
-    (root / "logins.toml").write_text(f"""
-        [oidc]
-        issuer = "{company.issuer}"
-        client-id = "{CLIENT}"
-        client-secret = "{SECRET}"
-        ca = "{root / "ca.pem"}"
-        {more}
-    """)
 
 
 def _come(hub, company) -> Visitor:
@@ -57,12 +44,11 @@ class Desk:
         self.token = _make_token(_come(hub, company))
 
     def use_token(self):
-        return self.hub.call("GET", "/token", Authorization=basic("dan", self.token))
+        return self.hub.knock("dan", self.token)
 
     def pass_days(self, days: int) -> None:
         seen = outside_logins.c.seen_ns
-        later = update(outside_logins).values(seen_ns=seen - days * DAY_NS)
-        self.hub.database.write_now(lambda c: c.execute(later))
+        self.hub.execute(update(outside_logins).values(seen_ns=seen - days * DAY_NS))
 
     def look(self) -> int:
         """Run the hub's hourly check, and return the status that the token gets then."""
@@ -75,7 +61,7 @@ def desk(tmp_path, request):
     with Company({"dan": _person("dan")}) as company, Receiver() as receiver:
         company.refresh_s = getattr(request, "param", None)
         mail = f'[mail]\nserver = "smtp-plain://127.0.0.1:{receiver.port}"\nfrom = "hub@b.c"'
-        _settings(tmp_path, company, mail)
+        company.configure(tmp_path, mail)
         with WholeHub(tmp_path, public_url="http://hub.example") as hub:
             company.register(f"http://hub.example{BACK}")
             company.register = lambda _: None
@@ -116,38 +102,23 @@ def test_a_token_rests_with_a_word_before_and_a_reason(desk):
     assert desk.use_token().status == 200
 
 
-def test_another_provider_s_people_get_none_of_the_accounts_that_are_there(tmp_path):
-    with Company({"5": _person("anna")}) as old, Company({"5": _person("bert")}) as new:
-        _settings(tmp_path, old)
+@pytest.mark.parametrize(
+    ("setting", "email", "account"),
+    [
+        ("", "bert@b.c", "bert"),
+        ('former-issuer = "{}/"', "bert@b.c", "anna"),
+        ('link = "email"', "anna@b.c", "anna"),
+    ],
+    ids=["another provider", "the same one moved", "by address"],
+)
+def test_a_new_provider_s_people_get_old_accounts_only_by_a_setting(
+    tmp_path, setting, email, account
+):
+    bert = _person("bert") | {"email": email}
+    with Company({"5": _person("anna")}) as old, Company({"5": bert}) as new:
+        old.configure(tmp_path)
         with WholeHub(tmp_path) as hub:
             _come(hub, old)
-        _settings(tmp_path, new)
+        new.configure(tmp_path, setting.format(old.issuer))
         with WholeHub(tmp_path) as hub:
-            visitor = _come(hub, new)
-            visitor.open("/settings")
-            assert 'href="/u/bert"' in visitor.page
-
-
-def test_a_provider_that_moves_keeps_its_people(tmp_path):
-    with Company({"5": _person("anna")}) as old, Company({"5": _person("anna-maria")}) as new:
-        _settings(tmp_path, old)
-        with WholeHub(tmp_path) as hub:
-            _come(hub, old)
-        _settings(tmp_path, new, f'former-issuer = "{old.issuer}/"')
-        with WholeHub(tmp_path) as hub:
-            visitor = _come(hub, new)
-            visitor.open("/settings")
-            assert 'href="/u/anna"' in visitor.page
-
-
-def test_people_follow_to_another_provider_by_their_address(tmp_path):
-    with Company({"5": _person("anna")}) as old, Company({"5": _person("x")}) as new:
-        _settings(tmp_path, old)
-        with WholeHub(tmp_path) as hub:
-            _come(hub, old)
-        new.people["5"]["email"] = "anna@b.c"
-        _settings(tmp_path, new, 'link = "email"')
-        with WholeHub(tmp_path) as hub:
-            visitor = _come(hub, new)
-            visitor.open("/settings")
-            assert 'href="/u/anna"' in visitor.page
+            assert f'href="/u/{account}"' in _come(hub, new).open("/settings")

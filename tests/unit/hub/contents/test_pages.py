@@ -1,5 +1,6 @@
 """Packages of pushed images on pages and in the API, with the faults known of them."""
 
+import html
 import json
 import zipfile
 from unittest.mock import Mock
@@ -23,15 +24,9 @@ from unit.hub.whole import Tool, Visitor, WholeHub
 
 def write_report(identifier, name, fixed, *, ecosystem="Debian:12", **more):
     ranges = [{"type": "ECOSYSTEM", "events": [{"introduced": "0"}, {"fixed": fixed}]}]
-    package = {"ecosystem": ecosystem, "name": name}
-    return json.dumps(
-        {
-            "id": identifier,
-            "summary": f"{name} <b>leaks</b>",
-            "affected": [{"package": package, "ranges": ranges}],
-            **more,
-        }
-    )
+    affected = [{"package": {"ecosystem": ecosystem, "name": name}, "ranges": ranges}]
+    summary = f"{name} <b>leaks</b>"
+    return json.dumps({"id": identifier, "summary": summary, "affected": affected, **more})
 
 
 @pytest.fixture(scope="module")
@@ -48,18 +43,13 @@ def reports(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def hub(tmp_path_factory, reports):
-    with WholeHub(
-        tmp_path_factory.mktemp("hub"), "alice mallory", known_faults=str(reports)
-    ) as found:
+    root = tmp_path_factory.mktemp("hub")
+    with WholeHub(root, "alice mallory", known_faults=str(reports)) as found:
         status = dpkg(libssl3="3.0.11-1", bash="5.2") + "\nSource: bash"
         status = status.replace("Version: 3.0.11-1", "Version: 3.0.11-1\nSource: openssl")
         release = 'ID=debian\nVERSION_ID="12"\nPRETTY_NAME="Debian 12"\n'
-        found.push(
-            "alice/app",
-            "1",
-            who="alice",
-            layer=make_layer({STATUS: status, "etc/os-release": release}),
-        )
+        layer = make_layer({STATUS: status, "etc/os-release": release})
+        found.push("alice/app", "1", who="alice", layer=layer)
         found.push("alice/odd", "1", who="alice", layer=b"no archive" * 99)
         strange = {
             "etc/os-release": "ID=chimera\n",
@@ -77,6 +67,12 @@ def scan(hub):
     hub.run(scanner.scan_new())
 
 
+def read_faults(hub, name="app"):
+    """Return the faults of each package of alice's image, as the API gives them."""
+    answer = Tool(hub).get(f"/v2/repositories/alice/{name}/tags/1/packages")
+    return {each["name"]: each["faults"] for each in answer.json["packages"]}
+
+
 def test_an_image_shows_its_packages_and_their_faults(hub):
     visitor = Visitor(hub)
     assert visitor.open("/r/alice/app/tags/1").status == 200
@@ -85,57 +81,50 @@ def test_an_image_shows_its_packages_and_their_faults(hub):
     assert "2 packages on Debian 12, 1 known vulnerability" in visitor.page
     assert "openssl &lt;b&gt;leaks" in visitor.page
     assert "Mended in 3.0.12-1" in visitor.page
-    visitor.open("/r/alice/app/tags/1/packages?faults=1")
-    assert "libssl3" in visitor.page
+    assert "libssl3" in visitor.open("/r/alice/app/tags/1/packages?faults=1")
     assert "bash" not in visitor.page
 
 
 def test_the_table_of_tags_counts_faults_and_says_what_is_not_checked(hub):
     visitor = Visitor(hub)
     for name, said in (("app", ">1 known<"), ("app", ">1 known<"), ("odd", ">not checked<")):
-        visitor.open(f"/r/alice/{name}/tags")
-        assert said in visitor.page
+        assert said in visitor.open(f"/r/alice/{name}/tags")
 
 
 def test_what_is_no_archive_says_so(hub):
-    visitor = Visitor(hub)
-    visitor.open("/r/alice/odd/tags/1/packages")
-    assert "couldn&#39;t be read" in visitor.page or "couldn't be read" in visitor.page
+    page = Visitor(hub).open("/r/alice/odd/tags/1/packages").body.decode()
+    assert "couldn't be read" in html.unescape(page)
 
 
 def test_programs_get_the_same(hub):
-    answer = Tool(hub).call("GET", "/v2/repositories/alice/app/tags/1/packages")
-    found = {each["name"]: each for each in answer.json["packages"]}
-    assert found["bash"]["faults"] == []
-    assert [(each["id"], each["aliases"]) for each in found["libssl3"]["faults"]] == [
-        ("DSA-1", ["CVE-9"])
-    ]
+    found = read_faults(hub)
+    assert found["bash"] == []
+    assert [(each["id"], each["aliases"]) for each in found["libssl3"]] == [("DSA-1", ["CVE-9"])]
     wrong = "/v2/repositories/alice/app/tags/1/packages?digest=sha256:0"
-    assert Tool(hub).call("GET", wrong).status == 404
+    assert Tool(hub).get(wrong).status == 404
 
 
 @pytest.mark.parametrize("words", ["openssl", "libssl3 3.0.11", "libssl*", "openssl=3"])
 def test_images_are_found_by_their_packages(hub, words):
     visitor = Visitor(hub)
-    visitor.open("/packages?q=" + words.replace(" ", "+"))
-    assert "alice/app:1" in visitor.page
-    answer = Tool(hub).call("GET", "/v2/search/packages?q=" + words.replace(" ", "+"))
+    assert "alice/app:1" in visitor.open("/packages?q=" + words.replace(" ", "+"))
+    answer = Tool(hub).get("/v2/search/packages?q=" + words.replace(" ", "+"))
     assert [(each["repository"], each["tag"]) for each in answer.json["results"]] == [("app", "1")]
 
 
 @pytest.mark.parametrize("words", ["libssl3 4", "ssl", "%25", "openssl 2"])
 def test_other_words_find_nothing(hub, words):
-    answer = Tool(hub).call("GET", "/v2/search/packages?q=" + words.replace(" ", "+"))
+    answer = Tool(hub).get("/v2/search/packages?q=" + words.replace(" ", "+"))
     assert answer.json["count"] == 0
 
 
 def test_private_images_are_found_by_their_people_only(hub):
-    Tool(hub, "alice").call("PATCH", "/v2/repositories/alice/odd/privacy", is_private=True)
+    Tool(hub, "alice").patch("/v2/repositories/alice/odd/privacy", is_private=True)
     layer = make_layer({STATUS: dpkg(secretd="1")})
     hub.push("alice/odd", "2", who="alice", layer=layer)
     scan(hub)
     counts = [
-        tool.call("GET", "/v2/search/packages?q=secretd").json["count"]
+        tool.get("/v2/search/packages?q=secretd").json["count"]
         for tool in (Tool(hub, "alice"), Tool(hub, "mallory"), Tool(hub))
     ]
     assert counts == [1, 0, 0]
@@ -145,20 +134,17 @@ def test_changed_reports_are_read_again(hub, reports):
     path = reports / "new.json"
     path.write_text(write_report("DSA-7", "bash", "5.3"))
     hub.services.faults.refresh()
-    url = "/v2/repositories/alice/app/tags/1/packages"
-    found = {each["name"]: each for each in Tool(hub).call("GET", url).json["packages"]}
-    assert [each["fixed"] for each in found["bash"]["faults"]] == ["5.3"]
+    assert [each["fixed"] for each in read_faults(hub)["bash"]] == ["5.3"]
     path.unlink()
     hub.services.faults.refresh()
-    found = {each["name"]: each for each in Tool(hub).call("GET", url).json["packages"]}
-    assert found["bash"]["faults"] == []
+    assert read_faults(hub)["bash"] == []
 
 
 def test_packages_that_no_report_is_about_are_not_checked(hub):
     visitor = Visitor(hub)
     visitor.open("/r/alice/strange/tags/1/packages")
     assert "2 packages, 1 known vulnerability, apk not checked" in visitor.page
-    answer = Tool(hub).call("GET", "/v2/repositories/alice/strange/tags/1/packages").json
+    answer = Tool(hub).get("/v2/repositories/alice/strange/tags/1/packages").json
     assert answer["unchecked"] == ["apk"]
     assert [len(each["faults"]) for each in answer["packages"]] == [0, 1]
 
@@ -184,8 +170,7 @@ def test_an_image_is_read_again_once_the_storage_is_back(hub, monkeypatch):
         with pytest.raises(Unavailable):
             scan(hub)
     scan(hub)
-    found = Tool(hub).call("GET", "/v2/repositories/alice/late/tags/1/packages").json
-    assert [each["name"] for each in found["packages"]] == ["fine"]
+    assert list(read_faults(hub, "late")) == ["fine"]
 
 
 def test_scans_of_removed_images_are_forgotten_without_comparing_each_with_each(hub):
@@ -203,5 +188,5 @@ def test_scans_of_removed_images_are_forgotten_without_comparing_each_with_each(
         sqlite.set_progress_handler(None, 0)
         return connection.scalars(select(scans.c.digest).where(scans.c.digest.like("many:%"))).all()
 
-    assert set(hub.database.write_now(work)) == {f"many:{each}" for each in range(1, count)}
+    assert set(hub.write(work)) == {f"many:{each}" for each in range(1, count)}
     assert len(steps) < 50, "steps of SQLite for each image"

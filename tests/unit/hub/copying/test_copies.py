@@ -2,50 +2,45 @@
 
 import asyncio
 import io
-import json
 import socket
 import sys
+from unittest.mock import patch
 
 import pytest
+from sqlalchemy import text
 
 from sampan.hub.automation_setup import make_copies
 from sampan.hub.commands.copies import copy_entry
 from sampan.hub.config import HubConfig
 from sampan.hub.copying import rules, runner
-from unit.hub.running import INDEX, MANIFEST, digest_of, wait_until
-from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub
+from unit.hub.running import INDEX, MANIFEST, descriptor, digest_of, index_of, wait_until
+from unit.hub.whole import PASSWORD, Visitor, WholeHub
 
 
 @pytest.fixture(scope="module")
-def patch():
-    with pytest.MonkeyPatch.context() as found:
-        yield found
-
-
-@pytest.fixture(scope="module")
-def hubs(tmp_path_factory, patch):
+def hubs(tmp_path_factory):
     """Ours and another."""
     folder = tmp_path_factory.mktemp("hubs")
-    patch.setattr(runner, "LOOK_EVERY_S", 9999.0)  # the tests say when
-    with WholeHub(folder / "ours") as ours, WholeHub(folder / "other") as other:
-        for hub in (ours, other):
-            hub.user("captain", admin=True)
-            hub.user("crew")
+    with (
+        patch.object(runner, "LOOK_EVERY_S", 9999.0),  # the tests say when
+        WholeHub(folder / "ours", "crew", admin="captain") as ours,
+        WholeHub(folder / "other", "crew", admin="captain") as other,
+    ):
         yield ours, other
 
 
-def copy(hub, *words, name="rule", monkeypatch=None, password=""):
-    """Make a rule by command and do what is due; the rule as it is then."""
+def copy(hub, *words, name="rule", password=""):
+    """Make a rule by command, do what is due, and return the rule."""
     if password:
-        monkeypatch.setattr(sys, "stdin", io.StringIO(password + "\n"))
         words = ("--user", "captain", "--password-stdin", *words)
-    assert copy_entry(["add", "--root", str(hub.root), *words[:-2], name, *words[-2:]]) == 0
+    with patch.object(sys, "stdin", io.StringIO(password + "\n")):
+        assert copy_entry(["add", "--root", str(hub.root), *words[:-2], name, *words[-2:]]) == 0
     run_due(hub)
     return read_rule(hub, name)
 
 
 def read_rule(hub, name="rule"):
-    return hub.database.read_now(lambda connection: rules.get_rule(connection, name))
+    return hub.read(rules.get_rule, name)
 
 
 def run_due(hub):
@@ -61,62 +56,37 @@ def start_due(hub):
 @pytest.fixture(autouse=True)
 def no_rules(hubs):
     yield
-    ours = hubs[0]
-    for rule in ours.database.read_now(rules.list_rules):
-        ours.database.write_now(lambda connection, rule=rule: rules.remove(connection, rule.name))
+    for rule in hubs[0].read(rules.list_rules):
+        hubs[0].write(rules.remove, rule.name)
 
 
 def get_digest(hub, name, reference):
-    header = hub.token(f"repository:{name}:pull", who="captain")
-    accept = f"{MANIFEST}, {INDEX}"
-    path = f"/v2/{name}/manifests/{reference}"
-    answer = hub.call("GET", path, Authorization=header, Accept=accept)
+    docker = hub.docker(name, "captain", "pull")
+    answer = docker.get(f"/v2/{name}/manifests/{reference}", Accept=f"{MANIFEST}, {INDEX}")
     return digest_of(answer.body) if answer.status == 200 else None
 
 
-def push_index(hub, name, tag, child):
-    header = hub.token(f"repository:{name}:pull,push", who="crew")
-    found = hub.call("GET", f"/v2/{name}/manifests/{child}", Authorization=header, Accept=MANIFEST)
-    entry = {"mediaType": MANIFEST, "digest": child, "size": len(found.body)}
-    index = json.dumps({"schemaVersion": 2, "mediaType": INDEX, "manifests": [entry]}).encode()
-    path = f"/v2/{name}/manifests/{tag}"
-    answer = hub.call("PUT", path, index, Authorization=header, Content_Type=INDEX)
-    assert answer.status == 201, answer.body
-    return digest_of(index)
-
-
-def push_signature(hub, name, subject):
-    """Push a signature with a subject, and under cosign's tag."""
-    header = hub.token(f"repository:{name}:pull,push", who="crew")
-    found = hub.call("GET", f"/v2/{name}/manifests/{subject}", Authorization=header)
-    document = json.loads(found.body)
-    size = len(found.body)
-    document["subject"] = {"mediaType": MANIFEST, "digest": subject, "size": size}
-    signature = json.dumps(document).encode()
-    for target in (digest_of(signature), subject.replace(":", "-") + ".sig"):
-        path = f"/v2/{name}/manifests/{target}"
-        answer = hub.call("PUT", path, signature, Authorization=header, Content_Type=MANIFEST)
-        assert answer.status == 201, answer.body
-    return digest_of(signature)
-
-
-def test_images_go_to_another_registry_with_their_signatures(hubs, monkeypatch):
+def test_images_go_to_another_registry_with_their_signatures(hubs):
     ours, other = hubs
     image, _ = ours.push("crew/app", "v1", who="crew", layer=b"one")
     ours.push("crew/app", "dev", who="crew", layer=b"two")
-    index = push_index(ours, "crew/app", "v2", image)
-    signature = push_signature(ours, "crew/app", image)
+    docker = ours.docker("crew/app", "crew")
+    manifest = docker.get(f"/v2/crew/app/manifests/{image}")
+    entry = descriptor(manifest.body, MANIFEST)
+    index = docker.push_manifest(index_of() | {"manifests": [entry]}, "v2")
+    cosign_tag = image.replace(":", "-") + ".sig"
+    signature = docker.push_manifest(manifest.json | {"subject": entry}, cosign_tag)
     target = f"127.0.0.1:{other.port}/crew/copied-*"
     words = ("--tags", "v*", "crew/*", target)
-    rule = copy(ours, *words, monkeypatch=monkeypatch, password=PASSWORD)
+    rule = copy(ours, *words, password=PASSWORD)
     assert (rule.state, rule.copied, rule.problem) == ("done", 2, "")
     assert get_digest(other, "crew/copied-app", "v1") == image
     assert get_digest(other, "crew/copied-app", "v2") == index
     assert get_digest(other, "crew/copied-app", "dev") is None
     assert get_digest(other, "crew/copied-app", signature) == signature
-    assert get_digest(other, "crew/copied-app", image.replace(":", "-") + ".sig") == signature
+    assert get_digest(other, "crew/copied-app", cosign_tag) == signature
 
-    ours.database.write_now(lambda connection: rules.run_now(connection, "rule"))
+    ours.write(rules.run_now, "rule")
     run_due(ours)
     again = read_rule(ours)
     assert again.copied == 0
@@ -133,20 +103,20 @@ def test_images_come_from_another_registry(hubs):
     assert "doesn't list its images" in listed.problem or listed.copied == 1
 
 
-def test_a_push_begins_a_copy(hubs, monkeypatch):
+def test_a_push_begins_a_copy(hubs):
     ours, other = hubs
     target = f"127.0.0.1:{other.port}/crew/live"
-    copy(ours, "--at-push", "crew/live", target, monkeypatch=monkeypatch, password=PASSWORD)
+    copy(ours, "--at-push", "crew/live", target, password=PASSWORD)
     image, _ = ours.push("crew/live", "1", who="crew", layer=b"live")
     run_due(ours)
     assert get_digest(other, "crew/live", "1") == image
 
 
-def test_a_wrong_password_is_told(hubs, monkeypatch):
+def test_a_wrong_password_is_told(hubs):
     ours, other = hubs
     ours.push("crew/shut", "1", who="crew")
     target = f"127.0.0.1:{other.port}/captain/shut"
-    rule = copy(ours, "crew/shut", target, monkeypatch=monkeypatch, password="wrong")
+    rule = copy(ours, "crew/shut", target, password="wrong")
     assert rule.state == "failed"
     assert rule.problem
 
@@ -155,7 +125,6 @@ def test_administrators_make_copies_on_a_page(hubs):
     ours, other = hubs
     ours.push("crew/paged", "1", who="crew")
     visitor = Visitor(ours, "captain")
-    visitor.open("/admin/copies")
     wrong = {"name": "odd", "source": "a/b", "target": "c/d"}
     assert visitor.send("/admin/copies", **wrong).status == 400
     assert "both are on this hub" in visitor.page
@@ -164,13 +133,11 @@ def test_administrators_make_copies_on_a_page(hubs):
     given = {"name": "nightly", "source": "crew/paged", "target": target}
     assert visitor.send("/admin/copies", **given, **account).status == 200
     run_due(ours)
-    visitor.open("/admin/copies")
-    assert "1 tag copied" in visitor.page
+    assert "1 tag copied" in visitor.open("/admin/copies")
     assert "every 6 h" in visitor.page
-    visitor.send("/admin/copies/change", name="nightly", do="remove")
-    assert "nightly" not in visitor.page
+    assert "nightly" not in visitor.send("/admin/copies/change", name="nightly", do="remove")
     assert Visitor(ours, "crew").open("/admin/copies").status == 403
-    assert Tool(ours).hub.call("GET", "/admin/copies").status == 303
+    assert ours.get("/admin/copies").status == 303
 
 
 def test_commands_say_what_is_wrong(hubs, capsys):
@@ -191,17 +158,15 @@ def test_a_copy_that_a_dead_hub_had_begun_is_made_by_the_next(hubs, monkeypatch)
     source = f"127.0.0.1:{other.port}/crew/left"
     words = ["--root", str(ours.root), "rule", source, "crew/left"]
     assert copy_entry(["add", *words]) == 0
-    assert ours.database.write_now(rules.claim_due) is not None  # and then it is killed
-    assert not ours.database.read_now(rules.is_due)
+    assert ours.write(rules.claim_due) is not None  # and then it is killed
+    assert not ours.read(rules.is_due)
     monkeypatch.setattr(rules, "CLAIM_NS", 0)
-    assert ours.database.read_now(rules.is_due)
+    assert ours.read(rules.is_due)
     monkeypatch.undo()
-    ours.database.write_now(
-        lambda connection: connection.exec_driver_sql("UPDATE copies SET claimed_ns = 1")
-    )
+    ours.execute(text("UPDATE copies SET claimed_ns = 1"))
     run_due(ours)
     assert get_digest(ours, "crew/left", "1") == image
-    assert not ours.database.read_now(rules.is_due)
+    assert not ours.read(rules.is_due)
 
 
 def test_a_registry_that_stalls_delays_no_other_copy(hubs):

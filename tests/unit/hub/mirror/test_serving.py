@@ -34,8 +34,8 @@ def hub(tmp_path_factory, registry):
         mirror_credentials=str(file),
         mirror_age_s=0,
         private_by_default=True,
+        admin="captain",
     ) as running:
-        running.user("captain", admin=True)
         yield running
 
 
@@ -49,13 +49,13 @@ def upstream(registry):
 
 def test_an_image_is_pulled_through_and_kept(hub, upstream):
     manifest, layer = upstream.put("library/nginx", "1", LAYER)
-    found = hub.call("GET", f"{NGINX}/manifests/1")
+    found = hub.get(f"{NGINX}/manifests/1")
     assert (found.status, found.headers["Docker-Content-Digest"]) == (200, manifest)
     assert digest_of(found.body) == manifest
-    assert hub.call("HEAD", f"{NGINX}/blobs/{layer}").headers["Content-Length"] == str(len(LAYER))
+    assert hub.head(f"{NGINX}/blobs/{layer}").headers["Content-Length"] == str(len(LAYER))
     for _ in range(2):
-        assert hub.call("GET", f"{NGINX}/blobs/{layer}").body == LAYER
-    part = hub.call("GET", f"{NGINX}/blobs/{layer}", Range="bytes=3-8")
+        assert hub.get(f"{NGINX}/blobs/{layer}").body == LAYER
+    part = hub.get(f"{NGINX}/blobs/{layer}", Range="bytes=3-8")
     assert (part.status, part.body) == (206, LAYER[3:9])
     assert upstream.store.asked[f"GET {layer}"] == 1
     assert upstream.store.seen == {None}, "storage behind a registry sees no credentials"
@@ -72,7 +72,7 @@ def test_an_image_is_pulled_through_and_kept(hub, upstream):
 )
 def test_each_way_in_leads_to_the_same_image(hub, upstream, path):
     manifest, _ = upstream.put("library/nginx", "1", b"layer")
-    assert hub.call("GET", path).headers["Docker-Content-Digest"] == manifest
+    assert hub.get(path).headers["Docker-Content-Digest"] == manifest
 
 
 def test_ten_clients_share_one_download(hub, upstream):
@@ -90,23 +90,23 @@ def test_ten_clients_share_one_download(hub, upstream):
 def test_a_copy_answers_for_an_upstream_that_does_not(hub, upstream, name, status):
     manifest, layer = upstream.put("app", "1", b"layer of " + name.encode())
     path = f"/v2/mirror/{name}/app"
-    hub.call("GET", f"{path}/manifests/1")
-    hub.call("GET", f"{path}/blobs/{layer}")
+    hub.get(f"{path}/manifests/1")
+    hub.get(f"{path}/blobs/{layer}")
     upstream.status, upstream.is_silent = status, not status
-    found = hub.call("GET", f"{path}/manifests/1")
+    found = hub.get(f"{path}/manifests/1")
     assert (found.status, found.headers["Docker-Content-Digest"]) == (200, manifest)
-    assert hub.call("GET", f"{path}/blobs/{layer}").status == 200
-    told = hub.call("GET", f"{path}/manifests/2")
+    assert hub.get(f"{path}/blobs/{layer}").status == 200
+    told = hub.get(f"{path}/manifests/2")
     assert told.status == (status or 503)
 
 
 def test_a_moved_tag_is_noticed_by_head(hub, upstream):
     upstream.put("library/nginx", "moving", b"old")
     for _ in range(3):
-        hub.call("GET", f"{NGINX}/manifests/moving")
+        hub.get(f"{NGINX}/manifests/moving")
     assert (upstream.asked["GET moving"], upstream.asked["HEAD moving"]) == (1, 2)
     moved, _ = upstream.put("library/nginx", "moving", b"new")
-    found = hub.call("GET", f"{NGINX}/manifests/moving")
+    found = hub.get(f"{NGINX}/manifests/moving")
     assert found.headers["Docker-Content-Digest"] == moved
 
 
@@ -115,60 +115,60 @@ def test_a_wrong_blob_reaches_nobody_whole(hub, upstream):
     _, layer = upstream.put("library/nginx", "1", content)
     upstream.store.blobs[layer] = content[:-1] + b"!"
     with pytest.raises((http.client.IncompleteRead, ConnectionError)):
-        hub.call("GET", f"{NGINX}/blobs/{layer}")
+        hub.get(f"{NGINX}/blobs/{layer}")
     upstream.store.blobs[layer] = content
-    assert hub.call("GET", f"{NGINX}/blobs/{layer}").body == content
+    assert hub.get(f"{NGINX}/blobs/{layer}").body == content
 
 
 def test_a_wrong_manifest_is_refused(hub, upstream):
     manifest, _ = upstream.put("library/nginx", "1", b"layer of a wrong manifest")
     upstream.manifests[f"library/nginx/{manifest}"] = b"{}"
-    assert hub.call("GET", f"{NGINX}/manifests/{manifest}").status == 500
+    assert hub.get(f"{NGINX}/manifests/{manifest}").status == 500
 
 
 def test_the_hubs_own_images_and_the_mirrored_ones_stay_apart(hub, upstream):
     _, theirs = upstream.put("library/nginx", "1", b"theirs")
     own, layer = hub.push("captain/secret", "1", who="captain", layer=b"own")
     for rest in ("manifests/1", f"manifests/{own}", f"blobs/{layer}"):
-        assert hub.call("GET", f"/v2/captain/secret/{rest}").status == 401
-        assert hub.call("GET", f"/v2/captain/secret/{rest}?ns=docker.io").status == 404
-        assert hub.call("GET", f"/v2/mirror/docker.io/captain/secret/{rest}").status == 404
-    assert hub.call("GET", f"{NGINX}/blobs/{theirs}").status == 200
-    header = hub.token("repository:captain/secret:pull", who="captain")
-    found = hub.call("GET", f"/v2/captain/secret/blobs/{theirs}", Authorization=header)
+        assert hub.get(f"/v2/captain/secret/{rest}").status == 401
+        assert hub.get(f"/v2/captain/secret/{rest}?ns=docker.io").status == 404
+        assert hub.get(f"/v2/mirror/docker.io/captain/secret/{rest}").status == 404
+    assert hub.get(f"{NGINX}/blobs/{theirs}").status == 200
+    found = hub.docker("captain/secret", "captain", "pull").get(
+        f"/v2/captain/secret/blobs/{theirs}"
+    )
     assert found.code == "BLOB_UNKNOWN"
 
 
 def test_an_official_name_that_the_hub_has_is_the_hubs(hub, upstream):
     upstream.put("library/redis", "1", b"theirs")
     path = "/v2/library/redis/manifests/1"
-    assert hub.call("GET", path).status == 200
-    assert hub.call("HEAD", path).status == 401, "a push asks so what it may leave out"
+    assert hub.get(path).status == 200
+    assert hub.head(path).status == 401, "a push asks so what it may leave out"
     own, _ = hub.push("library/redis", "1", who="captain")
-    assert hub.call("GET", path).status == 401
-    header = hub.token("repository:library/redis:pull", who="captain")
-    found = hub.call("GET", path, Authorization=header)
+    assert hub.get(path).status == 401
+    found = hub.docker("library/redis", "captain", "pull").get(path)
     assert found.headers["Docker-Content-Digest"] == own
 
 
 def test_lists_are_passed_on_page_by_page(hub, upstream):
     path = "/v2/library/nginx/tags/list"
-    found = hub.call("GET", f"{path}?n=1&ns=docker.io")
+    found = hub.get(f"{path}?n=1&ns=docker.io")
     assert (found.json, found.headers["Content-Type"]) == ({"tags": ["1"]}, "application/json")
     assert found.headers["Link"] == f'<{path}?last=1&n=1&ns=docker.io>; rel="next"'
-    assert hub.call("GET", f"{NGINX}/tags/list?last=1&n=1").headers["Link"] is None
-    assert hub.call("GET", f"{NGINX}/referrers/{digest_of(b'x')}").code == "NAME_UNKNOWN"
+    assert hub.get(f"{NGINX}/tags/list?last=1&n=1").headers["Link"] is None
+    assert hub.get(f"{NGINX}/referrers/{digest_of(b'x')}").code == "NAME_UNKNOWN"
 
 
 def test_a_page_of_upstream_is_no_manifest(hub, upstream):
     """It would be shown as one of the hub's own."""
     upstream.manifests["library/nginx/page"] = b"<script>alert(1)</script>"
-    assert hub.call("GET", f"{NGINX}/manifests/page").status == 400
+    assert hub.get(f"{NGINX}/manifests/page").status == 400
 
 
 def test_what_a_mirror_does_not_do_is_refused(hub, upstream):
-    assert hub.call("POST", f"{NGINX}/blobs/uploads/").status == 405
-    assert hub.call("DELETE", f"{NGINX}/manifests/1").status == 405
-    assert hub.call("GET", f"{NGINX}/manifests/missing").code == "MANIFEST_UNKNOWN"
-    assert hub.call("GET", "/v2/mirror/quay.io/a/b/manifests/1").status == 401
+    assert hub.post(f"{NGINX}/blobs/uploads/").status == 405
+    assert hub.delete(f"{NGINX}/manifests/1").status == 405
+    assert hub.get(f"{NGINX}/manifests/missing").code == "MANIFEST_UNKNOWN"
+    assert hub.get("/v2/mirror/quay.io/a/b/manifests/1").status == 401
     assert set(upstream.asked) == {"GET missing"}

@@ -6,7 +6,7 @@ import pytest
 
 from sampan.hub.repositories import kinds
 from sampan.hub.repositories.attachments import read_kinds
-from unit.hub.running import CONFIG, INDEX, LAYER, MANIFEST, descriptor, digest_of
+from unit.hub.running import CONFIG, INDEX, LAYER, MANIFEST, descriptor
 from unit.hub.whole import Tool, Visitor
 
 HELM = "application/vnd.cncf.helm.config.v1+json"
@@ -75,20 +75,16 @@ def test_commands():
 
 class Pusher:
     def __init__(self, hub, name):
-        self.hub, self.name = hub, name
-        self.header = hub.token(f"repository:{name}:pull,push", who="alice")
+        self.docker = hub.docker(name, "alice")
 
     def blob(self, content, media_type, **annotations):
-        path = f"/v2/{self.name}/blobs/uploads/?digest={digest_of(content)}"
-        assert self.hub.call("POST", path, content, Authorization=self.header).status == 201
+        self.docker.push_blob(content)
         return descriptor(content, media_type) | {"annotations": annotations}
 
     def put(self, reference, media_type=MANIFEST, **fields):
-        body = json.dumps({"schemaVersion": 2, "mediaType": media_type, **fields}).encode()
-        path = f"/v2/{self.name}/manifests/{reference or digest_of(body)}"
-        headers = {"Authorization": self.header, "Content_Type": media_type}
-        assert self.hub.call("PUT", path, body, **headers).status == 201
-        return descriptor(body, media_type)
+        document = {"schemaVersion": 2, "mediaType": media_type, **fields}
+        self.docker.push_manifest(document, reference)
+        return descriptor(json.dumps(document).encode(), media_type)
 
 
 def test_a_chart_is_no_image(harbour):
@@ -108,7 +104,7 @@ def test_a_chart_is_no_image(harbour):
         assert "docker pull" not in visitor.page
         assert "linux/unknown" not in visitor.page
     assert "&lt;b&gt;chart&lt;/b&gt;.tgz" in visitor.page
-    shape = Tool(harbour).call("GET", "/v2/repositories/alice/chart/tags/1.2.0").json
+    shape = Tool(harbour).get("/v2/repositories/alice/chart/tags/1.2.0").json
     assert (shape["content_type"], shape["artifact_type"]) == ("helm", HELM)
     assert shape["images"][0]["os"] == "unknown"
 
@@ -137,20 +133,17 @@ def test_what_belongs_to_an_image_stands_below_it(harbour):
     push.put("report", **report, layers=[push.blob(b"fine", "text/plain")], subject=image)
 
     visitor = Visitor(harbour)
-    visitor.open("/r/alice/signed")
-    assert "/alice/signed:1.0</code>" in visitor.page
+    assert "/alice/signed:1.0</code>" in visitor.open("/r/alice/signed")
     assert signature not in visitor.page
-    visitor.open("/r/alice/signed/tags")
-    assert f"/tags/{signature}" not in visitor.page
+    assert f"/tags/{signature}" not in visitor.open("/r/alice/signed/tags")
     assert "?attached=1" in visitor.page
-    visitor.open("/r/alice/signed/tags?attached=1")
-    assert f"/tags/{signature}" in visitor.page
+    assert f"/tags/{signature}" in visitor.open("/r/alice/signed/tags?attached=1")
     visitor.open("/r/alice/signed/tags/1.0")
     where = f"127.0.0.1:{harbour.port}/alice/signed"
     assert f"cosign verify --key cosign.pub {where}@{index['digest']}" in visitor.page
     assert f"imagetools inspect {where}:1.0 --format" in visitor.page
     assert "application/x-report" in visitor.page
-    rows = Tool(harbour).call("GET", "/v2/repositories/alice/signed/tags").json["results"]
+    rows = Tool(harbour).get("/v2/repositories/alice/signed/tags").json["results"]
     shapes = {each["name"]: each for each in rows}
     assert shapes[signature]["content_type"] == "signature"
     assert shapes["report"]["subject"] == image["digest"]

@@ -2,10 +2,11 @@
 
 import re
 from fnmatch import fnmatchcase
+from operator import methodcaller
 
 import msgspec
 import pytest
-from sqlalchemy import insert, select
+from sqlalchemy import select
 
 from sampan.hub.copying.schema import PART as COPIES
 from sampan.hub.copying.schema import copies
@@ -14,6 +15,7 @@ from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.migrations import migrate
 from sampan.hub.tidying.patterns import matches_any
 from sampan.lib.concurrency.workers import Workers
+from unit.hub.running import Rows
 
 TAGS = ["v", "vv", "v1", "v1.2", "v10", "1.2", "3", "3.1", "30", "dev", "release.1"]
 EXPRESSIONS = ["v.*", "3.*", "[0-9]*", "v1?", "[0-9.]+", "^v", "latest", ".*", "(dev|edge)", "1?.*"]
@@ -27,27 +29,15 @@ def renewed(tmp_path):
     migrate(database, [schema.PART, COPIES])
     rule = {"newest": 1, "keep": ["v*", *EXPRESSIONS], "only": ["v*", *EXPRESSIONS]}
     stored = msgspec.json.encode(rule).decode()
-
-    def work(connection):
-        connection.execute(
-            insert(schema.namespaces).values(name="a", kind="user", created_ns=1, retention=stored)
-        )
-        immutable = msgspec.json.encode(["v*", *EXPRESSIONS]).decode()
-        times = {"created_ns": 1, "updated_ns": 1}
-        connection.execute(
-            insert(schema.repositories).values(
-                namespace_id=1, name="x", immutable_tags=immutable, **times
-            )
-        )
-        texts = {"name": "c", "source": "a/x", "target": "r.example/x", "creator": "a"}
-        empty = {"every_s": 0, "at_push": False, "username": "", "secret": ""}
-        connection.execute(insert(copies).values(tags="\n".join(SHELL), **texts, **empty))
-        versions = migrations._versions
-        for part, version in (("registry", 5), ("copies", 0)):
-            mine = versions.c.part == part
-            connection.execute(versions.update().where(mine).values(version=version))
-
-    database.write_now(work)
+    immutable = msgspec.json.encode(["v*", *EXPRESSIONS]).decode()
+    rows, versions = Rows(), migrations._versions
+    rows.add(schema.namespaces, name="a", kind="user", retention=stored)
+    rows.add(schema.repositories, namespace_id=1, name="x", immutable_tags=immutable)
+    rows.add(copies, name="c", source="a/x", target="r.example/x", tags="\n".join(SHELL))
+    database.write_now(rows.write)
+    for part, version in (("registry", 5), ("copies", 0)):
+        older = versions.update().filter_by(part=part).values(version=version)
+        database.write_now(methodcaller("execute", older))
     migrate(database, [schema.PART, COPIES])
     yield lambda column: database.read_now(lambda c: c.execute(select(column)).scalar_one())
     database.close()

@@ -1,7 +1,6 @@
 """Rules by the API, on pages, by command line, and as docker meets them."""
 
 import html
-import json
 import re
 
 import pytest
@@ -11,19 +10,12 @@ from sampan.hub.commands.tag_rules import rules_entry
 from sampan.hub.tidying import rules
 from sampan.hub.tidying.tidier import Tidier
 from sampan.hub.v2.repositories import find_id
-from unit.hub.running import MANIFEST
+from unit.hub.running import index_of
 from unit.hub.whole import Tool, Visitor
 
-INDEX = "application/vnd.oci.image.index.v1+json"
 
-
-@pytest.fixture(scope="module")
-def alice(harbour):
-    return Tool(harbour, "alice")
-
-
-def names(hub, tool, path) -> list[str]:
-    listed = tool.call("GET", f"/v2/repositories/{path}/tags?page_size=100&ordering=name")
+def names(tool, path) -> list[str]:
+    listed = tool.get(f"/v2/repositories/{path}/tags?page_size=100&ordering=name")
     return [each["name"] for each in listed.json["results"]]
 
 
@@ -32,45 +24,43 @@ def test_immutable_tags_as_docker_hub_has_them(harbour, alice):
     for tag in ("v1", "dev"):
         harbour.push("alice/firm", tag, who="alice")
     rules = {"immutable_tags": True, "immutable_tags_rules": ["v.*"]}
-    assert Tool(harbour, "eve").call("PATCH", path + "/immutabletags", **rules).status == 403
-    changed = alice.call("PATCH", path + "/immutabletags", **rules)
+    assert Tool(harbour, "eve").patch(path + "/immutabletags", **rules).status == 403
+    changed = alice.patch(path + "/immutabletags", **rules)
     assert changed.json["immutable_tags_settings"] == {"enabled": True, "rules": ["v.*"]}
-    assert alice.call("POST", path + "/immutabletags/verify", regex="v.*").json == {"tags": ["v1"]}
+    assert alice.post(path + "/immutabletags/verify", regex="v.*").json == {"tags": ["v1"]}
     harbour.push("alice/firm", "v1", who="alice")  # the same image
     harbour.push("alice/firm", "dev", who="alice", layer=b"new")
     with pytest.raises(AssertionError, match="the tag v1 is immutable"):
         harbour.push("alice/firm", "v1", who="alice", layer=b"new")
     header = harbour.token("repository:alice/firm:delete,pull", who="alice")
-    digest = harbour.call("HEAD", "/v2/alice/firm/manifests/v1", Authorization=header)
+    digest = harbour.head("/v2/alice/firm/manifests/v1", Authorization=header)
     for reference in ("v1", digest.headers["Docker-Content-Digest"]):
         place = f"/v2/alice/firm/manifests/{reference}"
-        assert harbour.call("DELETE", place, Authorization=header).status == 403
-    assert alice.call("DELETE", "/v2/repositories/alice/firm/tags/v1").status == 403
-    off = alice.call(
-        "PATCH", "/v2/repositories/alice/firm", immutable_tags_settings={"enabled": False}
-    )
+        assert harbour.delete(place, Authorization=header).status == 403
+    assert alice.delete("/v2/repositories/alice/firm/tags/v1").status == 403
+    off = alice.patch("/v2/repositories/alice/firm", immutable_tags_settings={"enabled": False})
     assert off.json["immutable_tags_settings"] == {"enabled": False, "rules": []}
-    assert alice.call("DELETE", "/v2/repositories/alice/firm/tags/v1").status == 204
+    assert alice.delete("/v2/repositories/alice/firm/tags/v1").status == 204
     bad = {"immutable_tags": True, "immutable_tags_rules": ["("]}
-    assert alice.call("PATCH", path + "/immutabletags", **bad).status == 400
+    assert alice.patch(path + "/immutabletags", **bad).status == 400
 
 
 def test_retention_is_previewed_and_applied(harbour, alice):
     for number in range(4):
         harbour.push("alice/many", f"v{number}", who="alice", layer=bytes([number]))
     place = "/v2/namespaces/alice/repositories/many/retention"
-    seen = alice.call("POST", place + "/preview", newest=2, keep=["v0"]).json
+    seen = alice.post(place + "/preview", newest=2, keep=["v0"]).json
     assert seen["removed"] == ["v1"]
     assert {"name": "v0", "kept_by": "its name"} in seen["kept"]
-    assert alice.call("PUT", place, keep=["v0"]).status == 400
-    assert alice.call("PUT", "/v2/namespaces/alice/retention", newest=3).status == 200
-    assert alice.call("GET", place).json == {"retention": {"newest": 3}, "is_inherited": True}
-    assert alice.call("PUT", place, newest=2, keep=["v0"]).status == 200
+    assert alice.put(place, keep=["v0"]).status == 400
+    assert alice.put("/v2/namespaces/alice/retention", newest=3).status == 200
+    assert alice.get(place).json == {"retention": {"newest": 3}, "is_inherited": True}
+    assert alice.put(place, newest=2, keep=["v0"]).status == 200
     tidier = Tidier(harbour.database, DefaultQuotas())
     assert tidier.apply("alice/many") == {"alice/many": ["v1"]}
-    assert names(harbour, alice, "alice/many") == ["v0", "v2", "v3"]
+    assert names(alice, "alice/many") == ["v0", "v2", "v3"]
     for path in (place, "/v2/namespaces/alice/retention"):
-        assert alice.call("DELETE", path).status == 204
+        assert alice.delete(path).status == 204
     assert tidier.apply("alice") == {}
     for method in ("GET", "PUT"):
         refused = Tool(harbour, "eve").call(method, "/v2/namespaces/alice/retention")
@@ -79,26 +69,22 @@ def test_retention_is_previewed_and_applied(harbour, alice):
 
 def test_library_has_a_rule_before_its_first_push(harbour):
     root = Tool(harbour, "root-admin")
-    assert root.call("PUT", "/v2/namespaces/library/retention", newest=1).status == 200
+    assert root.put("/v2/namespaces/library/retention", newest=1).status == 200
     for number in range(2):
         harbour.push("fresh", f"v{number}", who="root-admin", layer=bytes([number]))
     assert Tidier(harbour.database, DefaultQuotas()).apply("library") == {"library/fresh": ["v0"]}
-    assert root.call("DELETE", "/v2/namespaces/library/retention").status == 204
-    assert root.call("PUT", "/v2/namespaces/nowhere/retention", newest=1).status == 403
+    assert root.delete("/v2/namespaces/library/retention").status == 204
+    assert root.put("/v2/namespaces/nowhere/retention", newest=1).status == 403
 
 
 def rules_of(hub):
-    def work(connection):
-        return rules.read_immutable(connection, find_id(connection, "alice/paged"))
-
-    return hub.database.read_now(work)
+    return hub.read(rules.read_immutable, hub.read(find_id, "alice/paged"))
 
 
 def test_on_pages_without_a_script(harbour):
     visitor = Visitor(harbour, "alice")
     for number in range(3):
         harbour.push("alice/paged", f"v{number}", who="alice", layer=bytes([number]))
-    visitor.open("/r/alice/paged/rules")
     visitor.send("/r/alice/paged/rules/retention", newest="1", action="preview")
     assert "2 of 3 tags would go" in visitor.page
     assert 'value="1"' in visitor.page, "what was typed stays"
@@ -120,8 +106,7 @@ def test_on_pages_without_a_script(harbour):
     assert "None of the present tags fits" in visitor.page
     assert visitor.send("/r/alice/paged/rules/immutable", immutable="(").status == 400
     visitor.send("/r/alice/paged/rules/retention", action="remove")
-    visitor.submit("/u/alice/rules", newest="1", action="preview")
-    assert "alice/paged" in visitor.page
+    assert "alice/paged" in visitor.submit("/u/alice/rules", newest="1", action="preview")
     assert Visitor(harbour, "eve").open("/u/alice/rules").status == 403
     assert Visitor(harbour, "alice").open("/u/yard/rules").status == 200
 
@@ -129,11 +114,10 @@ def test_on_pages_without_a_script(harbour):
 def test_the_collection_applies_rules(harbour, alice):
     harbour.push("alice/swept", "1", who="alice")
     harbour.push("alice/swept", "2", who="alice", layer=b"2")
-    alice.call("PUT", "/v2/namespaces/alice/repositories/swept/retention", newest=1)
+    alice.put("/v2/namespaces/alice/repositories/swept/retention", newest=1)
     root = Visitor(harbour, "root-admin")
-    root.open("/admin")
     root.send("/admin/collect")
-    assert names(harbour, alice, "alice/swept") == ["2"]
+    assert names(alice, "alice/swept") == ["2"]
 
 
 def test_by_command_line(harbour, capsys):
@@ -153,19 +137,12 @@ def test_by_command_line(harbour, capsys):
 
 
 def test_an_immutable_tag_keeps_the_images_of_its_index(harbour, alice):
-    digest, _ = harbour.push("alice/both", "v1-arm64", who="alice")
-    header = harbour.token("repository:alice/both:pull,push,delete", who="alice")
-    member = harbour.call("GET", f"/v2/alice/both/manifests/{digest}", Authorization=header).body
-    index = {
-        "schemaVersion": 2,
-        "mediaType": INDEX,
-        "manifests": [{"mediaType": MANIFEST, "digest": digest, "size": len(member)}],
-    }
-    body, kind = json.dumps(index).encode(), {"Content_Type": INDEX, "Authorization": header}
-    assert harbour.call("PUT", "/v2/alice/both/manifests/v1", body, **kind).status == 201
+    docker = harbour.docker("alice/both", "alice", "pull,push,delete")
+    digest = docker.push_image("v1-arm64")
+    docker.push_manifest(index_of(digest), "v1")
     rules = {"immutable_tags": True, "immutable_tags_rules": ["v1"]}
-    alice.call("PATCH", "/v2/namespaces/alice/repositories/both/immutabletags", **rules)
+    alice.patch("/v2/namespaces/alice/repositories/both/immutabletags", **rules)
     place = f"/v2/alice/both/manifests/{digest}"
-    assert harbour.call("DELETE", place, Authorization=header).status == 403
-    alice.call("DELETE", "/v2/repositories/alice/both/tags/v1-arm64")
-    assert harbour.call("GET", place, Authorization=header).status == 200
+    assert docker.delete(place).status == 403
+    alice.delete("/v2/repositories/alice/both/tags/v1-arm64")
+    assert docker.get(place).status == 200

@@ -11,7 +11,7 @@ import re
 from dataclasses import dataclass, field
 from urllib.parse import urlencode, urljoin, urlsplit
 
-from unit.hub.running import CONFIG, INDEX, LAYER, MANIFEST
+from unit.hub.running import CONFIG, INDEX, LAYER, MANIFEST, Methods
 from unit.hub.whole import basic
 
 EMPTY = "application/vnd.oci.empty.v1+json"
@@ -24,7 +24,7 @@ def digest(content: bytes, algorithm: str = "sha256") -> str:
     return f"{algorithm}:{hashlib.new(algorithm, content).hexdigest()}"
 
 
-class Client:
+class Client(Methods):
     """`user` "": a hub without accounts, which never asks."""
 
     def __init__(self, hub, user: str = "") -> None:
@@ -42,18 +42,18 @@ class Client:
             asked = dict(re.findall(r'(\w+)="([^"]*)"', answer.headers["WWW-Authenticate"]))
             query = {name: asked[name] for name in ("service", "scope") if name in asked}
             realm = f"{urlsplit(asked['realm']).path}?{urlencode(query)}"
-            given = self.hub.call("GET", realm, Authorization=basic(self.user))
+            given = self.hub.get(realm, Authorization=basic(self.user))
             headers["Authorization"] = self._tokens[key] = f"Bearer {given.json['token']}"
             answer = self.hub.call(method, target, body, **headers)
         return answer
 
     def begin(self, name: str) -> str:
-        answer = self.call("POST", f"/v2/{name}/blobs/uploads/")
+        answer = self.post(f"/v2/{name}/blobs/uploads/")
         assert answer.status == 202, answer.body
         return answer.headers["Location"]
 
     def finish(self, place: str, name: str, body: bytes = b"", **headers):
-        return self.call("PUT", with_query(place, digest=name), body, **headers)
+        return self.put(with_query(place, digest=name), body, **headers)
 
     def push(self, name: str, content: bytes, algorithm: str = "sha256") -> str:
         found = digest(content, algorithm)
@@ -70,7 +70,7 @@ class Client:
                 wrong = start + size if start + size < len(content) else 0
                 refused = self._chunk("PATCH", place, content, wrong, size)
                 assert refused.status == 416
-                stands = self.call("GET", place)
+                stands = self.get(place)
                 assert stands.status == 204
                 assert stands.headers["Range"] == f"0-{max(start - 1, 0)}"
                 place = stands.headers["Location"]

@@ -11,9 +11,9 @@ BLOB = bytes(range(256)) * 100
 
 def test_blob_in_one_request(hub, name):
     digest = hub.push_blob(BLOB, name)
-    head = hub.call("HEAD", f"/v2/{name}/blobs/{digest}")
+    head = hub.head(f"/v2/{name}/blobs/{digest}")
     assert (head.status, head.body, head.headers["Content-Length"]) == (200, b"", "25600")
-    got = hub.call("GET", f"/v2/{name}/blobs/{digest}")
+    got = hub.get(f"/v2/{name}/blobs/{digest}")
     assert got.body == BLOB
     assert got.headers["Docker-Content-Digest"] == digest
     assert got.headers["Content-Type"] == "application/octet-stream"
@@ -21,82 +21,83 @@ def test_blob_in_one_request(hub, name):
 
 def test_post_then_put(hub, name):
     location = hub.start(name)
-    answer = hub.call("PUT", f"{location}?digest={digest_of(BLOB)}", BLOB)
+    answer = hub.put(f"{location}?digest={digest_of(BLOB)}", BLOB)
     assert answer.status == 201
     assert answer.headers["Location"] == f"/v2/{name}/blobs/{digest_of(BLOB)}"
-    assert hub.call("GET", answer.headers["Location"]).body == BLOB
-    assert hub.call("GET", location).code == "BLOB_UPLOAD_UNKNOWN"
+    assert hub.get(answer.headers["Location"]).body == BLOB
+    assert hub.get(location).code == "BLOB_UPLOAD_UNKNOWN"
 
 
 def test_one_patch_without_range_as_docker_sends_it(hub, name):
     location = hub.start(name)
-    answer = hub.call("PATCH", location, iter([BLOB[:1000], BLOB[1000:]]))
+    answer = hub.patch(location, iter([BLOB[:1000], BLOB[1000:]]))
     assert (answer.status, answer.headers["Range"]) == (202, f"0-{len(BLOB) - 1}")
-    assert hub.call("PUT", f"{location}?digest={digest_of(BLOB)}").status == 201
+    assert hub.put(f"{location}?digest={digest_of(BLOB)}").status == 201
 
 
 def test_chunks_in_order(hub, name):
     location = hub.start(name)
-    first = hub.call("PATCH", location, BLOB[:1000], Content_Range="0-999")
+    first = hub.patch(location, BLOB[:1000], Content_Range="0-999")
     assert (first.status, first.headers["Range"]) == (202, "0-999")
-    ahead = hub.call("PATCH", location, BLOB[2000:3000], Content_Range="2000-2999")
+    ahead = hub.patch(location, BLOB[2000:3000], Content_Range="2000-2999")
     assert (ahead.status, ahead.code, ahead.headers["Range"]) == (416, "RANGE_INVALID", "0-999")
-    again = hub.call("PATCH", location, BLOB[:1000], Content_Range="0-999")
+    again = hub.patch(location, BLOB[:1000], Content_Range="0-999")
     assert again.status == 416
-    short = hub.call("PATCH", location, BLOB[1000:1500], Content_Range="1000-1999")
+    short = hub.patch(location, BLOB[1000:1500], Content_Range="1000-1999")
     assert (short.status, short.code) == (400, "SIZE_INVALID")
-    assert hub.call("GET", location).headers["Range"] == "0-999"
-    last = hub.call(
-        "PUT",
+    assert hub.get(location).headers["Range"] == "0-999"
+    last = hub.put(
         f"{location}?digest={digest_of(BLOB)}",
         BLOB[1000:],
         Content_Range=f"1000-{len(BLOB) - 1}",
     )
     assert last.status == 201
-    assert hub.call("GET", last.headers["Location"]).body == BLOB
+    assert hub.get(last.headers["Location"]).body == BLOB
 
 
 def test_wrong_digest_ends_the_upload(hub, name):
     location = hub.start(name)
-    answer = hub.call("PUT", f"{location}?digest={digest_of(b'other')}", BLOB)
+    answer = hub.put(f"{location}?digest={digest_of(b'other')}", BLOB)
     assert (answer.status, answer.code) == (400, "DIGEST_INVALID")
-    assert hub.call("GET", location).status == 404
-    assert hub.call("HEAD", f"/v2/{name}/blobs/{digest_of(b'other')}").status == 404
-    whole = hub.call("POST", f"/v2/{name}/blobs/uploads/?digest={digest_of(b'other')}", BLOB)
+    assert hub.get(location).status == 404
+    assert hub.head(f"/v2/{name}/blobs/{digest_of(b'other')}").status == 404
+    whole = hub.post(f"/v2/{name}/blobs/uploads/?digest={digest_of(b'other')}", BLOB)
     assert (whole.status, whole.code) == (400, "DIGEST_INVALID")
     assert list(hub.staging.iterdir()) == []
 
 
 def test_put_needs_a_digest_and_the_upload_s_own_repository(hub, name):
     location = hub.start(name)
-    assert hub.call("PUT", location, b"x").code == "DIGEST_INVALID"
+    assert hub.put(location, b"x").code == "DIGEST_INVALID"
     hub.start(f"{name}/other")
     foreign = location.replace(name, f"{name}/other")
-    assert hub.call("PATCH", foreign, b"x").code == "BLOB_UPLOAD_UNKNOWN"
-    assert hub.call("DELETE", location).status == 204
-    assert hub.call("DELETE", location).status == 404
+    assert hub.patch(foreign, b"x").code == "BLOB_UPLOAD_UNKNOWN"
+    assert hub.delete(location).status == 204
+    assert hub.delete(location).status == 404
 
 
 def test_empty_blob(hub, name):
     location = hub.start(name)
-    assert hub.call("GET", location).headers["Range"] == "0-0"
-    assert hub.call("PUT", f"{location}?digest={digest_of(b'')}").status == 201
-    assert hub.call("GET", f"/v2/{name}/blobs/{digest_of(b'')}").body == b""
+    assert hub.get(location).headers["Range"] == "0-0"
+    assert hub.put(f"{location}?digest={digest_of(b'')}").status == 201
+    assert hub.get(f"/v2/{name}/blobs/{digest_of(b'')}").body == b""
 
 
 def test_sha512(hub, name):
     digest = "sha512:" + hashlib.sha512(BLOB).hexdigest()
-    location = hub.call("POST", f"/v2/{name}/blobs/uploads/?digest-algorithm=sha512")
-    assert hub.call("PUT", f"{location.headers['Location']}?digest={digest}", BLOB).status == 201
-    assert hub.call("GET", f"/v2/{name}/blobs/{digest}").body == BLOB
+    location = hub.post(f"/v2/{name}/blobs/uploads/?digest-algorithm=sha512")
+    assert hub.put(f"{location.headers['Location']}?digest={digest}", BLOB).status == 201
+    assert hub.get(f"/v2/{name}/blobs/{digest}").body == BLOB
 
 
 RANGES = [
     ("bytes=0-9", 206, BLOB[:10], "bytes 0-9/25600"),
+    ("bytes=500-1499", 206, BLOB[500:1500], "bytes 500-1499/25600"),
     ("bytes=25590-", 206, BLOB[25590:], "bytes 25590-25599/25600"),
     ("bytes=25590-99999", 206, BLOB[25590:], "bytes 25590-25599/25600"),
     ("bytes=-5", 206, BLOB[-5:], "bytes 25595-25599/25600"),
     ("bytes=-99999", 206, BLOB, "bytes 0-25599/25600"),
+    ("bytes=30000-40000", 416, None, "bytes */25600"),
     ("bytes=25600-", 416, None, "bytes */25600"),
     ("bytes=-0", 416, None, "bytes */25600"),
     ("bytes=9-2", 200, BLOB, None),
@@ -108,7 +109,7 @@ RANGES = [
 @pytest.mark.parametrize(("header", "status", "body", "content_range"), RANGES)
 def test_ranges(hub, header, status, body, content_range):
     digest = hub.push_blob(BLOB, "t/ranges")
-    answer = hub.call("GET", f"/v2/t/ranges/blobs/{digest}", Range=header)
+    answer = hub.get(f"/v2/t/ranges/blobs/{digest}", Range=header)
     assert answer.status == status
     assert answer.headers["Content-Range"] == content_range
     if body is not None:
@@ -120,31 +121,30 @@ def test_ranges(hub, header, status, body, content_range):
 def test_conditional_requests(hub, name):
     digest = hub.push_blob(BLOB, name)
     path = f"/v2/{name}/blobs/{digest}"
-    tag = hub.call("GET", path).headers["ETag"]
-    assert hub.call("GET", path, If_None_Match=tag).status == 304
-    assert hub.call("GET", path, If_None_Match='"other"').status == 200
-    assert hub.call("GET", path, If_Range='"other"', Range="bytes=0-1").status == 200
-    assert hub.call("GET", path, If_Range=tag, Range="bytes=0-1").status == 206
+    tag = hub.get(path).headers["ETag"]
+    assert hub.get(path, If_None_Match=tag).status == 304
+    assert hub.get(path, If_None_Match='"other"').status == 200
+    assert hub.get(path, If_Range='"other"', Range="bytes=0-1").status == 200
+    assert hub.get(path, If_Range=tag, Range="bytes=0-1").status == 206
     manifest = hub.push_image("1", name=name)
     path = f"/v2/{name}/manifests/1"
-    assert hub.call("GET", path, If_None_Match=f'"{manifest}"').status == 304
+    assert hub.get(path, If_None_Match=f'"{manifest}"').status == 304
 
 
 def test_mount(hub, name):
     digest = hub.push_blob(b"to be mounted " + name.encode(), name)
     target = f"{name}/target"
-    answer = hub.call("POST", f"/v2/{target}/blobs/uploads/?mount={digest}&from={name}")
+    answer = hub.post(f"/v2/{target}/blobs/uploads/?mount={digest}&from={name}")
     assert (answer.status, answer.headers["Location"]) == (201, f"/v2/{target}/blobs/{digest}")
-    assert hub.call("HEAD", f"/v2/{target}/blobs/{digest}").status == 200
+    assert hub.head(f"/v2/{target}/blobs/{digest}").status == 200
     for source in (f"{name}/elsewhere", "Not-A-Name"):
-        path = f"/v2/{target}2/blobs/uploads/?mount={digest}&from={source}"
-        other = hub.call("POST", path)
+        other = hub.mount(digest, f"{target}2", source)
         assert other.status == 202
         assert other.headers["Location"].startswith(f"/v2/{target}2/blobs/uploads/")
-    assert hub.call("HEAD", f"/v2/{target}2/blobs/{digest}").status == 404
+    assert hub.head(f"/v2/{target}2/blobs/{digest}").status == 404
 
 
 def test_a_blob_is_only_read_in_its_repositories(hub, name):
     digest = hub.push_blob(b"secret " + name.encode(), name)
     hub.start(f"{name}/other")
-    assert hub.call("GET", f"/v2/{name}/other/blobs/{digest}").code == "BLOB_UNKNOWN"
+    assert hub.get(f"/v2/{name}/other/blobs/{digest}").code == "BLOB_UNKNOWN"

@@ -5,6 +5,7 @@ Blobs are deleted in repositories that have no manifest yet, by tokens of the ch
 
 import json
 import os
+from functools import partial
 
 import pytest
 
@@ -28,59 +29,57 @@ def client(request, tmp_path_factory):
 
 def check_blob(client, name, wanted, content):
     place = f"/v2/{name}/blobs/{wanted}"
-    head = client.call("HEAD", place)
+    head = client.head(place)
     assert (head.status, head.headers["Content-Length"], head.body) == (200, str(len(content)), b"")
-    assert client.call("GET", place).body == content
+    assert client.get(place).body == content
 
 
 def delete(client, place):
-    assert client.call("DELETE", place).status == 202
-    assert client.call("HEAD", place).status == 404
+    assert client.delete(place).status == 202
+    assert client.head(place).status == 404
 
 
 def test_a_repository_that_nobody_pushed_to(client):
-    assert client.call("GET", "/v2/").status == 200
-    found = client.call("GET", f"/v2/captain/never/referrers/{digest(b'x')}")
+    assert client.get("/v2/").status == 200
+    found = client.get(f"/v2/captain/never/referrers/{digest(b'x')}")
     assert (found.status, found.headers["Content-Type"]) == (200, INDEX)
     assert found.json["manifests"] == []
-    assert client.call("GET", "/v2/captain/never/tags/list").status == 404
+    assert client.get("/v2/captain/never/tags/list").status == 404
 
 
 def _post_only(client, name, content, wanted):
-    return client.call("POST", f"/v2/{name}/blobs/uploads/?digest={wanted}", content)
+    return client.post(f"/v2/{name}/blobs/uploads/?digest={wanted}", content)
 
 
 def _post_put(client, name, content, wanted):
     return client.finish(client.begin(name), wanted, content)
 
 
-def _chunks(client, name, content, wanted):
-    return client.send_chunks(name, content, wanted)
-
-
-def _chunks_and_put(client, name, content, wanted):
-    return client.send_chunks(name, content, wanted, put_last=True)
-
-
 def _stream(client, name, content, wanted):
-    answer = client.call("PATCH", client.begin(name), content)
+    answer = client.patch(client.begin(name), content)
     assert answer.status == 202
     return client.finish(answer.headers["Location"], wanted)
 
 
-WAYS = [_post_only, _post_put, _chunks, _chunks_and_put, _stream]
+WAYS = [
+    _post_only,
+    _post_put,
+    Client.send_chunks,
+    partial(Client.send_chunks, put_last=True),
+    _stream,
+]
 
 
 @pytest.mark.parametrize("algorithm", ["sha256", "sha512"])
 def test_blobs_by_every_way(client, algorithm):
     name = f"captain/ways-{algorithm}"
-    assert client.call("GET", f"/v2/{name}/blobs/{digest(b'missing', algorithm)}").status == 404
+    assert client.get(f"/v2/{name}/blobs/{digest(b'missing', algorithm)}").status == 404
     for way in WAYS:
         content = os.urandom(2000)
         wanted = digest(content, algorithm)
         answer = way(client, name, content, wanted)
         assert (answer.status, answer.headers["Docker-Content-Digest"]) == (201, wanted)
-        assert client.call("GET", answer.headers["Location"]).body == content
+        assert client.get(answer.headers["Location"]).body == content
         check_blob(client, name, wanted, content)
         delete(client, f"/v2/{name}/blobs/{wanted}")
         assert way(client, name, content + b"more", wanted).status == 400
@@ -100,7 +99,7 @@ def test_mounting_and_cancelling(client):
     wanted = client.push("captain/source", BLOB)
     for source in ("&from=captain/source", "", "&from=captain/empty"):
         place = f"/v2/captain/mounting/blobs/uploads/?mount={wanted}{source}"
-        answer = client.call("POST", place)
+        answer = client.post(place)
         assert answer.status in ({201, 202} if "source" in source else {202})
         if answer.status == 202:
             answer = client.finish(answer.headers["Location"], wanted, BLOB)
@@ -109,23 +108,8 @@ def test_mounting_and_cancelling(client):
         delete(client, f"/v2/captain/mounting/blobs/{wanted}")
     delete(client, f"/v2/captain/source/blobs/{wanted}")
     place = client.begin("captain/mounting")
-    assert client.call("DELETE", place).status == 204
-    assert client.call("GET", place).status == 404
-
-
-def test_ranges(client):
-    wanted = client.push("captain/ranges", BLOB)
-    for asked, start, end in (
-        ("500-1499", 500, 1500),
-        ("500-", 500, 2048),
-        ("-500", 1548, 2048),
-        ("2000-5000", 2000, 2048),
-    ):
-        answer = client.call("GET", f"/v2/captain/ranges/blobs/{wanted}", Range=f"bytes={asked}")
-        assert (answer.status, answer.body) == (206, BLOB[start:end])
-        assert answer.headers["Content-Range"] == f"bytes {start}-{end - 1}/2048"
-    beyond = client.call("GET", f"/v2/captain/ranges/blobs/{wanted}", Range="bytes=5000-10000")
-    assert beyond.status == 416
+    assert client.delete(place).status == 204
+    assert client.get(place).status == 404
 
 
 def _images(content: Content) -> None:
@@ -174,12 +158,9 @@ def test_manifests_of_all_kinds(client, make, algorithm):
         _put(client, place, content, wanted, content.manifests[wanted])
     _check_lists(client, name, content)
     for reference, wanted in {**content.tags, **{each: each for each in content.manifests}}.items():
-        head = client.call("HEAD", f"/v2/{name}/manifests/{reference}")
+        head = client.head(f"/v2/{name}/manifests/{reference}")
         assert (head.status, head.headers["Docker-Content-Digest"]) == (200, wanted)
-        assert (
-            client.call("GET", f"/v2/{name}/manifests/{reference}").body
-            == content.manifests[wanted]
-        )
+        assert client.get(f"/v2/{name}/manifests/{reference}").body == content.manifests[wanted]
     for reference in [*content.tags, *reversed(content.manifests)]:
         delete(client, f"/v2/{name}/manifests/{reference}")
     for wanted in content.blobs:
@@ -188,25 +169,25 @@ def test_manifests_of_all_kinds(client, make, algorithm):
 
 def _put(client, place, content, wanted, body):
     document = json.loads(body)
-    answer = client.call("PUT", place, body, Content_Type=document["mediaType"])
+    answer = client.put(place, body, Content_Type=document["mediaType"])
     assert (answer.status, answer.headers["Docker-Content-Digest"]) == (201, wanted), answer.body
     if "subject" in document:
         assert answer.headers["OCI-Subject"] == document["subject"]["digest"]
-    again = client.call("GET", answer.headers["Location"])
+    again = client.get(answer.headers["Location"])
     assert (again.headers["Content-Type"], again.body) == (document["mediaType"], body)
 
 
 def _check_lists(client, name, content):
     tags = sorted(content.tags)
-    assert client.call("GET", f"/v2/{name}/tags/list").json["tags"] == tags
+    assert client.get(f"/v2/{name}/tags/list").json["tags"] == tags
     half = len(tags) // 2
-    rest = client.call("GET", f"/v2/{name}/tags/list?last={tags[half - 1]}").json["tags"]
+    rest = client.get(f"/v2/{name}/tags/list?last={tags[half - 1]}").json["tags"]
     assert rest == tags[half:]
     for subject, wanted in content.referrers.items():
         place = f"/v2/{name}/referrers/{subject}"
-        found = client.call("GET", place).json["manifests"]
+        found = client.get(place).json["manifests"]
         assert {each["digest"]: each for each in found} == {each["digest"]: each for each in wanted}
-        some = client.call("GET", with_query(place, artifactType=OTHER))
+        some = client.get(with_query(place, artifactType=OTHER))
         assert some.headers["OCI-Filters-Applied"] == "artifactType"
         assert {each["artifactType"] for each in some.json["manifests"]} == {OTHER}
 
@@ -220,8 +201,8 @@ def test_wrong_and_missing_manifests(client):
         client.push(name, each)
     for reference in (wanted, "sha256:baddigeststring"):
         place = f"/v2/{name}/manifests/{reference}"
-        assert client.call("PUT", place, body + b"  ", Content_Type=kind).status == 400
-    assert client.call("GET", f"/v2/{name}/manifests/sha256:baddigeststring").status == 400
+        assert client.put(place, body + b"  ", Content_Type=kind).status == 400
+    assert client.get(f"/v2/{name}/manifests/sha256:baddigeststring").status == 400
     for reference in (wanted, "missing"):
-        assert client.call("GET", f"/v2/{name}/manifests/{reference}").status == 404
-    assert client.call("HEAD", f"/v2/{name}/blobs/{digest(CONFIG.encode())}").status == 404
+        assert client.get(f"/v2/{name}/manifests/{reference}").status == 404
+    assert client.head(f"/v2/{name}/blobs/{digest(CONFIG.encode())}").status == 404

@@ -6,14 +6,14 @@ from sqlalchemy import select
 from sampan.errors import Denied
 from sampan.hub.db.schema import push_events, repositories, tags, uploads
 from sampan.hub.v2.access import AllowAll, Challenged, RegistryCaller
-from unit.hub.running import INDEX, MANIFEST, RunningRegistry, digest_of
+from unit.hub.running import RunningRegistry, digest_of, index_of
 
 BLOB = bytes(range(256)) * 100
 
 
 def test_base_speaks_the_protocol(hub):
     for path in ("/v2/", "/v2"):
-        answer = hub.call("GET", path)
+        answer = hub.get(path)
         assert answer.status == 200
         assert answer.headers["Docker-Distribution-Api-Version"] == "registry/2.0"
 
@@ -53,30 +53,29 @@ def test_failures_have_the_protocol_s_codes(hub, method, path, status, code):
 
 
 def test_names_of_the_hub_s_own_api_are_no_repositories(hub):
-    assert hub.call("POST", "/v2/users/x/blobs/uploads/").status == 404
+    assert hub.post("/v2/users/x/blobs/uploads/").status == 404
 
 
 def test_name_without_a_namespace(hub):
     digest = hub.push_image("1", name="alone")
-    assert hub.call("GET", "/v2/alone/tags/list").json == {"name": "alone", "tags": ["1"]}
-    assert hub.call("GET", f"/v2/library/alone/manifests/{digest}").status == 200
+    assert hub.get("/v2/alone/tags/list").json == {"name": "alone", "tags": ["1"]}
+    assert hub.get(f"/v2/library/alone/manifests/{digest}").status == 200
 
 
 def test_push_events_and_pull_counts(hub, name):
     digest = hub.push_image("v1", name=name)
     hub.push_image("v1", name=name)
-
-    def events(connection):
-        query = select(push_events.c.tag, push_events.c.digest).join(repositories)
-        return connection.execute(query.where(repositories.c.name == name[2:])).all()
-
-    assert hub.database.read_now(events) == [("v1", digest), ("v1", digest)]
-    hub.call("GET", f"/v2/{name}/manifests/v1")
-    hub.call("HEAD", f"/v2/{name}/manifests/v1")
-    hub.call("GET", f"/v2/{name}/manifests/{digest}")
+    events = select(push_events.c.tag, push_events.c.digest).join(repositories)
+    assert hub.select(events.where(repositories.c.name == name[2:])) == [
+        ("v1", digest),
+        ("v1", digest),
+    ]
+    hub.get(f"/v2/{name}/manifests/v1")
+    hub.head(f"/v2/{name}/manifests/v1")
+    hub.get(f"/v2/{name}/manifests/{digest}")
     hub.run(hub.pulls.flush())
     count = select(repositories.c.pull_count).where(repositories.c.name == name[2:])
-    assert hub.database.read_now(lambda c: c.execute(count).scalar_one()) == 2
+    assert hub.read(lambda c: c.execute(count).scalar_one()) == 2
 
 
 class _Members(AllowAll):
@@ -102,34 +101,33 @@ def test_access_is_asked_first_and_decides(tmp_path):
         for repository in ("secret/a", "secret/b", "mine/a", "mine/b", "mine/c"):
             open_hub.push_image("1", name=repository)
     with RunningRegistry(tmp_path, access=_Members()) as hub:
-        base = hub.call("GET", "/v2/")
+        base = hub.get("/v2/")
         assert (base.status, base.code) == (401, "UNAUTHORIZED")
         assert base.headers["WWW-Authenticate"] == 'Basic realm="hub"'
         for path in (f"blobs/{digest}", "manifests/1", "tags/list", f"referrers/{digest}"):
             for repository in ("secret/a", "secret/none"):
-                assert hub.call("GET", f"/v2/{repository}/{path}").status == 401
-        denied = hub.call("POST", "/v2/theirs/a/blobs/uploads/")
+                assert hub.get(f"/v2/{repository}/{path}").status == 401
+        denied = hub.post("/v2/theirs/a/blobs/uploads/")
         assert (denied.status, denied.code) == (403, "DENIED")
-        path = f"/v2/mine/a/blobs/uploads/?mount={digest}&from=secret/a"
-        assert hub.call("POST", path).status == 202
-        listed = hub.call("GET", "/v2/_catalog?n=2")
+        assert hub.mount(digest, "mine/a", "secret/a").status == 202
+        listed = hub.get("/v2/_catalog?n=2")
         assert listed.json == {"repositories": ["mine/a", "mine/b"]}
         assert listed.headers["Link"] == '</v2/_catalog?n=2&last=mine%2Fb>; rel="next"'
-        rest = hub.call("GET", "/v2/_catalog?n=2&last=mine/b")
+        rest = hub.get("/v2/_catalog?n=2&last=mine/b")
         assert (rest.json, rest.headers["Link"]) == ({"repositories": ["mine/c"]}, None)
 
 
 def test_uploads_go_on_after_a_restart(tmp_path):
     with RunningRegistry(tmp_path) as hub:
         location = hub.start()
-        hub.call("PATCH", location, BLOB[:7000])
+        hub.patch(location, BLOB[:7000])
     with RunningRegistry(tmp_path) as hub:
-        assert hub.call("GET", location).headers["Range"] == "0-6999"
-        answer = hub.call("PATCH", location, BLOB[7000:], Content_Range=f"7000-{len(BLOB) - 1}")
+        assert hub.get(location).headers["Range"] == "0-6999"
+        answer = hub.patch(location, BLOB[7000:], Content_Range=f"7000-{len(BLOB) - 1}")
         assert answer.status == 202
-        assert hub.call("PUT", f"{location}?digest={digest_of(BLOB)}").status == 201
-        assert hub.call("GET", f"/v2/team/app/blobs/{digest_of(BLOB)}").body == BLOB
-        rows = hub.database.read_now(lambda c: c.execute(select(uploads)).all())
+        assert hub.put(f"{location}?digest={digest_of(BLOB)}").status == 201
+        assert hub.get(f"/v2/team/app/blobs/{digest_of(BLOB)}").body == BLOB
+        rows = hub.select(select(uploads))
         assert rows == []
 
 
@@ -137,25 +135,19 @@ def test_abandoned_sessions_are_forgotten_but_not_lost(tmp_path, monkeypatch):
     monkeypatch.setattr("sampan.hub.v2.uploads.REMEMBERED", 10)
     with RunningRegistry(tmp_path) as hub:
         first = hub.start()
-        hub.call("PATCH", first, BLOB)
+        hub.patch(first, BLOB)
         for _ in range(15):
             hub.start()
         assert len(hub.uploads._sessions) <= 10
-        assert hub.call("PUT", f"{first}?digest={digest_of(BLOB)}").status == 201
+        assert hub.put(f"{first}?digest={digest_of(BLOB)}").status == 201
 
 
 def test_who_runs_an_image_by_its_digest_pulls_its_tag(hub, name):
     inside = hub.push_image("one", name=name)
-    index = {
-        "schemaVersion": 2,
-        "mediaType": INDEX,
-        "manifests": [{"mediaType": MANIFEST, "digest": inside, "size": 1}],
-    }
-    hub.push_manifest(index, "all", name)
+    hub.push_manifest(index_of(inside), "all", name)
     hub.push_image("other", b"other", name)
-    hub.call("GET", f"/v2/{name}/manifests/{inside}")
+    hub.get(f"/v2/{name}/manifests/{inside}")
     hub.run(hub.pulls.flush())
     pulled = select(tags.c.name).join(repositories).where(tags.c.pulled_ns.is_not(None))
     mine = pulled.where(repositories.c.name == name[2:])
-    found = hub.database.read_now(lambda connection: connection.execute(mine).scalars().all())
-    assert set(found) == {"one", "all"}
+    assert {row.name for row in hub.select(mine)} == {"one", "all"}

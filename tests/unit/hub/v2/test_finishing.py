@@ -1,4 +1,6 @@
-"""The end of an upload: what was checked is what becomes the blob, whatever comes between."""
+"""The end of an upload: checked bytes become the blob."""
+
+from unittest.mock import Mock
 
 import pytest
 
@@ -18,43 +20,37 @@ def hub(tmp_path):
 
 def test_nothing_is_appended_after_the_check(hub):
     place, digest, answers = hub.start(), digest_of(CONTENT), []
-    hub.call("PATCH", place, CONTENT)
-    hub.storage.before = lambda: answers.append(hub.call("PATCH", place, b"more"))
-    assert hub.call("PUT", f"{place}?digest={digest}").status == 201
+    hub.patch(place, CONTENT)
+    hub.storage.before = lambda: answers.append(hub.patch(place, b"more"))
+    assert hub.put(f"{place}?digest={digest}").status == 201
     assert answers[0].status == 400
     assert hub.storage.local_path(digest).read_bytes() == CONTENT
-    assert hub.call("GET", f"/v2/team/app/blobs/{digest}").body == CONTENT
+    assert hub.get(f"/v2/team/app/blobs/{digest}").body == CONTENT
 
 
 def test_finishing_again_after_a_failure_behind_the_put(hub):
     """The bytes are in their place, the record isn't: an empty file mustn't go over them."""
 
-    def fail():
-        raise Unavailable("the database is away")
-
     place, digest = hub.start(), digest_of(CONTENT)
-    hub.call("PATCH", place, CONTENT)
-    hub.storage.after = fail
-    assert hub.call("PUT", f"{place}?digest={digest}").status == 503
+    hub.patch(place, CONTENT)
+    hub.storage.after = Mock(side_effect=Unavailable("away"))
+    assert hub.put(f"{place}?digest={digest}").status == 503
     hub.storage.after = lambda: None
-    again = hub.call("PUT", f"{place}?digest={digest}")
+    again = hub.put(f"{place}?digest={digest}")
     assert (again.status, again.code) == (404, "BLOB_UPLOAD_UNKNOWN")
     assert hub.storage.local_path(digest).read_bytes() == CONTENT
     hub.push_blob(CONTENT)
-    assert hub.call("GET", f"/v2/team/app/blobs/{digest}").body == CONTENT
+    assert hub.get(f"/v2/team/app/blobs/{digest}").body == CONTENT
 
 
 def test_finishing_again_after_a_failure_before_the_put(hub):
-    def fail():
-        raise Unavailable("the disk is away")
-
     place, digest = hub.start(), digest_of(CONTENT)
-    hub.call("PATCH", place, CONTENT)
-    hub.storage.before = fail
-    assert hub.call("PUT", f"{place}?digest={digest}").status == 503
+    hub.patch(place, CONTENT)
+    hub.storage.before = Mock(side_effect=Unavailable("away"))
+    assert hub.put(f"{place}?digest={digest}").status == 503
     hub.storage.before = lambda: None
-    assert hub.call("PUT", f"{place}?digest={digest}").status == 201
-    assert hub.call("GET", f"/v2/team/app/blobs/{digest}").body == CONTENT
+    assert hub.put(f"{place}?digest={digest}").status == 201
+    assert hub.get(f"/v2/team/app/blobs/{digest}").body == CONTENT
 
 
 def test_a_checked_session_belongs_to_nobody_else(tmp_path):

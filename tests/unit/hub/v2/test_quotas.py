@@ -1,18 +1,23 @@
-"""A push that doesn't fit into its namespace's quota is refused, and leaves nothing behind."""
+"""A push that doesn't fit into its quota leaves nothing; what a removal frees counts no more."""
 
-import json
 import os
 import socket
 import time
 
 import pytest
-from sqlalchemy import func, select
+from sqlalchemy import select
 
 from sampan.hub.accounts import quota_settings
 from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.db.schema import blobs, namespaces, repositories, uploads
 from sampan.hub.v2.quotas import IDLE_S
-from unit.hub.running import LEASE_S, MANIFEST, RunningRegistry, digest_of, wait_until
+from unit.hub.running import (
+    LEASE_S,
+    RunningRegistry,
+    digest_of,
+    index_of,
+    wait_until,
+)
 
 QUOTA = 40_000
 
@@ -24,14 +29,15 @@ def hub(tmp_path):
 
 
 def _count(hub, table):
-    query = select(func.count()).select_from(table)
-    return hub.database.read_now(lambda connection: connection.execute(query).scalar_one())
+    return len(hub.select(select(table)))
 
 
 def _used(hub, name="team"):
-    return hub.database.read_now(
-        lambda connection: quota_settings.count_used_bytes(connection, name)
-    )
+    return hub.read(quota_settings.count_used_bytes, name)
+
+
+def _set_quota(hub, size):
+    hub.write(quota_settings.set_quota, hub.select(select(namespaces))[0].id, size)
 
 
 def _nothing_is_left(hub, *, kept=0):
@@ -45,7 +51,7 @@ def _nothing_is_left(hub, *, kept=0):
 
 def test_a_blob_in_one_request_that_doesn_t_fit(hub):
     content = os.urandom(QUOTA + 1)
-    answer = hub.call("POST", f"/v2/team/app/blobs/uploads/?digest={digest_of(content)}", content)
+    answer = hub.upload(content)
     assert (answer.status, answer.code) == (403, "DENIED")
     assert "storage quota of team" in answer.json["errors"][0]["message"]
     assert answer.json["errors"][0]["detail"] == {"namespace": "team", "used": 0, "quota": QUOTA}
@@ -54,10 +60,10 @@ def test_a_blob_in_one_request_that_doesn_t_fit(hub):
 
 def test_chunks_that_grow_beyond_it_end_the_upload(hub):
     place = hub.start()
-    assert hub.call("PATCH", place, os.urandom(QUOTA - 1000)).status == 202
-    answer = hub.call("PATCH", place, os.urandom(2000))
+    assert hub.patch(place, os.urandom(QUOTA - 1000)).status == 202
+    answer = hub.patch(place, os.urandom(2000))
     assert (answer.status, answer.code) == (403, "DENIED")
-    assert hub.call("GET", place).code == "BLOB_UPLOAD_UNKNOWN"
+    assert hub.get(place).code == "BLOB_UPLOAD_UNKNOWN"
     assert _nothing_is_left(hub)
     hub.push_blob(os.urandom(QUOTA - 1000))  # there is room again
 
@@ -73,30 +79,25 @@ def test_a_body_without_a_length_is_stopped_on_its_way(hub):
     assert _nothing_is_left(hub)
 
 
-def test_uploads_under_way_count_also_over_a_restart(hub, tmp_path):
-    first, second = hub.start(), hub.start("team/other")
-    assert hub.call("PATCH", first, os.urandom(QUOTA - 1000)).status == 202
-    assert hub.call("PATCH", second, os.urandom(2000)).status == 403
-    third = hub.start("team/other")
-    hub.__exit__()
+def test_uploads_under_way_count_also_over_a_restart(tmp_path):
+    with RunningRegistry(tmp_path, plan=DefaultQuotas(organisation_bytes=QUOTA)) as hub:
+        first, second = hub.start(), hub.start("team/other")
+        assert hub.patch(first, os.urandom(QUOTA - 1000)).status == 202
+        assert hub.patch(second, os.urandom(2000)).status == 403
+        third = hub.start("team/other")
     with RunningRegistry(tmp_path, plan=DefaultQuotas(organisation_bytes=QUOTA)) as again:
-        assert again.call("PATCH", third, os.urandom(2000)).status == 403
-        assert again.call("DELETE", first).status == 204
-        content = os.urandom(2000)
-        assert again.push_blob(content, "team/other")
-    hub.__init__(tmp_path)
-    hub.__enter__()
+        assert again.patch(third, os.urandom(2000)).status == 403
+        assert again.delete(first).status == 204
+        assert again.push_blob(os.urandom(2000), "team/other")
 
 
 def test_others_have_their_own_and_blobs_shared_within_count_once(hub):
     content = os.urandom(QUOTA - 2000)
     digest = hub.push_blob(content)
-    path = f"/v2/team/other/blobs/uploads/?mount={digest}&from=team/app"
-    assert hub.call("POST", path).status == 201
+    assert hub.mount(digest, "team/other").status == 201
     assert _used(hub) == len(content)
     hub.push_blob(os.urandom(QUOTA - 2000), "crew/app")
-    path = f"/v2/crew/other/blobs/uploads/?mount={digest}&from=team/app"
-    answer = hub.call("POST", path)
+    answer = hub.mount(digest, "crew/other")
     assert (answer.status, answer.code) == (403, "DENIED")
     assert _used(hub, "crew") == QUOTA - 2000
 
@@ -104,69 +105,141 @@ def test_others_have_their_own_and_blobs_shared_within_count_once(hub):
 def test_manifests_count_and_what_is_there_may_be_tagged_again(hub):
     image = hub.image(os.urandom(QUOTA - 3000))
     hub.push_manifest(image, "1")
-    padded = {**image, "annotations": {"x": "y" * 3000}}
-    answer = hub.call(
-        "PUT", "/v2/team/app/manifests/2", json.dumps(padded).encode(), Content_Type=MANIFEST
-    )
+    answer = hub.put_manifest({**image, "annotations": {"x": "y" * 3000}}, "2")
     assert (answer.status, answer.code) == (403, "DENIED")
-    assert hub.call("GET", "/v2/team/app/manifests/2").status == 404
-    hub.database.write_now(
-        lambda connection: quota_settings.set_quota(
-            connection, connection.execute(select(namespaces.c.id)).scalar_one(), 10
-        )
-    )
+    assert hub.get("/v2/team/app/manifests/2").status == 404
+    _set_quota(hub, 10)
     assert hub.push_manifest(image, "again")
-    assert hub.call("POST", "/v2/team/app/blobs/uploads/").status == 403, "full: not even begun"
+    assert hub.begin().status == 403, "full: not even begun"
 
 
 def test_a_namespace_s_own_quota_goes_before_the_plan(hub):
     hub.push_blob(b"first")
-    team = hub.database.read_now(
-        lambda connection: connection.execute(select(namespaces.c.id)).scalar_one()
-    )
-    hub.database.write_now(
-        lambda connection: quota_settings.set_quota(connection, team, quota_settings.UNLIMITED)
-    )
+    _set_quota(hub, quota_settings.UNLIMITED)
     hub.push_blob(os.urandom(QUOTA * 2))
-    hub.database.write_now(lambda connection: quota_settings.set_quota(connection, team, None))
-    content = b"one more"
-    path = f"/v2/team/app/blobs/uploads/?digest={digest_of(content)}"
-    assert hub.call("POST", path, content).status == 403
+    _set_quota(hub, None)
+    assert hub.upload(b"one more").status == 403
 
 
 def test_a_refused_push_leaves_nothing_that_counts_or_shows(hub):
     """The first of two layers had room: another image may have that room now."""
     hub.push_blob(os.urandom(QUOTA - 1000))
     content = os.urandom(2000)
-    path = f"/v2/team/app/blobs/uploads/?digest={digest_of(content)}"
-    assert hub.call("POST", path, content).status == 403
+    assert hub.upload(content).status == 403
     assert _used(hub) == 0
-    assert hub.call("GET", "/v2/_catalog").json == {"repositories": []}
+    assert hub.get("/v2/_catalog").json == {"repositories": []}
     hub.push_image("1", os.urandom(QUOTA - 2000), "team/other")
-    assert hub.call("GET", "/v2/_catalog").json == {"repositories": ["team/other"]}
-    hub.collector(lambda: time.time_ns() + 2 * LEASE_S * 10**9).collect()
+    assert hub.get("/v2/_catalog").json == {"repositories": ["team/other"]}
+    hub.collect(2)
     assert _count(hub, repositories) == 1
 
 
 def test_what_a_broken_off_upload_holds_gives_way(hub):
     hub.push_blob(b"a layer that was done")
     place = hub.start()
-    assert hub.call("PATCH", place, os.urandom(QUOTA - 2000)).status == 202
+    assert hub.patch(place, os.urandom(QUOTA - 2000)).status == 202
     with socket.create_connection(("127.0.0.1", hub.port), timeout=20) as connection:
         connection.sendall(
             f"PATCH {place} HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx".encode()
         )
     content = os.urandom(QUOTA - 100)
     wait_until(lambda: not _used(hub))  # until the hub has seen that the client is gone
-    assert hub.call("GET", place).headers["Range"] == f"0-{QUOTA - 2001}", "it could go on"
+    assert hub.get(place).headers["Range"] == f"0-{QUOTA - 2001}", "it could go on"
     hub.push_blob(content, "team/other")
-    assert hub.call("GET", place).status == 404
+    assert hub.get(place).status == 404
 
 
 def test_an_upload_that_nobody_goes_on_with_gives_way(hub):
     place = hub.start()
-    assert hub.call("PATCH", place, os.urandom(QUOTA - 1000)).status == 202
+    assert hub.patch(place, os.urandom(QUOTA - 1000)).status == 202
     then = time.time() - 2 * IDLE_S
     os.utime(hub.staging / place.rpartition("/")[2], (then, then))
     hub.push_blob(os.urandom(2000), "team/other")
     assert _count(hub, uploads) == 0
+
+
+LAYER_BYTES = 30_000
+SMALL = 2_000  # more than what manifests and configs take
+
+
+def _delete(hub, reference, name="team/app"):
+    assert hub.delete(f"/v2/{name}/manifests/{reference}").status == 202
+
+
+def _collect(hub, leases):
+    return hub.collect(leases, untagged_s=100 * LEASE_S)
+
+
+@pytest.mark.parametrize("by", ["tag", "digest"])
+def test_a_deleted_image_makes_room_at_once(hub, by):
+    digest = hub.push_image("1", os.urandom(LAYER_BYTES))
+    _delete(hub, "1" if by == "tag" else digest)
+    assert _used(hub) == 0
+    hub.push_image("2", os.urandom(LAYER_BYTES))
+
+
+def test_pulls_under_way_end_well_and_the_collection_waits_for_a_lease(hub):
+    layer = os.urandom(LAYER_BYTES)
+    digest = hub.push_image("1", layer)
+    _delete(hub, "1")
+    _collect(hub, 0.5)
+    assert hub.head(f"/v2/team/app/manifests/{digest}").status == 200
+    assert hub.get(f"/v2/team/app/blobs/{digest_of(layer)}").body == layer
+    assert _used(hub) == 0
+    found = _collect(hub, 1.5)
+    assert (found.manifests, found.blobs) == (1, 2)
+
+
+def test_what_another_tag_or_image_has_still_counts(hub):
+    layer = os.urandom(LAYER_BYTES)
+    image = hub.image(layer)
+    hub.push_manifest(image, "1")
+    hub.push_manifest(image, "same")
+    hub.push_manifest({**image, "annotations": {"x": "y"}}, "other")
+    _delete(hub, "1")
+    _delete(hub, "same")
+    assert LAYER_BYTES < _used(hub) < LAYER_BYTES + SMALL
+    _collect(hub, 1.5)
+    assert hub.get(f"/v2/team/app/blobs/{digest_of(layer)}").body == layer
+    _delete(hub, "other")
+    assert _used(hub) == 0
+
+
+def test_an_index_goes_with_its_images_and_their_signatures(hub):
+    index = index_of(hub.push_image("", os.urandom(LAYER_BYTES)))
+    hub.push_manifest(index, "multi")
+    hub.push_image("", b"signature", subject=index["manifests"][0])
+    _delete(hub, "multi")
+    assert _used(hub) == 0
+
+
+def test_a_push_that_relies_on_what_was_deleted_keeps_it_and_it_counts(hub):
+    """The push's HEAD may come before the deletion or after it."""
+    layer = os.urandom(LAYER_BYTES)
+    image = hub.image(layer)
+    hub.push_manifest(image, "1")
+    _delete(hub, "1")
+    assert hub.head(f"/v2/team/app/blobs/{digest_of(layer)}").status == 200
+    assert _used(hub) >= LAYER_BYTES
+    hub.push_manifest({**image, "annotations": {"x": "y"}}, "2")
+    _collect(hub, 1.5)
+    assert hub.get(f"/v2/team/app/blobs/{digest_of(layer)}").body == layer
+    assert LAYER_BYTES < _used(hub) < LAYER_BYTES + SMALL
+
+
+def test_what_a_push_relied_on_is_still_checked_against_the_quota(hub):
+    image = hub.image(os.urandom(LAYER_BYTES))
+    hub.push_manifest(image, "1")
+    _delete(hub, "1")
+    hub.push_image("2", os.urandom(LAYER_BYTES))
+    answer = hub.put_manifest(image, "1")
+    assert (answer.status, answer.code) == (403, "DENIED")
+
+
+def test_without_a_quota_untagged_images_stay_their_time(tmp_path):
+    with RunningRegistry(tmp_path) as hub:
+        digest = hub.push_image("1", os.urandom(LAYER_BYTES))
+        _delete(hub, "1")
+        assert _used(hub) > LAYER_BYTES
+        _collect(hub, 50)
+        assert hub.get(f"/v2/team/app/manifests/{digest}").status == 200

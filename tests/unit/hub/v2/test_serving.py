@@ -50,7 +50,7 @@ def test_clients_that_read_nothing_keep_nobody_waiting(hub):
     try:
         for connection in slow:
             assert connection.recv(12) == b"HTTP/1.1 200"
-        assert hub.call("GET", hub.path).body == CONTENT
+        assert hub.get(hub.path).body == CONTENT
     finally:
         for connection in slow:
             connection.close()
@@ -72,7 +72,7 @@ def test_a_slow_client_gets_every_byte(hub):
 
 
 def test_several_ranges_over_one_connection(hub):
-    connection = http.client.HTTPConnection("127.0.0.1", hub.port, timeout=20)
+    connection = hub.connect()
     for start, end in ((0, 10), (300_000, 7_000_000), (len(CONTENT) - 1, len(CONTENT))):
         connection.request("GET", hub.path, headers={"Range": f"bytes={start}-{end - 1}"})
         answer = connection.getresponse()
@@ -94,7 +94,7 @@ def test_bytes_that_are_missing_end_the_connection(hub, tmp_path):
     digest = hub.push_blob(b"whole" * 1000)
     place = hub.storage._locate(digest)
     place.write_bytes(b"whole" * 100)
-    connection = http.client.HTTPConnection("127.0.0.1", hub.port, timeout=20)
+    connection = hub.connect()
     connection.request("GET", f"/v2/team/app/blobs/{digest}")
     answer = connection.getresponse()
     with pytest.raises((http.client.IncompleteRead, ConnectionError)) as caught:

@@ -2,7 +2,6 @@
 
 import re
 import time
-from pathlib import Path
 
 import pytest
 from cryptography.fernet import Fernet
@@ -32,7 +31,6 @@ def guarded(harbour):
     name = f"g{time.time_ns()}"
     harbour.user(name)
     visitor = Visitor(harbour, name)
-    visitor.open("/settings/codes")
     visitor.send("/settings/codes/begin")
     secret = re.search(r'<code class="break">([A-Z2-7]{32})</code>', visitor.page)[1]
     assert "data:image/svg+xml" in visitor.page
@@ -53,50 +51,45 @@ def _sign_in(hub, name: str) -> Visitor:
     return visitor
 
 
-def _ticket(visitor: Visitor) -> dict[str, str]:
-    found = re.search(r'name="ticket" value="([^"]+)"', visitor.page)
-    return {"ticket": found[1], "next": "/settings"}
-
-
 def test_signing_in_asks_for_a_code_that_counts_once(harbour, guarded):
     name, _, phone, recovery = guarded
     visitor = _sign_in(harbour, name)
     code = phone.code()
-    assert visitor.send("/login/code", code="123456", **_ticket(visitor)).status == 401
-    visitor.send("/login/code", code=f"{code[:3]} {code[3:]}", **_ticket(visitor))
+    assert visitor.press("/login/code", code="123456").status == 401
+    visitor.press("/login/code", code=f"{code[:3]} {code[3:]}", next="/settings")
     assert (visitor.path, "sampan_session" in visitor.cookies) == ("/settings", True)
     again = _sign_in(harbour, name)
-    assert again.send("/login/code", code=code, **_ticket(again)).status == 401
+    assert again.press("/login/code", code=code).status == 401
     for expected in (200, 401):
         found = _sign_in(harbour, name)
-        answer = found.send("/login/code", code=recovery[0].upper(), **_ticket(found))
+        answer = found.press("/login/code", code=recovery[0].upper(), next="/settings")
         assert answer.status == expected, "a recovery code, once"
 
 
 def test_programs_need_an_access_token(harbour, guarded):
     name, _visitor, phone, _ = guarded
-    refused = harbour.call("GET", "/token", Authorization=basic(name))
+    refused = harbour.knock(name)
     assert refused.status == 401
     assert "use an access token" in refused.json["details"]
-    assert harbour.call("GET", "/v2/", Authorization=basic(name)).status == 401
+    assert harbour.get("/v2/", Authorization=basic(name)).status == 401
     tool = Tool(harbour)
-    asked = tool.call("POST", "/v2/users/login", username=name, password=PASSWORD)
+    asked = tool.post("/v2/users/login", username=name, password=PASSWORD)
     assert asked.status == 401
     given = {"login_2fa_token": asked.json["login_2fa_token"]}
-    wrong = tool.call("POST", "/v2/users/2fa-login", code="1", **given)
+    wrong = tool.post("/v2/users/2fa-login", code="1", **given)
     assert (wrong.status, wrong.json["login_2fa_token"]) == (401, given["login_2fa_token"])
-    answer = tool.call("POST", "/v2/users/2fa-login", code=phone.code(), **given)
+    answer = tool.post("/v2/users/2fa-login", code=phone.code(), **given)
     tool.header = "Bearer " + answer.json["token"]
-    made = tool.call("POST", "/v2/access-tokens", token_label="docker", scopes=["repo:write"])
+    made = tool.make_token("repo:write", "docker")
     assert made.status == 201, made.body
     value = made.json["token"]
-    assert harbour.call("GET", "/token", Authorization=basic(name, value)).status == 200
+    assert harbour.knock(name, value).status == 200
 
 
 def test_guesses_are_slowed(harbour, guarded):
     name, *_ = guarded
     visitor = _sign_in(harbour, name)
-    found = [visitor.send("/login/code", code="1", **_ticket(visitor)).status for _ in range(6)]
+    found = [visitor.press("/login/code", code="1").status for _ in range(6)]
     assert found == [401] * 5 + [429]
 
 
@@ -105,8 +98,7 @@ def test_turning_off_asks_for_a_code_and_is_written_down(harbour, guarded):
     assert visitor.send("/settings/codes", code="1", action="off").status == 400
     visitor.send("/settings/codes", code=phone.code(), action="renew")
     assert "Keep these recovery codes" in visitor.page
-    visitor.send("/settings/codes", code=phone.code(), action="off")
-    assert "codes are off" in visitor.page
+    assert "codes are off" in visitor.send("/settings/codes", code=phone.code(), action="off")
     assert Tool(harbour, name).header
     visitor.open(f"/u/{name}/activity")
     for told in ("turned two-factor codes on", "turned two-factor codes off", "recovery codes"):
@@ -115,19 +107,12 @@ def test_turning_off_asks_for_a_code_and_is_written_down(harbour, guarded):
 
 def test_secrets_are_sealed_in_the_database(harbour, guarded):
     _, _, _phone, recovery = guarded
-    stored = b"".join(
-        path.read_bytes() for path in Path(harbour.services.root_path).glob("hub.db*")
-    )
+    stored = b"".join(path.read_bytes() for path in harbour.root.glob("hub.db*"))
     assert recovery[1].replace("-", "").encode() not in stored
 
 
-def test_recovery_codes_let_in_after_the_loss_of_the_sealing_key(harbour, guarded):
+def test_recovery_codes_let_in_after_the_loss_of_the_sealing_key(harbour, guarded, monkeypatch):
     name, _, phone, recovery = guarded
-    known = harbour.services.second_step.codes
-    kept, known._sealer = known._sealer, SecretSealer(Fernet.generate_key())
-    try:
-        for code, status in ((phone.code(), 401), (recovery[2], 200)):
-            found = _sign_in(harbour, name)
-            assert found.send("/login/code", code=code, **_ticket(found)).status == status
-    finally:
-        known._sealer = kept
+    monkeypatch.setattr(phone._codes, "_sealer", SecretSealer(Fernet.generate_key()))
+    for code, status in ((phone.code(), 401), (recovery[2], 200)):
+        assert _sign_in(harbour, name).press("/login/code", code=code).status == status

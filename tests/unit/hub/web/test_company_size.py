@@ -3,22 +3,18 @@
 import re
 import time
 
-import pytest
 from sqlalchemy import insert, select
 
 from sampan.hub.automation.schema import build_sources, builds, webhook_deliveries, webhooks
 from sampan.hub.copying.schema import copies
+from sampan.hub.exchange import Paging
 from sampan.hub.repositories import figures
 from sampan.hub.repositories.tag_order import make_version_key
 from sampan.hub.v2.pulls import DAYS, PullCounts, get_today, pull_days
 from sampan.hub.v2.repositories import get_id
 from sampan.hub.web.attention import list_troubles
+from unit.hub.running import Rows
 from unit.hub.whole import Tool, Visitor
-
-
-@pytest.fixture
-def alice(harbour):
-    return Visitor(harbour, "alice")
 
 
 def read_names(visitor, path):
@@ -40,7 +36,7 @@ def test_search_puts_the_exact_name_first_then_beginnings_then_the_last_push(har
         assert read_names(alice, path) == best
     assert "1.0</a>" in alice.page
     assert "by edith" in alice.page
-    found = Tool(harbour).call("GET", "/v1/search?q=mast").json["results"]
+    found = Tool(harbour).get("/v1/search?q=mast").json["results"]
     assert [each["name"] for each in found] == best
     assert read_names(alice, "/u/yard?filter=mast&sort=name") == sorted(best)
     assert read_names(alice, "/explore?q=%25") == []
@@ -72,8 +68,7 @@ def test_all_tags_of_a_page_are_removed_and_the_filter_stays(harbour, alice, mon
     base, query = "/r/alice/pages/tags", "?filter=v&sort=version&page=2"
     assert read_tags(alice, base + query) == ["v3", "v4"]
     everything = re.search(r'name="all" value="([^"]+)"', alice.page)[1]
-    alice.send(f"{base}/remove{query}", all=everything, tag="v3")
-    assert "Remove 2 tags?" in alice.page
+    assert "Remove 2 tags?" in alice.send(f"{base}/remove{query}", all=everything, tag="v3")
     alice.send(f"{base}/remove{query}", tag=["v3", "v4"], sure="yes")
     assert alice.path == f"{base}{query}&note=removed"
     assert read_tags(alice, alice.path) == ["v1", "v2"], "the last page that is left"
@@ -81,22 +76,18 @@ def test_all_tags_of_a_page_are_removed_and_the_filter_stays(harbour, alice, mon
 
 def test_pulls_are_counted_by_day(harbour, alice):
     harbour.push("alice/pulled", "1", who="alice")
-    database = harbour.database
-    found = database.read_now(lambda c: get_id(c, "alice/pulled"))
+    found = harbour.read(get_id, "alice/pulled")
     old = [{"repository_id": found, "day": get_today() - ago, "pulls": 5} for ago in (3, DAYS)]
-    database.write_now(lambda c: c.execute(insert(pull_days), old))
-    counts = PullCounts(database)
+    harbour.execute(insert(pull_days).values(old))
+    counts = PullCounts(harbour.database)
     for _ in range(2):
         counts.count(found, "1")
         counts.count(10**6, "1")  # a repository that was removed meanwhile
         harbour.run(counts.flush())
-    days = database.read_now(lambda c: figures.list_pulls(c, found))
+    days = harbour.read(figures.list_pulls, found)
     assert (len(days), sum(pulls for _, pulls in days)) == (DAYS, 7)
-    assert (
-        min(database.read_now(lambda c: c.scalars(select(pull_days.c.day)).all())) > old[1]["day"]
-    )
-    alice.open("/r/alice/pulled")
-    assert "7 in 30 days" in alice.page
+    assert min(row.day for row in harbour.select(select(pull_days))) > old[1]["day"]
+    assert "7 in 30 days" in alice.open("/r/alice/pulled")
     assert ": 5</title></rect>" in alice.page
 
 
@@ -122,44 +113,37 @@ def test_no_page_waits_for_the_count_of_a_large_hub(harbour, alice, monkeypatch)
     monkeypatch.setattr(figures, "FEW_LINKS", 1)
     monkeypatch.setattr(census, "_last", None)
     for visitor, path in ((alice, "/u/yard/settings"), (admin, "/admin")):
-        visitor.open(path)
-        assert "being counted" in visitor.page
-    harbour.database.read_now(census.recount)
-    alice.open("/u/yard/settings")
-    assert f'{exact} <span class="soft">(counted ' in alice.page
+        assert "being counted" in visitor.open(path)
+    harbour.read(census.recount)
+    assert f'{exact} <span class="soft">(counted ' in alice.open("/u/yard/settings")
 
 
 def add_failures(connection):
     now, mine = time.time_ns(), {"repository_id": get_id(connection, "yard/broken")}
 
-    def add(table, **values):
-        """Insert a row, with empty values for the other required columns."""
-        needed = [c for c in table.c if not (c.nullable or c.primary_key or c.server_default)]
-        empty = {column.name: column.type.python_type() for column in needed}
-        return connection.execute(insert(table).values(empty | values)).inserted_primary_key[0]
-
-    for name, creator, states in (
-        ("down", "yard", ("delivered", "failed")),
-        ("mended", "edith", ("failed", "delivered")),
-        ("orphan", "max", ()),
+    rows = Rows()
+    for hook, name, creator, states in (
+        (901, "down", "yard", ("delivered", "failed")),
+        (902, "mended", "edith", ("failed", "delivered")),
+        (903, "orphan", "max", ()),
     ):
-        hook = add(webhooks, **mine, name=name, creator=creator)
+        rows.add(webhooks, **mine, id=hook, name=name, creator=creator)
         for step, state in enumerate(states):
             sent = {"id": f"{name}{step}", "state": state, "created_ns": now + step}
-            add(webhook_deliveries, webhook_id=hook, **sent)
+            rows.add(webhook_deliveries, webhook_id=hook, **sent)
     for tag, state in (("a", "success"), ("a", "failed"), ("b", "error"), ("b", "success")):
-        add(builds, **mine, tag=tag, state=state, reason="<exit 1>", created_ns=now - 1)
-    add(builds, **mine, tag="ancient", state="failed", created_ns=1)
+        rows.add(builds, **mine, tag=tag, state=state, reason="<exit 1>", created_ns=now - 1)
+    rows.add(builds, **mine, tag="ancient", state="failed", reason="", created_ns=1)
     polled = {"poll_s": 10**6, "polled_ns": now - 2, "poll_error": "no such branch"}
-    add(build_sources, **mine, linked_by="yard", **polled)
+    rows.add(build_sources, **mine, linked_by="yard", **polled)
     places = {"source": "yard/broken", "target": "http://127.0.0.1:9/a/b"}
-    add(copies, name="out", **places, ended_ns=now - 3, problem="refused")
+    rows.add(copies, name="out", **places, ended_ns=now - 3, problem="refused")
+    rows.write(connection)
 
 
 def test_the_administration_begins_with_what_fails(harbour):
     admin = Visitor(harbour, "root-admin")
-    admin.open("/admin")
-    assert "No webhook, build or copy is failing" in admin.page
+    assert "No webhook, build or copy is failing" in admin.open("/admin")
     harbour.push("yard/broken", "1", who="alice")
 
     def find(connection):
@@ -168,7 +152,7 @@ def test_the_administration_begins_with_what_fails(harbour):
         return [each.title for each in list_troubles(connection)]
 
     titles = ["Webhook down", "Build of a", "Git source", "Copy out", "Webhook orphan"]
-    assert harbour.database.write_now(find) == titles
+    assert harbour.write(find) == titles
     admin.open("/admin")
     assert admin.page.index("&lt;exit 1&gt;") < admin.page.index("Storage by owner")
     assert 'href="/r/yard/broken/webhooks/' in admin.page
@@ -176,8 +160,7 @@ def test_the_administration_begins_with_what_fails(harbour):
 
 def test_the_log_is_filtered_by_day_and_keeps_the_tabs_of_the_settings(harbour, alice):
     harbour.push("alice/logged", "1", who="alice")
-    alice.open("/u/alice/activity")
-    assert 'href="/settings/codes"' in alice.page
+    assert 'href="/settings/codes"' in alice.open("/u/alice/activity")
     day = re.search(r'<time datetime="(.{10})', alice.page)[1]
     for asked, shown in ((day, True), ("2001-01-01", False), ("9999-12-31", False)):
         assert alice.open(f"/u/alice/activity?day={asked}").status == 200
@@ -194,3 +177,30 @@ def test_red_buttons_stand_behind_a_question(harbour, alice):
         alice.open(path)
         questions = re.findall(r'<div class="question" id="([^"]+)"', alice.page)
         assert len(set(questions)) == alice.page.count('"button bad"') > 0, path
+
+
+def test_tabs_have_titles(harbour):
+    root = Visitor(harbour, "root-admin")
+    harbour.push("alice/titles", "1", who="alice")
+    tails = ("", "/tags", "/settings", "/webhooks", "/builds", "/collaborators")
+    pages = [f"/r/alice/titles{tail}" for tail in tails]
+    pages += ["/u/yard", "/u/yard/members", "/u/yard/teams", "/u/yard/settings"]
+    pages += ["/admin", "/admin/users", "/settings", "/settings/tokens"]
+    titles = [re.search("<title>(.*?)<", root.open(page).body.decode())[1] for page in pages]
+    assert len(set(titles)) == len([each for each in titles if "Not allowed" not in each])
+    assert "Tags · alice/titles · Sampan Hub" in titles
+
+
+def test_page_numbers():
+    assert Paging(1, 10, 5).numbers == [1]
+    assert Paging(1, 10, 45).numbers == [1, 2, 3, 0, 5]
+    assert Paging(9, 10, 2510).numbers == [1, 0, 7, 8, 9, 10, 11, 0, 251]
+
+
+def test_who_forgot_the_name_hears_what_to_write(harbour):
+    answer = harbour.docker("myapp", "alice").upload(b"x")
+    assert answer.status == 401
+    said = re.search('error_description="(.*)"', answer.headers["WWW-Authenticate"])[1]
+    assert said.endswith(
+        f"denied: images of your own are called 127.0.0.1:{harbour.port}/alice/myapp"
+    )

@@ -6,7 +6,7 @@ import pytest
 
 from sampan.hub.accounts import links, users
 from unit.hub.mail.receiver import Receiver
-from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub, basic
+from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub
 
 NEW = "new-Password-9"
 
@@ -47,14 +47,11 @@ def test_an_address_is_confirmed_by_the_letter_s_button_once(mailing):
     path = _link(letter)
     for _ in range(2):  # a mail program that looks at the link changes nothing
         assert anybody.open(path).status == 200
-    anybody.send(path)
-    assert "address is confirmed" in anybody.page
+    assert "address is confirmed" in anybody.send(path)
     assert anybody.open(path).status == 404
-    alice.open("/settings")
-    assert "Not confirmed yet" not in alice.page
+    assert "Not confirmed yet" not in alice.open("/settings")
     alice.send("/settings", email="other@example.org")
-    alice.open("/settings")
-    assert "Not confirmed yet" in alice.page
+    assert "Not confirmed yet" in alice.open("/settings")
     assert receiver.next()["To"] == "other@example.org"
 
 
@@ -66,11 +63,10 @@ def test_a_lost_password_is_set_anew_by_a_link_that_works_once(mailing):
     lost.submit("/forgot", name="carol@example.org")
     path = _link(receiver.next())
     assert lost.submit(path, new_password="short").status == 400
-    lost.send(path, new_password=NEW)
-    assert "Your new password is set" in lost.page
+    assert "Your new password is set" in lost.send(path, new_password=NEW)
     assert lost.open(path).status == 404
     assert carol.open("/settings").status == 303, "older sessions have ended"
-    assert Tool(hub, "carol", NEW).call("GET", "/v2/user").json["username"] == "carol"
+    assert Tool(hub, "carol", NEW).get("/v2/user").json["username"] == "carol"
 
 
 def test_a_newer_password_or_address_voids_the_link(mailing):
@@ -81,7 +77,6 @@ def test_a_newer_password_or_address_voids_the_link(mailing):
         lost = Visitor(hub)
         lost.submit("/forgot", name="dave")
         path = _link(receiver.next())
-        dave.open("/settings")
         dave.send("/settings/password" if "password" in change else "/settings", **change)
         if "email" in change:
             receiver.next()
@@ -107,44 +102,32 @@ def test_an_e_mail_address_does_for_a_name_everywhere(mailing):
     visitor.submit("/login", name="Erin@example.org", password=PASSWORD)
     assert "sampan_session" in visitor.cookies
     tool = Tool(hub, "erin@example.org")
-    assert tool.call("GET", "/v2/user").json["username"] == "erin"
-    made = tool.call("POST", "/v2/access-tokens", token_label="ci", scopes=["repo:read"])
+    assert tool.get("/v2/user").json["username"] == "erin"
+    made = tool.make_token("repo:read", "ci")
     for secret in (PASSWORD, made.json["token"]):
-        answer = hub.call("GET", "/token", Authorization=basic("erin@example.org", secret))
+        answer = hub.knock("erin@example.org", secret)
         assert answer.status == 200, answer.body
 
 
 def test_an_address_of_several_accounts_is_whose_who_confirmed_it(mailing):
     hub, _ = mailing
     for name in ("twin-a", "twin-b"):
-        hub.user(name)
-
-    def work(connection):
-        for name in ("twin-a", "twin-b"):
-            account = users.get(connection, name)
-            users.set_profile(
-                connection, account.id, full_name="", email="twin@b.c", private_by_default=False
-            )
-        nobody = users.find_by_email(connection, "twin@b.c")
-        links.set_confirmed(connection, users.get(connection, "twin-b"))
-        return nobody, users.find_by_email(connection, "TWIN@b.c").name
-
-    assert hub.database.write_now(work) == (None, "twin-b")
+        hub.write(users.create, name, password_hash="x", email="twin@b.c")
+    assert hub.read(users.find_by_email, "twin@b.c") is None
+    hub.write(links.set_confirmed, hub.account("twin-b"))
+    assert hub.read(users.find_by_email, "TWIN@b.c").name == "twin-b"
 
 
 def test_without_a_mail_server_the_page_names_the_other_way(harbour):
     visitor = Visitor(harbour)
-    visitor.open("/forgot")
-    assert "An administrator can set a new password" in visitor.page
+    assert "An administrator can set a new password" in visitor.open("/forgot")
     assert visitor.send("/forgot", name="alice").status == 501
 
 
 def test_an_invitation_comes_by_mail(mailing):
     hub, receiver = mailing
     admin = Visitor(hub, "root-admin")
-    admin.open("/admin/users")
-    admin.send("/admin/invitations", emails="frank@b.c")
-    assert "hand these links over" not in admin.page
+    assert "hand these links over" not in admin.send("/admin/invitations", emails="frank@b.c")
     letter = receiver.next()
     assert (letter["To"], "root-admin invites you" in letter.get_content()) == ("frank@b.c", True)
     assert Visitor(hub).open(_link(letter)).status == 200

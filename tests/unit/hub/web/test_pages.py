@@ -5,21 +5,10 @@ import re
 import pytest
 from sqlalchemy import select
 
-from sampan.hub.accounts import users
 from sampan.hub.accounts.schema import sessions
-from sampan.hub.web.pages import Pages, count_text, format_age, format_size
+from sampan.hub.web.pages import count_text, format_age, format_size
 from sampan.hub.web.visit import keep_local_path
-from unit.hub.whole import PASSWORD, Visitor, WholeHub
-
-
-@pytest.fixture
-def alice(harbour):
-    return Visitor(harbour, "alice")
-
-
-@pytest.fixture
-def eve(harbour):
-    return Visitor(harbour, "eve")
+from unit.hub.whole import PAGES, PASSWORD, Tool, Visitor, WholeHub
 
 
 def test_signing_up_and_the_first_account(tmp_path):
@@ -40,39 +29,30 @@ def test_signing_up_and_the_first_account(tmp_path):
         assert other.open("/admin").status == 403
         # administration: add, switch off, make admin, remove
         visitor.open("/admin/users")
-        assert (
-            "frank" in visitor.send("/admin/users", name="frank", password=PASSWORD).body.decode()
-        )
+        assert "frank" in visitor.send("/admin/users", name="frank", password=PASSWORD)
         visitor.send("/admin/users/dave", action="off")
         assert other.open("/settings").status == 303, "a switched-off account is signed out"
-        visitor.open("/admin/users")
         assert visitor.send("/admin/users/carol", action="remove").status == 409
-        assert (
-            "Remove the account dave?"
-            in visitor.send("/admin/users/dave", action="remove").body.decode()
-        )
+        assert "Remove the account dave?" in visitor.send("/admin/users/dave", action="remove")
         assert visitor.send("/admin/users/dave", action="remove", sure="yes").status == 200
         assert "dave" not in visitor.page
         assert visitor.send("/admin/users", name="gre ta", password=PASSWORD).status == 400
         assert 'value="gre ta"' in visitor.page, "what was typed stays"
         visitor.open("/admin")
-        assert "Removed 0 blobs" in visitor.send("/admin/collect").body.decode()
+        assert "Removed 0 blobs" in visitor.send("/admin/collect")
 
 
 def test_a_closed_hub_signs_nobody_up(tmp_path):
     with WholeHub(tmp_path, sign_up="closed") as hub:
         visitor = Visitor(hub)
-        visitor.open("/")
-        assert "/signup" not in visitor.page
+        assert "/signup" not in visitor.open("/")
         assert visitor.open("/signup").status == 403
-        visitor.open("/login")
         assert visitor.send("/signup", name="carol", password=PASSWORD).status == 403
 
 
 def test_signing_in_and_out(harbour):
     visitor = Visitor(harbour)
     assert visitor.open("/settings").headers["Location"] == "/login?next=%2Fsettings"
-    visitor.open("/login?next=%2Fsettings")
     assert visitor.send("/login", name="bob", password="wrong-one").status == 401
     assert "Incorrect username or password" in visitor.page
     first = visitor.send("/login", name="bob", password=PASSWORD, next="/settings", follow=False)
@@ -89,9 +69,7 @@ def test_signing_in_and_out(harbour):
 
 
 def test_nothing_in_the_database_opens_a_session(harbour, alice):
-    kept = harbour.database.read_now(
-        lambda connection: [row.fingerprint for row in connection.execute(select(sessions))]
-    )
+    kept = [row.fingerprint for row in harbour.select(select(sessions))]
     assert kept
     assert alice.cookies["sampan_session"] not in kept
     alice.cookies["sampan_session"] = kept[-1]
@@ -128,14 +106,14 @@ def test_no_form_works_without_its_token(harbour, alice, eve, path, fields):
 
 def test_every_form_of_every_page_carries_a_token(harbour, alice):
     harbour.push("alice/formed", "v1", who="alice")
-    for path in PAGES:
+    for path in PATHS:
         assert alice.open(path).status == 200, path
         forms = re.findall(r'<form[^>]*method="post".*?</form>', alice.page, re.DOTALL)
         assert forms
         assert all('name="form_token"' in form for form in forms), path
 
 
-PAGES = [
+PATHS = [
     *("/", "/explore", "/new", "/settings", "/settings/tokens", "/organisations/new", "/u/alice"),
     *("/r/alice/formed", "/r/alice/formed/tags", "/r/alice/formed/tags/v1", "/u/yard"),
     *("/r/alice/formed/settings", "/r/alice/formed/collaborators", "/u/yard/members"),
@@ -144,7 +122,7 @@ PAGES = [
 
 
 def test_pages_are_strict_and_load_nothing_from_elsewhere(harbour, alice):
-    for path in PAGES:
+    for path in PATHS:
         answer = alice.open(path)
         policy = answer.headers["Content-Security-Policy"]
         assert "default-src 'none'" in policy
@@ -159,9 +137,9 @@ def test_pages_are_strict_and_load_nothing_from_elsewhere(harbour, alice):
         labelled = set(re.findall(r'<label[^>]* for="([^"]+)"', alice.page))
         fields = re.findall(r'<(?:input|select|textarea)[^>]* id="([^"]+)"', alice.page)
         assert set(fields) <= labelled, path
-    assert harbour.call("GET", "/static/hub.css").status == 200
+    assert harbour.get("/static/hub.css").status == 200
     for bad in ("/static/../pages.py", "/static/%2e%2e%2fpages.py", "/static/none"):
-        assert harbour.call("GET", bad).status == 404
+        assert harbour.get(bad).status == 404
 
 
 def test_a_repository_s_pages(harbour, alice, eve):
@@ -186,8 +164,7 @@ def test_a_repository_s_pages(harbour, alice, eve):
     alice.submit(base + "/collaborators", name="eve", role="read")
     assert eve.open(base).status == 200
     assert eve.open(base + "/settings").status == 403
-    eve.open(base)
-    assert f'href="{base}/settings"' not in eve.page
+    assert f'href="{base}/settings"' not in eve.open(base)
     alice.submit(base + "/collaborators", name="eve", role="admin")
     assert eve.open(base + "/settings").status == 200
     assert eve.send(base + "/remove", confirm="alice/chart").status == 403
@@ -196,14 +173,9 @@ def test_a_repository_s_pages(harbour, alice, eve):
     alice.send(base + "/collaborators", name="eve", role="none")
     assert eve.open(base).status == 404
     # visibility, star, removal with the name typed
-    alice.open(base + "/settings")
     alice.send(base + "/visibility", visibility="public")
-    eve.open(base)
-    eve.send(base + "/star", on="yes")
-    assert 'aria-pressed="true"' in eve.page
-    eve.open("/")
-    assert "alice/chart" in eve.page
-    alice.open(base + "/settings")
+    assert 'aria-pressed="true"' in eve.send(base + "/star", on="yes")
+    assert "alice/chart" in eve.open("/")
     assert alice.send(base + "/remove", confirm="chartt").status == 400
     assert alice.send(base + "/remove", confirm="alice/chart").status == 200
     assert alice.open(base).status == 404
@@ -211,14 +183,15 @@ def test_a_repository_s_pages(harbour, alice, eve):
 
 def test_the_command_on_the_overview_pulls_what_is_there(harbour, eve):
     host = f"127.0.0.1:{harbour.port}"
-    for tag, shown in (("1.0", ":1.0<"), ("1.1", ":1.1<"), ("sha256-ab.sig", ":1.1<")):
+    Tool(harbour, "alice").post("/v2/repositories/", name="versions")
+    assert "docker pull" not in eve.open("/r/alice/versions")
+    for tag in ("1.0", "1.1", f"sha256-{64 * '0'}.sig", "sha256-ab.sig"):
         harbour.push("alice/versions", tag, who="alice")
         eve.open("/r/alice/versions")
-        assert f"docker pull {host}/alice/versions{shown}" in eve.page
+        assert f"docker pull {host}/alice/versions:{min(tag, '1.1')}<" in eve.page
     harbour.push("alice/versions", "latest", who="alice")
     harbour.push("alice/versions", "1.2", who="alice")
-    eve.open("/r/alice/versions")
-    assert f"docker pull {host}/alice/versions<" in eve.page
+    assert f"docker pull {host}/alice/versions<" in eve.open("/r/alice/versions")
 
 
 def test_tags_are_shown_and_removed_after_a_question(harbour, alice, eve):
@@ -231,15 +204,14 @@ def test_tags_are_shown_and_removed_after_a_question(harbour, alice, eve):
     assert digest in eve.page
     assert "linux/arm64" in eve.page
     assert eve.page.index(">three<") < eve.page.index(">one<")
-    eve.open(base + "?sort=oldest&filter=t")
-    assert ">one<" not in eve.page
+    assert ">one<" not in eve.open(base + "?sort=oldest&filter=t")
     assert eve.page.index(">two<") < eve.page.index(">three<")
     assert eve.open(base + "/one").status == 200
     assert layer.partition(":")[2][:12] in eve.page
     assert eve.open(base + "/four").status == 404
     assert eve.send(base + "/remove", tag="one", sure="yes").status == 403
     alice.open(base)
-    assert "Remove 2 tags?" in alice.send(base + "/remove", tag=["one", "two"]).body.decode()
+    assert "Remove 2 tags?" in alice.send(base + "/remove", tag=["one", "two"])
     alice.send(base + "/remove?filter=e&page=2", tag=["one", "two"], sure="yes")
     assert alice.path == base + "?filter=e&page=2&note=removed"
     assert f'action="{base}/remove?filter=e&amp;page=2"' in alice.page
@@ -253,15 +225,12 @@ def test_access_tokens_are_shown_once(harbour, alice):
     assert alice.send("/settings/tokens", label="x", scope="repo:read", life="9").status == 400
     alice.send("/settings/tokens", label="laptop", scope="repo:read", life="30")
     secret = re.search(r"smp_pat_[\w-]+", alice.page)[0]
-    alice.open("/settings/tokens")
-    assert "laptop" in alice.page
+    assert "laptop" in alice.open("/settings/tokens")
     assert secret not in alice.page
     assert harbour.token(who="alice", secret=secret)
     path = re.search(r"/settings/tokens/([0-9a-f-]{36})/switch", alice.page)[1]
-    alice.send(f"/settings/tokens/{path}/switch", on="no")
-    assert "Switch on" in alice.page
-    alice.send(f"/settings/tokens/{path}/remove")
-    assert "laptop" not in alice.page
+    assert "Switch on" in alice.send(f"/settings/tokens/{path}/switch", on="no")
+    assert "laptop" not in alice.send(f"/settings/tokens/{path}/remove")
     bare = Visitor(harbour)
     assert bare.submit("/login", name="alice", password=secret).status == 401, "no tokens here"
 
@@ -276,20 +245,13 @@ def test_a_new_password_ends_other_sessions(harbour):
     here.send("/settings/password", password=PASSWORD, new_password=wanted)
     assert here.open("/settings").status == 200
     assert there.open("/settings").status == 303
-    harbour.database.write_now(
-        lambda connection: users.set_password(
-            connection,
-            users.get(connection, "bob").id,
-            harbour.services.passwords.hash(PASSWORD),
-        )
-    )
+    here.send("/settings/password", password=wanted, new_password=PASSWORD)
 
 
 def test_organisation_pages(harbour, alice, eve):
     assert eve.submit("/organisations/new", name="library").status == 400
     assert eve.send("/organisations/new", name="alice").status == 400
-    eve.send("/organisations/new", name="evecorp", full_name="Eve & Co")
-    assert "Eve &amp; Co" in eve.page
+    assert "Eve &amp; Co" in eve.send("/organisations/new", name="evecorp", full_name="Eve & Co")
     assert alice.open("/u/evecorp/members").status == 404
     assert alice.open("/u/evecorp").status == 200
     eve.submit("/u/evecorp/members", member="alice", role="member")
@@ -303,26 +265,20 @@ def test_organisation_pages(harbour, alice, eve):
     assert ">alice<" in eve.page.replace("</span> alice", "</span>>alice<")
     assert eve.send("/u/evecorp/teams/ops/members", member="bob").status == 400
     harbour.push("evecorp/app", "v1", who="eve")
-    eve.open("/r/evecorp/app/settings")
     eve.send("/r/evecorp/app/visibility", visibility="private")
     assert alice.open("/r/evecorp/app").status == 404
-    eve.open("/r/evecorp/app/collaborators")
     eve.send("/r/evecorp/app/collaborators/teams", team="ops", role="write")
     assert alice.open("/r/evecorp/app").status == 200
     assert "docker push" in alice.page
-    eve.open("/u/evecorp/settings")
     assert eve.send("/u/evecorp/remove", confirm="evecorp").status == 400
     assert "still owns 1 repository" in eve.page
 
 
 def test_the_theme_is_remembered(harbour):
     visitor = Visitor(harbour)
-    visitor.open("/explore")
-    assert "data-theme" not in visitor.page
-    visitor.send("/theme", theme="dark", next="/explore")
-    assert 'data-theme="dark"' in visitor.page
-    visitor.send("/theme", theme="system", next="/explore")
-    assert "data-theme" not in visitor.page
+    assert "data-theme" not in visitor.open("/explore")
+    assert 'data-theme="dark"' in visitor.send("/theme", theme="dark", next="/explore")
+    assert "data-theme" not in visitor.send("/theme", theme="system", next="/explore")
 
 
 @pytest.mark.parametrize(
@@ -356,7 +312,7 @@ def test_redirects_stay_here(given, path):
     ],
 )
 def test_hostile_markdown(text):
-    html = str(Pages().markdown(text))
+    html = str(PAGES.markdown(text))
     for forbidden in ("<script", "<svg", "<iframe", 'href="javascript', 'href="data:'):
         assert forbidden not in html
     assert not re.search(r"<[^>]*\son\w+=", html)
@@ -364,7 +320,7 @@ def test_hostile_markdown(text):
 
 
 def test_markdown():
-    html = str(Pages().markdown("# A\n\n[b](https://b.example) `c`\n\n| x |\n|---|\n| ~~y~~ |"))
+    html = str(PAGES.markdown("# A\n\n[b](https://b.example) `c`\n\n| x |\n|---|\n| ~~y~~ |"))
     assert "<h1>A</h1>" in html
     assert 'href="https://b.example"' in html
     assert "noopener" in html

@@ -1,0 +1,94 @@
+"""What webhooks and builds need, without a hub around them."""
+
+import asyncio
+
+from cryptography.fernet import Fernet
+from sqlalchemy import insert, update
+
+from sampan.hub.accounts import schema as accounts
+from sampan.hub.accounts import teams, users
+from sampan.hub.automation import schema
+from sampan.hub.automation.outgoing import PostOutcome
+from sampan.hub.automation.sealing import SecretSealer
+from sampan.hub.automation.webhooks import deliveries, hooks
+from sampan.hub.automation.webhooks.dispatch import WebhookDispatcher
+from sampan.hub.automation.webhooks.fairness import SECOND_NS, RetrySchedule
+from sampan.hub.db import schema as registry
+from sampan.hub.db.engine import HubDatabase, make_default_url
+from sampan.hub.db.migrations import migrate
+from sampan.lib.concurrency.workers import Workers
+from unit.hub.running import Transactions, shown_repository
+
+PARTS = [registry.PART, accounts.PART, schema.PART]
+
+SEALER = SecretSealer(Fernet.generate_key())
+
+
+class Killed(BaseException):
+    """Passes every `except Exception`."""
+
+
+class World(Transactions):
+    """A database with alice/app that survives `restart`, a clock that is turned, a receiver."""
+
+    def __init__(self, root, url=""):
+        self.now, self.up, self.got = 10**18, True, []
+        self.url = url or make_default_url(root)
+        self.schedule, self.database = RetrySchedule(), None
+        self.restart()
+        self.add_repository("alice/app")
+
+    def restart(self):
+        if self.database is not None:
+            self.database.close()
+        self.database = HubDatabase(self.url, Workers())
+        migrate(self.database, PARTS)
+        self.dispatcher = WebhookDispatcher(
+            database=self.database,
+            sealer=SEALER,
+            sender=self,
+            base_url="https://hub.example",
+            schedule=self.schedule,
+            clock_ns=lambda: self.now,
+            chance=lambda: 0.5,
+        )
+
+    async def post(self, url, body, headers):
+        if self.up == "crash":
+            raise Killed  # the process ends in the middle of an attempt
+        self.got.append((url, body, dict(headers)))
+        return PostOutcome(200 if self.up else 503, "", "hello", 5)
+
+    def rounds(self):
+        async def run():
+            async with asyncio.TaskGroup() as tasks:
+                await self.dispatcher.round(tasks)
+
+        asyncio.run(run())
+
+    def add_repository(self, name):
+        """Make the repository with its owner; webhooks and pushes are for it from now on."""
+        self.owner = name.partition("/")[0]
+        self.write(users.create, self.owner, password_hash="x")
+        self.repository_id = self.write(shown_repository, name, is_private=True)
+
+    def let(self, who, role):
+        self.write(teams.set_collaborator, self.repository_id, self.read(users.get, who), role)
+
+    def hook(self, name="ci", url="https://ci.example/hook", created_ns=0):
+        named = {"name": name, "url": url, "creator": self.owner, "sealer": SEALER}
+        made = self.write(hooks.create, self.repository_id, **named)
+        self.execute(update(schema.webhooks).values(created_ns=created_ns))
+        return made
+
+    def push(self, *tags):
+        event = {"digest": "sha256:x", "media_type": "m", "pusher": "alice"}
+        event |= {"repository_id": self.repository_id, "time_ns": 1417566161 * SECOND_NS}
+        rows = [event | {"tag": tag} for tag in tags or ["latest"]]
+        self.execute(insert(registry.push_events).values(rows))
+
+    def deliveries(self, hook):
+        return self.read(deliveries.list_deliveries, hook.id)[0]
+
+    def attempts(self, delivery):
+        return self.read(deliveries.list_attempts, [delivery.id])[delivery.id]
