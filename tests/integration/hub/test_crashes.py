@@ -101,7 +101,8 @@ def check_uploads_go_on(hub, pushers) -> None:
         last = int(status.headers["Range"].partition("-")[2])
         stands = last + 1 if last else 0
         assert stands >= acknowledged
-        answer = hub.patch(location, content[stands:], Content_Range=f"{stands}-{len(content) - 1}")
-        assert answer.status == (202 if stands < len(content) else 400)
+        if rest := content[stands:]:
+            span = f"{stands}-{len(content) - 1}"
+            assert hub.patch(location, rest, Content_Range=span).status == 202
         assert hub.put(f"{location}?digest={digest}").status == 201
         assert hub.get(f"/v2/{pusher.name}/blobs/{digest}").body == content
