@@ -17,9 +17,11 @@ import sys
 import tarfile
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+import urllib.request
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 from integration.leftovers import bridges_of, remains, tag_of
 from programs import program
@@ -35,6 +37,26 @@ _DAEMON_S = 60 * PATIENCE
 def docker_cli() -> str:
     """The docker CLI: the machine's own, or the one that scripts/setup unpacked."""
     return program("docker")
+
+
+def eventually(find: Callable[[], Any], limit_s: float = 60) -> Any:
+    """Return the first true result of `find`."""
+    deadline = time.monotonic() + limit_s * PATIENCE
+    while not (found := find()):
+        assert time.monotonic() < deadline, f"still {found!r}"
+        time.sleep(0.02)
+    return found
+
+
+def read_page(address: str) -> str:
+    """Return the start page of a web server, once it listens."""
+
+    def read() -> str:
+        with suppress(OSError), urllib.request.urlopen(f"http://{address}/", timeout=5) as page:
+            return page.read().decode()
+        return ""
+
+    return eventually(read)
 
 
 def busybox_rootfs() -> bytes:
@@ -145,13 +167,28 @@ class Engine:
 
     def remove_containers(self) -> None:
         """All of them, by force. Hundreds of tests end with this: it starts no client."""
-        with closing(self.http()) as connection:
-            connection.request("GET", "/containers/json?all=1")
-            for found in json.loads(connection.getresponse().read()):
-                connection.request("DELETE", f"/containers/{found['Id']}?force=1&v=1")
-                answer = connection.getresponse()
-                said = answer.read()
-                assert answer.status in {204, 404, 409}, said  # 409: it's going already
+        for found in self.call("GET", "/containers/json?all=1"):
+            status, said = self.request("DELETE", f"/containers/{found['Id']}?force=1&v=1")
+            assert status in {204, 404, 409}, said  # 409: it's going already
+
+    @contextmanager
+    def running(self, *, busybox: bool = True) -> Iterator["Engine"]:
+        """Start it with busybox; at the end destroy it and check that nothing of it is left."""
+        self.start()
+        try:
+            if busybox:
+                self.import_busybox()
+            yield self
+        finally:
+            self.destroy()
+        self.check_nothing_is_left()
+
+    def reload(self, said: str = "configuration reloaded") -> None:
+        """Send SIGHUP, and wait until the log has `said` once more."""
+        assert self.process is not None
+        before = self.log.read_text().count(said)
+        self.process.send_signal(signal.SIGHUP)
+        eventually(lambda: self.log.read_text().count(said) > before)
 
     def shut(self) -> None:
         """Remove all containers and end the daemon: its bridges, rules and cgroups go with it."""
@@ -237,6 +274,47 @@ class Engine:
         """A connection to the daemon, for requests that no client makes."""
         return UnixConnection(self.socket)
 
+    def request(self, method: str, path: str, body: object = None) -> tuple[int, bytes]:
+        """Return an answer's status and content. A `body` other than bytes is sent as JSON."""
+        data = body if body is None or isinstance(body, bytes) else json.dumps(body)
+        headers = {"Content-Type": "application/json"} if isinstance(data, str) else {}
+        with closing(self.http()) as connection:
+            connection.request(method, path, data, headers)
+            answer = connection.getresponse()
+            return answer.status, answer.read()
+
+    def call(self, method: str, path: str, body: object = None) -> Any:
+        """Return the JSON of a request that must succeed."""
+        status, content = self.request(method, path, body)
+        assert status < 300, content
+        return json.loads(content) if content else None
+
+    def inspect(self, name: str) -> dict[str, Any]:
+        return self.call("GET", f"/containers/{name}/json")
+
+    def read_state(self, name: str) -> dict[str, Any]:
+        """Return a container's State, with its RestartCount."""
+        found = self.inspect(name)
+        return {**found["State"], "RestartCount": found["RestartCount"]}
+
+    def wait_for(self, name: str, wanted: str | Callable[[Any], object]) -> dict[str, Any]:
+        """Return a container's state once it has the `wanted` status, or meets that condition."""
+        holds = wanted if callable(wanted) else lambda state: state["Status"] == wanted
+        return eventually(lambda: holds(state := self.read_state(name)) and state)
+
+    def read_stats(self, name: str) -> dict[str, Any]:
+        return self.call("GET", f"/containers/{name}/stats?stream=0&one-shot=1")
+
+    def start_idle(self, name: str, *flags: str | Path) -> None:
+        """Run a container that only sleeps."""
+        self.docker("run", "-d", "--name", name, *flags, BUSYBOX, "sleep", "600")
+
+    def run_script(
+        self, script: str, *flags: str | Path, check: bool = True
+    ) -> "subprocess.CompletedProcess[str]":
+        """Run a shell script in a container that is removed afterwards."""
+        return self.docker("run", "--rm", *flags, BUSYBOX, "sh", "-c", script, check=check)
+
     def _environment(self) -> dict[str, str]:
         return {
             **os.environ,
@@ -255,12 +333,5 @@ def running_engine(
     *options: str, busybox: bool = True, folder: Path | None = None
 ) -> Iterator[Engine]:
     """Start an engine with busybox; at the end destroy it and check that nothing of it is left."""
-    engine = Engine(*options, folder=folder)
-    engine.start()
-    try:
-        if busybox:
-            engine.import_busybox()
+    with Engine(*options, folder=folder).running(busybox=busybox) as engine:
         yield engine
-    finally:
-        engine.destroy()
-    engine.check_nothing_is_left()

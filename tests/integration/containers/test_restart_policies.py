@@ -21,16 +21,9 @@ async def test_on_failure_restarts_so_many_times(world):
     container = world.registry.get(identifier)
     assert (container.restart_count, container.state.exit_code) == (2, 1)
     assert world.log(identifier) == "try\ntry\ntry\n"
-
-
-async def test_a_stop_ends_what_a_policy_would_go_on_with(world):
-    identifier = await world.run("sh", "-c", "sleep 0.1", RestartPolicy=ALWAYS)
-    await eventually(lambda: world.story(identifier).count("start") == 3)
-    await world.stopper.stop(identifier, 0)
-    starts = world.story(identifier).count("start")
-    await asyncio.sleep(1)
-    assert world.state(identifier).status == "exited"
-    assert world.story(identifier).count("start") == starts
+    fine = await world.run("true", RestartPolicy=policy)
+    await eventually(lambda: world.state(fine).status == "exited")
+    assert world.registry.get(fine).restart_count == 0
 
 
 @pytest.mark.parametrize("pause_s", [0, 0.01, 0.03, 0.06, 0.1, 0.15])

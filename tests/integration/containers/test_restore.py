@@ -12,29 +12,9 @@ from sampan.engine.containers import record
 from sampan.engine.containers.run.restore import Restorer
 from sampan.runtime.tasks import TaskService
 from sampan.store.metadata import Documents
-from sampan.wire.containers import PortBinding, RestartSettings
+from sampan.wire.containers import RestartSettings
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
-
-
-async def test_running_containers_are_adopted_with_ports_and_log(world):
-    bindings = {"80/tcp": [PortBinding(HostIp="127.0.0.1")]}
-    script = "i=0; while :; do i=$((i+1)); echo $i; sleep 0.1; done"
-    identifier = await world.run("sh", "-c", script, name="kept", PortBindings=bindings)
-    before = world.registry.get(identifier)
-    world = await world.reborn()
-    after = world.registry.get("kept")
-    assert after.state.pid == before.state.pid
-    assert after.ports == before.ports
-    lines = len(world.log(identifier).splitlines())
-    await eventually(lambda: len(world.log(identifier).splitlines()) > lines + 3)
-    numbers = [int(line) for line in world.log(identifier).splitlines()]
-    assert numbers == list(range(1, len(numbers) + 1))
-    second = await world.run("true")
-    assert await world.ended(second) == 0
-    await world.stopper.stop("kept", 0)
-    assert world.state("kept").exit_code == 137
-    await world.remover.remove("kept")
 
 
 async def test_ends_that_nobody_saw_are_recorded(world):

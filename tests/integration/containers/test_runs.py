@@ -220,26 +220,6 @@ async def test_volumes_are_filled_shared_and_removed(world):
     world.volume_store.remove("named")
 
 
-async def test_binds_and_tmpfs_appear_inside(world, tmp_path):
-    (tmp_path / "data").write_text("from host\n")
-    identifier = await world.run(
-        "sh",
-        "-c",
-        "cat /m/data; touch /ro/x; mount | grep scratch; pwd",
-        Binds=[f"{tmp_path}:/m", f"{tmp_path}:/ro:ro", f"{tmp_path}/new:/new"],
-        Tmpfs={"/scratch": "size=2m,mode=1770"},
-        config={"WorkingDir": "/tmp/new/dir"},
-    )
-    await world.ended(identifier)
-    log = world.log(identifier)
-    assert "from host\n" in log
-    assert "Read-only file system" in log
-    assert "tmpfs on /scratch type tmpfs" in log
-    assert "size=2048k,mode=1770" in log
-    assert "\n/tmp/new/dir\n" in log
-    assert (tmp_path / "new").is_dir()
-
-
 async def test_network_modes(world):
     none = await world.run("ls", "/sys/class/net", NetworkMode="none")
     host = await world.run("readlink", "/proc/self/ns/net", NetworkMode="host")

@@ -175,32 +175,24 @@ def test_plain_tcp_for_the_network_is_refused_unless_asked_for(start):
     assert "without encryption" in warning
 
 
-def test_validate_only_checks(tmp_path):
-    path = tmp_path / "daemon.json"
-    path.write_text('{"labels": ["a=b"]}')
-    argv = [sys.executable, "-m", "sampan.daemon", "--validate", "--config-file", path]
-    done = subprocess.run(argv, check=False, capture_output=True, text=True)
-    assert (done.returncode, done.stdout) == (0, "configuration OK\n")
-    path.write_text('{"nosuch": 1}')
-    done = subprocess.run(argv, check=False, capture_output=True, text=True)
-    assert done.returncode == 1
-    assert "don't match any configuration option: nosuch" in done.stderr
-
-
 @pytest.mark.parametrize(
-    ("options", "path", "said"),
+    ("settings", "options", "path", "said"),
     [
-        (("-H", "tcp://0.0.0.0:2375"), "", "refusing to listen on"),
-        (("--tlsverify", "--tlscert", "/nosuch"), "", "could not load X509 key pair"),
-        ((), "/nosuch", "no OCI runtime found"),
-        (("--default-runtime", "io.containerd.runc.v2"), "", ""),
+        ({"labels": ["a=b"]}, (), "", ""),
+        ({"nosuch": 1}, (), "", "don't match any configuration option: nosuch"),
+        ({}, ("-H", "tcp://0.0.0.0:2375"), "", "refusing to listen on"),
+        ({}, ("--tlsverify", "--tlscert", "/nosuch"), "", "could not load X509 key pair"),
+        ({}, (), "/nosuch", "no OCI runtime found"),
+        ({}, ("--default-runtime", "io.containerd.runc.v2"), "", ""),
     ],
 )
-def test_validate_finds_what_the_start_would_refuse(options, path, said):
-    argv = [sys.executable, "-m", "sampan.daemon", "--validate", *options]
+def test_validate_finds_what_the_start_would_refuse(tmp_path, settings, options, path, said):
+    file = tmp_path / "daemon.json"
+    file.write_text(json.dumps(settings))
+    argv = [sys.executable, "-m", "sampan.daemon", "--validate", "--config-file", file, *options]
     environment = {**os.environ, "PATH": path or os.environ["PATH"]}
     done = subprocess.run(argv, check=False, capture_output=True, text=True, env=environment)
-    assert done.returncode == (1 if said else 0), done.stderr
+    assert (done.returncode, done.stdout) == ((1, "") if said else (0, "configuration OK\n"))
     assert said in done.stderr
 
 

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from integration.harness import Engine
-from integration.reliability.outcome import eventually
+from integration.harness import running_engine
 
 pytestmark = pytest.mark.integration
 
@@ -30,12 +29,8 @@ SETTINGS = {
 def engine(tmp_path):
     file = tmp_path / "daemon.json"
     file.write_text(json.dumps(SETTINGS))
-    made = Engine("--config-file", str(file), "--metrics-addr", "127.0.0.1:0")
-    made.start()
-    made.import_busybox()
-    yield made
-    made.destroy()
-    made.check_nothing_is_left()
+    with running_engine("--config-file", str(file), "--metrics-addr", "127.0.0.1:0") as made:
+        yield made
 
 
 def test_containers_get_the_daemons_defaults_and_end_with_it(engine, tmp_path):
@@ -43,14 +38,12 @@ def test_containers_get_the_daemons_defaults_and_end_with_it(engine, tmp_path):
     (tmp_path / "Dockerfile").write_text(f"FROM busybox\nRUN {step}\n")
     engine.sampan("build", "-q", tmp_path)
     script = "df -m /dev/shm | tail -1; ulimit -c; grep NoNewPrivs /proc/self/status"
-    shm, core, privileges = engine.docker(
-        "run", "--rm", "busybox", "sh", "-c", script
-    ).stdout.splitlines()
+    shm, core, privileges = engine.run_script(script).stdout.splitlines()
     assert (shm.split()[1], core, privileges.split()[1]) == ("32", "0", "1")
     resolver = engine.docker("run", "--rm", "busybox", "cat", "/etc/resolv.conf").stdout
     assert "nameserver 192.0.2.53\n" in resolver
-    engine.docker("run", "-d", "--name", "kept", "--restart=always", "busybox", "sleep", "600")
-    engine.docker("run", "-d", "--name", "plain", "busybox", "sleep", "600")
+    engine.start_idle("kept", "--restart=always")
+    engine.start_idle("plain")
     assert (
         engine.docker("info", "-f", "{{.ExperimentalBuild}} {{.LiveRestoreEnabled}}").stdout
         == "true false\n"
@@ -63,8 +56,6 @@ def test_containers_get_the_daemons_defaults_and_end_with_it(engine, tmp_path):
     address = json.loads(line)["msg"].partition("address=")[2]
     with urllib.request.urlopen(f"http://{address}/metrics") as answer:
         assert b"engine_daemon_container_states_containers" in answer.read()
-    state = "{{.State.Running}} {{.State.ExitCode}}"
-    assert engine.docker("inspect", "-f", state, "plain").stdout == "false 137\n"
-    assert eventually(
-        lambda: engine.docker("inspect", "-f", state, "kept").stdout.startswith("true"), 10
-    )
+    state = engine.read_state("plain")
+    assert (state["Running"], state["ExitCode"]) == (False, 137)
+    engine.wait_for("kept", "running")

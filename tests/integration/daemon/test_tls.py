@@ -1,7 +1,6 @@
 """The API over TLS with client certificates, through the real docker CLI and our own."""
 
 import os
-import signal
 import socket
 import ssl
 import subprocess
@@ -11,7 +10,6 @@ import pytest
 import trustme
 
 from integration.harness import BUSYBOX, SAMPAN, Engine, docker_cli
-from integration.reliability.outcome import eventually
 
 pytestmark = pytest.mark.integration
 
@@ -73,11 +71,8 @@ class Guarded:
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory):
     found = Guarded(tmp_path_factory.mktemp("certificates"))
-    found.engine.start()
-    found.engine.import_busybox()
-    yield found
-    found.engine.destroy()
-    found.engine.check_nothing_is_left()
+    with found.engine.running():
+        yield found
 
 
 @pytest.fixture(params=["docker", "sampan"])
@@ -176,25 +171,18 @@ def _served_certificate(guarded):
         return secured.getpeercert(binary_form=True)
 
 
-def _reload(guarded, said):
-    engine = guarded.engine
-    before = engine.log.read_text().count(said)
-    engine.process.send_signal(signal.SIGHUP)
-    assert eventually(lambda: engine.log.read_text().count(said) > before, 60)
-
-
 def test_certificates_are_read_again_on_sighup(guarded, program):
     """A renewed one counts for new connections; an unusable one changes nothing."""
     first = _served_certificate(guarded)
     with _connect(guarded) as old_connection:
         _ping(old_connection)
         guarded.keep("server", guarded.authority.issue_cert("127.0.0.1"))
-        _reload(guarded, "configuration reloaded")
+        guarded.engine.reload()
         second = _served_certificate(guarded)
         assert second != first
         _ping(old_connection)
     (guarded.folder / "server.key").write_text("rubbish")
-    _reload(guarded, "reload refused")
+    guarded.engine.reload("reload refused")
     assert _served_certificate(guarded) == second
     other = trustme.CA()  # clients of a new authority instead of the old one's
     guarded.keep("server", guarded.authority.issue_cert("127.0.0.1"))
@@ -202,11 +190,11 @@ def test_certificates_are_read_again_on_sighup(guarded, program):
     old = (guarded.folder / "ca.pem").read_bytes()
     try:
         other.cert_pem.write_to_path(str(guarded.folder / "ca.pem"))
-        _reload(guarded, "configuration reloaded")
+        guarded.engine.reload()
         (guarded.folder / "ca.pem").write_bytes(old)  # for the client's check of the server
         guarded.run(program, "ps", certificate="renewed")
         assert guarded.run(program, "ps", check=False).returncode != 0
     finally:
         (guarded.folder / "ca.pem").write_bytes(old)
-        _reload(guarded, "configuration reloaded")
+        guarded.engine.reload()
     guarded.run(program, "ps")

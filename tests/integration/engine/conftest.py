@@ -18,9 +18,9 @@ def cli(request: pytest.FixtureRequest, engine: Engine) -> Iterator[Cli]:
 
 @pytest.fixture
 def cleaned(engine: Engine) -> Iterator[None]:
-    """Takes away containers and volumes after a test."""
+    """Remove containers, volumes and networks after a test."""
     yield
     engine.remove_containers()
-    volumes = engine.docker("volume", "ls", "-q").stdout.split()
-    if volumes:
-        engine.docker("volume", "rm", *volumes)
+    for volume in engine.call("GET", "/volumes")["Volumes"] or ():
+        engine.call("DELETE", f"/volumes/{volume['Name']}")
+    engine.call("POST", "/networks/prune")

@@ -1,14 +1,14 @@
 """Volumes that containers bring along: whose they are, and what `kill -9` leaves of them."""
 
 import http.client
-import json
 import threading
-import time
 from collections.abc import Iterator
+from contextlib import suppress
 
 import pytest
 
 from integration.harness import Engine
+from integration.killing import wait_until
 from integration.scripted_registry import layer_tar
 
 pytestmark = pytest.mark.integration
@@ -31,39 +31,20 @@ def _volumes(engine: Engine) -> set[str]:
     return listed
 
 
-def _post(engine: Engine, path: str, body: object) -> None:
-    client = engine.http()
-    headers = {"Content-Type": "application/json"}
-    try:
-        client.request("POST", path, json.dumps(body), headers)
-        client.getresponse().read()
-    except (OSError, http.client.HTTPException):
-        pass  # the daemon is killed meanwhile
-    finally:
-        client.close()
+def _create(engine: Engine) -> None:
+    with suppress(OSError, http.client.HTTPException):  # the daemon is killed meanwhile
+        engine.request("POST", "/containers/create", {"Image": "full", "Cmd": ["x"]})
 
 
 def test_a_creation_cut_short_leaves_no_volume(engine: Engine):
     engine.docker("volume", "create", "mine")
     users = engine.docker("volume", "create").stdout.strip()
-    engine.docker(
-        "import",
-        "--change",
-        "VOLUME /full",
-        "--change",
-        "CMD x",
-        "-",
-        "full",
-        stdin=layer_tar({f"full/{number}": b"" for number in range(MANY)}),
-    )
+    files = layer_tar({f"full/{number}": b"" for number in range(MANY)})
+    engine.docker("import", "-c", "VOLUME /full", "-c", "CMD x", "-", "full", stdin=files)
     folder = engine.home / "data" / "volumes"
-    thread = threading.Thread(
-        target=_post, args=(engine, "/containers/create", {"Image": "full", "Cmd": ["x"]})
-    )
+    thread = threading.Thread(target=_create, args=(engine,))
     thread.start()
-    deadline = time.monotonic() + 60
-    while not any((path / "_data" / "0").exists() for path in folder.iterdir()):
-        assert time.monotonic() < deadline
+    wait_until(lambda: any(folder.glob("*/_data/0")), "no volume is filled")
     engine.restart()
     thread.join()
     assert engine.docker("ps", "-aq").stdout == "", "the daemon was killed too late"

@@ -1,12 +1,11 @@
 """Malformed archives, images, registries, Dockerfiles: Docker's words, and nothing left behind."""
 
 import gzip
-import io
 import json
 import os
 import socket
 import tarfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -14,86 +13,67 @@ import pytest
 from integration.harness import Engine, busybox_rootfs
 from integration.scripted_registry import Handler, ScriptedRegistry, digest_of, layer_tar
 from integration.wholeness import flaws
+from tarballs import make_tar, member, packed, symlink
 
 pytestmark = pytest.mark.integration
 
 SECRET = b"not for containers"
+PARSE_ERROR = "dockerfile parse error on line"
 
 
-class Member:
-    """One member of an archive, however mad."""
-
-    def __init__(self, name: str, data: bytes = b"", *, kind: bytes = b"", link: str = "") -> None:
-        self.info = tarfile.TarInfo(name)
-        self.info.size, self.info.linkname = len(data), link
-        self.info.type = kind or tarfile.REGTYPE
-        self.data = data
-
-
-def symlink(name: str, target: str) -> Member:
-    return Member(name, kind=tarfile.SYMTYPE, link=target)
-
-
-def hard_link(name: str, target: str) -> Member:
-    return Member(name, kind=tarfile.LNKTYPE, link=target)
-
-
-def archive(*members: Member) -> bytes:
-    out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w") as made:
-        for member in members:
-            made.addfile(member.info, io.BytesIO(member.data))
-    return out.getvalue()
+def hard_link(name: str, target: str):
+    return member(name, kind=tarfile.LNKTYPE, link=target)
 
 
 @pytest.fixture
 def engine(file_engine: Engine) -> Iterator[Engine]:
     """What a test leaves in it is an error."""
     engine = file_engine
-    before = engine.docker("images", "-aq").stdout
-    engine.docker("create", "--name", "box", "busybox")
+    before = engine.call("GET", "/images/json?all=1")
+    engine.call("POST", "/containers/create?name=box", {"Image": "busybox"})
     yield engine
-    engine.docker("rm", "-f", "box")
-    engine.docker("builder", "prune", "-af")  # steps of builds that failed
-    engine.docker("image", "prune", "-f")
-    assert engine.docker("images", "-aq").stdout == before
-    assert engine.docker("ps", "-aq").stdout == ""
+    engine.call("DELETE", "/containers/box?force=1")
+    engine.call("POST", "/build/prune?all=1")  # steps of builds that failed
+    engine.call("POST", "/images/prune")
+    after = engine.call("GET", "/images/json?all=1")
+    assert [one["Id"] for one in after] == [one["Id"] for one in before]
+    assert engine.call("GET", "/containers/json?all=1") == []
     assert flaws(engine) == []
     assert "Traceback" not in engine.log.read_text()
 
 
 # --- archives ---------------------------------------------------------------------------------
 
-HARMFUL = {
-    "dotdot": [Member("../../../../../..{outside}/escaped", b"x")],
-    "symlink": [symlink("way", "{outside}"), Member("way/escaped", b"x")],
-    "relative_symlink": [
-        symlink("way", "../../../../../../{outside}"),
-        Member("way/escaped", b"x"),
-    ],
-    "link_over_link": [
-        symlink("way", "{outside}/secret"),
-        Member("way", b"overwritten"),
-        hard_link("copy", "way"),
-        Member("copy", b"overwritten"),
-    ],
-    "hard_link": [hard_link("copy", "../../../../../..{outside}/secret")],
-    "absolute_hard_link": [hard_link("copy", "{outside}/secret")],
-    "hard_link_through_symlink": [symlink("way", "{outside}"), hard_link("copy", "way/secret")],
-    "root_symlink": [symlink("way", "/"), Member("way{outside}/escaped", b"x")],
-    "self_symlink": [symlink("way", "way"), Member("way/escaped", b"x")],
-}
+
+def list_harmful(outside: Path | str):
+    escaped, up = member("way/escaped", b"x"), "../../../../../.."
+    return {
+        "dotdot": [member(f"{up}{outside}/escaped", b"x")],
+        "symlink": [symlink("way", f"{outside}"), escaped],
+        "relative_symlink": [symlink("way", f"{up}/{outside}"), escaped],
+        "link_over_link": [
+            symlink("way", f"{outside}/secret"),
+            member("way", b"overwritten"),
+            hard_link("copy", "way"),
+            member("copy", b"overwritten"),
+        ],
+        "hard_link": [hard_link("copy", f"{up}{outside}/secret")],
+        "absolute_hard_link": [hard_link("copy", f"{outside}/secret")],
+        "hard_link_through_symlink": [
+            symlink("way", f"{outside}"),
+            hard_link("copy", "way/secret"),
+        ],
+        "root_symlink": [symlink("way", "/"), member(f"way{outside}/escaped", b"x")],
+        "self_symlink": [symlink("way", "way"), escaped],
+    }
 
 
-def _aimed(members: list[Member], outside: Path) -> bytes:
-    for member in members:
-        for field in ("name", "linkname"):
-            text = getattr(member.info, field).replace("{outside}", str(outside))
-            setattr(member.info, field, text)
-    return archive(*members)
-
-
-Feed = Callable[[Engine, bytes], bool]  # give the archive to the engine; was it taken?
+def _offer(engine: Engine, *words: str, stdin: bytes | None = None, image: str = "evil") -> bool:
+    """Tell whether the command made `image`, and remove that."""
+    done = engine.docker(*words, stdin=stdin, check=False)
+    if done.returncode == 0:
+        engine.call("DELETE", f"/images/{image}")
+    return done.returncode == 0
 
 
 def _copy(engine: Engine, data: bytes) -> bool:
@@ -101,50 +81,30 @@ def _copy(engine: Engine, data: bytes) -> bool:
 
 
 def _import(engine: Engine, data: bytes) -> bool:
-    done = engine.docker("import", "-", "evil", stdin=data, check=False)
-    if done.returncode == 0:
-        engine.docker("rmi", "evil")
-    return done.returncode == 0
+    return _offer(engine, "import", "-", "evil", stdin=data)
 
 
 def _context(engine: Engine, data: bytes) -> bool:
-    first = archive(Member("Dockerfile", b"FROM busybox\nCOPY . /copied\n"))
-    done = engine.docker("build", "-t", "evil", "-", stdin=first[:1024] + data, check=False)
-    return _built(engine, done.returncode)
+    first = make_tar({"Dockerfile": b"FROM busybox\nCOPY . /copied\n"})
+    return _offer(engine, "build", "-t", "evil", "-", stdin=first[:1024] + data)
 
 
 def _add(engine: Engine, data: bytes) -> bool:
-    dockerfile = b"FROM busybox\nADD evil.tar /added/\n"
-    context = archive(Member("Dockerfile", dockerfile), Member("evil.tar", data))
-    return _built(
-        engine, engine.docker("build", "-t", "evil", "-", stdin=context, check=False).returncode
-    )
-
-
-def _built(engine: Engine, status: int) -> bool:
-    if status == 0:
-        engine.docker("rmi", "evil")
-    return status == 0
+    context = make_tar({"Dockerfile": b"FROM busybox\nADD evil.tar /added/\n", "evil.tar": data})
+    return _offer(engine, "build", "-t", "evil", "-", stdin=context)
 
 
 def _pull(engine: Engine, data: bytes) -> bool:
     with ScriptedRegistry() as registry:
         name = registry.add("evil", data)
-        done = engine.docker("pull", name, check=False)
-        if done.returncode == 0:
-            engine.docker("rmi", name)
-    return done.returncode == 0
+        return _offer(engine, "pull", name, image=name)
 
 
 @pytest.mark.parametrize("feed", [_copy, _import, _context, _add, _pull])
-@pytest.mark.parametrize("name", HARMFUL)
+@pytest.mark.parametrize("name", list_harmful(""))
 def test_archives_change_nothing_outside_of_their_target(engine, tmp_path, name, feed):
     (tmp_path / "secret").write_bytes(SECRET)
-    members = [
-        Member(one.info.name, one.data, kind=one.info.type, link=one.info.linkname)
-        for one in HARMFUL[name]
-    ]
-    taken = feed(engine, _aimed(members, tmp_path))
+    taken = feed(engine, packed(*list_harmful(tmp_path)[name]))
     assert [path.name for path in tmp_path.iterdir()] == ["secret"]
     assert (tmp_path / "secret").read_bytes() == SECRET
     if name in {"hard_link", "absolute_hard_link", "hard_link_through_symlink"}:
@@ -161,11 +121,8 @@ def test_damaged_archives_are_refused_by_load(engine: Engine, tmp_path: Path, fo
         "header": (saved[:100], "unexpected EOF"),
         "noise": (os.urandom(5000), "invalid tar header"),
         "gzip": (gzip.compress(saved)[:5000], "unexpected EOF"),
-        "empty_json": (archive(Member("manifest.json", b"{}")), "manifest.json"),
-        "missing": (
-            archive(Member("manifest.json", json.dumps(manifest).encode())),
-            "nosuch.json",
-        ),
+        "empty_json": (make_tar({"manifest.json": b"{}"}), "manifest.json"),
+        "missing": (make_tar({"manifest.json": json.dumps(manifest).encode()}), "nosuch.json"),
     }[form]
     done = engine.docker("load", stdin=data, check=False)
     assert done.returncode == 1
@@ -177,11 +134,8 @@ def test_layers_that_are_not_what_the_config_says_are_refused_by_load(engine: En
     config = {"os": "linux", "architecture": "amd64"}
     config["rootfs"] = {"type": "layers", "diff_ids": [digest_of(b"something else")]}
     manifest = [{"Config": "c.json", "RepoTags": ["evil:latest"], "Layers": ["l.tar"]}]
-    data = archive(
-        Member("c.json", json.dumps(config).encode()),
-        Member("l.tar", layer_tar({"file": b"x"})),
-        Member("manifest.json", json.dumps(manifest).encode()),
-    )
+    texts = {"c.json": json.dumps(config).encode(), "manifest.json": json.dumps(manifest).encode()}
+    data = make_tar({"l.tar": layer_tar({"file": b"x"}), **texts})
     done = engine.docker("load", stdin=data, check=False)
     assert done.returncode == 1
     assert "expected" in done.stdout + done.stderr
@@ -271,22 +225,10 @@ def test_pull_takes_no_manifest_and_no_config_but_the_right_ones(engine: Engine)
 @pytest.mark.parametrize(
     ("text", "status", "message"),
     [
-        (
-            "FROM busybox\n\nRUNN x\n",
-            1,
-            "dockerfile parse error on line 3: unknown instruction: RUNN",
-        ),
-        (
-            "FROM\n",
-            1,
-            "dockerfile parse error on line 1: FROM requires either one or three arguments",
-        ),
-        ("FROM busybox\nCOPY\n", 1, "dockerfile parse error on line 2: COPY requires at least two"),
-        (
-            "FROM busybox\nRUN --nosuch x\n",
-            1,
-            "dockerfile parse error on line 2: Unknown flag: nosuch",
-        ),
+        ("FROM busybox\n\nRUNN x\n", 1, f"{PARSE_ERROR} 3: unknown instruction: RUNN"),
+        ("FROM\n", 1, f"{PARSE_ERROR} 1: FROM requires either one or three arguments"),
+        ("FROM busybox\nCOPY\n", 1, f"{PARSE_ERROR} 2: COPY requires at least two"),
+        ("FROM busybox\nRUN --nosuch x\n", 1, f"{PARSE_ERROR} 2: Unknown flag: nosuch"),
         ("FROM busybox AS 1x\n", 1, 'line 1: invalid name for build stage: "1x"'),
         ("RUN x\n", 1, "no build stage in current context"),
         ("", 1, "the Dockerfile (Dockerfile) cannot be empty"),
@@ -300,7 +242,7 @@ def test_pull_takes_no_manifest_and_no_config_but_the_right_ones(engine: Engine)
     ],
 )
 def test_dockerfile_mistakes_are_told_with_their_line(engine: Engine, text, status, message):
-    context = archive(Member("Dockerfile", text.encode()))
+    context = make_tar({"Dockerfile": text.encode()})
     done = engine.docker("build", "-t", "half", "-", stdin=context, check=False)
     assert done.returncode == status
     assert message in done.stderr
@@ -309,7 +251,7 @@ def test_dockerfile_mistakes_are_told_with_their_line(engine: Engine, text, stat
 
 def test_failing_steps_show_all_that_they_wrote(engine: Engine):
     text = b"FROM busybox\nRUN for i in 1 2 3 4 5; do echo said $i >&2; usleep 500; done; exit 3\n"
-    context = archive(Member("Dockerfile", text))
+    context = make_tar({"Dockerfile": text})
     for _ in range(5):
         done = engine.docker("build", "-", stdin=context, check=False)
         assert done.returncode == 3

@@ -10,8 +10,8 @@ from typing import TypeVar
 import pytest
 
 from integration.harness import Engine, busybox_rootfs
+from integration.killing import check_whole
 from integration.scripted_registry import Handler, ScriptedRegistry, layer_tar
-from integration.wholeness import flaws
 
 Result = TypeVar("Result")
 
@@ -23,12 +23,8 @@ def engine(file_engine: Engine) -> Iterator[Engine]:
     """What a test leaves in it is an error."""
     yield file_engine
     file_engine.remove_containers()
-    file_engine.docker("image", "prune", "-f")
+    check_whole(file_engine)
     assert file_engine.docker("images", "--format", "{{.Repository}}").stdout == "busybox\n"
-    deadline = time.monotonic() + 60
-    while (found := flaws(file_engine)) and time.monotonic() < deadline:
-        time.sleep(0.1)
-    assert found == []
     assert "Traceback" not in file_engine.log.read_text()
 
 
@@ -63,8 +59,7 @@ def test_one_name_is_given_once(engine: Engine):
 
 
 def test_one_host_port_is_given_once(engine: Engine):
-    engine.docker("create", "--name", "first", "-p", "127.0.0.1:0:80", "busybox", "sleep", "100")
-    engine.docker("start", "first")
+    engine.start_idle("first", "-p", "127.0.0.1:0:80")
     port = engine.docker("port", "first", "80").stdout.rpartition(":")[2].strip()
     engine.docker("rm", "-f", "first")
     argv = ("run", "-d", "-p", f"127.0.0.1:{port}:80", "busybox", "sleep", "100")
@@ -73,10 +68,9 @@ def test_one_host_port_is_given_once(engine: Engine):
     assert all("port" in done.stderr for done in results if done.returncode)
 
 
-@pytest.mark.parametrize("rounds", [3])
-def test_start_stop_and_rm_of_one_container_never_meet(engine: Engine, rounds: int):
+def test_start_stop_and_rm_of_one_container_never_meet(engine: Engine):
     """Each may be refused, none may break: in the end it is gone or whole."""
-    for _ in range(rounds):
+    for _ in range(3):
         engine.docker("create", "--name", "same", "busybox", "sleep", "100")
         verbs = [("start",), ("stop", "-t", "0"), ("rm", "-f"), ("kill",), ("restart", "-t", "0")]
         works = [lambda verb=verb: engine.docker(*verb, "same", check=False) for verb in verbs * 3]

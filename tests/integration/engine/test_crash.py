@@ -5,25 +5,20 @@ import signal
 import subprocess
 import threading
 import time
-import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from integration.bench.filling import archive_images
-from integration.engine.polling import eventually
-from integration.harness import Engine, busybox_rootfs
+from integration.harness import Engine, busybox_rootfs, eventually, read_page
 from integration.killing import check_whole
 from integration.scripted_registry import Handler, ScriptedRegistry, layer_tar
 
 pytestmark = pytest.mark.integration
 
 MOMENTS = (0.2, 0.4, 0.6, 0.8)  # parts of the time that an operation takes
-
-
-def _state(engine: Engine, name: str, field: str) -> str:
-    return engine.docker("inspect", "-f", "{{.State." + field + "}}", name).stdout.strip()
 
 
 @pytest.fixture
@@ -33,26 +28,12 @@ def engine(file_engine: Engine) -> Iterator[Engine]:
     file_engine.import_busybox()
 
 
-class Interrupted:
-    """A client whose daemon is killed while it waits for the answer."""
-
-    def __init__(
-        self,
-        engine: Engine,
-        *argv: str | Path,
-        stdin: bytes | None = None,
-        client: Callable[..., object] | None = None,
-    ) -> None:
-        self._engine = engine
-        options = {"check": False, "stdin": stdin}
-        target = client or engine.docker
-        self._thread = threading.Thread(target=target, args=argv, kwargs=options)
-
-    def after(self, delay_s: float) -> None:
-        self._thread.start()
+def interrupt(engine: Engine, delay_s: float, *argv, client="docker", stdin=None) -> None:
+    """Kill and restart the daemon while a client waits for its answer."""
+    with ThreadPoolExecutor() as pool:
+        pool.submit(getattr(engine, client), *argv, check=False, stdin=stdin)
         time.sleep(delay_s)
-        self._engine.restart(signal.SIGKILL)
-        self._thread.join()
+        engine.restart(signal.SIGKILL)
 
 
 def _timed(engine: Engine, *argv: str | Path, stdin: bytes | None = None) -> float:
@@ -70,42 +51,39 @@ def test_running_containers_logs_and_ports_outlive_the_daemon(engine: Engine):
         "run", "-d", "--name", "cc", "-p", "127.0.0.1:0:80", "busybox", "sh", "-c", script
     )
     address = engine.docker("port", "cc", "80").stdout.strip()
-    pid = _state(engine, "cc", "Pid")
+    pid = engine.read_state("cc")["Pid"]
     engine.stop(signal.SIGKILL)
-    page = urllib.request.urlopen(f"http://{address}/", timeout=5).read()
-    assert page == b"page\n"
+    assert read_page(address) == "page\n"
     time.sleep(0.5)
     engine.start()
-    assert (_state(engine, "cc", "Status"), _state(engine, "cc", "Pid")) == ("running", pid)
+    state = engine.read_state("cc")
+    assert (state["Status"], state["Pid"]) == ("running", pid)
+    assert engine.docker("port", "cc", "80").stdout.strip() == address
+    engine.run_script("true")
     assert engine.docker("exec", "cc", "echo", "alive").stdout == "alive\n"
     engine.docker("stop", "-t", "0", "cc")
+    assert engine.read_state("cc")["ExitCode"] == 137
     numbers = [int(line) for line in engine.docker("logs", "cc").stdout.split()]
     assert numbers == list(range(1, len(numbers) + 1))
     assert len(numbers) > 20
 
 
 def test_a_killed_monitor_ends_its_container_with_137(engine: Engine):
-    engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "100")
-    pid = int(_state(engine, "cc", "Pid"))
+    engine.start_idle("cc")
+    pid = engine.read_state("cc")["Pid"]
     monitor = int(Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[1])
     command = Path(f"/proc/{monitor}/cmdline").read_text()
     assert "sampan" in command, f"the parent of the container is {command!r}"
     os.kill(monitor, signal.SIGKILL)
-    eventually(lambda: _state(engine, "cc", "Status") == "exited")
-    assert _state(engine, "cc", "ExitCode") == "137"
+    assert engine.wait_for("cc", "exited")["ExitCode"] == 137
     engine.docker("start", "cc")
-    assert _state(engine, "cc", "Status") == "running"
+    assert engine.read_state("cc")["Status"] == "running"
 
 
 def test_a_killed_zygote_is_replaced(engine: Engine):
     assert engine.process is not None
-    children = subprocess.run(
-        ["pgrep", "-P", str(engine.process.pid), "-f", "zygote"],
-        capture_output=True,
-        text=True,
-        check=True,
-    ).stdout.split()
-    for child in children:
+    search = ["pgrep", "-P", str(engine.process.pid), "-f", "zygote"]
+    for child in subprocess.check_output(search).split():
         os.kill(int(child), signal.SIGKILL)
     eventually(lambda: engine.docker("run", "--rm", "busybox", "true", check=False).returncode == 0)
 
@@ -114,13 +92,7 @@ def test_build_killed_midway_leaves_no_image_and_builds_again(engine: Engine, tm
     (tmp_path / "Dockerfile").write_text(
         "FROM busybox\nRUN echo one > /one\nRUN sleep 2; echo two > /two\n"
     )
-    builder = threading.Thread(
-        target=engine.docker, args=("build", "-t", "half", tmp_path), kwargs={"check": False}
-    )
-    builder.start()
-    time.sleep(1)
-    engine.restart(signal.SIGKILL)
-    builder.join()
+    interrupt(engine, 1, "build", "-t", "half", tmp_path)
     assert "half" not in engine.docker("images").stdout
     check_whole(engine)
     engine.docker("build", "-t", "half", tmp_path)
@@ -142,7 +114,7 @@ def test_build_for_platforms_killed_midway_leaves_a_whole_image_or_none(
     took_s = time.monotonic() - begun
     for part in MOMENTS[1::2]:
         engine.docker("rmi", "-f", "both", check=False)
-        Interrupted(engine, *argv, client=engine.sampan).after(took_s * part)
+        interrupt(engine, took_s * part, *argv, client="sampan")
         if "both" in engine.docker("images").stdout:
             for platform in platforms:
                 engine.docker("save", "--platform", platform, "-o", tmp_path / "saved", "both")
@@ -158,18 +130,18 @@ def test_stop_killed_midway_can_be_asked_for_again(engine: Engine):
     for delay_s in (0.02, 0.06, 0.1, 0.3):
         script = "trap 'sleep 0.1; exit 5' TERM; while :; do sleep 0.02; done"
         engine.docker("run", "-d", "--name", "cc", "busybox", "sh", "-c", script)
-        Interrupted(engine, "stop", "cc").after(delay_s)
+        interrupt(engine, delay_s, "stop", "cc")
         engine.docker("stop", "-t", "5", "cc")
-        assert _state(engine, "cc", "Status") == "exited"
-        assert _state(engine, "cc", "ExitCode") in {"5", "143"}
+        assert engine.read_state("cc")["Status"] == "exited"
+        assert engine.read_state("cc")["ExitCode"] in {5, 143}
         check_whole(engine)
         engine.docker("rm", "cc")
 
 
 def test_removal_killed_midway_leaves_a_whole_container_or_none(engine: Engine):
     for part in MOMENTS:
-        engine.docker("run", "-d", "--name", "cc", "-v", "/v", "busybox", "sleep", "100")
-        Interrupted(engine, "rm", "-f", "-v", "cc").after(0.2 * part)
+        engine.start_idle("cc", "-v", "/v")
+        interrupt(engine, 0.2 * part, "rm", "-f", "-v", "cc")
         check_whole(engine)
         engine.docker("rm", "-f", "-v", "cc", check=False)
         assert engine.docker("ps", "-aq").stdout == ""
@@ -187,7 +159,7 @@ def test_prune_killed_midway_leaves_each_image_and_network_whole_or_none(engine:
     took_s = _timed(engine, "system", "prune", "-af")
     for part in MOMENTS:
         fill()
-        Interrupted(engine, "system", "prune", "-af").after(took_s * part)
+        interrupt(engine, took_s * part, "system", "prune", "-af")
         check_whole(engine)
         engine.docker("system", "prune", "-af")
         assert engine.docker("images", "-aq").stdout == ""
@@ -195,10 +167,10 @@ def test_prune_killed_midway_leaves_each_image_and_network_whole_or_none(engine:
 
 
 def test_exec_killed_midway_leaves_the_container_alone(engine: Engine):
-    engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "100")
+    engine.start_idle("cc")
     for delay_s in (0.03, 0.08, 0.12, 0.4):
-        Interrupted(engine, "exec", "cc", "sleep", "1").after(delay_s)
-        assert _state(engine, "cc", "Status") == "running"
+        interrupt(engine, delay_s, "exec", "cc", "sleep", "1")
+        assert engine.read_state("cc")["Status"] == "running"
         assert engine.docker("exec", "cc", "echo", "well").stdout == "well\n"
     check_whole(engine)
     time.sleep(1)
@@ -212,7 +184,7 @@ def test_load_killed_midway_leaves_a_whole_image_or_none(engine: Engine, tmp_pat
     took_s = _timed(engine, "load", stdin=saved)
     for part in MOMENTS:
         engine.docker("rmi", "busybox", check=False)
-        Interrupted(engine, "load", stdin=saved).after(took_s * part)
+        interrupt(engine, took_s * part, "load", stdin=saved)
         check_whole(engine)
     engine.docker("load", stdin=saved)
     assert engine.docker("run", "--rm", "busybox", "echo", "well").stdout == "well\n"
@@ -226,7 +198,7 @@ def test_pull_killed_midway_leaves_a_whole_image_or_none(engine: Engine):
         took_s = _timed(engine, "pull", name)
         for part in MOMENTS:
             engine.docker("rmi", name, check=False)
-            Interrupted(engine, "pull", name).after(took_s * part)
+            interrupt(engine, took_s * part, "pull", name)
             check_whole(engine)
         engine.docker("pull", name)
     assert engine.docker("run", "--rm", name, "cat", "end").stdout == "end\n"
@@ -244,7 +216,7 @@ def test_pull_killed_while_a_layer_stalls_leaves_nothing(engine: Engine):
     with ScriptedRegistry() as registry:
         name = registry.add("app", busybox_rootfs(), layer_tar({"big": os.urandom(1 << 20)}))
         registry.faults[registry.layers_of("app")[1]] = stall
-        Interrupted(engine, "pull", name).after(1)
+        interrupt(engine, 1, "pull", name)
         released.set()
         assert name not in engine.docker("images", "--format", "{{.Repository}}").stdout
         check_whole(engine)

@@ -4,14 +4,13 @@ import json
 import re
 import subprocess
 import time
-import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
 
-from integration.harness import BUSYBOX, SAMPAN, Engine
+from integration.harness import BUSYBOX, SAMPAN, Engine, read_page
 from integration.killing import Progress, check_whole, held_commits, kill, wait_until
 
 pytestmark = pytest.mark.integration
@@ -44,8 +43,17 @@ def _begin(engine: Engine, *words: str | Path) -> "subprocess.Popen[str]":
     )
 
 
+def _cut_short(engine: Engine, words: str, has_begun: Callable[[], object]) -> None:
+    """Kill the daemon when a command has begun, and before it can commit anything."""
+    with held_commits(Progress(engine).database):
+        client = engine.client(*words.split())
+        wait_until(has_begun, f"{words} doesn't begin")
+        kill(engine)
+    assert client.wait(60) == 1
+
+
 def _states(engine: Engine) -> list[str]:
-    return engine.docker("ps", "-a", "--format", "{{.State}}").stdout.split()
+    return [row["State"] for row in engine.call("GET", "/containers/json?all=1")]
 
 
 # --- sampan run: one request that makes, attaches and starts ----------------------------------
@@ -107,7 +115,7 @@ def test_a_run_is_there_whole_or_not_at_all(
     if _states(engine):
         engine.docker("start", "-a", "cc")
         engine.docker("rm", "-v", "cc")
-    assert engine.docker("volume", "ls", "-q").stdout == ""
+    assert not engine.call("GET", "/volumes")["Volumes"]
     assert engine.sampan("run", "--rm", "--name", "cc", BUSYBOX, "echo", "ok").stdout == "ok\n"
 
 
@@ -189,35 +197,30 @@ def test_ports_of_a_connection_that_was_cut_are_published_with_the_next(
     engine: Engine, progress: Progress
 ):
     assert _page(engine, "inside") == ""
-    with held_commits(progress.database):
-        client = engine.client("network", "connect", "outside", "cc")
-        wait_until(lambda: _has_ports(engine), "no port")
-        kill(engine)
-    assert client.wait(60) == 1
+    _cut_short(engine, "network connect outside cc", lambda: _has_ports(engine))
     engine.start()
     assert (_faces(engine), _has_ports(engine)) == (["lo", "eth0"], False)
     check_whole(engine)
     engine.docker("network", "connect", "outside", "cc")
     address = engine.docker("port", "cc", "80").stdout.strip()
-    assert urllib.request.urlopen(f"http://{address}/", timeout=5).read() == b"page\n"
+    assert read_page(address) == "page\n"
 
 
 def _networks(engine: Engine) -> list[str]:
-    shown = "{{range $name, $_ := .NetworkSettings.Networks}}{{$name}} {{end}}"
-    return engine.docker("inspect", "-f", shown, "cc").stdout.split()
+    return list(engine.inspect("cc")["NetworkSettings"]["Networks"])
 
 
 @pytest.mark.usefixtures("networks")
 def test_a_network_is_left_or_not(engine: Engine, progress: Progress):
     address = _page(engine, "outside")
-    with held_commits(progress.database):
-        client = engine.client("network", "disconnect", "outside", "cc")
-        wait_until(lambda: any(engine.home.glob("exec/netns-unsettled/*")), "nothing is begun")
-        kill(engine)
-    assert client.wait(60) == 1
+    _cut_short(
+        engine,
+        "network disconnect outside cc",
+        lambda: any(engine.home.glob("exec/netns-unsettled/*")),
+    )
     engine.start()
     assert (_networks(engine), _faces(engine)) == (["outside"], ["lo", "eth0"])
-    assert urllib.request.urlopen(f"http://{address}/", timeout=5).read() == b"page\n"
+    assert read_page(address) == "page\n"
     client = engine.client("network", "disconnect", "outside", "cc")
     wait_until(lambda: not progress.says('"network_name":"outside"'), "the record stays")
     kill(engine)
@@ -236,13 +239,13 @@ def test_a_container_in_no_network_can_join_one_after_a_restart(engine: Engine):
     engine.restart()
     engine.docker("network", "connect", "outside", "cc")
     address = engine.docker("port", "cc", "80").stdout.strip()
-    assert urllib.request.urlopen(f"http://{address}/", timeout=5).read() == b"page\n"
+    assert read_page(address) == "page\n"
 
 
 @pytest.mark.usefixtures("networks")
 def test_networks_know_a_container_by_the_name_that_it_has(engine: Engine, progress: Progress):
     for name in ("cc", "peer"):
-        engine.docker("run", "-d", "--name", name, "--network", "outside", BUSYBOX, "sleep", "600")
+        engine.start_idle(name, "--network", "outside")
     client = engine.client("rename", "cc", "other")
     wait_until(lambda: progress.says('"name":"other"'), "the name stays")
     kill(engine)
@@ -266,12 +269,8 @@ def test_a_container_goes_on_when_its_commit_is_cut(engine: Engine, progress: Pr
         return (shared / "beat").stat().st_mtime_ns > before
 
     wait_until((shared / "beat").exists, "it doesn't begin")
-    with held_commits(progress.database):
-        client = engine.client("commit", "cc", "half")
-        wait_until(lambda: not beats(), "it isn't paused")
-        kill(engine)
+    _cut_short(engine, "commit cc half", lambda: not beats())
     wait_until(beats, "it stands")
-    assert client.wait(60) == 1
     engine.start()
     assert beats()
     check_whole(engine)
@@ -310,11 +309,7 @@ def test_a_removed_volume_never_comes_back_by_half(engine: Engine, progress: Pro
     engine.docker(*final)
     assert run("ls", "/data") == ""
     run("sh", "-c", fill)
-    with held_commits(progress.database):
-        client = engine.client("volume", "rm", "data")
-        wait_until(lambda: not (volumes / "data").exists(), "it isn't put aside")
-        kill(engine)
-    assert client.wait(60) == 1
+    _cut_short(engine, "volume rm data", lambda: not (volumes / "data").exists())
     engine.start()
     assert run("cat", "/data/3000") == "3000\n"
     engine.docker("volume", "rm", "data")
@@ -323,20 +318,13 @@ def test_a_removed_volume_never_comes_back_by_half(engine: Engine, progress: Pro
 
 def test_limits_are_those_that_the_engine_tells(engine: Engine, progress: Progress):
     limits = ("--pids-limit", "50", "-m", "64m")
-    engine.docker("run", "-d", "--name", "cc", *limits, BUSYBOX, "sleep", "600")
+    engine.start_idle("cc", *limits)
 
     def most_processes() -> int:
         """As the kernel has it."""
-        with closing(engine.http()) as connection:
-            connection.request("GET", "/containers/cc/stats?stream=0&one-shot=1")
-            found: int = json.loads(connection.getresponse().read())["pids_stats"]["limit"]
-            return found
+        return engine.read_stats("cc")["pids_stats"]["limit"]
 
-    with held_commits(progress.database):
-        client = engine.client("update", "--pids-limit", "33", "-m", "32m", "cc")
-        wait_until(lambda: most_processes() == 33, "the kernel isn't told")
-        kill(engine)
-    assert client.wait(60) == 1
+    _cut_short(engine, "update --pids-limit 33 -m 32m cc", lambda: most_processes() == 33)
     engine.start()
     assert engine.docker("inspect", "-f", "{{.HostConfig.PidsLimit}}", "cc").stdout == "50\n"
     assert most_processes() == 50

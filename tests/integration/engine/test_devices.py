@@ -96,8 +96,7 @@ def test_die_says_whether_a_restart_follows(engine):
     engine.sampan("restart", "-t", "0", "asked")
     engine.sampan("kill", "asked")
     engine.sampan("run", "-d", "--name", "policy", "--restart", "on-failure:1", BUSYBOX, "false")
-    while "exited" not in engine.sampan("inspect", "-f", "{{.State.Status}}", "policy").stdout:
-        engine.sampan("wait", "policy")
+    engine.wait_for("policy", "exited")
     for name in ("asked", "policy"):
         span = ("--since", "1", "--until", "0s", "-f", "event=die", "-f", f"container={name}")
         events = engine.sampan("events", *span, "--format", "json").stdout.splitlines()

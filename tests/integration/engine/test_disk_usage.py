@@ -11,6 +11,7 @@ from integration.harness import BUSYBOX
 
 pytestmark = pytest.mark.integration
 
+USAGE = "/v1.51/system/df"
 MEGABYTE = 1 << 20
 DOCKERFILE = """FROM busybox
 RUN dd if=/dev/urandom of=/big bs=1M count=5
@@ -45,19 +46,9 @@ def filled(file_engine, tmp_path_factory):
     return file_engine
 
 
-def usage(engine):
-    lines = engine.sampan("system", "df", "--format", "json").stdout.splitlines()
-    return {row["Type"]: row for row in map(json.loads, lines)}
-
-
-def raw(engine, query=""):
-    command = ["curl", "-sf", "--unix-socket", engine.socket, f"http://x/v1.51/system/df{query}"]
-    return json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
-
-
 def test_totals_are_those_of_du(filled):
     data = filled.home / "data"
-    found = raw(filled)
+    found = filled.call("GET", USAGE)
     containers = {row["Names"][0].strip("/"): row for row in found["Containers"]}
     layers = [data / "content" / "blobs"]
     active = []
@@ -73,7 +64,7 @@ def test_totals_are_those_of_du(filled):
 
 
 def test_images_add_up(filled):
-    found = raw(filled, "?type=image")
+    found = filled.call("GET", f"{USAGE}?type=image")
     images = {row["RepoTags"][0]: row for row in found["Images"]}
     made, base = images["made:latest"], images[BUSYBOX]
     assert made["Containers"] == 2
@@ -85,7 +76,7 @@ def test_images_add_up(filled):
 
 
 def test_build_cache_is_listed_as_shared(filled):
-    rows = raw(filled, "?type=build-cache")["BuildCache"]
+    rows = filled.call("GET", f"{USAGE}?type=build-cache")["BuildCache"]
     assert len(rows) == 2
     big = next(row for row in rows if "of=/big" in row["Description"])
     assert near(big["Size"], 2 * 5 * MEGABYTE)  # unpacked, and as the blob of the layer
@@ -105,11 +96,14 @@ def test_summary_and_details_are_the_same_in_both_clients(filled):
     details = filled.docker("system", "df", "-v").stdout
     assert "vol-two" in details
     assert cells(filled.sampan("system", "df", "-v").stdout) == cells(details)
-    rows = usage(filled)
+    lines = filled.sampan("system", "df", "--format", "json").stdout.splitlines()
+    rows = {row["Type"]: row for row in map(json.loads, lines)}
     assert (rows["Containers"]["TotalCount"], rows["Containers"]["Active"]) == ("3", "1")
     assert rows["Build Cache"]["Size"] == "0B"
 
 
 def test_container_that_wrote_nothing_has_its_mount_points_only(filled):
-    row = next(one for one in raw(filled)["Containers"] if one["Names"] == ["/running"])
+    row = next(
+        one for one in filled.call("GET", USAGE)["Containers"] if one["Names"] == ["/running"]
+    )
     assert row.get("SizeRw", 0) < 64 << 10

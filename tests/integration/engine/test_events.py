@@ -1,7 +1,6 @@
 """Every kind of event of an engine without swarm and plugins, caused and looked at."""
 
 import json
-import signal
 import socket
 import time
 from collections.abc import Iterator
@@ -79,40 +78,24 @@ def registry(tmp_path: Path) -> Iterator[Server]:
     server.close()
 
 
-class Api:
-    """What the docker CLI does on a terminal only."""
-
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
-        self._socket = str(engine.socket)
-
-    def call(self, path: str, body: object = None) -> Any:
-        client = self._engine.http()
-        client.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
-        answer = client.getresponse()
-        text = answer.read()
-        client.close()
-        assert answer.status < 300, text
-        return json.loads(text) if text else None
-
-    def detach(self, path: str, body: object = None) -> None:
-        """Open a stream in both directions, and leave it with ctrl-x."""
-        data = json.dumps(body).encode()
-        with socket.socket(socket.AF_UNIX) as client:
-            client.settimeout(60)
-            client.connect(self._socket)
-            client.sendall(
-                f"POST {path} HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"
-                f"Content-Type: application/json\r\nContent-Length: {len(data)}\r\n\r\n".encode()
-                + data
-            )
-            head = b""
-            while b"\r\n\r\n" not in head:
-                head += client.recv(4096)
-            assert b" 101 " in head
-            client.sendall(b"\x18")
-            while client.recv(4096):
-                pass
+def _detach(engine: Engine, path: str, body: object = None) -> None:
+    """Open a stream in both directions, and leave it with ctrl-x, as the CLI does on a terminal."""
+    data = json.dumps(body).encode()
+    with socket.socket(socket.AF_UNIX) as client:
+        client.settimeout(60)
+        client.connect(str(engine.socket))
+        client.sendall(
+            f"POST {path} HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"
+            f"Content-Type: application/json\r\nContent-Length: {len(data)}\r\n\r\n".encode()
+            + data
+        )
+        head = b""
+        while b"\r\n\r\n" not in head:
+            head += client.recv(4096)
+        assert b" 101 " in head
+        client.sendall(b"\x18")
+        while client.recv(4096):
+            pass
 
 
 def _events(engine: Engine, since: str) -> list[dict[str, Any]]:
@@ -121,15 +104,15 @@ def _events(engine: Engine, since: str) -> list[dict[str, Any]]:
     return [json.loads(line) for line in shown.stdout.splitlines()]
 
 
-def _containers(engine: Engine, api: Api) -> None:
+def _containers(engine: Engine) -> None:
     run = ("run", "-d", "--label", "mine=1")
     healthy = ("--health-cmd", "true", "--health-interval", "50ms")
     engine.docker(*run, *healthy, "-it", "--name", "cc", "-v", "vv:/v", "busybox", "sh")
-    api.detach("/containers/cc/attach?stream=1&stdin=1&stdout=1&detachKeys=ctrl-x")
-    api.call("/containers/cc/resize?h=20&w=30")
+    _detach(engine, "/containers/cc/attach?stream=1&stdin=1&stdout=1&detachKeys=ctrl-x")
+    engine.call("POST", "/containers/cc/resize?h=20&w=30")
     options = {"AttachStdin": True, "AttachStdout": True, "Tty": True, "DetachKeys": "ctrl-x"}
-    made = api.call("/containers/cc/exec", {**options, "Cmd": ["cat"]})
-    api.detach(f"/exec/{made['Id']}/start", {"Tty": True})
+    made = engine.call("POST", "/containers/cc/exec", {**options, "Cmd": ["cat"]})
+    _detach(engine, f"/exec/{made['Id']}/start", {"Tty": True})
     engine.docker("exec", "cc", "true")
     for verb in ("pause", "unpause", "top", "export"):
         engine.docker(verb, "cc")
@@ -137,10 +120,7 @@ def _containers(engine: Engine, api: Api) -> None:
     engine.docker("cp", "-", "cc:/", stdin=layer_tar({"empty": b""}))
     engine.docker("update", "--cpu-shares", "512", "cc")
     engine.docker("commit", "-m", "why", "cc", "committed")
-    deadline = time.monotonic() + 60
-    state = ("inspect", "-f", "{{.State.Health.Status}}", "cc")
-    while engine.docker(*state).stdout != "healthy\n":
-        assert time.monotonic() < deadline
+    engine.wait_for("cc", lambda state: state["Health"]["Status"] == "healthy")
     engine.docker("restart", "-t", "0", "cc")
     engine.docker("stop", "-t", "0", "cc")
     engine.docker("rename", "cc", "dd")
@@ -176,18 +156,12 @@ def _others(engine: Engine) -> None:
     engine.docker("network", "prune", "-f")
     engine.docker("volume", "rm", "vv")
     engine.docker("volume", "prune", "-f")
-    assert engine.process is not None
-    before = engine.log.read_text().count("configuration reloaded")
-    engine.process.send_signal(signal.SIGHUP)
-    deadline = time.monotonic() + 60
-    while engine.log.read_text().count("configuration reloaded") == before:
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
+    engine.reload()
 
 
 def test_every_kind_of_event_is_told_with_its_attributes(engine: Engine, registry: Server):
     since = f"{time.time():.6f}"
-    _containers(engine, Api(engine))
+    _containers(engine)
     _images(engine, registry)
     _others(engine)
     found: dict[tuple[str, str], list[dict[str, Any]]] = {}

@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("cleaned")]
 
 DEFAULT_CAPABILITIES = 0x00000000A80425FB
 STATUS = "grep -E '^(Cap|NoNewPrivs|Seccomp):|^Cap' /proc/self/status"
-MASKED_FILES = ("/proc/kcore", "/proc/keys", "/proc/timer_list")
+MASKED_FILES = ("/proc/kcore", "/proc/keys", "/proc/timer_list", "/proc/interrupts")
 MASKED_FOLDERS = ("/proc/acpi", "/proc/scsi", "/sys/firmware")
 LOCKED = ("/proc/sys", "/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/proc/fs")
 
@@ -37,20 +37,20 @@ def is_default(found: dict[str, int]) -> bool:
 
 
 def test_capabilities_and_seccomp_are_dockers_in_run_and_exec(engine: Engine):
-    engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "60")
+    engine.start_idle("cc")
     inside = status(engine.docker("exec", "cc", "sh", "-c", STATUS).stdout)
     at_terminal = engine.docker("exec", "-t", "-u", "daemon", "cc", "sh", "-c", STATUS).stdout
     assert status(at_terminal)["Seccomp"] == 2
-    own = status(engine.docker("run", "--rm", "busybox", "sh", "-c", STATUS).stdout)
+    own = status(engine.run_script(STATUS).stdout)
     assert is_default(own)
     assert is_default(inside)
     assert own["NoNewPrivs"] == 0
 
 
 def test_other_users_have_no_capabilities(engine: Engine):
-    engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "60")
+    engine.start_idle("cc")
     for found in (
-        engine.docker("run", "--rm", "-u", "1000", "busybox", "sh", "-c", STATUS),
+        engine.run_script(STATUS, "-u", "1000"),
         engine.docker("exec", "-u", "daemon", "cc", "sh", "-c", STATUS),
     ):
         sets = status(found.stdout)
@@ -58,31 +58,25 @@ def test_other_users_have_no_capabilities(engine: Engine):
 
 
 def test_the_machines_null_device_is_never_given_away(engine: Engine):
-    engine.docker("run", "-d", "--name", "cc", "-u", "33", "busybox", "sleep", "60")
+    engine.start_idle("cc", "-u", "33")
     engine.docker("exec", "-u", "33", "cc", "test", "-c", "/dev/stdin")
     assert Path("/dev/null").stat().st_uid == 0
 
 
 def test_privileges_are_given_and_taken_as_asked(engine: Engine):
-    run = ("run", "--rm")
-    command = ("busybox", "sh", "-c", STATUS)
-    none = status(engine.docker(*run, "--cap-drop", "ALL", *command).stdout)
+    def run(*flags: str) -> dict[str, int]:
+        return status(engine.run_script(STATUS, *flags).stdout)
+
+    none = run("--cap-drop", "ALL")
     assert none["CapBnd"] == none["CapEff"] == 0
-    one = ("--cap-drop", "ALL", "--cap-add", "NET_RAW")
-    assert status(engine.docker(*run, *one, *command).stdout)["CapEff"] == 1 << 13
-    locked = engine.docker(*run, "--security-opt", "no-new-privileges", *command).stdout
-    assert status(locked)["NoNewPrivs"] == 1
-    engine.docker(
-        *("run", "-d", "--name", "locked", "--security-opt", "no-new-privileges"),
-        *("busybox", "sleep", "60"),
-    )
+    assert run("--security-opt", "no-new-privileges")["NoNewPrivs"] == 1
+    engine.start_idle("locked", "--security-opt", "no-new-privileges")
     assert status(engine.docker("exec", "locked", "sh", "-c", STATUS).stdout)["NoNewPrivs"] == 1
-    unconfined = engine.docker(*run, "--security-opt", "seccomp=unconfined", *command).stdout
-    assert status(unconfined)["Seccomp"] == 0
+    assert run("--security-opt", "seccomp=unconfined")["Seccomp"] == 0
 
 
 def test_a_privileged_exec_leaves_the_container_as_it_was(engine: Engine):
-    engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "60")
+    engine.start_idle("cc")
     more = status(engine.docker("exec", "--privileged", "cc", "sh", "-c", STATUS).stdout)
     assert more["CapEff"] & 1 << 21  # SYS_ADMIN
     assert more["CapInh"] == more["CapAmb"] == 0
@@ -108,7 +102,7 @@ def test_masked_and_locked_paths(engine: Engine):
             *(f"test ! -e {path} || touch {path}/x {path} 2>&1 | wc -l" for path in LOCKED),
         ]
     )
-    shown = engine.docker("run", "--rm", "busybox", "sh", "-c", script).stdout.split()
+    shown = engine.run_script(script).stdout.split()
     there = sum(Path(path).exists() for path in MASKED_FILES + MASKED_FOLDERS)
     assert shown[:there] == ["0"] * there
     assert "0" not in shown[there:]  # at least one complaint each
@@ -119,7 +113,7 @@ def test_what_is_locked_cannot_be_unlocked(engine: Engine):
         "touch /sys/x; echo 1 > /proc/sys/kernel/printk; umount /proc/sys;"
         " mount -o remount,rw /proc/sys; mount -o bind / /mnt; :"
     )
-    said = engine.docker("run", "--rm", "busybox", "sh", "-c", script).stderr.lower()
+    said = engine.run_script(script).stderr.lower()
     for refusal in (
         "touch: /sys/x: read-only file system",
         "can't create /proc/sys/kernel/printk: read-only file system",
@@ -133,7 +127,7 @@ def test_kernel_calls_that_docker_forbids_are_refused(engine: Engine):
     script = (
         "unshare -U true; unshare -m true; mount -t tmpfs t /tmp; dmesg; mknod /x b 8 0 && cat /x"
     )
-    done = engine.docker("run", "--rm", "busybox", "sh", "-c", script, check=False)
+    done = engine.run_script(script, check=False)
     assert done.stderr.count("not permitted") >= 4, done.stderr
 
 
@@ -158,7 +152,7 @@ def test_only_the_three_standard_descriptors_reach_a_container(engine: Engine, o
     for option in plain or ("-i",):
         shown = engine.docker("run", "--rm", option, "busybox", *listing).stdout
         assert set(descriptors(shown)) <= {"0", "1", "2"}, shown
-    engine.docker("run", "-d", "--name", "cc", *options, "busybox", "sleep", "60")
+    engine.start_idle("cc", *options)
     shown = engine.docker("exec", "cc", *listing).stdout
     assert set(descriptors(shown)) <= {"0", "1", "2"}, shown
     first = engine.docker("exec", "cc", "ls", "-l", "/proc/1/fd").stdout
@@ -168,14 +162,10 @@ def test_only_the_three_standard_descriptors_reach_a_container(engine: Engine, o
 @pytest.mark.parametrize("number", [*range(3, 12), "self"])
 def test_no_working_directory_leads_to_the_host(engine: Engine, number):
     path = "/proc/self/cwd" if number == "self" else f"/proc/self/fd/{number}"
-    look = (
-        "sh",
-        "-c",
-        "pwd -P; ls -d ../../../../../../../../bin/busybox ./ ; cat ../../../etc/hostname",
-    )
-    done = engine.docker("run", "--rm", "-w", path, "busybox", *look, check=False)
-    engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "60")
-    inside = engine.docker("exec", "-w", path, "cc", *look, check=False)
+    script = "pwd -P; ls -d ../../../../../../../../bin/busybox ./ ; cat ../../../etc/hostname"
+    done = engine.run_script(script, "-w", path, check=False)
+    engine.start_idle("cc")
+    inside = engine.docker("exec", "-w", path, "cc", "sh", "-c", script, check=False)
     here = Path("/etc/hostname").read_text().strip()
     for found in (done, inside):
         if found.returncode == 0:
@@ -205,27 +195,17 @@ def test_a_container_that_asks_the_name_server_a_lot_starves_nobody(engine: Engi
     assert engine.process is not None
     descriptors_of = Path(f"/proc/{engine.process.pid}/fd")
     most = 0
-    worker = threading.Thread(
-        target=lambda: engine.docker("run", "--rm", "--network", "n", "busybox", "sh", "-c", script)
-    )
+    worker = threading.Thread(target=lambda: engine.run_script(script, "--network", "n"))
     before = sum(1 for _ in descriptors_of.iterdir())
     worker.start()
     while worker.is_alive():
         most = max(most, sum(1 for _ in descriptors_of.iterdir()) - before)
         time.sleep(0.05)
-    engine.docker("network", "rm", "n")
     assert most < 200
 
 
 def test_router_advertisements_are_not_listened_to(engine: Engine):
-    engine.docker("network", "create", "--ipv6", "six")
-    try:
-        shown = engine.docker(
-            *("run", "--rm", "--network", "six", "busybox"),
-            *("cat", "/proc/sys/net/ipv6/conf/eth0/accept_ra"),
-        ).stdout
-        bridge = "br-" + engine.docker("network", "inspect", "-f", "{{.Id}}", "six").stdout[:12]
-        setting = Path(f"/proc/sys/net/ipv6/conf/{bridge}/accept_ra")
-        assert (shown, setting.read_text()) == ("0\n", "0\n")
-    finally:
-        engine.docker("network", "rm", "six")
+    bridge = "br-" + engine.docker("network", "create", "--ipv6", "six").stdout[:12]
+    inside = engine.run_script("cat /proc/sys/net/ipv6/conf/eth0/accept_ra", "--network", "six")
+    outside = Path(f"/proc/sys/net/ipv6/conf/{bridge}/accept_ra")
+    assert (inside.stdout, outside.read_text()) == ("0\n", "0\n")

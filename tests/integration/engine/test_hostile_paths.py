@@ -2,17 +2,15 @@
 volumes and images. Hostile parts are written in busybox's shell.
 """
 
-import io
-import json
 import subprocess
 import tarfile
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from integration.harness import Engine
 from integration.scripted_registry import layer_tar
+from tarballs import bare, make_tar, symlink
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("cleaned")]
 
@@ -29,38 +27,22 @@ def hostile_tree(engine: Engine, outside: Path) -> None:
     engine.docker("run", "-d", "--name", "hostile", "busybox", "sh", "-c", script)
 
 
-def archive(
-    engine: Engine, method: str, container: str, path: str, body: bytes | None = None
-) -> tuple[int, bytes]:
-    """What `docker cp` asks for, without a client's start: more tries meet the moment."""
-    with closing(engine.http()) as connection:
-        connection.request(method, f"/containers/{container}/archive?path={path}", body)
-        answer = connection.getresponse()
-        return answer.status, answer.read()
-
-
-def test_cp_into_a_tree_whose_links_change_stays_inside(engine: Engine, tmp_path: Path):
+def test_cp_into_a_tree_whose_links_change_and_out_of_it_stays_inside(
+    engine: Engine, tmp_path: Path
+):
     """CVE-2018-15664."""
     outside = tmp_path / "outside"
     outside.mkdir()
     (outside / "secret").write_text("the host's")
     hostile_tree(engine, outside)
     sent = layer_tar({"secret": b"from the client"})
-    statuses = {archive(engine, "PUT", "hostile", "/srv/spot", sent)[0] for _ in range(SWAPS)}
+    spot = "/containers/hostile/archive?path=/srv/spot"  # no client: more tries meet the moment
+    for _ in range(SWAPS):
+        assert b"the host's" not in engine.request("GET", f"{spot}/secret")[1]
+    statuses = {engine.request("PUT", spot, sent)[0] for _ in range(SWAPS)}
     assert 200 in statuses
     assert (outside / "secret").read_text() == "the host's"
     assert [path.name for path in outside.iterdir()] == ["secret"]
-
-
-def test_cp_out_of_a_tree_whose_links_change_gets_nothing_of_the_host(
-    engine: Engine, tmp_path: Path
-):
-    outside = tmp_path / "outside"
-    outside.mkdir()
-    (outside / "secret").write_text("the host's")
-    hostile_tree(engine, outside)
-    for _ in range(SWAPS):
-        assert b"the host's" not in archive(engine, "GET", "hostile", "/srv/spot/secret")[1]
 
 
 def test_cp_of_a_stopped_container_is_not_led_out_by_one_that_shares_its_volume(
@@ -83,14 +65,14 @@ def test_cp_of_a_stopped_container_is_not_led_out_by_one_that_shares_its_volume(
         *("busybox", "true"),
     )
     for _ in range(SWAPS // 2):
-        archive(engine, "GET", "victim", "/data/spot/sub")
+        engine.request("GET", "/containers/victim/archive?path=/data/spot/sub")
         assert list((outside / "sub").iterdir()) == []
         assert str(outside) not in Path("/proc/self/mountinfo").read_text()
 
 
 def test_nothing_of_a_container_is_loaded_by_the_daemon(engine: Engine, tmp_path: Path):
     """CVE-2019-14271: name service libraries of the container in a process of the host."""
-    engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "60")
+    engine.start_idle("cc")
     for folder in ("lib", "lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu"):
         for name in ("libnss_files.so.2", "libnss_evil.so.2"):
             target = tmp_path / folder / name
@@ -118,7 +100,7 @@ def test_volume_names_are_no_paths(engine: Engine, name):
         {"Mounts": [{"Type": "volume", "Source": name, "Target": "/v"}]},
     ):
         body = {"Image": "busybox", "HostConfig": host}
-        assert "message" in request(engine, "POST", "/v1.45/containers/create", body)
+        assert b'"message"' in engine.request("POST", "/v1.45/containers/create", body)[1]
     assert engine.docker("volume", "ls", "-q").stdout == ""
     assert engine.docker("volume", "rm", name, check=False).returncode != 0
 
@@ -147,32 +129,6 @@ def test_a_working_directory_of_an_image_is_not_one_of_the_host(engine: Engine):
     engine.docker("rmi", "-f", "evil")
 
 
-def subpath_run(engine: Engine, subpath: str) -> "subprocess.CompletedProcess[str]":
-    body = {
-        "Image": "busybox",
-        "Cmd": ["ls", "/data"],
-        "HostConfig": {
-            "Mounts": [
-                {
-                    "Type": "volume",
-                    "Source": "shared",
-                    "Target": "/data",
-                    "VolumeOptions": {"Subpath": subpath},
-                }
-            ]
-        },
-    }
-    made = request(engine, "POST", "/v1.45/containers/create", body)
-    assert "Id" in made, made
-    return engine.docker("start", "-a", made["Id"], check=False)
-
-
-def request(engine: Engine, method: str, path: str, body: object) -> dict[str, str]:
-    with closing(engine.http()) as connection:
-        connection.request(method, path, json.dumps(body), {"Content-Type": "application/json"})
-        return json.loads(connection.getresponse().read())
-
-
 def test_a_subpath_that_becomes_a_link_is_not_followed_to_the_host(engine: Engine, tmp_path: Path):
     (tmp_path / "secret").touch()
     engine.docker("volume", "create", "shared")
@@ -181,9 +137,9 @@ def test_a_subpath_that_becomes_a_link_is_not_followed_to_the_host(engine: Engin
         f"mv sub away; ln -s {tmp_path} sub; rm sub; mv away sub; done"
     )
     engine.docker("run", "-d", "-v", "shared:/v", "busybox", "sh", "-c", script)
-    seen = set()
+    mount, seen = "type=volume,src=shared,dst=/data,volume-subpath=sub", set()
     for _ in range(SWAPS // 3):
-        done = subpath_run(engine, "sub")
+        done = engine.docker("run", "--mount", mount, "busybox", "ls", "/data", check=False)
         assert "secret" not in done.stdout
         seen.add(done.stdout.strip() or done.stderr.strip())
     assert "own" in seen
@@ -213,9 +169,9 @@ def test_filling_a_volume_in_use_writes_nothing_to_the_host(engine: Engine, tmp_
 
 def test_other_users_of_the_host_have_no_way_to_a_containers_files(engine: Engine):
     """CVE-2021-41091: setuid programs of images, within reach of everybody."""
-    engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "60")
+    engine.start_idle("cc")
     engine.home.chmod(0o755)
-    identifier = engine.docker("inspect", "-f", "{{.Id}}", "cc").stdout.strip()
+    identifier = engine.inspect("cc")["Id"]
     engine.docker("volume", "create", "private")
     volume = engine.docker("volume", "inspect", "-f", "{{.Mountpoint}}", "private").stdout.strip()
     for path in (engine.home / "exec/rootfs" / identifier / "bin/busybox", volume):
@@ -225,17 +181,10 @@ def test_other_users_of_the_host_have_no_way_to_a_containers_files(engine: Engin
 
 
 def test_hostile_layers_stay_in_their_root(engine: Engine, tmp_path: Path):
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as out:
-        link = tarfile.TarInfo("etc")
-        link.type, link.linkname = tarfile.SYMTYPE, str(tmp_path)
-        out.addfile(link)
-        member = tarfile.TarInfo("etc/../../../../../../../../" + str(tmp_path / "owned"))
-        out.addfile(member)
-    engine.docker("import", "-", "evil", stdin=buffer.getvalue())
+    members = [symlink("etc", str(tmp_path)), bare(f"etc/../../../../../../../../{tmp_path}/owned")]
+    engine.docker("import", "-", "evil", stdin=make_tar(members=members))
     container = engine.docker("create", "evil", "x").stdout.strip()
-    listed = engine.docker("export", "-o", tmp_path / "out.tar", container)
-    assert listed.returncode == 0
+    engine.docker("export", "-o", tmp_path / "out.tar", container)
     with tarfile.open(tmp_path / "out.tar") as found:
         assert str(tmp_path / "owned").lstrip("/") in found.getnames()  # as dockerd does it
     assert [path.name for path in tmp_path.iterdir()] == ["out.tar"]

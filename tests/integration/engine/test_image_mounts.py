@@ -1,50 +1,34 @@
 """`--mount type=image`: another image's files inside a container."""
 
-import io
-import json
-import tarfile
 from collections.abc import Iterator
 
 import pytest
 
 from integration.harness import Engine
+from tarballs import make_tar, symlink
 
 pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
 def engine(file_engine: Engine) -> Iterator[Engine]:
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as out:
-        for name in ("etc/greeting", "deep/er/file"):
-            info = tarfile.TarInfo(name)
-            info.size = 6
-            out.addfile(info, io.BytesIO(b"hello\n"))
-        link = tarfile.TarInfo("out")
-        link.type, link.linkname = tarfile.SYMTYPE, "/etc"
-        out.addfile(link)
-    file_engine.docker("import", "-", "given", stdin=buffer.getvalue())
+    files = dict.fromkeys(("etc/greeting", "deep/er/file"), b"hello\n")
+    file_engine.docker("import", "-", "given", stdin=make_tar(files, [symlink("out", "/etc")]))
     yield file_engine
     file_engine.remove_containers()
     file_engine.docker("rmi", "-f", "given", check=False)
 
 
-def _run(engine: Engine, mount: str, command: str, *, check: bool = True):
-    return engine.docker(
-        "run", "--rm", "--mount", mount, "busybox", "sh", "-c", command, check=check
-    )
-
-
 def test_its_files_are_there_and_cannot_be_written(engine: Engine):
     mount = "type=image,source=given,target=/x"
-    assert _run(engine, mount, "cat /x/etc/greeting").stdout == "hello\n"
-    refused = _run(engine, mount, "echo > /x/etc/greeting", check=False)
+    assert engine.run_script("cat /x/etc/greeting", "--mount", mount).stdout == "hello\n"
+    refused = engine.run_script("echo > /x/etc/greeting", "--mount", mount, check=False)
     assert "Read-only file system" in refused.stderr
     below = f"{mount},image-subpath=deep/er"
-    assert _run(engine, below, "ls /x").stdout == "file\n"
-    outside = _run(engine, f"{mount},image-subpath=out", "ls /x", check=False)
+    assert engine.run_script("ls /x", "--mount", below).stdout == "file\n"
+    outside = engine.run_script("ls /x", "--mount", f"{mount},image-subpath=out", check=False)
     assert "it leads outside" in outside.stderr
-    missing = _run(engine, f"{mount},image-subpath=nosuch", "ls", check=False)
+    missing = engine.run_script("ls", "--mount", f"{mount},image-subpath=nosuch", check=False)
     assert "cannot access path" in missing.stderr
     given = ("--mount", "type=image,source=nosuch,target=/x")
     unknown = engine.docker("create", "--pull=never", *given, "busybox", check=False)
@@ -53,11 +37,8 @@ def test_its_files_are_there_and_cannot_be_written(engine: Engine):
 
 
 def test_the_image_stays_while_a_container_has_it(engine: Engine):
-    engine.docker(
-        *("run", "-d", "--name", "cc", "--mount", "type=image,source=given,target=/x"),
-        *("busybox", "sleep", "60"),
-    )
-    shown = json.loads(engine.docker("inspect", "-f", "{{json .Mounts}}", "cc").stdout)
+    engine.start_idle("cc", "--mount", "type=image,source=given,target=/x")
+    shown = engine.inspect("cc")["Mounts"]
     assert [(one["Type"], one["Name"], one["Destination"], one["RW"]) for one in shown] == [
         ("image", "given", "/x", False)
     ]

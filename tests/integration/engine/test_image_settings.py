@@ -1,27 +1,20 @@
 """What an image says of itself can't do what only who runs it may, nor make it unusable."""
 
 import hashlib
-import io
 import json
-import tarfile
 
 import pytest
 
 from integration.harness import busybox_rootfs
 from integration.scripted_registry import layer_tar
+from tarballs import packed, symlink
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("cleaned")]
 
 
 def archive(config, links):
     """For `docker load`: busybox with links on top, and a configuration as nobody builds it."""
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as out:
-        for path, target in links.items():
-            info = tarfile.TarInfo(path)
-            info.type, info.linkname = tarfile.SYMTYPE, target
-            out.addfile(info)
-    layers = {f"{number}.tar": data for number, data in enumerate((ROOTFS, buffer.getvalue()))}
+    layers = {"0.tar": ROOTFS, "1.tar": packed(*(symlink(*link) for link in links.items()))}
     found = ["sha256:" + hashlib.sha256(data).hexdigest() for data in layers.values()]
     spec = {
         "architecture": "amd64",
@@ -79,4 +72,4 @@ def test_only_who_runs_it_says_what_follows_from_bad_health(engine, odd):
     engine.docker("run", "-d", "--name", "cc", image)
     engine.docker("run", "-d", "--name", "dd", "-l", "org.sampan.health-on-failure=kill", image)
     engine.docker("wait", "dd")
-    assert engine.docker("inspect", "-f", "{{.State.Status}}", "cc").stdout == "running\n"
+    assert engine.read_state("cc")["Status"] == "running"

@@ -3,12 +3,11 @@
 import os
 import signal
 import subprocess
-import urllib.request
 from pathlib import Path
 
 import pytest
 
-from integration.harness import Engine
+from integration.harness import Engine, read_page
 
 pytestmark = pytest.mark.integration
 
@@ -46,7 +45,7 @@ def test_stopped_with_containers_it_leaves_all_of_it_working(own_engine: Engine,
     assert any(row.startswith("link sv") for row in left)
     assert any(row.endswith("sampan-monitor") for row in left)
     assert f"process {pid} httpd" in left
-    assert urllib.request.urlopen(f"http://{address}/", timeout=5).read() == b"page\n"
+    assert read_page(address) == "page\n"
     own_engine.shut()
     own_engine.check_nothing_is_left()
 

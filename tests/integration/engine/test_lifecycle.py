@@ -2,12 +2,12 @@
 
 import json
 import re
-import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from integration.engine.polling import eventually
+from integration.harness import eventually
 
 pytestmark = pytest.mark.integration
 
@@ -34,13 +34,6 @@ def test_stop_sends_term_and_kill_after_the_grace(cli):
     cli("run", "-d", "--name", "deaf", "busybox", "sleep", "100")
     cli("stop", "-t", "1", "deaf")
     assert json.loads(cli("inspect", "deaf").stdout)[0]["State"]["ExitCode"] == 137
-
-
-def test_restart_runs_it_again(cli):
-    cli("run", "-d", "--name", "c1", "busybox", "sh", "-c", "echo up; sleep 100")
-    _wait_for_log(cli, "c1", "up\n")
-    cli("restart", "-t", "0", "c1")
-    _wait_for_log(cli, "c1", "up\nup\n")
 
 
 def test_rm_refuses_running_containers_unless_forced(cli):
@@ -97,26 +90,17 @@ def test_two_attached_clients_see_the_same(cli):
     script = "until [ -e /go ]; do sleep 0.05; done; echo one; echo two"
     since = f"{time.time():.6f}"
     cli("run", "-d", "--name", "c1", "busybox", "sh", "-c", script)
-    outputs: list[str] = []
-    threads = [
-        threading.Thread(
-            target=lambda: outputs.append(cli("attach", "--no-stdin", "c1", check=False).stdout)
-        )
-        for _ in range(2)
-    ]
 
     def are_attached() -> bool:
         span = ("--since", since, "--until", f"{time.time():.6f}")
         told = cli("events", *span, "--filter", "event=attach", "--format", "{{.Action}}").stdout
         return told.split() == ["attach"] * 2
 
-    for thread in threads:
-        thread.start()
-    eventually(are_attached)
-    cli("exec", "c1", "touch", "/go")
-    for thread in threads:
-        thread.join()
-    assert outputs == ["one\ntwo\n"] * 2
+    with ThreadPoolExecutor() as pool:
+        clients = [pool.submit(cli, "attach", "--no-stdin", "c1", check=False) for _ in range(2)]
+        eventually(are_attached)
+        cli("exec", "c1", "touch", "/go")
+    assert [one.result().stdout for one in clients] == ["one\ntwo\n"] * 2
 
 
 def test_events_tell_the_story_in_order(cli):

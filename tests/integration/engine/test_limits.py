@@ -4,7 +4,6 @@ import json
 import os
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -16,9 +15,9 @@ OPEN_FILES = "ulimit -Sn"
 
 
 def test_open_files_are_dockers_whatever_the_daemon_has(engine: Engine, tmp_path: Path):
-    engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "60")
+    engine.start_idle("cc")
     inside = engine.docker("exec", "cc", "sh", "-c", OPEN_FILES).stdout
-    own = engine.docker("run", "--rm", "busybox", "sh", "-c", OPEN_FILES).stdout
+    own = engine.run_script(OPEN_FILES).stdout
     (tmp_path / "Dockerfile").write_text(f"FROM busybox\nRUN echo step: $({OPEN_FILES})\n")
     built = engine.docker("build", "--no-cache", str(tmp_path)).stdout
     assert inside == own == "1024\n"
@@ -31,7 +30,7 @@ def test_a_cgroup_parent_leads_nowhere_outside(engine: Engine, tmp_path: Path):
     show = "grep pids: /proc/self/cgroup || cat /proc/self/cgroup"
     (tmp_path / "Dockerfile").write_text(f"FROM busybox\nRUN {show}\n")
     for found in (
-        engine.docker("run", "--rm", "--cgroup-parent", parent, "busybox", "sh", "-c", show),
+        engine.run_script(show, "--cgroup-parent", parent),
         engine.docker("build", "--no-cache", "--cgroup-parent", parent, str(tmp_path)),
     ):
         assert f":{outside}/" in found.stdout, "a group of that name"
@@ -63,31 +62,21 @@ def test_options_that_a_machine_may_lack_or_word_differently_start(engine: Engin
     rules = ("--device-cgroup-rule", "c 189:* rmw", "--device-cgroup-rule", "b *:* r")
     weights = ("--blkio-weight", "500", "--cpu-quota", "-1", "--ipc", "host")
     show = "cat /sys/fs/cgroup/devices/devices.list; grep mqueue /proc/mounts"
-    found = engine.docker("run", "--rm", *rules, *weights, "busybox", "sh", "-c", show)
+    found = engine.run_script(show, *rules, *weights)
     assert "/dev/mqueue mqueue" in found.stdout
 
 
-def call(engine: Engine, method: str, path: str, body: object = None) -> Any:
-    with closing(engine.http()) as connection:
-        text = None if body is None else json.dumps(body)
-        connection.request(method, path, text, {"Content-Type": "application/json"})
-        answer = connection.getresponse()
-        content = answer.read()
-        assert answer.status == 200, content
-        return json.loads(content)
-
-
 def test_a_running_container_gets_other_limits(engine: Engine):
-    engine.docker("run", "-d", "--name", "cc", "-m", "64m", "busybox", "sleep", "60")
+    engine.start_idle("cc", "-m", "64m")
     engine.docker("update", "-m", "32m", "--cpu-quota", "50000", "--pids-limit", "9", "cc")
-    group = engine.docker("inspect", "-f", "{{.Id}}", "cc").stdout.strip()
+    group = engine.inspect("cc")["Id"]
     (limit,) = Path("/sys/fs/cgroup").glob(f"**/{group}/pids.max")
     assert limit.read_text() == "9\n"
-    call(engine, "POST", "/v1.39/containers/cc/update", {"PidsLimit": 5})
+    engine.call("POST", "/v1.39/containers/cc/update", {"PidsLimit": 5})
     assert limit.read_text() == "9\n", "as with Docker, only since 1.40"
-    call(engine, "POST", "/v1.40/containers/cc/update", {"PidsLimit": -2})
+    engine.call("POST", "/v1.40/containers/cc/update", {"PidsLimit": -2})
     assert limit.read_text() == "max\n"
-    told = call(engine, "POST", "/containers/cc/update", {"CgroupParent": "/x"})["Warnings"]
+    told = engine.call("POST", "/containers/cc/update", {"CgroupParent": "/x"})["Warnings"]
     assert told == ["CgroupParent can't be updated. Discarded."]
     shown = "{{.HostConfig.PidsLimit}} {{.HostConfig.CpuQuota}} {{.HostConfig.Memory}}"
     found = engine.docker("inspect", "-f", shown, "cc").stdout
@@ -95,7 +84,7 @@ def test_a_running_container_gets_other_limits(engine: Engine):
 
 
 def test_followers_of_stats_share_samples_and_each_gets_new_ones(engine: Engine):
-    engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "60")
+    engine.start_idle("cc")
     with ExitStack() as stack:
         followers = [stack.enter_context(closing(engine.http())) for _ in range(20)]
         for one in followers:
@@ -108,7 +97,7 @@ def test_followers_of_stats_share_samples_and_each_gets_new_ones(engine: Engine)
 
 def test_stats_leave_out_what_is_not_the_containers(engine: Engine):
     host = ("--net", "host", "-m", "90000g")
-    engine.docker("run", "-d", "--name", "cc", *host, "busybox", "sleep", "60")
-    found = call(engine, "GET", "/containers/cc/stats?stream=0&one-shot=1")
+    engine.start_idle("cc", *host)
+    found = engine.read_stats("cc")
     assert "networks" not in found
     assert found["memory_stats"]["limit"] < 90000 << 30

@@ -5,12 +5,11 @@ import os
 import re
 import socket
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine, docker_cli
+from integration.harness import BUSYBOX, Engine, docker_cli, eventually, running_engine
 from unit.logs.receivers import HttpReceiver
 
 pytestmark = pytest.mark.integration
@@ -25,8 +24,7 @@ def docker(engine: Engine):
 
 
 def home(engine: Engine, name: str) -> Path:
-    identifier = engine.docker("inspect", "-f", "{{.Id}}", name).stdout.strip()
-    return engine.home / "data/containers" / identifier
+    return engine.home / "data/containers" / engine.inspect(name)["Id"]
 
 
 def collect(receiver: socket.socket, count: int) -> list[bytes]:
@@ -70,10 +68,7 @@ def test_followers_miss_and_double_nothing_while_the_log_is_rotated_all_the_time
         for _ in range(2)
     ]
     folder = home(engine, "fast")
-    deadline = time.monotonic() + 60
-    while len(list(folder.glob("*.follower-*"))) < 2:
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    eventually(lambda: len(list(folder.glob("*.follower-*"))) >= 2)
     docker("exec", "fast", "sh", "-c", "echo > /go")
     outputs = [follower.communicate(timeout=60)[0] for follower in followers]
     expected = b"".join(b"%d\n" % number for number in range(1, count + 1))
@@ -126,9 +121,7 @@ def test_without_its_cache_a_remote_log_cannot_be_read_back(docker):
 
 
 def test_fluentd_gets_a_containers_lines(docker):
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        listener.listen()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(60)
         address = f"fluentd-address=localhost:{listener.getsockname()[1]}"
         docker(
@@ -150,14 +143,10 @@ def test_lines_of_a_removed_container_outlast_refusals_and_a_killed_sender(engin
             *("run", "--rm", "--log-driver", "splunk", "--log-opt", url),
             *("--log-opt", "splunk-token=x", BUSYBOX, "echo", "hello"),
         )
-        deadline = time.monotonic() + 60
-        while 'splunk: status 403: {"text":"Invalid token","code":4}' not in engine.log.read_text():
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
+        refusal = 'splunk: status 403: {"text":"Invalid token","code":4}'
+        eventually(lambda: refusal in engine.log.read_text())
         os.kill(int(re.findall(r"log sender started pid=(\d+)", engine.log.read_text())[-1]), 9)
-        while len(receiver.requests) < 3:
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
+        eventually(lambda: len(receiver.requests) >= 3)
     assert b"hello" in receiver.requests[-1][2]
 
 
@@ -201,15 +190,11 @@ def test_journald_gets_entries_with_dockers_fields(docker):
 def test_the_daemon_has_a_default_driver_and_options(tmp_path):
     config = tmp_path / "daemon.json"
     config.write_text(json.dumps({"log-driver": "local", "log-opts": {"max-size": "2m"}}))
-    engine = Engine("--config-file", str(config))
-    try:
-        engine.start()
-        engine.import_busybox()
+    with running_engine("--config-file", str(config)) as engine:
 
         def settings(*options: str) -> str:
             name = engine.docker("create", *options, BUSYBOX).stdout.strip()
-            shown = engine.docker("inspect", "-f", "{{json .HostConfig.LogConfig}}", name)
-            return json.loads(shown.stdout)
+            return engine.inspect(name)["HostConfig"]["LogConfig"]
 
         assert settings() == {"Type": "local", "Config": {"max-size": "2m"}}
         assert settings("--log-opt", "max-file=2") == {
@@ -218,8 +203,6 @@ def test_the_daemon_has_a_default_driver_and_options(tmp_path):
         }
         assert settings("--log-driver", "json-file") == {"Type": "json-file", "Config": {}}
         assert engine.docker("info", "-f", "{{.LoggingDriver}}").stdout == "local\n"
-    finally:
-        engine.destroy()
 
 
 def test_a_daemon_with_impossible_log_options_does_not_start():

@@ -1,8 +1,6 @@
 """Mounts in all their spellings, through the real docker CLI and our own."""
 
-import json
 import subprocess
-import uuid
 from contextlib import contextmanager
 
 import pytest
@@ -13,18 +11,16 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
-def volume(engine):
-    name = f"v-{uuid.uuid4().hex[:8]}"
-    engine.docker("volume", "create", name)
-    yield name
-    engine.docker("volume", "rm", "-f", name)
+def volume(cleaned):
+    """Return the name for a volume, which is removed afterwards."""
+    return "vv"
 
 
 @pytest.fixture
 def filled(engine, volume):
     """A volume with a/b/file, and links that lead out of it."""
     script = "mkdir -p /v/a/b; echo inner > /v/a/b/file; ln -s /etc /v/out; ln -s ../../.. /v/up"
-    engine.docker("run", "--rm", "-v", f"{volume}:/v", BUSYBOX, "sh", "-c", script)
+    engine.run_script(script, "-v", f"{volume}:/v")
     return volume
 
 
@@ -71,19 +67,20 @@ def test_unusable_subpaths_are_refused(cli, filled, subpath, message):
 @pytest.mark.parametrize("mode", ["z", "Z", "ro,z", "rw,Z"])
 def test_relabelling_is_accepted_and_does_nothing(cli, engine, tmp_path, mode):
     (tmp_path / "file").write_text("here")
-    name = f"label-{uuid.uuid4().hex[:8]}"
-    words = ("run", "--name", name, "-v", f"{tmp_path}:/m:{mode}", BUSYBOX)
+    words = ("run", "--name", "cc", "-v", f"{tmp_path}:/m:{mode}", BUSYBOX)
     assert cli(*words, "cat", "/m/file").stdout == "here"
-    (found,) = json.loads(engine.docker("inspect", name).stdout)[0]["Mounts"]
+    (found,) = engine.inspect("cc")["Mounts"]
     assert (found["Mode"], found["RW"]) == (mode, "ro" not in mode)
 
 
 @contextmanager
 def tmpfs(path, propagation):
+    """Mount a tmpfs that has the folder sub."""
     path.mkdir(exist_ok=True)
     subprocess.run(["mount", "-t", "tmpfs", "t", path], check=True)
     try:
         subprocess.run(["mount", f"--make-{propagation}", path], check=True)
+        (path / "sub").mkdir()
         yield path
     finally:
         subprocess.run(["umount", "-R", "-l", path], check=True)
@@ -102,7 +99,6 @@ def tmpfs(path, propagation):
 )
 def test_propagation_decides_whether_later_mounts_are_seen(cli, engine, tmp_path, flag, seen):
     with tmpfs(tmp_path / "shared", "shared") as source:
-        (source / "sub").mkdir()
         option, value = flag.format(source).split(" ")
         name = cli("run", "-d", option, value, BUSYBOX, "top").stdout.strip()
         subprocess.run(["mount", "-t", "tmpfs", "later", source / "sub"], check=True)
@@ -114,7 +110,6 @@ def test_propagation_decides_whether_later_mounts_are_seen(cli, engine, tmp_path
 
 def test_shared_mounts_carry_the_containers_mounts_to_the_host(cli, tmp_path):
     with tmpfs(tmp_path / "shared", "shared") as source:
-        (source / "sub").mkdir()
         script = "mount -t tmpfs inner /m/sub && touch /m/sub/file && sleep 0.3; ls /m/sub"
         words = ("run", "--rm", "--privileged", "-v", f"{source}:/m:rshared", BUSYBOX)
         assert cli(*words, "sh", "-c", script).stdout == "file\n"
@@ -126,7 +121,6 @@ def test_shared_mounts_carry_the_containers_mounts_to_the_host(cli, tmp_path):
 )
 def test_propagation_from_a_private_mount_is_refused(cli, tmp_path, mode, kind):
     with tmpfs(tmp_path / "private", "private") as source:
-        (source / "sub").mkdir()
         words = ("run", "--rm", "-v", f"{source}/sub:/m:{mode}", BUSYBOX)
         done = cli(*words, check=False)
         assert done.returncode == 125
@@ -158,40 +152,38 @@ def test_one_file_is_bound_read_only(cli, tmp_path, words):
     assert "Read-only file system" in found.stderr
 
 
+@pytest.fixture
+def nested(tmp_path):
+    """A mount with another one at sub, which has a file."""
+    with tmpfs(tmp_path / "top", "private") as top, tmpfs(top / "sub", "private") as below:
+        (below / "file").touch()
+        yield top
+
+
 @pytest.mark.parametrize(
     ("option", "writable"),
     [("readonly", False), ("readonly,bind-recursive=writable", True)],
 )
-def test_read_only_binds_are_so_all_the_way_down(cli, tmp_path, option, writable):
-    with tmpfs(tmp_path / "top", "private") as source:
-        (source / "sub").mkdir()
-        with tmpfs(source / "sub", "private"):
-            mount = f"type=bind,src={source},dst=/m,{option}"
-            words = ("run", "--rm", "--mount", mount, BUSYBOX, "sh", "-c")
-            assert cli(*words, "touch /m/x", check=False).returncode != 0
-            done = cli(*words, "touch /m/sub/x", check=False)
-            assert (done.returncode == 0) is writable, done.stderr
+def test_read_only_binds_are_so_all_the_way_down(cli, nested, option, writable):
+    mount = f"type=bind,src={nested},dst=/m,{option}"
+    words = ("run", "--rm", "--mount", mount, BUSYBOX, "sh", "-c")
+    assert cli(*words, "touch /m/x", check=False).returncode != 0
+    done = cli(*words, "touch /m/sub/x", check=False)
+    assert (done.returncode == 0) is writable, done.stderr
 
 
-def test_for_old_clients_a_read_only_bind_is_not_recursive(engine, tmp_path, monkeypatch):
+def test_for_old_clients_a_read_only_bind_is_not_recursive(engine, nested, monkeypatch):
     monkeypatch.setenv("DOCKER_API_VERSION", "1.43")
-    with tmpfs(tmp_path / "top", "private") as source:
-        (source / "sub").mkdir()
-        with tmpfs(source / "sub", "private"):
-            words = ("run", "--rm", "-v", f"{source}:/m:ro", BUSYBOX, "sh", "-c")
-            assert engine.docker(*words, "touch /m/x", check=False).returncode != 0
-            engine.docker(*words, "touch /m/sub/x")
+    words = ("run", "--rm", "-v", f"{nested}:/m:ro", BUSYBOX, "sh", "-c")
+    assert engine.docker(*words, "touch /m/x", check=False).returncode != 0
+    engine.docker(*words, "touch /m/sub/x")
 
 
-def test_non_recursive_binds_leave_mounts_below_out(cli, tmp_path):
-    with tmpfs(tmp_path / "top", "private") as source:
-        (source / "sub").mkdir()
-        with tmpfs(source / "sub", "private") as below:
-            (below / "file").touch()
-            mount = f"type=bind,src={source},dst=/m,bind-recursive=disabled"
-            assert cli("run", "--rm", "--mount", mount, BUSYBOX, "ls", "/m/sub").stdout == ""
-            words = ("run", "--rm", "-v", f"{source}:/m", BUSYBOX, "ls", "/m/sub")
-            assert cli(*words).stdout == "file\n"
+def test_non_recursive_binds_leave_mounts_below_out(cli, nested):
+    mount = f"type=bind,src={nested},dst=/m,bind-recursive=disabled"
+    assert cli("run", "--rm", "--mount", mount, BUSYBOX, "ls", "/m/sub").stdout == ""
+    words = ("run", "--rm", "-v", f"{nested}:/m", BUSYBOX, "ls", "/m/sub")
+    assert cli(*words).stdout == "file\n"
 
 
 def device_volume(engine, name, device):
@@ -201,7 +193,6 @@ def device_volume(engine, name, device):
 
 def test_a_directory_behind_a_volume_is_filled_from_the_image(engine, volume, tmp_path):
     """The usual way to get an image's files into a directory of the host."""
-    engine.docker("volume", "rm", volume)
     device_volume(engine, volume, tmp_path)
     engine.docker("run", "--rm", "-v", f"{volume}:/bin", BUSYBOX, "touch", "/bin/more")
     assert {"sh", "more"} <= {path.name for path in tmp_path.iterdir()}
@@ -215,7 +206,6 @@ def test_a_volume_covers_no_file(engine, volume):
 
 
 def test_a_device_that_is_missing_is_told_with_its_volume(engine, volume, tmp_path):
-    engine.docker("volume", "rm", volume)
     device_volume(engine, volume, tmp_path / "missing")
     done = engine.docker("run", "--rm", "-v", f"{volume}:/m", BUSYBOX, "true", check=False)
     assert f"{volume}/_data': failed to mount local volume: mount {tmp_path}/missing" in done.stderr

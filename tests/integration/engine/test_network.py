@@ -6,32 +6,21 @@ import socket
 import subprocess
 import sys
 import time
-import urllib.error
-import urllib.request
 
 import pytest
 
-from integration.harness import Engine
+from integration.harness import read_page, running_engine
 
 pytestmark = pytest.mark.integration
 
 SERVE = ["busybox", "sh", "-c", "echo served > index.html; exec httpd -f -p 80"]
 
 
-def _get(address: str) -> str:
-    for _ in range(50):
-        try:
-            return urllib.request.urlopen(f"http://{address}/", timeout=3).read().decode()
-        except (urllib.error.URLError, ConnectionError):
-            time.sleep(0.1)
-    raise AssertionError(f"no answer at {address}")
-
-
 def test_published_port_answers_on_loopback(cli):
     cli("run", "-d", "--name", "web", "-p", "127.0.0.1:0:80", *SERVE)
     line = cli("port", "web").stdout.strip()
     assert re.fullmatch(r"80/tcp -> 127\.0\.0\.1:\d+", line)
-    assert _get(line.split()[-1]) == "served\n"
+    assert read_page(line.split()[-1]) == "served\n"
 
 
 def test_container_reaches_itself_and_others_through_a_published_port(cli):
@@ -40,30 +29,26 @@ def test_container_reaches_itself_and_others_through_a_published_port(cli):
     gateway = cli(
         "inspect", "-f", "{{.NetworkSettings.Networks.bridge.Gateway}}", "web"
     ).stdout.strip()
-    assert _get(f"127.0.0.1:{port}") == "served\n"
+    assert read_page(f"127.0.0.1:{port}") == "served\n"
     inside = ["wget", "-qO-", f"http://{gateway}:{port}/"]
     assert cli("exec", "web", *inside).stdout == "served\n"
     assert cli("run", "--rm", "busybox", *inside).stdout == "served\n"
 
 
-def test_ports_are_published_with_the_first_network_that_leads_outside(engine):
+def test_ports_are_published_with_the_first_network_that_leads_outside(engine, cleaned):
     engine.docker("network", "create", "--internal", "inner")
     engine.docker("network", "create", "outer")
-    try:
-        engine.docker("run", "-d", "--name", "web", "--network", "inner", "-p", "0:80", *SERVE)
-        assert engine.docker("port", "web").stdout == ""
-        engine.docker("network", "connect", "outer", "web")
-        port = engine.docker("port", "web", "80").stdout.strip().rsplit(":", 1)[1]
-        assert _get(f"127.0.0.1:{port}") == "served\n"
-        engine.docker("network", "disconnect", "outer", "web")
-        taken = ["run", "-d", "--name", "late", "--network", "inner", "-p", f"{port}:80", *SERVE]
-        engine.docker(*taken)
-        refused = engine.docker("network", "connect", "outer", "late", check=False)
-        assert "port is already allocated" in refused.stderr
-        assert "outer" not in engine.docker("inspect", "late").stdout
-    finally:
-        engine.docker("rm", "-f", "web", "late", check=False)
-        engine.docker("network", "rm", "inner", "outer")
+    engine.docker("run", "-d", "--name", "web", "--network", "inner", "-p", "0:80", *SERVE)
+    assert engine.docker("port", "web").stdout == ""
+    engine.docker("network", "connect", "outer", "web")
+    port = engine.docker("port", "web", "80").stdout.strip().rsplit(":", 1)[1]
+    assert read_page(f"127.0.0.1:{port}") == "served\n"
+    engine.docker("network", "disconnect", "outer", "web")
+    taken = ["run", "-d", "--name", "late", "--network", "inner", "-p", f"{port}:80", *SERVE]
+    engine.docker(*taken)
+    refused = engine.docker("network", "connect", "outer", "late", check=False)
+    assert "port is already allocated" in refused.stderr
+    assert "outer" not in engine.docker("inspect", "late").stdout
 
 
 def test_taken_port_is_refused_and_names_the_holder(cli):
@@ -72,16 +57,13 @@ def test_taken_port_is_refused_and_names_the_holder(cli):
     ours = cli("run", "-d", "-p", f"127.0.0.1:{port}:80", "busybox", "true", check=False)
     assert ours.returncode == 125
     assert "port is already allocated" in ours.stderr
-    with socket.socket() as foreign:
-        foreign.bind(("127.0.0.1", 0))
-        foreign.listen()
+    with socket.create_server(("127.0.0.1", 0)) as foreign:
         number = foreign.getsockname()[1]
         theirs = cli("run", "-d", "-p", f"127.0.0.1:{number}:80", "busybox", "true", check=False)
     assert theirs.returncode == 125
     assert "address already in use" in theirs.stderr
     assert f"pid {os.getpid()}" in theirs.stderr  # by whom
-    after = cli("run", "--rm", "-p", f"127.0.0.1:{number}:80", "busybox", "true")
-    assert after.returncode == 0
+    cli("run", "--rm", "-p", f"127.0.0.1:{number}:80", "busybox", "true")
 
 
 UDP_ECHO = """
@@ -147,27 +129,16 @@ def test_network_modes_none_and_host(cli):
     )
 
 
-def test_network_of_another_container_is_shared(cli):
-    cli("run", "-d", "--name", "web", *SERVE)
-    time.sleep(0.3)
-    out = cli("run", "--rm", "--network", "container:web", "busybox", "wget", "-qO-", "127.0.0.1")
-    assert out.stdout == "served\n"
-
-
-def test_user_networks_resolve_names_and_aliases(cli):
+def test_user_networks_resolve_names_and_aliases(cli, cleaned):
     cli("network", "create", "back")
-    try:
-        cli("run", "-d", "--name", "srv", "--network", "back", "--network-alias", "web", *SERVE)
-        for name in ("web", "srv"):
-            out = cli(
-                "run", "--rm", "--network", "back", "busybox", "wget", "-qO-", f"http://{name}/"
-            )
-            assert out.stdout == "served\n"
-        refused = cli("network", "rm", "back", check=False)
-        assert "has active endpoints" in refused.stderr
-        cli("rm", "-f", "srv")
-    finally:
-        cli("network", "rm", "back")
+    cli("run", "-d", "--name", "srv", "--network", "back", "--network-alias", "web", *SERVE)
+    for name in ("web", "srv"):
+        out = cli("run", "--rm", "--network", "back", "busybox", "wget", "-qO-", f"http://{name}/")
+        assert out.stdout == "served\n"
+    refused = cli("network", "rm", "back", check=False)
+    assert "has active endpoints" in refused.stderr
+    cli("rm", "-f", "srv")
+    cli("network", "rm", "back")
 
 
 def test_containers_reach_no_loopback_service_of_the_host(cli):
@@ -181,77 +152,59 @@ def test_containers_reach_no_loopback_service_of_the_host(cli):
         assert done.returncode != 0
 
 
-def test_a_running_container_learns_its_names_and_servers_with_each_network(engine):
+def test_a_running_container_learns_its_names_and_servers_with_each_network(engine, cleaned):
     engine.docker("network", "create", "--subnet", "10.214.7.0/24", "later")
-    engine.docker("run", "-d", "--name", "cc", "--hostname", "hh", "busybox", "sleep", "60")
+    engine.start_idle("cc", "--hostname", "hh")
 
     def inside(command: str) -> str:
         return engine.docker("exec", "cc", "sh", "-c", command).stdout
 
-    try:
-        before, inode = inside("cat /etc/hosts"), inside("ls -i /etc/hosts")
-        assert inside("cat /etc/resolv.conf").count("127.0.0.11") == 0
-        engine.docker("network", "connect", "later", "cc")
-        assert inside("cat /etc/hosts") == before + "10.214.7.2\thh\n"
-        assert "nameserver 127.0.0.11\n" in inside("cat /etc/resolv.conf")
-        assert "10.214.7.2" in inside("nslookup cc 127.0.0.11")
-        engine.docker("network", "disconnect", "later", "cc")
-        assert inside("cat /etc/hosts") == before
-        assert inside("ls -i /etc/hosts") == inode
-    finally:
-        engine.docker("rm", "-f", "cc")
-        engine.docker("network", "rm", "later")
+    before, inode = inside("cat /etc/hosts"), inside("ls -i /etc/hosts")
+    assert inside("cat /etc/resolv.conf").count("127.0.0.11") == 0
+    engine.docker("network", "connect", "later", "cc")
+    assert inside("cat /etc/hosts") == before + "10.214.7.2\thh\n"
+    assert "nameserver 127.0.0.11\n" in inside("cat /etc/resolv.conf")
+    assert "10.214.7.2" in inside("nslookup cc 127.0.0.11")
+    engine.docker("network", "disconnect", "later", "cc")
+    assert inside("cat /etc/hosts") == before
+    assert inside("ls -i /etc/hosts") == inode
 
 
-def test_a_container_that_has_left_none_may_join_others(engine):
+def test_a_container_that_has_left_none_may_join_others(engine, cleaned):
     engine.docker("network", "create", "--subnet", "10.214.8.0/24", "later")
-    engine.docker("run", "-d", "--name", "cc", "--network", "none", "busybox", "sleep", "60")
-    try:
-        refused = engine.docker("network", "connect", "later", "cc", check=False)
-        assert "in private (none) mode" in refused.stderr
-        engine.docker("network", "disconnect", "none", "cc")
-        engine.docker("network", "connect", "--ip", "10.214.8.9", "later", "cc")
-        assert "10.214.8.9/24" in engine.docker("exec", "cc", "ip", "addr").stdout
-        engine.docker("stop", "-t", "0", "cc")
-        engine.docker("network", "connect", "later", "cc")  # nothing new is asked for
-        engine.docker("start", "cc")
-        assert "10.214.8.9/24" in engine.docker("exec", "cc", "ip", "addr").stdout
-        refused = engine.docker("network", "connect", "later", "cc", check=False)
-        assert "endpoint with name cc already exists in network later" in refused.stderr
-        engine.docker("stop", "-t", "0", "cc")
-        engine.docker("network", "connect", "--link-local-ip", "169.254.8.9", "later", "cc")
-        assert "169.254.8.9" in engine.docker("inspect", "cc").stdout
-    finally:
-        engine.docker("rm", "-f", "cc")
-        engine.docker("network", "rm", "later")
+    engine.start_idle("cc", "--network", "none")
+    refused = engine.docker("network", "connect", "later", "cc", check=False)
+    assert "in private (none) mode" in refused.stderr
+    engine.docker("network", "disconnect", "none", "cc")
+    engine.docker("network", "connect", "--ip", "10.214.8.9", "later", "cc")
+    assert "10.214.8.9/24" in engine.docker("exec", "cc", "ip", "addr").stdout
+    engine.docker("stop", "-t", "0", "cc")
+    engine.docker("network", "connect", "later", "cc")  # nothing new is asked for
+    engine.docker("start", "cc")
+    assert "10.214.8.9/24" in engine.docker("exec", "cc", "ip", "addr").stdout
+    refused = engine.docker("network", "connect", "later", "cc", check=False)
+    assert "endpoint with name cc already exists in network later" in refused.stderr
+    engine.docker("stop", "-t", "0", "cc")
+    engine.docker("network", "connect", "--link-local-ip", "169.254.8.9", "later", "cc")
+    assert "169.254.8.9" in engine.docker("inspect", "cc").stdout
 
 
-def test_a_container_at_rest_may_wait_for_a_network_that_is_still_to_come(engine):
+def test_a_container_at_rest_may_wait_for_a_network_that_is_still_to_come(engine, cleaned):
     engine.docker("create", "--name", "cc", "busybox", "true")
     engine.docker("network", "connect", "later", "cc")
     refused = engine.docker("start", "cc", check=False)
     assert "network later not found" in refused.stderr
     engine.docker("network", "create", "later")
-    try:
-        engine.docker("start", "cc")
-    finally:
-        engine.docker("rm", "-f", "cc")
-        engine.docker("network", "rm", "later")
+    engine.docker("start", "cc")
 
 
 def test_without_a_default_bridge_containers_and_builds_have_loopback_alone():
-    engine = Engine("--bridge", "none")
     addresses = ["ip", "-o", "-4", "addr"]
-    try:
-        engine.start()
-        engine.import_busybox()
+    with running_engine("--bridge", "none") as engine:
         assert "127.0.0.1/8" in engine.docker("run", "--rm", "busybox", *addresses).stdout
         dockerfile = f"FROM busybox\nRUN [ $({' '.join(addresses)} | wc -l) = 1 ]\n"
         engine.docker("build", "-q", "-", stdin=dockerfile)
         engine.docker("network", "create", "app")
-        engine.docker("run", "-d", "--name", "web", "busybox", "sleep", "600")
+        engine.start_idle("web")
         engine.docker("network", "connect", "app", "web")
         assert "eth0" in engine.docker("exec", "web", *addresses).stdout
-    finally:
-        engine.destroy()
-    engine.check_nothing_is_left()

@@ -1,8 +1,5 @@
 """What clients and images have always counted on, and an engine easily gets wrong."""
 
-import json
-from contextlib import closing
-
 import pytest
 
 from integration.harness import Engine
@@ -39,19 +36,15 @@ def test_a_prune_of_volumes_takes_anonymous_ones_only_since_1_42(engine: Engine,
     assert engine.docker("volume", "ls", "-q").stdout == ""
 
 
-def test_newer_clients_see_platform_health_and_sizes_that_add_up(engine: Engine):
-    def get(path):
-        with closing(engine.http()) as connection:
-            connection.request("GET", path)
-            return json.loads(connection.getresponse().read())
-
+def test_newer_clients_see_platform_health_and_sizes_that_add_up(engine: Engine, cleaned):
     name = engine.docker("run", "-d", "busybox", "sleep", "60").stdout.strip()
-    row = next(one for one in get("/containers/json") if one["Id"] == name)
+    row = next(one for one in engine.call("GET", "/containers/json") if one["Id"] == name)
     assert row["ImageManifestDescriptor"]["platform"]["os"] == "linux"
     assert row["Health"]["Status"] == "none"
-    shown = get(f"/containers/{name}/json")
+    shown = engine.inspect(name)
     assert shown["ImageManifestDescriptor"] == row["ImageManifestDescriptor"]
-    (image,) = (one for one in get("/images/json?manifests=1") if one["Id"] == row["ImageID"])
+    images = engine.call("GET", "/images/json?manifests=1")
+    (image,) = (one for one in images if one["Id"] == row["ImageID"])
     assert image["Size"] == image["Manifests"][0]["Size"]["Total"]
 
 
@@ -62,19 +55,15 @@ def test_a_container_may_serve_names_itself(engine: Engine):
         "nc -l -p 53 -e echo served & sleep 0.3; nc 127.0.0.1 53 </dev/null;"
         " nslookup self 127.0.0.11 >/dev/null && echo known"
     )
-    ran = engine.docker(
-        "run", "--rm", "--network", "habits", "--name", "self", "busybox", "sh", "-c", script
-    )
+    ran = engine.run_script(script, "--network", "habits", "--name", "self")
     assert ran.stdout.split() == ["served", "known"]
     engine.docker("network", "rm", "habits")
 
 
 def test_programs_that_end_at_once_lose_no_exit_status(engine: Engine):
-    for status in range(1, 9):
-        engine.docker(
-            "run", "-d", "--name", f"at-once-{status}", "busybox", "sh", "-c", f"exit {status}"
-        )
     names = [f"at-once-{status}" for status in range(1, 9)]
+    for status, name in enumerate(names, 1):
+        engine.docker("run", "-d", "--name", name, "busybox", "sh", "-c", f"exit {status}")
     assert engine.docker("wait", *names).stdout.split() == [str(one) for one in range(1, 9)]
     engine.docker("rm", *names)
 
@@ -90,11 +79,7 @@ def test_a_container_at_rest_gets_other_aliases_by_connecting_again(engine: Engi
 
 @pytest.mark.parametrize(
     "words",
-    [
-        "network create {}",
-        "volume create {}",
-        "create --name {} busybox",
-    ],
+    ["network create {}", "volume create {}", "create --name {} busybox"],
 )
 def test_endless_names_are_refused_without_being_repeated(engine: Engine, words):
     said = engine.sampan(*words.format("x" * 2000).split(), check=False).stderr

@@ -1,6 +1,5 @@
 """Restart policies through the docker CLI: back-off, daemon restarts, a machine that went down."""
 
-import json
 import os
 import signal
 import time
@@ -18,39 +17,20 @@ pytestmark = pytest.mark.integration
 @pytest.fixture
 def run(file_engine):
     """`run(name, policy, "cmd")`: a detached container; gone after the test."""
-    names = []
 
     def start(name, policy, *command, options=()):
-        names.append(name)
         words = ("run", "-d", "--name", name, f"--restart={policy}", *options, BUSYBOX)
         file_engine.docker(*words, *(command or ("sleep", "1000")))
         return name
 
     yield start
-    file_engine.docker("rm", "-f", *names)
-
-
-def state(engine, name):
-    found = json.loads(engine.docker("inspect", name).stdout)[0]
-    return {**found["State"], "RestartCount": found["RestartCount"]}
-
-
-def until(engine, name, condition, limit_s=60):
-    deadline = time.monotonic() + limit_s
-    while not condition(found := state(engine, name)):
-        assert time.monotonic() < deadline, found
-        time.sleep(0.05)
-    return found
-
-
-def running(found):
-    return found["Status"] == "running"
+    file_engine.remove_containers()
 
 
 def test_pauses_between_restarts_double(file_engine, run):
     since = str(time.time())
     name = run("failing", "always", "false")
-    until(file_engine, name, lambda found: found["RestartCount"] >= 5)
+    file_engine.wait_for(name, lambda found: found["RestartCount"] >= 5)
     filters = ("--filter", f"container={name}", "--format", "{{.Action}} {{.TimeNano}}")
     text = file_engine.docker("events", "--since", since, "--until", str(time.time()), *filters)
     events = [row.split() for row in text.stdout.splitlines()]
@@ -61,22 +41,13 @@ def test_pauses_between_restarts_double(file_engine, run):
         assert least <= pause < least * 2 + 3, pauses  # a busy machine adds to each
 
 
-def test_on_failure_counts_and_gives_up(file_engine, run):
-    name = run("thrice", "on-failure:3", "sh", "-c", "exit 9")
-    found = until(file_engine, name, lambda found: found["Status"] == "exited")
-    assert (found["RestartCount"], found["ExitCode"]) == (3, 9)
-    name = run("fine", "on-failure:3", "true")
-    found = until(file_engine, name, lambda found: found["Status"] == "exited")
-    assert found["RestartCount"] == 0
-
-
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_running_containers_just_go_on_over_a_daemon_restart(file_engine, run, number):
     names = [run(f"on-{policy}", policy) for policy in ("no", "always", "unless-stopped")]
-    before = {name: state(file_engine, name)["Pid"] for name in names}
+    before = {name: file_engine.read_state(name)["Pid"] for name in names}
     file_engine.restart(number)
     for name in names:
-        found = state(file_engine, name)
+        found = file_engine.read_state(name)
         assert (found["Pid"], found["RestartCount"]) == (before[name], 0)
 
 
@@ -84,9 +55,9 @@ def test_only_always_starts_what_a_user_had_stopped(file_engine, run):
     for policy in ("always", "unless-stopped"):
         file_engine.docker("stop", "-t", "0", run(policy, policy))
     file_engine.restart()
-    until(file_engine, "always", running)
+    file_engine.wait_for("always", "running")
     time.sleep(0.5)
-    assert state(file_engine, "unless-stopped")["Status"] == "exited"
+    assert file_engine.read_state("unless-stopped")["Status"] == "exited"
 
 
 def cut_power(engine, containers):
@@ -102,13 +73,13 @@ def cut_power(engine, containers):
 
 def test_policies_bring_containers_back_after_the_machine_went_down(file_engine, run):
     names = [run(f"up-{policy}", policy) for policy in ("no", "always", "unless-stopped")]
-    begun = {name: state(file_engine, name) for name in names}
+    begun = {name: file_engine.read_state(name) for name in names}
     cut_power(file_engine, begun.values())
     file_engine.start()
     for name in names[1:]:
-        found = until(file_engine, name, running)
+        found = file_engine.wait_for(name, "running")
         assert moment(found) > moment(begun[name])
-    found = state(file_engine, "up-no")
+    found = file_engine.read_state("up-no")
     assert (found["Status"], found["ExitCode"]) == ("exited", 137)
 
 
@@ -120,15 +91,15 @@ def test_a_start_that_fails_at_boot_is_tried_again(file_engine, run, tmp_path):
     for name, policy in names.items():
         run(name, policy, options=source)
     disk.rmdir()  # mounted later than the engine starts, say
-    cut_power(file_engine, [state(file_engine, name) for name in names])
+    cut_power(file_engine, [file_engine.read_state(name) for name in names])
     file_engine.start()
-    found = until(file_engine, "thrice", lambda found: found["Status"] == "exited")
+    found = file_engine.wait_for("thrice", "exited")
     assert (found["RestartCount"], found["ExitCode"]) == (3, 128)
-    found = until(file_engine, "patient", lambda found: found["RestartCount"] >= 3)
+    found = file_engine.wait_for("patient", lambda found: found["RestartCount"] >= 3)
     assert found["Status"] == "restarting"
     assert "disk" in found["Error"]
     disk.mkdir()
-    until(file_engine, "patient", running)
+    file_engine.wait_for("patient", "running")
 
 
 def moment(found):
@@ -137,28 +108,28 @@ def moment(found):
 
 def test_waiting_for_a_restart_outlives_the_daemon(file_engine, run):
     name = run("waiting", "always", "sh", "-c", "sleep 0.2; exit 1")
-    until(file_engine, name, lambda found: found["Status"] == "restarting")
+    file_engine.wait_for(name, "restarting")
     file_engine.restart()
-    after = state(file_engine, name)["RestartCount"]
-    until(file_engine, name, lambda found: found["RestartCount"] > after)
+    after = file_engine.read_state(name)["RestartCount"]
+    file_engine.wait_for(name, lambda found: found["RestartCount"] > after)
 
 
 def test_stop_ends_the_restarts(file_engine, run):
     name = run("looping", "unless-stopped", "false")
-    until(file_engine, name, lambda found: found["RestartCount"] >= 2)
+    file_engine.wait_for(name, lambda found: found["RestartCount"] >= 2)
     file_engine.docker("stop", name)
-    count = state(file_engine, name)["RestartCount"]
+    count = file_engine.read_state(name)["RestartCount"]
     time.sleep(1)
-    found = state(file_engine, name)
+    found = file_engine.read_state(name)
     assert (found["Status"], found["RestartCount"]) == ("exited", count)
     file_engine.restart()
     time.sleep(0.5)
-    assert state(file_engine, name)["Status"] == "exited"
+    assert file_engine.read_state(name)["Status"] == "exited"
 
 
 def test_policy_can_be_changed_while_it_runs(file_engine, run):
     name = run("changed", "no", "sh", "-c", "until [ -e /go ]; do sleep 0.05; done; exit 1")
     file_engine.docker("update", "--restart=on-failure:1", name)
     file_engine.docker("exec", name, "touch", "/go", check=False)  # it may end with the container
-    found = until(file_engine, name, lambda found: found["Status"] == "exited")
+    found = file_engine.wait_for(name, "exited")
     assert found["RestartCount"] == 1

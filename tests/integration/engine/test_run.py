@@ -27,6 +27,7 @@ def test_run_prints_output_and_passes_the_exit_status_on(cli):
         (["--cap-add", "NOSUCH", "busybox", "true"], 125, "NOSUCH"),
         (["--nosuchflag", "busybox"], 125, "unknown flag: --nosuchflag"),
         (["--network", "nosuchnet", "busybox", "true"], 125, "network nosuchnet not found"),
+        (["--runtime", "nosuch", "busybox", "true"], 125, "nosuch"),
         (["--log-opt", "nosuch=1", "busybox", "true"], 125, "unknown log opt"),
         (["--link", "nosuch:x", "busybox", "true"], 125, "ould not get container for nosuch"),
     ],
@@ -72,19 +73,16 @@ def test_environment_comes_from_image_flags_and_files(cli, tmp_path: Path):
 
 def test_binds_volumes_and_tmpfs_appear_inside(cli, tmp_path: Path):
     (tmp_path / "data").write_text("from host\n")
-    assert cli("run", "--rm", "-v", f"{tmp_path}:/mnt", "busybox", "cat", "/mnt/data").stdout == (
-        "from host\n"
-    )
-    denied = cli(
-        "run", "--rm", "-v", f"{tmp_path}:/mnt:ro", "busybox", "touch", "/mnt/x", check=False
-    )
-    assert denied.returncode == 1
-    assert "Read-only file system" in denied.stderr
+    binds = ("-v", f"{tmp_path}:/mnt", "-v", f"{tmp_path}:/ro:ro", "-w", "/tmp/new/dir")
+    script = "cat /mnt/data; pwd; touch /ro/x"
+    done = cli("run", "--rm", *binds, "busybox", "sh", "-c", script, check=False)
+    assert (done.returncode, done.stdout) == (1, "from host\n/tmp/new/dir\n")
+    assert "Read-only file system" in done.stderr
     cli("run", "--rm", "-v", "keep:/data", "busybox", "sh", "-c", "echo keep > /data/file")
     assert cli("run", "--rm", "-v", "keep:/data", "busybox", "cat", "/data/file").stdout == "keep\n"
     cli("volume", "rm", "keep")
-    out = cli("run", "--rm", "--tmpfs", "/scratch:size=2m", "busybox", "mount").stdout
-    assert re.search(r"^tmpfs on /scratch type tmpfs \(.*size=2048k", out, re.MULTILINE)
+    out = cli("run", "--rm", "--tmpfs", "/scratch:size=2m,mode=1770", "busybox", "mount").stdout
+    assert re.search(r"^tmpfs on /scratch type tmpfs \(.*size=2048k,mode=1770", out, re.MULTILINE)
 
 
 def test_limits_reach_the_cgroup_and_inspect(cli):
@@ -131,17 +129,6 @@ def test_privileged_containers_run_and_may_mount(cli):
     assert denied.returncode == 1
 
 
-def test_hardening_is_on_by_default(cli):
-    out = cli(
-        *("run", "--rm", "busybox", "sh", "-c"),
-        "grep Seccomp: /proc/1/status; wc -c < /proc/interrupts; echo 1 > /proc/sys/kernel/panic",
-        check=False,
-    )
-    assert "Seccomp:\t2" in out.stdout
-    assert "\n0\n" in out.stdout
-    assert "Read-only file system" in out.stderr
-
-
 def test_host_files_carry_names_and_flags(cli):
     out = cli(
         *("run", "--rm", "--hostname", "web1", "--add-host", "db.test:10.1.2.3"),
@@ -167,9 +154,5 @@ def test_name_conflict_names_the_holder(cli):
     assert first in done.stderr
 
 
-def test_runtime_can_be_chosen(cli):
-    runtimes = json.loads(cli("info", "--format", "{{json .Runtimes}}").stdout)
-    assert {"crun"} <= set(runtimes)
-    unknown = cli("run", "--rm", "--runtime", "nosuch", "busybox", "true", check=False)
-    assert unknown.returncode == 125
-    assert "nosuch" in unknown.stderr
+def test_info_lists_the_runtimes(cli):
+    assert "crun" in json.loads(cli("info", "--format", "{{json .Runtimes}}").stdout)

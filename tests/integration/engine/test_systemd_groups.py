@@ -1,18 +1,16 @@
 """Control groups that systemd makes. `scripts/stock-debian` has what this needs."""
 
-import json
 import os
 import re
 import signal
 import subprocess
-import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from integration.harness import BUSYBOX, PATIENCE, Engine
+from integration.harness import BUSYBOX, PATIENCE, Engine, eventually, running_engine
 from integration.killing import Progress, check_whole, held_commits, kill, wait_until
 from integration.small_disk import FULL, MIB, SmallDisk, engine_on_small_disk
 from sampan.linux import scopes
@@ -27,12 +25,8 @@ UNIFIED = Path("/sys/fs/cgroup")
 
 @pytest.fixture(scope="module")
 def own() -> Iterator[Engine]:
-    engine = Engine(*BY_SYSTEMD)
-    engine.start()
-    engine.import_busybox()
-    yield engine
-    engine.destroy()
-    engine.check_nothing_is_left()
+    with running_engine(*BY_SYSTEMD) as engine:
+        yield engine
 
 
 @pytest.fixture
@@ -43,7 +37,7 @@ def scoped(own: Engine) -> Iterator[Engine]:
 
 def group_of(engine: Engine, name: str) -> Path:
     """Where the kernel says that the container's process is."""
-    pid = engine.docker("inspect", "-f", "{{.State.Pid}}", name).stdout.strip()
+    pid = engine.read_state(name)["Pid"]
     return UNIFIED / Path(f"/proc/{pid}/cgroup").read_text().strip().removeprefix("0::/")
 
 
@@ -52,10 +46,7 @@ def systemctl(*words: str) -> str:
 
 
 def wait_until_gone(unit: str) -> None:
-    deadline = time.monotonic() + 5 * PATIENCE
-    while unit in systemctl("list-units", "--all", "--plain", unit):
-        assert time.monotonic() < deadline, f"{unit} stays"
-        time.sleep(0.05)
+    eventually(lambda: unit not in systemctl("list-units", "--all", "--plain", unit), 5)
 
 
 def scopes_there() -> list[str]:
@@ -65,8 +56,8 @@ def scopes_there() -> list[str]:
 def test_a_container_is_a_scope_with_its_limits(scoped: Engine):
     assert "Cgroup Driver: systemd" in scoped.docker("info").stdout
     limits = ("-m", "64m", "--cpus", "0.5", "--pids-limit", "50")
-    scoped.docker("run", "-d", "--name", "cc", *limits, BUSYBOX, "sleep", "600")
-    identifier = scoped.docker("inspect", "-f", "{{.Id}}", "cc").stdout.strip()
+    scoped.start_idle("cc", *limits)
+    identifier = scoped.inspect("cc")["Id"]
     group, unit = group_of(scoped, "cc"), f"docker-{identifier}.scope"
     assert group == UNIFIED / "system.slice" / unit
     files = ("memory.max", "cpu.max", "pids.max")
@@ -82,9 +73,7 @@ def test_a_container_is_a_scope_with_its_limits(scoped: Engine):
     systemctl("daemon-reload")
     systemctl("set-property", "--runtime", unit, "CPUWeight=50", "MemoryHigh=90M")
     assert read() == changed
-    with closing(scoped.http()) as connection:
-        connection.request("GET", "/containers/cc/stats?stream=0&one-shot=1")
-        used = json.loads(connection.getresponse().read())
+    used = scoped.read_stats("cc")
     assert used["memory_stats"]["limit"] == 100 << 20
     assert used["pids_stats"]["current"] == 1
     assert "sleep 600" in scoped.docker("top", "cc").stdout
@@ -106,10 +95,7 @@ def test_slices_and_paths_are_parents(scoped: Engine, tmp_path: Path):
     (UNIFIED / "web").rmdir()
     (tmp_path / "Dockerfile").write_text(f"FROM {BUSYBOX}\nRUN sleep 600\n")
     build = scoped.client("build", "--no-cache", "--cgroup-parent", "web-1.slice", tmp_path)
-    deadline = time.monotonic() + 30 * PATIENCE
-    while not (found := list((UNIFIED / "web.slice/web-1.slice").glob("docker-*.scope"))):
-        assert time.monotonic() < deadline, "no step"
-        time.sleep(0.05)
+    found = eventually(lambda: list(UNIFIED.glob("web.slice/web-1.slice/docker-*.scope")))
     build.terminate()
     build.wait(30 * PATIENCE)
     wait_until_gone(found[0].name)
@@ -127,7 +113,7 @@ def test_memory_that_runs_out_is_told(scoped: Engine):
 
 
 def test_containers_of_another_driver_go_on(scoped: Engine):
-    scoped.docker("run", "-d", "--name", "cc", BUSYBOX, "sleep", "600")
+    scoped.start_idle("cc")
     group = group_of(scoped, "cc")
     scoped.options = ("--exec-opt", "native.cgroupdriver=cgroupfs")
     scoped.restart()
@@ -146,9 +132,9 @@ def test_containers_of_another_driver_go_on(scoped: Engine):
 
 
 def test_a_killed_monitor_leaves_no_scope(scoped: Engine):
-    scoped.docker("run", "-d", "--name", "cc", BUSYBOX, "sleep", "600")
+    scoped.start_idle("cc")
     unit = group_of(scoped, "cc").name
-    pid = scoped.docker("inspect", "-f", "{{.State.Pid}}", "cc").stdout.strip()
+    pid = scoped.read_state("cc")["Pid"]
     (parent,) = re.findall(r"PPid:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())
     os.kill(int(parent), signal.SIGKILL)
     assert scoped.docker("wait", "cc").stdout == "137\n"
@@ -168,7 +154,7 @@ def test_a_start_killed_midway_leaves_no_scope(scoped: Engine, moment: str):
         kill(scoped)
     assert client.wait(60 * PATIENCE) == 1
     scoped.start()
-    assert scoped.docker("inspect", "-f", "{{.State.Status}}", "cc").stdout == "created\n"
+    assert scoped.read_state("cc")["Status"] == "created"
     wait_until(lambda: not scopes_there(), "a scope stays")
     check_whole(scoped)
     scoped.docker("start", "cc")

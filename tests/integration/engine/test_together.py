@@ -2,7 +2,6 @@
 
 import json
 import signal
-import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from http.client import HTTPException
@@ -10,7 +9,7 @@ from http.client import HTTPException
 import pytest
 
 from integration.harness import BUSYBOX, Engine
-from integration.wholeness import flaws
+from integration.killing import check_whole
 
 pytestmark = pytest.mark.integration
 
@@ -19,11 +18,10 @@ pytestmark = pytest.mark.integration
 def engine(file_engine: Engine) -> Iterator[Engine]:
     """What a test leaves in it is an error."""
     yield file_engine
-    deadline = time.monotonic() + 60
-    while (found := flaws(file_engine)) and time.monotonic() < deadline:
-        time.sleep(0.1)
-    file_engine.remove_containers()
-    assert found == []
+    try:
+        check_whole(file_engine)
+    finally:
+        file_engine.remove_containers()
 
 
 def _news(engine: Engine, configs: dict[str, dict[str, object]]) -> Iterator[dict[str, object]]:

@@ -1,7 +1,6 @@
 """What isn't built is refused with its name, never answered as if it had been done."""
 
 import json
-from contextlib import closing
 
 import pytest
 
@@ -19,15 +18,6 @@ def box(engine: Engine):
     engine.docker("rm", "-f", "box")
 
 
-def asked(engine: Engine, line: str, body: object = None) -> tuple[int, str]:
-    method, path = line.split()
-    data = None if body is None else json.dumps(body)
-    with closing(engine.http()) as connection:
-        connection.request(method, f"/v1.51{path}", data, {"Content-Type": "application/json"})
-        answer = connection.getresponse()
-        return answer.status, json.loads(answer.read())["message"]
-
-
 @pytest.mark.parametrize(
     ("line", "body", "message"),
     [
@@ -42,9 +32,11 @@ def asked(engine: Engine, line: str, body: object = None) -> tuple[int, str]:
     ],
 )
 def test_an_endpoint_that_is_not_built(engine: Engine, box, line, body, message):
-    status, text = asked(engine, line, body)
+    method, path = line.split()
+    status, content = engine.request(method, f"/v1.51{path}", body)
+    text = json.loads(content)["message"]
     assert (status, message in text) == (501, True), text
-    assert engine.docker("inspect", "-f", "{{.State.Status}}", box).stdout == "created\n"
+    assert engine.read_state(box)["Status"] == "created"
     assert "v1" not in engine.docker("volume", "ls", "-q").stdout.split()
 
 

@@ -23,11 +23,8 @@ FIRST = 700000
 def mapped() -> Iterator[Engine]:
     engine = Engine(*REMAPPED)
     engine.home.chmod(0o711)
-    engine.start()
-    engine.import_busybox()
-    yield engine
-    engine.destroy()
-    engine.check_nothing_is_left()
+    with engine.running():
+        yield engine
 
 
 @pytest.fixture(autouse=True)
@@ -44,8 +41,7 @@ def switch(engine: Engine, *running: str, options: Sequence[str] = ()) -> list[i
 
 
 def users(engine: Engine, *names: str) -> list[int]:
-    pids = engine.docker("inspect", "-f", "{{.State.Pid}}", *names).stdout.split()
-    return [owner(Path("/proc", pid))[0] for pid in pids]
+    return [owner(Path(f"/proc/{engine.read_state(name)['Pid']}"))[0] for name in names]
 
 
 def run(engine: Engine, *words: str | Path) -> str:
@@ -65,7 +61,7 @@ def test_root_is_an_ordinary_user_outside(mapped: Engine, tmp_path: Path):
     assert run(mapped, *bind, "busybox", "sh", "-c", "id -u; touch /host/new").strip() == "0"
     assert owner(tmp_path / "new") == (FIRST, FIRST)
     assert mapped.docker("run", "--rm", *bind, "busybox", "cat", "/host/secret", check=False).stderr
-    mapped.docker("run", "-d", "--name", "cc", "busybox", "sleep", "60")
+    mapped.start_idle("cc")
     assert users(mapped, "cc") == [FIRST]
     look = ("setpriv", "--reuid", str(FIRST), "--regid", str(FIRST), "--clear-groups", "ls")
     layers = mapped.home / "exec/shifted/snapshots"
@@ -116,11 +112,11 @@ def test_builds_are_remapped_and_their_images_serve_without(mapped: Engine, tmp_
 
 
 def test_containers_share_namespaces(mapped: Engine):
-    mapped.docker("run", "-d", "--name", "cc", "--ipc", "shareable", "busybox", "sleep", "60")
+    mapped.start_idle("cc", "--ipc", "shareable")
     mapped.restart()  # from now on there is another user namespace
     shared = ("--network", "container:cc", "--pid", "container:cc", "--ipc", "container:cc")
     assert "sleep 60" in run(mapped, *shared, "busybox", "ps")
-    mapped.docker("run", "-d", "--name", "host", "--userns", "host", "busybox", "sleep", "60")
+    mapped.start_idle("host", "--userns", "host")
     words = ("run", "--rm", "--network", "container:host", "busybox", "true")
     assert "another user namespace" in mapped.docker(*words, check=False).stderr
 
@@ -138,7 +134,7 @@ def test_switching_loses_nothing(mapped: Engine):
     words = ("-v", "kept:/vol", "busybox", "sh", "-c", script)
     mapped.docker("run", "-d", "--name", "cc", *words)
     assert switch(mapped, "cc") == [FIRST]
-    mapped.docker("run", "-d", "--name", "pp", "--privileged", "busybox", "sleep", "60")
+    mapped.start_idle("pp", "--privileged")
     assert mapped.docker("exec", "cc", "stat", "-c", "%u", "/one").stdout == "0\n"
     mapped.docker("restart", "-t", "0", "cc")
     assert switch(mapped, "cc", "pp", options=REMAPPED) == [0, 0]
