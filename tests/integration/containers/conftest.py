@@ -51,7 +51,8 @@ class World:
             replace(derive(config), data_root=self.home / "data"),
             AsyncExitStack(),
         )
-        storage, self.workers = open_storage(instance), Workers()
+        self.workers = Workers()
+        storage = open_storage(instance, self.workers)
         self.stack.callback(storage.database.close)
         core = await make_core(config, instance, storage, self.workers, groups_by_systemd=False)
         self.parts = parts = await start_mechanisms(core, self.stack)
