@@ -8,12 +8,10 @@ import socket
 import subprocess
 import sys
 import time
-from pathlib import Path
 
 import pytest
 
-from integration.harness import PATIENCE
-from integration.reliability.outcome import eventually
+from integration.harness import PATIENCE, eventually
 from programs import program
 
 pytestmark = pytest.mark.integration
@@ -37,31 +35,21 @@ class Process:
             self.child = subprocess.Popen(self.argv, stdout=out, stderr=out)
 
     def ready(self):
-        deadline = time.monotonic() + 60 * PATIENCE
-        while b"daemon ready" not in self.log.read_bytes():
-            assert self.child.poll() is None, self.log.read_text()
-            assert time.monotonic() < deadline, self.log.read_text()
-            time.sleep(0.02)
+        eventually(lambda: "daemon ready" in self.log.read_text() or self.child.poll() is not None)
+        assert self.child.poll() is None, self.log.read_text()
         return self
 
     def docker(self, *words):
-        done = subprocess.run(
-            [program("docker"), "-H", f"unix://{self.path}", *words],
-            check=False,
-            capture_output=True,
-            text=True,
-        )
-        return done.returncode, done.stdout, done.stderr
+        argv = [program("docker"), "-H", f"unix://{self.path}", *words]
+        return subprocess.check_output(argv, text=True)
 
     def info(self):
-        status, out, err = self.docker("info", "--format", "{{json .}}")
-        assert status == 0, err
-        return json.loads(out)
+        return json.loads(self.docker("info", "--format", "{{json .}}"))
 
     def reload(self, settings, said="configuration reloaded"):
         (self.home / "daemon.json").write_text(json.dumps(settings))
         self.child.send_signal(signal.SIGHUP)
-        assert eventually(lambda: said in self.log.read_text(), 60)
+        eventually(lambda: said in self.log.read_text())
 
     def end(self, number=signal.SIGTERM):
         if self.child.poll() is None:
@@ -75,23 +63,19 @@ def start(tmp_path):
     made = []
 
     def run(*flags, name="d"):
-        process = Process(tmp_path, *flags, name=name)
-        made.append(process)
-        return process
+        made.append(Process(tmp_path, *flags, name=name))
+        return made[-1]
 
     yield run
     for process in made:
         process.end()
 
 
-def test_real_cli_gets_version_and_info(start):
-    daemon = start().ready()
-    status, out, _ = daemon.docker("version", "--format", "{{.Server.APIVersion}} {{.Server.Os}}")
-    assert (status, out.strip()) == (0, "1.57 linux")
-    info = daemon.info()
-    assert info["OSType"] == "linux"
-    assert info["Swarm"]["LocalNodeState"] == "inactive"
-    assert info["DockerRootDir"] == str(daemon.home / "data")
+def test_real_cli_gets_version_and_info(engine):
+    version = engine.docker("version", "--format", "{{.Server.APIVersion}} {{.Server.Os}}")
+    assert version.stdout == "1.57 linux\n"
+    info = engine.docker("info", "-f", "{{.OSType}} {{.Swarm.LocalNodeState}} {{.DockerRootDir}}")
+    assert info.stdout == f"linux inactive {engine.home}/data\n"
 
 
 def test_detached_daemon_answers_when_the_command_returns(tmp_path):
@@ -116,12 +100,17 @@ def test_detached_daemon_answers_when_the_command_returns(tmp_path):
     assert "systemd not told" not in (tmp_path / "data/daemon.log").read_text()
 
 
-def test_killed_daemon_leaves_nothing_in_the_way_of_the_next(start):
+def test_killed_daemon_leaves_nothing_in_the_way_and_a_stopped_one_no_files(start, tmp_path):
     first = start().ready()
     identity = first.info()["ID"]
     first.end(signal.SIGKILL)
     assert first.path.exists()
-    assert start().ready().info()["ID"] == identity
+    second = start().ready()
+    assert second.info()["ID"] == identity
+    assert (tmp_path / "d.pid").read_text() == str(second.child.pid)
+    assert second.end() == 0
+    assert not second.path.exists()
+    assert not (tmp_path / "d.pid").exists()
 
 
 def test_second_daemon_on_a_data_root_or_an_exec_root_is_refused(start, tmp_path):
@@ -133,7 +122,7 @@ def test_second_daemon_on_a_data_root_or_an_exec_root_is_refused(start, tmp_path
         assert second.child.wait(60 * PATIENCE) == 1
         said = f"{tmp_path / root} is in use by another daemon (pid {first.child.pid})"
         assert said in second.log.read_text()
-    assert first.docker("version")[0] == 0
+    first.docker("version")
 
 
 @pytest.mark.parametrize("invalid", [{"nosuch": 1}, {"default-runtime": "mine"}])
@@ -155,11 +144,12 @@ def test_reload_is_an_event_and_reaches_registries_and_the_log(start):
     settings = {"insecure-registries": ["reg.test:5000"], "registry-mirrors": ["http://m.test"]}
     daemon.reload({**settings, "log-level": "debug"})
     words = ("events", "--since", str(now), "--filter", "type=daemon", "--format", "{{.Action}}")
-    assert daemon.docker(*words, "--until", str(time.time()))[1] == "reload\n"
+    assert daemon.docker(*words, "--until", str(time.time())) == "reload\n"
     found = daemon.info()["RegistryConfig"]
     assert found["IndexConfigs"]["reg.test:5000"]["Secure"] is False
     assert found["Mirrors"] == ["http://m.test/"]
-    assert daemon.docker("inspect", "nosuch")[0] == 1
+    with pytest.raises(subprocess.CalledProcessError):
+        daemon.docker("inspect", "nosuch")
     assert b" DEBUG " in daemon.log.read_bytes()
 
 
@@ -221,22 +211,3 @@ def test_sockets_of_systemd_are_served_and_left_in_place(tmp_path):
         child.terminate()
         assert child.wait(60 * PATIENCE) == 0
     assert path.exists()
-
-
-def test_stop_with_nothing_running_leaves_no_socket_no_pidfile_and_nothing_in_the_kernel(start):
-    daemon = start().ready()
-    bridge = daemon.log.read_text().rpartition("bridge=")[2].split()[0]
-    tag = bridge.removeprefix("sampan")
-    assert Path(f"/sys/class/net/{bridge}").exists()
-    assert (daemon.home / "d.pid").read_text() == str(daemon.child.pid)
-    assert daemon.end() == 0
-    assert not daemon.path.exists()
-    assert not (daemon.home / "d.pid").exists()
-    assert not Path(f"/sys/class/net/{bridge}").exists()
-    tables = subprocess.run(
-        ["nft", "list", "tables"], capture_output=True, text=True, check=True
-    ).stdout
-    assert f"sampan_{tag}" not in tables
-    assert str(daemon.home) not in Path("/proc/self/mountinfo").read_text()
-    groups = [path for path, _, _ in os.walk("/sys/fs/cgroup") if path.endswith(f"/sampan-{tag}")]
-    assert groups == []

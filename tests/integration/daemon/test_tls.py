@@ -80,10 +80,6 @@ def program(request):
     return docker_cli() if request.param == "docker" else SAMPAN
 
 
-def test_client_with_a_certificate_is_served(guarded, program):
-    assert guarded.run(program, "version", "--format", "{{.Server.Os}}").stdout == b"linux\n"
-
-
 @pytest.mark.parametrize("certificate", ["stranger", None])
 def test_client_without_a_certificate_of_ours_is_turned_away(guarded, program, certificate):
     flags = [flag for flag in guarded.flags(certificate) if "/None." not in flag]

@@ -20,10 +20,10 @@ def running(engine, cleaned):
     return "cc"
 
 
-@pytest.mark.parametrize("path", ["/srv/in", "/srv/in/", "/srv/in/.", "/srv/link/"])
-def test_a_directory_becomes_the_new_name(cli, running, tmp_path, path):
-    cli("cp", f"{running}:{path}", tmp_path / "new")
-    assert (tmp_path / "new/file").read_text() == "one\n"
+def test_a_directory_becomes_the_new_name(cli, running, tmp_path):
+    for number, path in enumerate(("/srv/in", "/srv/in/", "/srv/in/.", "/srv/link/")):
+        cli("cp", f"{running}:{path}", tmp_path / str(number))
+        assert (tmp_path / f"{number}/file").read_text() == "one\n"
 
 
 def test_an_archive_is_named_after_the_path_unless_that_ends_in_a_dot(engine, running):

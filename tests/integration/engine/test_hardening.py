@@ -144,33 +144,29 @@ def descriptors(text: str) -> dict[str, str]:
     return found
 
 
-@pytest.mark.parametrize("options", [(), ("-t",), ("-i",), ("-it",), ("--init",)])
-def test_only_the_three_standard_descriptors_reach_a_container(engine: Engine, options):
+@pytest.mark.parametrize("option", ["--init=false", "-t", "-i", "-it", "--init"])
+def test_only_the_three_standard_descriptors_reach_a_container(engine: Engine, option):
     """CVE-2024-21626: with one of the host's, the host's files are a `cd` away."""
     listing = ("ls", "-l", "/proc/self/fd")
-    plain = tuple(option for option in options if option != "-it")
-    for option in plain or ("-i",):
-        shown = engine.docker("run", "--rm", option, "busybox", *listing).stdout
+    engine.start_idle("cc", option)
+    attached = ("run", "--rm", option.replace("-it", "-i"), "busybox")  # our stdin is no terminal
+    for words in (attached, ("exec", "cc")):
+        shown = engine.docker(*words, *listing).stdout
         assert set(descriptors(shown)) <= {"0", "1", "2"}, shown
-    engine.start_idle("cc", *options)
-    shown = engine.docker("exec", "cc", *listing).stdout
-    assert set(descriptors(shown)) <= {"0", "1", "2"}, shown
     first = engine.docker("exec", "cc", "ls", "-l", "/proc/1/fd").stdout
     assert set(descriptors(first)) == {"0", "1", "2"}, first
 
 
-@pytest.mark.parametrize("number", [*range(3, 12), "self"])
-def test_no_working_directory_leads_to_the_host(engine: Engine, number):
-    path = "/proc/self/cwd" if number == "self" else f"/proc/self/fd/{number}"
+def test_no_working_directory_leads_to_the_host(engine: Engine):
     script = "pwd -P; ls -d ../../../../../../../../bin/busybox ./ ; cat ../../../etc/hostname"
-    done = engine.run_script(script, "-w", path, check=False)
-    engine.start_idle("cc")
-    inside = engine.docker("exec", "-w", path, "cc", "sh", "-c", script, check=False)
     here = Path("/etc/hostname").read_text().strip()
-    for found in (done, inside):
-        if found.returncode == 0:
-            assert here not in found.stdout.split()
-            assert not found.stdout.startswith(("/run", "/tmp", "/sys", "(unreachable)"))
+    engine.start_idle("cc")
+    for path in ("/proc/self/cwd", *(f"/proc/self/fd/{number}" for number in range(3, 12))):
+        inside = engine.docker("exec", "-w", path, "cc", "sh", "-c", script, check=False)
+        for found in (inside, engine.run_script(script, "-w", path, check=False)):
+            if found.returncode == 0:
+                assert here not in found.stdout.split()
+                assert not found.stdout.startswith(("/run", "/tmp", "/sys", "(unreachable)"))
 
 
 def test_the_runtime_cannot_be_overwritten_from_inside(engine: Engine):

@@ -137,12 +137,12 @@ def test_a_subpath_that_becomes_a_link_is_not_followed_to_the_host(engine: Engin
         f"mv sub away; ln -s {tmp_path} sub; rm sub; mv away sub; done"
     )
     engine.docker("run", "-d", "-v", "shared:/v", "busybox", "sh", "-c", script)
-    mount, seen = "type=volume,src=shared,dst=/data,volume-subpath=sub", set()
-    for _ in range(SWAPS // 3):
+    mount, seen = "type=volume,src=shared,dst=/data,volume-subpath=sub", []
+    while len(seen) < SWAPS // 3 or "own\n" not in seen:  # most tries meet the link or nothing
         done = engine.docker("run", "--mount", mount, "busybox", "ls", "/data", check=False)
         assert "secret" not in done.stdout
-        seen.add(done.stdout.strip() or done.stderr.strip())
-    assert "own" in seen
+        seen.append(done.stdout)
+        assert len(seen) < SWAPS * 3, done.stderr
 
 
 def test_filling_a_volume_in_use_writes_nothing_to_the_host(engine: Engine, tmp_path: Path):

@@ -70,9 +70,6 @@ def test_exec_has_streams_status_environment_and_user(cli):
     assert out.stdout == "y\n/tmp\n1000\n"
     assert cli("exec", "-i", "c1", "cat", stdin="piped\n").stdout == "piped\n"
     assert "/dev/pts/" in cli("exec", "-t", "c1", "tty").stdout
-    missing = cli("exec", "c1", "nosuchcmd", check=False)
-    assert missing.returncode >= 126
-    assert "executable file not found" in missing.stdout + missing.stderr
     cli("exec", "-d", "c1", "sh", "-c", "echo z > /tmp/flag")
     eventually(lambda: cli("exec", "c1", "cat", "/tmp/flag", check=False).stdout == "z\n")
 

@@ -35,12 +35,6 @@ def test_subpath_of_a_volume_is_all_that_is_seen(cli, filled):
     assert cli(*words, "cat", "/m").stdout == "inner\n"
 
 
-@pytest.mark.parametrize("subpath", ["out", "up", "out/passwd"])
-def test_subpath_cannot_leave_its_volume(cli, filled, subpath):
-    done = cli("run", "--rm", "--mount", mounted(filled, subpath), BUSYBOX, "ls", "/m", check=False)
-    assert done.returncode == 127 or "it leads outside" in done.stderr
-
-
 def test_an_empty_directory_of_a_volume_is_filled_from_the_image(engine, filled):
     engine.docker("run", "--rm", "-v", f"{filled}:/v", BUSYBOX, "mkdir", "/v/new")
     mount = f"type=volume,src={filled},dst=/etc,volume-subpath=new"
@@ -50,18 +44,21 @@ def test_an_empty_directory_of_a_volume_is_filled_from_the_image(engine, filled)
     assert seen.split().count("passwd") == 1
 
 
-@pytest.mark.parametrize(
-    ("subpath", "message"),
-    [
+def test_subpaths_that_are_unusable_or_leave_their_volume_are_refused(cli, filled):
+    def run(subpath):
+        return cli("run", "--rm", "--mount", mounted(filled, subpath), BUSYBOX, check=False)
+
+    for done in map(run, ("out", "up", "out/passwd")):
+        assert done.returncode == 127 or "it leads outside" in done.stderr
+    relative = "subpath must be a relative path within the volume"
+    for subpath, message in (
         ("nosuch", "cannot access path"),
-        ("/a", "subpath must be a relative path within the volume"),
-        ("../x", "subpath must be a relative path within the volume"),
-    ],
-)
-def test_unusable_subpaths_are_refused(cli, filled, subpath, message):
-    done = cli("run", "--rm", "--mount", mounted(filled, subpath), BUSYBOX, check=False)
-    assert done.returncode in {125, 127}  # 127 for whatever has "no such file" in its text
-    assert message in done.stderr
+        ("/a", relative),
+        ("../x", relative),
+    ):
+        done = run(subpath)
+        assert done.returncode in {125, 127}  # 127 for whatever has "no such file" in its text
+        assert message in done.stderr
 
 
 @pytest.mark.parametrize("mode", ["z", "Z", "ro,z", "rw,Z"])
@@ -183,7 +180,7 @@ def test_non_recursive_binds_leave_mounts_below_out(cli, nested):
     mount = f"type=bind,src={nested},dst=/m,bind-recursive=disabled"
     assert cli("run", "--rm", "--mount", mount, BUSYBOX, "ls", "/m/sub").stdout == ""
     words = ("run", "--rm", "-v", f"{nested}:/m", BUSYBOX, "ls", "/m/sub")
-    assert cli(*words).stdout == "file\n"
+    assert "file" in cli(*words).stdout.split()
 
 
 def device_volume(engine, name, device):

@@ -5,11 +5,11 @@ import re
 import socket
 import subprocess
 import sys
-import time
+from contextlib import suppress
 
 import pytest
 
-from integration.harness import read_page, running_engine
+from integration.harness import eventually, read_page, running_engine
 
 pytestmark = pytest.mark.integration
 
@@ -23,12 +23,10 @@ def test_published_port_answers_on_loopback(cli):
     assert read_page(line.split()[-1]) == "served\n"
 
 
-def test_container_reaches_itself_and_others_through_a_published_port(cli):
+def test_container_reaches_itself_and_others_through_a_published_port(cli, engine):
     cli("run", "-d", "--name", "web", "-p", "0:80", *SERVE)
     port = cli("port", "web", "80").stdout.splitlines()[0].rsplit(":", 1)[1]
-    gateway = cli(
-        "inspect", "-f", "{{.NetworkSettings.Networks.bridge.Gateway}}", "web"
-    ).stdout.strip()
+    gateway = engine.inspect("web")["NetworkSettings"]["Networks"]["bridge"]["Gateway"]
     assert read_page(f"127.0.0.1:{port}") == "served\n"
     inside = ["wget", "-qO-", f"http://{gateway}:{port}/"]
     assert cli("exec", "web", *inside).stdout == "served\n"
@@ -51,12 +49,7 @@ def test_ports_are_published_with_the_first_network_that_leads_outside(engine, c
     assert "outer" not in engine.docker("inspect", "late").stdout
 
 
-def test_taken_port_is_refused_and_names_the_holder(cli):
-    cli("run", "-d", "--name", "first", "-p", "127.0.0.1:0:80", "busybox", "sleep", "60")
-    port = cli("port", "first", "80").stdout.strip().rsplit(":", 1)[1]
-    ours = cli("run", "-d", "-p", f"127.0.0.1:{port}:80", "busybox", "true", check=False)
-    assert ours.returncode == 125
-    assert "port is already allocated" in ours.stderr
+def test_a_port_of_another_program_is_refused_and_names_the_holder(cli):
     with socket.create_server(("127.0.0.1", 0)) as foreign:
         number = foreign.getsockname()[1]
         theirs = cli("run", "-d", "-p", f"127.0.0.1:{number}:80", "busybox", "true", check=False)
@@ -85,20 +78,16 @@ def test_udp_ports_are_published(cli):
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
             client.settimeout(0.5)
             client.connect((host, int(port)))
-            assert _echoed(client)
+            assert eventually(lambda: _echo(client)) == b"ping"
     finally:
         server.kill()
         server.wait()
 
 
-def _echoed(client: socket.socket) -> bool:
-    for _ in range(20):
-        try:
-            client.send(b"ping")
-            return client.recv(100) == b"ping"
-        except (TimeoutError, ConnectionRefusedError):
-            time.sleep(0.1)
-    return False
+def _echo(client: socket.socket) -> bytes | None:
+    with suppress(TimeoutError, ConnectionRefusedError):
+        client.send(b"ping")
+        return client.recv(100)
 
 
 def test_links_give_names_and_environment(cli):

@@ -32,11 +32,11 @@ def test_run_prints_output_and_passes_the_exit_status_on(cli):
         (["--link", "nosuch:x", "busybox", "true"], 125, "ould not get container for nosuch"),
     ],
 )
-def test_run_refuses_bad_input_with_dockers_status_and_text(cli, argv, status, message):
+def test_run_refuses_bad_input_with_dockers_status_and_text(cli, engine, argv, status, message):
     done = cli("run", "--rm", *argv, check=False)
     assert done.returncode == status
     assert message in done.stderr
-    assert cli("ps", "-aq").stdout == ""
+    assert engine.call("GET", "/containers/json?all=1") == []
 
 
 def test_killed_containers_report_128_plus_the_signal(cli):

@@ -12,10 +12,9 @@ ARM = "linux/arm64"
 
 
 @pytest.fixture
-def box(engine: Engine):
-    engine.docker("create", "--name", "box", "--user", "1:1", "busybox", "true")
-    yield "box"
-    engine.docker("rm", "-f", "box")
+def box(engine: Engine, cleaned):
+    engine.call("POST", "/containers/create?name=box", {"Image": "busybox", "User": "1:1"})
+    return "box"
 
 
 @pytest.mark.parametrize(
