@@ -2,6 +2,7 @@
 
 import json
 import socket
+import time
 
 import pytest
 
@@ -97,8 +98,9 @@ def test_die_says_whether_a_restart_follows(engine):
     engine.sampan("kill", "asked")
     engine.sampan("run", "-d", "--name", "policy", "--restart", "on-failure:1", BUSYBOX, "false")
     engine.wait_for("policy", "exited")
+    until = f"{time.time() + 0.5:.6f}"  # a duration would be cut to whole seconds
     for name in ("asked", "policy"):
-        span = ("--since", "1", "--until", "0s", "-f", "event=die", "-f", f"container={name}")
+        span = ("--since", "1", "--until", until, "-f", "event=die", "-f", f"container={name}")
         events = engine.sampan("events", *span, "--format", "json").stdout.splitlines()
         attributes = [json.loads(one)["Actor"]["Attributes"] for one in events]
         assert [one.get("restarting") for one in attributes] == ["true", None]
