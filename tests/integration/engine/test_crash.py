@@ -15,10 +15,12 @@ from integration.bench.filling import archive_images
 from integration.harness import Engine, busybox_rootfs, eventually, read_page
 from integration.killing import check_whole
 from integration.scripted_registry import Handler, ScriptedRegistry, layer_tar
+from turns import choose_by_turn
 
 pytestmark = pytest.mark.integration
 
-MOMENTS = (0.2, 0.4, 0.6, 0.8)  # parts of the time that an operation takes
+# parts of the time that an operation takes: an early one and a late one, or all in a full run
+MOMENTS = (*choose_by_turn((0.2, 0.4), "crash"), *choose_by_turn((0.6, 0.8), "crash"))
 
 
 @pytest.fixture
