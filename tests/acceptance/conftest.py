@@ -8,7 +8,6 @@ A whole run tells each story with one of the clients, by turns (turns.py).
 
 import re
 import shutil
-from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -18,7 +17,7 @@ from acceptance.client import Client
 from acceptance.public import Public
 from acceptance.summary import Summary
 from acceptance.table import CLIENTS
-from integration.harness import Engine, running_engine
+from integration.harness import running_engine
 from turns import IS_FULL_RUN, has_turn
 
 HERE = Path(__file__).parent
@@ -26,18 +25,18 @@ MEMORY = Path("/dev/shm")
 ROOM_BYTES = 10 << 30
 
 
-def pytest_configure(config: pytest.Config) -> None:
+def pytest_configure(config):
     config.pluginmanager.register(Summary(), "acceptance-summary")
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config, items):
     others = [item for item in items if not _has_turn(item)]
     if others:
         config.hook.pytest_deselected(items=others)
         items[:] = [item for item in items if item not in set(others)]
 
 
-def _has_turn(item: pytest.Item) -> bool:
+def _has_turn(item):
     call = getattr(item, "callspec", None)
     if call is None or item.path.parent != HERE:
         return True
@@ -49,7 +48,7 @@ def _has_turn(item: pytest.Item) -> bool:
 
 
 @pytest.fixture(scope="session")
-def public(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Public]:
+def public(tmp_path_factory):
     hub = Public(tmp_path_factory.mktemp("public"))
     try:
         hub.start()
@@ -59,12 +58,12 @@ def public(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Public]:
 
 
 @pytest.fixture(scope="module", params=CLIENTS)
-def cli(request: pytest.FixtureRequest) -> str:
+def cli(request):
     """Every test of a story runs once with each."""
     return str(request.param)
 
 
-def _quick_folder() -> Path | None:
+def _quick_folder():
     """Memory, where there is plenty: a machine keeps two or three gigabytes in 100,000 files."""
     with suppress(OSError):
         if shutil.disk_usage(MEMORY).free > ROOM_BYTES and _available_bytes() > ROOM_BYTES:
@@ -72,33 +71,33 @@ def _quick_folder() -> Path | None:
     return None
 
 
-def _available_bytes() -> int:
+def _available_bytes():
     found = re.search(r"^MemAvailable: +(\d+) kB$", Path("/proc/meminfo").read_text(), re.MULTILINE)
     return int(found[1]) << 10 if found else 0
 
 
-def _machine(public: Public) -> Iterator[Engine]:
+def _machine(public):
     with running_engine(*public.options(), busybox=False, folder=_quick_folder()) as engine:
         yield engine
 
 
 @pytest.fixture(scope="module")
-def machine(public: Public, cli: str) -> Iterator[Engine]:
+def machine(public, cli):
     """Empty at the start: base images are pulled. Tests of a file find what earlier ones left."""
     yield from _machine(public)
 
 
 @pytest.fixture(scope="module")
-def client(machine: Engine, cli: str) -> Client:
+def client(machine, cli):
     return Client(cli, machine.host, machine.home / "user")
 
 
 @pytest.fixture(scope="module")
-def second_machine(public: Public, cli: str) -> Iterator[Engine]:
+def second_machine(public, cli):
     yield from _machine(public)
 
 
 @pytest.fixture(scope="session")
-def equipped_engine(public: Public) -> Iterator[Engine]:
+def equipped_engine(public):
     """One for tests that bring their own clients."""
     yield from _machine(public)

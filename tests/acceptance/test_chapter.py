@@ -8,21 +8,19 @@ A Dockerfile or Compose file as a page prints it, broken over two lines, must be
 """
 
 import re
-from ipaddress import IPv4Address, IPv4Network
-from pathlib import Path
+from ipaddress import IPv4Address
 
 import pytest
 
 from acceptance.browser import Browser, await_site
 from acceptance.chapter import FILES, check_out, free_subnet, in_the_foreground
-from acceptance.client import Client
 from acceptance.microblog import poll
 from acceptance.pictures import take_picture
-from acceptance.public import PASSWORD, Public
+from acceptance.public import PASSWORD
 from acceptance.table import row
 
 # the first test of a session may have to make the base images
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 MONGODB = "mongodb:ms-packtpub-mongodb"
 REPOSITORY = "manishsethis/docker-packtpub"
@@ -30,18 +28,18 @@ UP = r"\s+Up (Less than a second|\d+ seconds?|About a minute|\d+ minutes)\s+"
 
 
 @pytest.fixture(scope="module")
-def app_folder(cli: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def app_folder(cli, tmp_path_factory):
     folder = tmp_path_factory.mktemp(f"checkout-{cli}") / "app"
     check_out(folder)
     return folder
 
 
 @pytest.fixture(scope="module")
-def subnet(cli: str) -> IPv4Network:
+def subnet(cli):
     return free_subnet()
 
 
-def _built(shown: str, steps: int, name: str) -> None:
+def _built(shown, steps, name):
     """Docker's client builds over the classic protocol here, `sampan` over BuildKit's."""
     if f" naming to docker.io/library/{name} done\n" in shown:
         assert not re.search(r"^#\d+ CACHED$", shown, re.MULTILINE), "it has never built before"
@@ -53,7 +51,7 @@ def _built(shown: str, steps: int, name: str) -> None:
 
 
 @row("B29")
-def test_a_build_without_a_context_says_what_is_missing(client: Client) -> None:
+def test_a_build_without_a_context_says_what_is_missing(client):
     shown = client.run(f"docker build --tag {MONGODB}", folder=FILES / "mongodb", status=1)
     program = client.name
     assert f"{program}: '{program} build' requires 1 argument\n" in shown
@@ -61,14 +59,14 @@ def test_a_build_without_a_context_says_what_is_missing(client: Client) -> None:
 
 
 @row("B27")
-def test_a_dockerfile_that_is_broken_in_a_line(client: Client) -> None:
+def test_a_dockerfile_that_is_broken_in_a_line(client):
     folder = FILES / "mongodb-as-printed"
     shown = client.run(f"docker build --tag {MONGODB} .", folder=folder, status=1)
     assert "dockerfile parse error on line 8: unknown instruction: 7F0CEB10" in shown
 
 
 @row("B25", "B27", "B29")
-def test_mongodb_image(client: Client) -> None:
+def test_mongodb_image(client):
     """With the key and the archive of the time, which the stand-in for ubuntu knows."""
     shown = client.run(f"docker build --tag {MONGODB} .", folder=FILES / "mongodb")
     _built(shown, 8, MONGODB)
@@ -88,7 +86,7 @@ def test_mongodb_image(client: Client) -> None:
 
 
 @row("B25", "B30")
-def test_images_are_listed(client: Client) -> None:
+def test_images_are_listed(client):
     assert re.search(
         r"^mongodb(:| +)ms-packtpub-mongodb ", client.run("docker images"), re.MULTILINE
     )
@@ -96,7 +94,7 @@ def test_images_are_listed(client: Client) -> None:
 
 
 @row("B31")
-def test_mongodb_runs_with_a_command_of_its_own(client: Client) -> None:
+def test_mongodb_runs_with_a_command_of_its_own(client):
     shown = client.run(
         f"docker run -d -p 27017:27017 -p 28017:28017 --name mongodb {MONGODB} "
         "mongod --rest --httpinterface"
@@ -107,7 +105,7 @@ def test_mongodb_runs_with_a_command_of_its_own(client: Client) -> None:
 
 
 @row("B32")
-def test_state_and_ports_of_mongodb(client: Client) -> None:
+def test_state_and_ports_of_mongodb(client):
     (line,) = client.run("docker ps").splitlines()[1:]
     ports = [f"0.0.0.0:{client.port(port)}->{port}/tcp" for port in (27017, 28017)]
     line = re.sub(r", \[::\]:\S+?/tcp", "", line)  # the same ones once more, if the host has IPv6
@@ -115,7 +113,7 @@ def test_state_and_ports_of_mongodb(client: Client) -> None:
 
 
 @row("B33")
-def test_mongodb_s_page(client: Client) -> None:
+def test_mongodb_s_page(client):
     port = client.port(28017)
     await_site(port, lambda: client.run("docker logs mongodb"))
     assert "<h1>mongod " in Browser(port).get("/")
@@ -123,7 +121,7 @@ def test_mongodb_s_page(client: Client) -> None:
 
 
 @row("B28")
-def test_a_volume_without_a_name(client: Client) -> None:
+def test_a_volume_without_a_name(client):
     (name,) = client.run("docker volume ls -q").split()
     mounts = client.run(
         "docker inspect --format '{{range .Mounts}}{{.Name}} {{.Destination}}{{end}}' mongodb"
@@ -132,13 +130,13 @@ def test_a_volume_without_a_name(client: Client) -> None:
 
 
 @row("B39")
-def test_login(client: Client) -> None:
+def test_login(client):
     shown = client.on_terminal("docker login", {"Username": "manishsethis", "Password": PASSWORD})
     assert "Login Succeeded" in shown
 
 
 @row("B25", "B40", "B41", "B42")
-def test_tag_push_and_pull_without_a_tag(client: Client, public: Public) -> None:
+def test_tag_push_and_pull_without_a_tag(client, public):
     client.run(f"docker tag {MONGODB} {REPOSITORY}")
     images = client.list_images()
     assert images[f"{REPOSITORY}:latest"] == images[MONGODB], "a tag is no image of its own"
@@ -160,14 +158,14 @@ def test_tag_push_and_pull_without_a_tag(client: Client, public: Public) -> None
 
 
 @row("B44")
-def test_another_dockerfile_that_is_broken_in_a_line(client: Client) -> None:
+def test_another_dockerfile_that_is_broken_in_a_line(client):
     folder = FILES / "application-as-printed"
     shown = client.run("docker build --tag cloud-native-app:latest .", folder=folder, status=1)
     assert "dockerfile parse error on line 10: unknown instruction: PYTHON3-PIP" in shown
 
 
 @row("B44", "B46")
-def test_application_image(client: Client, app_folder: Path) -> None:
+def test_application_image(client, app_folder):
     shown = client.run("docker build --tag cloud-native-app:latest .", folder=app_folder)
     _built(shown, 15, "cloud-native-app:latest")
     found = client.run(
@@ -180,7 +178,7 @@ def test_application_image(client: Client, app_folder: Path) -> None:
 
 
 @row("B45")
-def test_add_does_what_copy_does(client: Client, app_folder: Path) -> None:
+def test_add_does_what_copy_does(client, app_folder):
     trees = []
     for word in ("COPY", "ADD"):
         lines = f"FROM ubuntu:14.04\n{word} cloud-native-app/ /app/\n"
@@ -196,13 +194,13 @@ def test_add_does_what_copy_does(client: Client, app_folder: Path) -> None:
 
 
 @row("B47")
-def test_the_application_runs(client: Client) -> None:
+def test_the_application_runs(client):
     shown = client.run("docker run -d -p 5000:5000  --name=myapp  cloud-native-app:latest")
     assert re.fullmatch(r"[0-9a-f]{64}\n", shown)
 
 
 @row("B26", "B48")
-def test_two_containers(client: Client) -> None:
+def test_two_containers(client):
     lines = client.run("docker ps").splitlines()[1:]
     assert [line.split()[-1] for line in lines] == ["myapp", "mongodb"]
     assert all(re.search(UP, line) for line in lines), lines
@@ -210,7 +208,7 @@ def test_two_containers(client: Client) -> None:
 
 
 @row("B49")
-def test_the_application_s_page(client: Client) -> None:
+def test_the_application_s_page(client):
     """It has one before it has a database."""
     port = client.port(5000)
     await_site(port, lambda: client.run("docker logs myapp"))
@@ -221,13 +219,13 @@ def test_the_application_s_page(client: Client) -> None:
 
 
 @row("B51")
-def test_a_network_with_a_subnet(client: Client, subnet: IPv4Network) -> None:
+def test_a_network_with_a_subnet(client, subnet):
     line = f"docker network create -d bridge --subnet {subnet} mynetwork"
     assert re.fullmatch(r"[0-9a-f]{64}\n", client.run(line))
 
 
 @row("B52", "B53")
-def test_running_containers_are_connected(client: Client, subnet: IPv4Network) -> None:
+def test_running_containers_are_connected(client, subnet):
     assert client.run("docker network connect mynetwork myapp") == ""
     assert client.run("docker network connect mynetwork mongodb") == ""
     interfaces = client.run("docker exec myapp cat /proc/net/dev")
@@ -238,7 +236,7 @@ def test_running_containers_are_connected(client: Client, subnet: IPv4Network) -
 
 
 @row("B50")
-def test_users_and_tweets(client: Client) -> None:
+def test_users_and_tweets(client):
     """Over the network, by the name of the other container."""
     browser = Browser(client.port(5000))
     browser.submit("/register", username="manish", password="ahoy")
@@ -251,7 +249,7 @@ def test_users_and_tweets(client: Client) -> None:
 
 
 @row("B49", "B50")
-def test_an_application_that_looks_for_mongodb_on_localhost(client: Client) -> None:
+def test_an_application_that_looks_for_mongodb_on_localhost(client):
     """It shares the other container's network: its loopback, addresses and ports."""
     client.run(
         "docker run -d --name=twin --network container:mongodb "
@@ -267,7 +265,7 @@ def test_an_application_that_looks_for_mongodb_on_localhost(client: Client) -> N
 
 
 @row("B54")
-def test_addresses_of_several_containers(client: Client, subnet: IPv4Network, monkeypatch) -> None:
+def test_addresses_of_several_containers(client, subnet, monkeypatch):
     """API 1.52 has dropped the text's `.NetworkSettings.IPAddress`."""
     monkeypatch.setitem(client.environment, "DOCKER_API_VERSION", "1.44")
     ids = " ".join(client.run("docker ps -q").split())
@@ -284,7 +282,7 @@ def test_addresses_of_several_containers(client: Client, subnet: IPv4Network, mo
 
 
 @row("B28")
-def test_what_mongodb_keeps_outlives_its_container(client: Client) -> None:
+def test_what_mongodb_keeps_outlives_its_container(client):
     (name,) = client.run("docker volume ls -q").split()
     client.run("docker rm -f mongodb")
     assert client.run("docker volume ls -q").split() == [name]
@@ -295,7 +293,7 @@ def test_what_mongodb_keeps_outlives_its_container(client: Client) -> None:
 
 
 @row("B60", "B61")
-def test_a_second_tag_of_the_repository(client: Client, public: Public) -> None:
+def test_a_second_tag_of_the_repository(client, public):
     name = f"{REPOSITORY}:cloud-native-app"
     assert client.run(f"docker tag cloud-native-app:latest {name}") == ""
     pushed = client.run(f"docker push {name}")
@@ -308,21 +306,21 @@ def test_a_second_tag_of_the_repository(client: Client, public: Public) -> None:
 
 
 @row("B55")
-def test_compose_is_there(client: Client) -> None:
+def test_compose_is_there(client):
     assert re.match(
         r"Docker Compose version (v?\d+\.\d+|dev)", client.run("docker-compose version")
     )
 
 
 @row("B56")
-def test_a_compose_file_that_is_misindented(client: Client, app_folder: Path) -> None:
+def test_a_compose_file_that_is_misindented(client, app_folder):
     printed = FILES / "docker-compose-as-printed.yml"
     shown = client.run(f"docker-compose -f {printed} up", folder=app_folder, status=1)
     assert re.search("(line |L)6.*: mapping values are not allowed in this context", shown)
 
 
 @row("B56", "B57", "B58", "B59")
-def test_compose_brings_both_services_up(client: Client, app_folder: Path) -> None:
+def test_compose_brings_both_services_up(client, app_folder):
     client.run("docker rm -f myapp")
     port = client.port(5000)
     file = app_folder / "docker-compose.yml"

@@ -7,23 +7,21 @@ import subprocess
 
 import pytest
 
-from acceptance.client import Client
 from acceptance.table import row
-from integration.harness import Engine
 
 # the first test of a session may have to make the base images
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 
 @row("B11")
-def test_version_in_a_line(client: Client) -> None:
+def test_version_in_a_line(client):
     """As ever, but for the name of the program that says it; Debian adds to Docker's number."""
     shown = client.run("docker -v")
     assert re.fullmatch(r"(Docker|Sampan) version \d+\.\d+\.\d+\S*(, build \S+)?\n", shown), shown
 
 
 @row("B12")
-def test_help_lists_the_commands(client: Client) -> None:
+def test_help_lists_the_commands(client):
     shown = client.run("docker help")
     assert shown.lstrip().startswith(f"Usage:  {client.name} [OPTIONS] COMMAND")
     for title in ("Common Commands:", "Management Commands:", "Global Options:"):
@@ -34,7 +32,7 @@ def test_help_lists_the_commands(client: Client) -> None:
 
 
 @row("B03")
-def test_groups_of_commands(client: Client) -> None:
+def test_groups_of_commands(client):
     client.run("docker pull busybox")
     kept = client.run("docker volume create kept")
     assert kept == "kept\n"
@@ -49,7 +47,7 @@ def test_groups_of_commands(client: Client) -> None:
 
 
 @row("B02")
-def test_the_api_over_the_socket(client: Client, machine: Engine) -> None:
+def test_the_api_over_the_socket(client, machine):
     """With curl: the newest API and, by a prefix, older ones."""
     for prefix in ("", "/v1.24", "/v1.41"):
         url = f"http://localhost{prefix}/containers/json"
@@ -62,7 +60,7 @@ def test_the_api_over_the_socket(client: Client, machine: Engine) -> None:
 
 
 @row("B01")
-def test_state_is_kept_over_a_restart(client: Client, machine: Engine) -> None:
+def test_state_is_kept_over_a_restart(client, machine):
     client.run("docker run --name ended busybox false", status=1)
     listing = "docker ps -a --no-trunc --format '{{.ID}} {{.Names}} {{.State}}'"
     before = client.run(listing)

@@ -8,20 +8,18 @@ account needs no activation, for the hub sends no mail.
 """
 
 import json
-from collections.abc import Iterator
 
 import pytest
 
 from acceptance.client import Client
 from acceptance.pictures import has_something_to_see
 from acceptance.table import row
-from integration.harness import Engine
 from integration.hub.browser import Browser
 from integration.hub.receiver import Receiver
 from integration.hub.yard import PASSWORD, Yard, git
 
 # the first test of a session may have to make the base images
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 OWNER, NAME = "manishsethis", "docker-packtpub"
 DENIED = "pull access denied for {}, repository does not exist or may require"
@@ -29,7 +27,7 @@ MORE_THAN_ONE = "may have at most one private repository on this hub"
 
 
 @pytest.fixture(scope="module")
-def yard(cli: str, machine: Engine, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
+def yard(cli, machine, tmp_path_factory):
     """A hub with `OWNER`, whose one private repository is `NAME`, and her git repository."""
     options = ("--builder", machine.host, "--private-repositories-per-account", "1")
     found = Yard(tmp_path_factory.mktemp(f"yard-{cli}"), *options, account=OWNER, name=NAME)
@@ -40,26 +38,26 @@ def yard(cli: str, machine: Engine, tmp_path_factory: pytest.TempPathFactory) ->
 
 
 @pytest.fixture(scope="module")
-def hub(yard: Yard) -> str:
+def hub(yard):
     return str(yard.hub.address)
 
 
 @pytest.fixture
-def receiver(yard: Yard) -> Iterator[Receiver]:
+def receiver(yard):
     with Receiver() as found:
         yard.hook(found.url)
         yield found
     yard.repository("DELETE", "/webhook_pipeline/ci")
 
 
-def _user(client: Client, name: str) -> Client:
+def _user(client, name):
     """Somebody else at the same machine."""
     home = client.home.with_name(name)
     return Client(client.name, client.environment["DOCKER_HOST"], home)
 
 
 @row("B38", "B43")
-def test_a_registry_s_name_is_part_of_an_image_s(client: Client, yard: Yard, hub: str) -> None:
+def test_a_registry_s_name_is_part_of_an_image_s(client, yard, hub):
     name = f"{hub}/{OWNER}/{NAME}"
     client.run("docker pull busybox")
     client.run(f"docker tag busybox {name}:first")
@@ -73,7 +71,7 @@ def test_a_registry_s_name_is_part_of_an_image_s(client: Client, yard: Yard, hub
 
 
 @row("B38")
-def test_an_account_has_one_private_repository(client: Client, yard: Yard, hub: str) -> None:
+def test_an_account_has_one_private_repository(client, yard, hub):
     """Sign up, a private repository, no second one, but public ones; the tag on its page."""
     home = f"http://{hub}"
     with Browser() as browser:
@@ -98,7 +96,7 @@ def test_an_account_has_one_private_repository(client: Client, yard: Yard, hub: 
 
 
 @row("B36")
-def test_a_team_s_private_repository(client: Client, yard: Yard, hub: str) -> None:
+def test_a_team_s_private_repository(client, yard, hub):
     """An organisation, a team in it that may pull; members that aren't in the team may not."""
     made = yard.hub.sampan("user", "add", "--password-stdin", "author", stdin=PASSWORD)
     assert made.returncode == 0, made.stderr
@@ -132,7 +130,7 @@ def test_a_team_s_private_repository(client: Client, yard: Yard, hub: str) -> No
 
 
 @row("B35")
-def test_a_push_is_announced(client: Client, receiver: Receiver, hub: str) -> None:
+def test_a_push_is_announced(client, receiver, hub):
     client.run(f"docker tag busybox {hub}/{OWNER}/{NAME}:second")
     client.run(f"docker push {hub}/{OWNER}/{NAME}:second")
     (payload,) = receiver.wait_for(1)
@@ -142,9 +140,7 @@ def test_a_push_is_announced(client: Client, receiver: Receiver, hub: str) -> No
 
 
 @row("B34", "B35", "B37")
-def test_a_change_of_the_source_becomes_an_image(
-    client: Client, yard: Yard, receiver: Receiver, hub: str
-) -> None:
+def test_a_change_of_the_source_becomes_an_image(client, yard, receiver, hub):
     """The repository is linked to git; every push is built, pushed and announced."""
     rules = [{"source": "main", "docker_tag": "latest"}]
     source = yard.repository(

@@ -12,20 +12,18 @@ import json
 import re
 import socket
 from collections import Counter
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from acceptance.client import Client
-from acceptance.public import PASSWORD, Public
+from acceptance.public import PASSWORD
 from acceptance.table import row
 from integration.swarm.doors import Doors
 from integration.swarm.faults import until
-from integration.swarm.lab import Lab, LabNode
+from integration.swarm.lab import Lab
 
 # the first test of a session may have to make the base images
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 PRIVATE = "miguelgrinberg/site"
 STACK = """
@@ -47,7 +45,7 @@ secrets:
 class Cluster:
     """The machines, and who works at them with which program."""
 
-    def __init__(self, lab: Lab, program: str) -> None:
+    def __init__(self, lab, program):
         self.nodes = lab.nodes
         self.users = {
             node.name: Client(program, node.host, node.home / f"user-{program}")
@@ -56,20 +54,20 @@ class Cluster:
         self.master, self.node1, self.node2 = lab.nodes
         self.join_line = ""
 
-    def run(self, line: str, *, at: LabNode | None = None, **options: object) -> str:
+    def run(self, line, *, at=None, **options):
         return self.users[(at or self.master).name].run(line, **options)
 
-    def port(self, wanted: int) -> int:
+    def port(self, wanted):
         return self.users[self.master.name].port(wanted)
 
-    def running(self, service: str) -> list[str]:
+    def running(self, service):
         """The nodes that its tasks run on."""
         shape = "{{.Node}} {{.CurrentState}}"
         line = f"docker service ps {service} -f desired-state=running --format '{shape}'"
         rows = [row.split() for row in self.run(line).splitlines()]
         return [node for node, state, *_ in rows if state == "Running"]
 
-    def pages(self, port: int, count: int = 3) -> Counter[bytes]:
+    def pages(self, port, count=3):
         """What the nodes answer on a published port, asked from each of them."""
         found: Counter[bytes] = Counter()
         for node in self.nodes:
@@ -81,13 +79,13 @@ class Cluster:
 
 
 @pytest.fixture(scope="module")
-def lab(public: Public) -> Iterator[Lab]:
+def lab(public):
     with Lab(3, *public.options()) as made, Doors(made.wires, public.port):
         yield made
 
 
 @pytest.fixture(scope="module")
-def cluster(lab: Lab, cli: str) -> Iterator[Cluster]:
+def cluster(lab, cli):
     yield Cluster(lab, cli)
     for node in reversed(lab.nodes):
         node.docker("swarm", "leave", "--force")
@@ -97,7 +95,7 @@ def cluster(lab: Lab, cli: str) -> Iterator[Cluster]:
 
 
 @row("B16")
-def test_init_makes_the_leader_and_prints_how_to_join(cluster: Cluster) -> None:
+def test_init_makes_the_leader_and_prints_how_to_join(cluster):
     address = cluster.master.address
     shown = cluster.run(f"docker swarm init --advertise-addr {address}")
     assert re.match(r"Swarm initialized: current node \(\w{25}\) is now a manager\.", shown)
@@ -111,13 +109,13 @@ def test_init_makes_the_leader_and_prints_how_to_join(cluster: Cluster) -> None:
 
 
 @row("B15")
-def test_the_machines_reach_each_other_s_ports(cluster: Cluster) -> None:
+def test_the_machines_reach_each_other_s_ports(cluster):
     where = (cluster.master.address, 2377)
     cluster.node1.call(lambda: socket.create_connection(where, timeout=5).close())
 
 
 @row("B18")
-def test_another_machine_joins_with_the_printed_line(cluster: Cluster) -> None:
+def test_another_machine_joins_with_the_printed_line(cluster):
     shown = cluster.run(cluster.join_line, at=cluster.node1)
     assert shown.strip() == "This node joined a swarm as a worker."
     refused = cluster.run("docker node ls", at=cluster.node1, status=1)
@@ -125,7 +123,7 @@ def test_another_machine_joins_with_the_printed_line(cluster: Cluster) -> None:
 
 
 @row("B17")
-def test_a_second_manager_needs_another_token(cluster: Cluster) -> None:
+def test_a_second_manager_needs_another_token(cluster):
     shown = cluster.run("docker swarm join-token manager")
     assert shown.startswith("To add a manager to this swarm, run the following command:")
     line = re.sub(r"^\w+", "docker", shown.splitlines()[2].strip())
@@ -140,7 +138,7 @@ def test_a_second_manager_needs_another_token(cluster: Cluster) -> None:
 
 
 @row("B19")
-def test_node_ls_shows_who_leads_and_who_follows(cluster: Cluster) -> None:
+def test_node_ls_shows_who_leads_and_who_follows(cluster):
     until(lambda: cluster.run("docker node ls --format '{{.Status}}'").split() == ["Ready"] * 3)
     until(lambda: "Reachable" in cluster.run("docker node ls"))
     header, *rows = cluster.run("docker node ls").splitlines()
@@ -156,7 +154,7 @@ def test_node_ls_shows_who_leads_and_who_follows(cluster: Cluster) -> None:
 
 
 @row("B20")
-def test_a_service_is_created_and_waited_for(cluster: Cluster) -> None:
+def test_a_service_is_created_and_waited_for(cluster):
     shown = cluster.run("docker service create --detach=false -p 80:80 --name webserver nginx")
     assert re.match(r"\w{25}\s", shown)
     assert "overall progress: 1 out of 1 tasks" in shown
@@ -164,7 +162,7 @@ def test_a_service_is_created_and_waited_for(cluster: Cluster) -> None:
 
 
 @row("B21", "B22")
-def test_its_task_and_the_service_are_listed(cluster: Cluster) -> None:
+def test_its_task_and_the_service_are_listed(cluster):
     header, task = cluster.run("docker service ps webserver").splitlines()
     columns = "ID NAME IMAGE NODE DESIRED STATE CURRENT STATE ERROR PORTS"
     assert header.split() == columns.split()
@@ -177,14 +175,14 @@ def test_its_task_and_the_service_are_listed(cluster: Cluster) -> None:
 
 
 @row("B23")
-def test_three_replicas_are_spread_over_the_machines(cluster: Cluster) -> None:
+def test_three_replicas_are_spread_over_the_machines(cluster):
     shown = cluster.run("docker service scale webserver=3")
     assert "webserver scaled to 3" in shown
     assert sorted(cluster.running("webserver")) == ["node1", "node2", "node3"]
 
 
 @row("B15", "B24")
-def test_every_machine_answers_on_the_published_port(cluster: Cluster) -> None:
+def test_every_machine_answers_on_the_published_port(cluster):
     (page,) = cluster.pages(80)
     assert b"<title>Welcome to nginx!</title>" in page
     at = (cluster.master.address, cluster.port(80))
@@ -192,7 +190,7 @@ def test_every_machine_answers_on_the_published_port(cluster: Cluster) -> None:
     cluster.run("docker service rm webserver")
 
 
-def _push_site(cluster: Cluster, public: Public, folder: Path) -> None:
+def _push_site(cluster, public, folder):
     """Two versions, in a repository that only its owner sees."""
     cluster.run("docker login -u miguelgrinberg --password-stdin", stdin=PASSWORD)
     (folder / "Dockerfile").write_text("FROM nginx\nCOPY index.html /usr/share/nginx/html/\n")
@@ -208,9 +206,7 @@ def _push_site(cluster: Cluster, public: Public, folder: Path) -> None:
 
 
 @row("A30")
-def test_a_private_image_runs_on_every_machine(
-    cluster: Cluster, public: Public, tmp_path: Path
-) -> None:
+def test_a_private_image_runs_on_every_machine(cluster, public, tmp_path):
     _push_site(cluster, public, tmp_path)
     denied = cluster.run(f"docker pull {PRIVATE}:1", at=cluster.node1, status=1)
     assert f"pull access denied for {PRIVATE}" in denied
@@ -223,7 +219,7 @@ def test_a_private_image_runs_on_every_machine(
 
 
 @row("A31")
-def test_an_update_and_its_rollback_roll_through_the_replicas(cluster: Cluster) -> None:
+def test_an_update_and_its_rollback_roll_through_the_replicas(cluster):
     shown = cluster.run(f"docker service update --image {PRIVATE}:2 --with-registry-auth site")
     assert re.search(r"verify: Service \w+ converged", shown)
     assert cluster.pages(8080) == {b"version 2": 9}
@@ -234,7 +230,7 @@ def test_an_update_and_its_rollback_roll_through_the_replicas(cluster: Cluster) 
 
 
 @row("A31")
-def test_a_stack_is_deployed_from_its_file_with_a_secret(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_stack_is_deployed_from_its_file_with_a_secret(cluster, tmp_path):
     cluster.run("docker secret create greeting -", stdin="Ahoy from a secret")
     assert "greeting" in cluster.run("docker secret ls")
     (tmp_path / "docker-stack.yml").write_text(STACK)

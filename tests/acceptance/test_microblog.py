@@ -8,7 +8,6 @@ for MySQL, and with a boot.sh that doesn't wait for a database.
 import re
 import shutil
 from functools import partial
-from pathlib import Path
 
 import pytest
 
@@ -28,12 +27,12 @@ from acceptance.microblog import (
     sign_in,
 )
 from acceptance.pictures import take_picture
-from acceptance.public import PASSWORD, Public
+from acceptance.public import PASSWORD
 from acceptance.table import row
-from integration.harness import ROOT, Engine
+from integration.harness import ROOT
 
 # the first test of a session may have to make the base images
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 WORDS = "FROM RUN WORKDIR COPY RUN RUN RUN COPY COPY COPY RUN ENV RUN USER EXPOSE ENTRYPOINT"
 DRIVER = "RUN venv/bin/pip install gunicorn pymysql"
@@ -42,18 +41,18 @@ SETTINGS = " ".join(f"-e {name}={value}" for name, value in MAIL.items())
 
 
 @pytest.fixture(scope="module")
-def source(cli: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def source(cli, tmp_path_factory):
     folder = tmp_path_factory.mktemp(cli) / "microblog"
     return shutil.copytree(ROOT / "examples" / "microblog", folder)
 
 
 @pytest.fixture(scope="module")
-def account(cli: str) -> str:
+def account(cli):
     return f"readerof{cli}"
 
 
 @row("A01")
-def test_version_of_client_and_server(client: Client) -> None:
+def test_version_of_client_and_server(client):
     shown = client.run("docker version")
     labels = ("Version:", "API version:", "Git commit:", "Built:", "OS/Arch:")
     client_part, server_part = shown.split("Server:")
@@ -65,7 +64,7 @@ def test_version_of_client_and_server(client: Client) -> None:
 
 
 @row("A03", "A04", "A08", "A21")
-def test_the_image_is_built_in_16_steps(client: Client, source: Path) -> None:
+def test_the_image_is_built_in_16_steps(client, source):
     recipe = (source / "Dockerfile").read_text()
     assert DRIVER in recipe
     (source / "Dockerfile").write_text(recipe.replace(" pymysql", ""))
@@ -87,7 +86,7 @@ def test_the_image_is_built_in_16_steps(client: Client, source: Path) -> None:
 
 
 @row("A09")
-def test_both_images_are_listed(client: Client) -> None:
+def test_both_images_are_listed(client):
     assert client.list_images().keys() == {"microblog:latest", "python:3.6-alpine"}
     shown = client.run("docker images")
     assert re.match("(REPOSITORY +TAG +IMAGE ID +CREATED +SIZE|IMAGE +ID +DISK USAGE)", shown)
@@ -95,7 +94,7 @@ def test_both_images_are_listed(client: Client) -> None:
 
 
 @row("A02")
-def test_an_image_made_by_hand(client: Client) -> None:
+def test_an_image_made_by_hand(client):
     client.on_terminal(
         "docker run -it --name by-hand python:3.6-alpine /bin/sh",
         {"# ": "mkdir /site && echo made by hand > /site/note; exit"},
@@ -108,7 +107,7 @@ def test_an_image_made_by_hand(client: Client) -> None:
 
 
 @row("A10", "A05", "A07", "A11")
-def test_the_container_serves_the_site(client: Client) -> None:
+def test_the_container_serves_the_site(client):
     started = client.run(f"{RUN} microblog:latest")
     assert re.fullmatch("[0-9a-f]{64}\n", started)
     port = client.port(8000)
@@ -131,7 +130,7 @@ def test_the_container_serves_the_site(client: Client) -> None:
 
 
 @row("A12", "A06", "A14")
-def test_stop_ends_site_and_what_it_stored(client: Client) -> None:
+def test_stop_ends_site_and_what_it_stored(client):
     sign_in(client.port(8000), "susan", register=True)
     short = client.run("docker ps -q").strip()
     assert re.fullmatch("[0-9a-f]{12}", short)
@@ -141,7 +140,7 @@ def test_stop_ends_site_and_what_it_stored(client: Client) -> None:
 
 
 @row("A13", "A14")
-def test_settings_in_the_environment_and_nothing_kept(client: Client) -> None:
+def test_settings_in_the_environment_and_nothing_kept(client):
     client.run(f"{RUN} {SETTINGS} microblog:latest")
     await_site(client.port(8000), lambda: client.run("docker logs microblog"))
     environment = dict(
@@ -156,7 +155,7 @@ def test_settings_in_the_environment_and_nothing_kept(client: Client) -> None:
 
 
 @row("A15")
-def test_mysql_with_a_root_password_of_its_own(client: Client) -> None:
+def test_mysql_with_a_root_password_of_its_own(client):
     """It stops in the midst of its first start: what comes now has to wait for it."""
     client.run(MYSQL)
     poll(partial(client.run, "docker logs mysql"), "GENERATED ROOT PASSWORD: ")
@@ -168,7 +167,7 @@ def test_mysql_with_a_root_password_of_its_own(client: Client) -> None:
 
 
 @row("A16", "A17")
-def test_the_second_build_begins_at_what_changed(client: Client, source: Path) -> None:
+def test_the_second_build_begins_at_what_changed(client, source):
     shutil.copy(ROOT / "examples/microblog/Dockerfile", source / "Dockerfile")
     shutil.copy(ROOT / "examples/microblog/boot.sh", source / "boot.sh")
     old = client.run("docker images -q microblog").strip()
@@ -185,7 +184,7 @@ def test_the_second_build_begins_at_what_changed(client: Client, source: Path) -
 
 
 @row("A19", "A18", "A06", "A23")
-def test_the_site_waits_for_its_database(client: Client) -> None:
+def test_the_site_waits_for_its_database(client):
     client.run(
         f"{RUN} {SETTINGS} --link mysql:dbserver -e DATABASE_URL={DATABASE} microblog:latest"
     )
@@ -207,7 +206,7 @@ def test_the_site_waits_for_its_database(client: Client) -> None:
 
 
 @row("A18")
-def test_the_link_is_in_hosts_and_environment(client: Client) -> None:
+def test_the_link_is_in_hosts_and_environment(client):
     server, address = client.run(
         "docker inspect --format '{{.Id}} {{.NetworkSettings.Networks.bridge.IPAddress}}' mysql"
     ).split()
@@ -226,7 +225,7 @@ def test_the_link_is_in_hosts_and_environment(client: Client) -> None:
 
 
 @row("A14")
-def test_what_mysql_has_outlives_the_site(client: Client) -> None:
+def test_what_mysql_has_outlives_the_site(client):
     client.run("docker stop microblog")
     name = client.run(f"{RUN} --link mysql:dbserver -e DATABASE_URL={DATABASE} microblog:latest")
     await_site(client.port(8000), lambda: client.run("docker logs microblog"))
@@ -238,7 +237,7 @@ def test_what_mysql_has_outlives_the_site(client: Client) -> None:
 
 
 @row("A20", "A21")
-def test_elasticsearch_of_another_registry(client: Client) -> None:
+def test_elasticsearch_of_another_registry(client):
     shown = client.run(ELASTICSEARCH)
     assert "Pulling from elasticsearch/elasticsearch-oss" in shown
     assert "docker.elastic.co/elasticsearch/elasticsearch-oss:6.1.1" in client.list_images()
@@ -249,7 +248,7 @@ def test_elasticsearch_of_another_registry(client: Client) -> None:
 
 
 @row("A22", "A05")
-def test_the_whole_site_with_search(client: Client) -> None:
+def test_the_whole_site_with_search(client):
     client.run(
         f"{RUN} {SETTINGS} --link mysql:dbserver -e DATABASE_URL={DATABASE} "
         "--link elasticsearch:elasticsearch -e ELASTICSEARCH_URL=http://elasticsearch:9200 "
@@ -270,12 +269,12 @@ def test_the_whole_site_with_search(client: Client) -> None:
 
 
 @row("A15")
-def test_mysql_says_that_it_is_healthy(client: Client) -> None:
+def test_mysql_says_that_it_is_healthy(client):
     poll(lambda: client.run("docker ps --filter name=mysql"), "(healthy)")
 
 
 @row("A23")
-def test_the_log_has_the_traceback_of_a_failed_request(client: Client) -> None:
+def test_the_log_has_the_traceback_of_a_failed_request(client):
     before = client.run("docker logs microblog")
     client.run("docker stop mysql")
     with pytest.raises(OSError, match="500"):
@@ -290,7 +289,7 @@ def test_the_log_has_the_traceback_of_a_failed_request(client: Client) -> None:
 
 
 @row("A15")
-def test_the_volume_of_mysql_stays(client: Client) -> None:
+def test_the_volume_of_mysql_stays(client):
     (volume,) = client.run("docker volume ls -q").split()
     client.run("docker rm mysql")
     assert client.run("docker volume ls -q").split() == [volume]
@@ -300,27 +299,27 @@ def test_the_volume_of_mysql_stays(client: Client) -> None:
 
 
 @row("A24")
-def test_an_account_is_made_on_the_pages(public: Public, account: str) -> None:
+def test_an_account_is_made_on_the_pages(public, account):
     page = Browser(public.port).submit("/signup", name=account, password=PASSWORD)
     assert account in page
 
 
 @row("A25")
-def test_login_on_a_terminal(client: Client, account: str) -> None:
+def test_login_on_a_terminal(client, account):
     shown = client.on_terminal("docker login", {"Username": account, "Password": PASSWORD})
     assert "Login Succeeded" in shown
     assert "https://index.docker.io/v1/" in (client.home / "config.json").read_text()
 
 
 @row("A26")
-def test_a_second_name(client: Client, account: str) -> None:
+def test_a_second_name(client, account):
     assert client.run(f"docker tag microblog:latest {account}/microblog:latest") == ""
     images = client.list_images()
     assert images[f"{account}/microblog:latest"] == images["microblog:latest"]
 
 
 @row("A27", "A25")
-def test_push_is_for_who_is_logged_in(client: Client, public: Public, account: str) -> None:
+def test_push_is_for_who_is_logged_in(client, public, account):
     shown = client.run(f"docker push {account}/microblog:latest")
     done = re.findall(r"^(\w{12}): (?:Pushed|Mounted from .+)$", shown, re.MULTILINE)
     assert set(done) == layers(client, "microblog:latest")
@@ -335,7 +334,7 @@ def test_push_is_for_who_is_logged_in(client: Client, public: Public, account: s
 
 
 @row("A28", "A29", "A21")
-def test_others_pull_and_run_it(cli: str, second_machine: Engine, account: str) -> None:
+def test_others_pull_and_run_it(cli, second_machine, account):
     other = Client(cli, second_machine.host, second_machine.home / "user")
     assert f"{account}/microblog" in other.run("docker search microblog")
     shown = other.run(f"docker pull {account}/microblog:latest")

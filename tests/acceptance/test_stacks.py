@@ -6,8 +6,6 @@ Needs Debian's mirror and PyPI from inside containers: the images are built as t
 """
 
 import shutil
-from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
 
@@ -16,10 +14,10 @@ from acceptance.client import Client, find_free_port
 from acceptance.microblog import poll, sign_in
 from acceptance.public import make_images, needs_conda
 from acceptance.table import CLIENTS
-from integration.harness import ROOT, Engine
+from integration.harness import ROOT
 
 # with empty caches the first one makes a root file system and every image
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 OPENSEARCH = """
 services:
@@ -36,24 +34,22 @@ services:
 class Stack(Client):
     """A client that works on a copy of an example, as a compose project."""
 
-    def __init__(self, engine: Engine, name: str, folder: Path) -> None:
+    def __init__(self, engine, name, folder):
         super().__init__(name, engine.host, engine.home / "client")
         self._folder, self.site = folder, find_free_port()
         del self.environment["DOCKER_BUILDKIT"]
         self.environment.update(COMPOSE_PROJECT_NAME=f"{folder.name}-{name}", PORT=str(self.site))
 
-    def compose(self, words: str) -> str:
+    def compose(self, words):
         return self.run(f"docker-compose {words}", folder=self._folder)
 
-    def up(self) -> None:
+    def up(self):
         self.compose("up -d --build")
         await_site(self.site, lambda: self.compose("logs --no-color")[-4000:])
 
 
 @pytest.fixture(params=CLIENTS)
-def bring_up(
-    request: pytest.FixtureRequest, equipped_engine: Engine, tmp_path: Path
-) -> Iterator[Callable[..., Stack]]:
+def bring_up(request, equipped_engine, tmp_path):
     stacks: list[Stack] = []
 
     def bring(example: str, override: str = "") -> Stack:
@@ -70,7 +66,7 @@ def bring_up(
         stack.compose("down -v")
 
 
-def test_microblog_with_mysql_and_elasticsearch(bring_up: Callable[..., Stack]) -> None:
+def test_microblog_with_mysql_and_elasticsearch(bring_up):
     stack = bring_up("microblog")
     assert "Sign in" in Browser(stack.site).get("/")
     assert "Iniciar sesión" in Browser(stack.site, language="es").get("/")
@@ -98,7 +94,7 @@ def test_microblog_with_mysql_and_elasticsearch(bring_up: Callable[..., Stack]) 
 
 @needs_conda
 @pytest.mark.parametrize("bring_up", ["sampan"], indirect=True)
-def test_microblog_with_opensearch(bring_up: Callable[..., Stack], equipped_engine: Engine) -> None:
+def test_microblog_with_opensearch(bring_up, equipped_engine):
     make_images(equipped_engine, "elasticsearch:8")
     stack = bring_up("microblog", OPENSEARCH)
     assert "this is OpenSearch" in stack.compose("logs elasticsearch")
@@ -107,7 +103,7 @@ def test_microblog_with_opensearch(bring_up: Callable[..., Stack], equipped_engi
     poll(lambda: ann.get("/search?q=harbour"), "Ships in the harbour")
 
 
-def test_tweets_on_mongodb(bring_up: Callable[..., Stack]) -> None:
+def test_tweets_on_mongodb(bring_up):
     stack = bring_up("cloud-native-app")
     browser = Browser(stack.site)
     assert browser.json("/api/v1/users") == {"user_list": []}

@@ -2,35 +2,34 @@
 
 import os
 import subprocess
-from pathlib import Path
 
 from acceptance.public import IMAGES, OFFLINE_IMAGES
 
 SHARED = OFFLINE_IMAGES.with_name("offline") / "stand-in.sh"
 
 
-def run(*words: str | Path, **environment: str) -> subprocess.CompletedProcess[str]:
+def run(*words, **environment):
     environment = {**os.environ, **environment}
     return subprocess.run(
         words, capture_output=True, text=True, env=environment, timeout=20, check=False
     )
 
 
-def test_help_names_every_stand_in() -> None:
+def test_help_names_every_stand_in():
     shown = run(OFFLINE_IMAGES, "--help")
     assert (shown.returncode, shown.stderr) == (0, "")
     names = shown.stdout.partition("Names, with any tag:")[2].replace("{,-oss}", "-oss").split()
     assert {image.partition(":")[0] for image in IMAGES} <= set(names)
 
 
-def test_a_name_without_a_recipe_is_told_the_others() -> None:
+def test_a_name_without_a_recipe_is_told_the_others():
     shown = run(OFFLINE_IMAGES, "nosuch:1")
     assert shown.returncode == 1
     assert "no recipe for nosuch:1" in shown.stderr
     assert "postgres" in shown.stderr
 
 
-def test_a_variable_may_be_in_a_file(tmp_path: Path) -> None:
+def test_a_variable_may_be_in_a_file(tmp_path):
     secret = tmp_path / "secret"
     secret.write_text("a b\n")
     script = f'. {SHARED}; read_files A B C; echo "$A|$B|${{C:-}}|${{A_FILE:-}}"'

@@ -11,7 +11,7 @@ from integration.harness import ROOT
 _LINE = re.compile(r"([AB]\d\d) .* (\d+|missing) +(\d+|missing)")
 
 
-def test_every_row_has_tests_with_both_clients() -> None:
+def test_every_row_has_tests_with_both_clients():
     """As pytest finds them: node ids, then the table with numbers of tests."""
     words = ["-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider", "tests/acceptance"]
     done = subprocess.run(
@@ -30,7 +30,7 @@ def test_every_row_has_tests_with_both_clients() -> None:
     assert {row: counts for row, counts in found.items() if "missing" in counts} == {}
 
 
-def test_what_stands_for_a_row_is_a_test_or_a_row_with_tests() -> None:
+def test_what_stands_for_a_row_is_a_test_or_a_row_with_tests():
     rows = read_rows().keys()
     assert rows >= STANDS_FOR.keys()
     for row, proofs in STANDS_FOR.items():

@@ -7,7 +7,6 @@ and arguments here; acceptance/test_manual.py runs them.
 import argparse
 import re
 import shlex
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -40,13 +39,13 @@ class Wrong(Exception):
     """The words of a command don't fit."""
 
 
-def shell(path: Path) -> Iterator[str]:
+def shell(path):
     for language, block in _FENCE.findall(path.read_text()):
         if language in {"", "sh"} and not _DRAWING.search(block):
             yield block
 
 
-def commands(block: str) -> Iterator[list[str]]:
+def commands(block):
     """Words of each command of a block of shell; redirections are left out."""
     for line in _HERE.sub("", block).replace("\\\n", " ").splitlines():
         lexer = shlex.shlex(_NUMBERED.sub(" ", line), posix=True, punctuation_chars=True)
@@ -64,7 +63,7 @@ def commands(block: str) -> Iterator[list[str]]:
         yield words
 
 
-def ours(words: list[str]) -> list[str] | None:
+def ours(words):
     """What follows the program's name, if the command is one of ours."""
     rest = [*words, "INPUT"] if "xargs" in words else [*words]
     while rest and (rest[0] in BEFORE or _SET.match(rest[0])):
@@ -72,7 +71,7 @@ def ours(words: list[str]) -> list[str] | None:
     return rest[1:] if rest and rest[0].rpartition("/")[2] in PROGRAMS else None
 
 
-def check(words: list[str]) -> None:
+def check(words):
     """Raises what the program itself would complain with."""
     _, words = parse(cli.GLOBAL_FLAGS, words, interspersed=False)
     if not words or words[0] == "help":
@@ -90,7 +89,7 @@ def check(words: list[str]) -> None:
         raise Wrong(f"{verb} {complaint}")
 
 
-def check_compose(words: list[str]) -> None:
+def check_compose(words):
     _, rest = parse(compose.GLOBAL_FLAGS, words, interspersed=False)
     if not rest or rest[0] not in compose.VERBS:
         raise Wrong(f"no such verb of compose: {rest[:1]}")
@@ -100,7 +99,7 @@ def check_compose(words: list[str]) -> None:
         raise Wrong(complaint)
 
 
-def check_daemon(words: list[str]) -> None:
+def check_daemon(words):
     if "--help" not in words:
         parse_daemon(words)
 
@@ -120,7 +119,7 @@ OTHERS = {
 
 
 @pytest.fixture(autouse=True)
-def _parse_only(monkeypatch: pytest.MonkeyPatch) -> None:
+def _parse_only(monkeypatch):
     """The hub's own commands parse and act in one go: leave the acting out."""
 
     def only_parse(parser: argparse.ArgumentParser, words: list[str]) -> int:
@@ -131,7 +130,7 @@ def _parse_only(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(autouse=True)
-def _files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def _files(monkeypatch, tmp_path):
     """What the pages name and a flag reads at once."""
     for name in ("ca.pem", "ca-key.pem"):
         (tmp_path / name).touch()
@@ -139,7 +138,7 @@ def _files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
-def test_commands_are_there(path: Path) -> None:
+def test_commands_are_there(path):
     wrong = []
     for block in shell(path):
         for words in commands(block):
@@ -166,14 +165,14 @@ def test_commands_are_there(path: Path) -> None:
         "sampan hub --root /x --listen nowhere",
     ],
 )
-def test_a_wrong_command_is_found(line: str) -> None:
+def test_a_wrong_command_is_found(line):
     with pytest.raises((SampanError, FlagError, Wrong)):
         for words in commands(line):
             if (rest := ours(words)) is not None:
                 check(rest)
 
 
-def test_the_tutorials_are_read() -> None:
+def test_the_tutorials_are_read():
     """Not one big drawing: as many commands as a tutorial has."""
     for name in ("microblog", "cloud-native-app"):
         blocks = shell(ROOT / "examples" / name / "README.md")

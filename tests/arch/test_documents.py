@@ -20,17 +20,17 @@ _LINK = re.compile(r"\]\(([^)\s]+)\)")
 _HEADING = re.compile(r"^#+ +(.+)$", re.MULTILINE)
 
 
-def _prose(path: Path) -> str:
+def _prose(path):
     return _FENCE.sub("", path.read_text())
 
 
-def _anchors(path: Path) -> set[str]:
+def _anchors(path):
     headings = (re.sub(r"[^\w\- ]", "", each.lower()) for each in _HEADING.findall(_prose(path)))
     return {each.strip().replace(" ", "-") for each in headings}
 
 
 @pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
-def test_links_lead_somewhere(path: Path) -> None:
+def test_links_lead_somewhere(path):
     for link in _LINK.findall(_prose(path)):
         if re.match(r"[a-z]+:", link):
             continue
@@ -44,13 +44,13 @@ def test_links_lead_somewhere(path: Path) -> None:
     ("index", "folder"),
     [("README.md", "docs"), ("docs/internals/architecture.md", "docs/internals")],
 )
-def test_every_page_is_in_an_index(index: str, folder: str) -> None:
+def test_every_page_is_in_an_index(index, folder):
     page = ROOT / index
     linked = {(page.parent / link).resolve() for link in _LINK.findall(_prose(page))}
     assert [path.name for path in (ROOT / folder).glob("*.md") if path not in {page, *linked}] == []
 
 
-def test_pictures_are_shown_and_small() -> None:
+def test_pictures_are_shown_and_small():
     links = [link for path in DOCUMENTS for link in _LINK.findall(_prose(path))]
     shown = {Path(link).name for link in links}
     for picture in (ROOT / "docs" / "images").iterdir():
@@ -58,7 +58,7 @@ def test_pictures_are_shown_and_small() -> None:
         assert picture.stat().st_size <= PICTURE_BYTES, f"{picture.name} is too large"
 
 
-def test_architecture_draws_the_layers_and_names_their_packages() -> None:
+def test_architecture_draws_the_layers_and_names_their_packages():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     layers = next(
         each["layers"]
@@ -78,7 +78,7 @@ def test_architecture_draws_the_layers_and_names_their_packages() -> None:
     assert not missing
 
 
-def test_every_library_has_one_line() -> None:
+def test_every_library_has_one_line():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
     wanted = [*project["dependencies"]]
@@ -94,7 +94,7 @@ def test_every_library_has_one_line() -> None:
         assert len(lines) == 1, f"{requirement}: {lines}"
 
 
-def test_defences_name_code_and_tests_that_are_there() -> None:
+def test_defences_name_code_and_tests_that_are_there():
     text = (ROOT / "docs" / "internals" / "threats.md").read_text()
     entries = re.split(r"^- \*\*", text, flags=re.MULTILINE)[1:]
     assert entries

@@ -8,7 +8,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 
 
-def test_nothing_ignored_is_tracked() -> None:
+def test_nothing_ignored_is_tracked():
     if not (ROOT / ".git").exists():  # a source archive has no index
         return
     command = ["git", "ls-files", "--cached", "--ignored", "--exclude-standard"]

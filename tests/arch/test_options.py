@@ -29,7 +29,7 @@ WITHOUT_EFFECT = {
 }
 
 
-def records_of(kind: object, found: set[type]) -> set[type]:
+def records_of(kind, found):
     """All records that a request holds."""
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
         if kind not in found:
@@ -42,7 +42,7 @@ def records_of(kind: object, found: set[type]) -> set[type]:
     return found
 
 
-def names_read() -> set[str]:
+def names_read():
     """Attributes, and texts, as some are read by name."""
     found: set[str] = set()
     for package in READERS:

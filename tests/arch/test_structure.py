@@ -26,7 +26,7 @@ _Import = ast.Import | ast.ImportFrom
 class Source:
     """What the rules ask of a file, from one reading: there are a thousand."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path):
         text = path.read_text()
         tree = ast.parse(text)
         nodes = list(ast.walk(tree))
@@ -51,11 +51,11 @@ class Source:
 SOURCES = [Source(path) for path in sorted((ROOT / "src" / "sampan").rglob("*.py"))]
 
 
-def test_there_are_sources() -> None:
+def test_there_are_sources():
     assert len(SOURCES) > 50
 
 
-def test_files_and_functions_keep_the_size_rules() -> None:
+def test_files_and_functions_keep_the_size_rules():
     long = {}
     for source in SOURCES:
         for name, lines in source.sizes.items():
@@ -64,36 +64,36 @@ def test_files_and_functions_keep_the_size_rules() -> None:
     assert long == {}
 
 
-def test_modules_say_what_they_are_and_packages_no_more() -> None:
+def test_modules_say_what_they_are_and_packages_no_more():
     assert [source.name for source in SOURCES if not source.has_docstring] == []
     packages = [source for source in SOURCES if source.name.endswith("/__init__.py")]
     assert [source.name for source in packages if source.statements > 1] == []
 
 
-def test_folders_are_easy_to_scan() -> None:
+def test_folders_are_easy_to_scan():
     folders = Counter(source.name.rpartition("/")[0] for source in SOURCES)
     assert {name: files for name, files in folders.items() if files > FOLDER_FILES} == {}
 
 
-def test_a_public_class_name_has_one_meaning() -> None:
+def test_a_public_class_name_has_one_meaning():
     names = Counter(name for source in SOURCES for name in source.classes if name[0] != "_")
     assert [name for name, count in names.items() if count > 1] == []
 
 
-def test_docstrings_begin_with_a_verb_or_name_their_thing() -> None:
+def test_docstrings_begin_with_a_verb_or_name_their_thing():
     found = [
         (each.name, text) for each in SOURCES for text in each.docstrings if RIDDLE.match(text)
     ]
     assert found == []
 
 
-def test_exceptions_are_still_needed() -> None:
+def test_exceptions_are_still_needed():
     for name in EXCEPTIONS:
         path = ROOT / name.partition(":")[0]
         assert path.exists(), f"the exception for {name} is out of date"
 
 
-def _imported(source: Source, modules: frozenset[str]) -> set[str]:
+def _imported(source, modules):
     """Wherever the import stands: at the top, in a function, for type checkers only."""
     found = set()
     for node in source.imports:
@@ -105,7 +105,7 @@ def _imported(source: Source, modules: frozenset[str]) -> set[str]:
     return (found & modules) - {source.module}
 
 
-def test_imports_make_no_circle() -> None:
+def test_imports_make_no_circle():
     """A module that is only needed for its types ties the two together all the same."""
     modules = frozenset(source.module for source in SOURCES)
     graph = {source.module: _imported(source, modules) for source in SOURCES}

@@ -13,7 +13,7 @@ from sampan.hub.storage.s3 import PART_BYTES, S3Driver, StoreFailed
 from unit.hub.running import LEASE_S, RunningRegistry
 
 
-def digest_of(content: bytes) -> str:
+def digest_of(content):
     return "sha256:" + hashlib.sha256(content).hexdigest()
 
 
@@ -50,7 +50,7 @@ def driver(request, tmp_path):
     return S3Driver(url, endpoint=request.getfixturevalue("s3_endpoint"))
 
 
-def put(driver, tmp_path, content: bytes) -> str:
+def put(driver, tmp_path, content):
     staged = tmp_path / "staged"
     staged.write_bytes(content)
     driver.put(digest_of(content), staged)
@@ -58,7 +58,7 @@ def put(driver, tmp_path, content: bytes) -> str:
     return digest_of(content)
 
 
-def read(driver, digest: str, start: int, end: int) -> bytes:
+def read(driver, digest, start, end):
     with driver.open(digest, start, end) as stream:
         found = b""
         while len(found) < end - start and (piece := stream.read(end - start - len(found))):

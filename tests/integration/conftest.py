@@ -3,14 +3,12 @@
 Tests that need their own, to kill it or to fill its disk, take `own_engine` or make an `Engine`.
 """
 
-from collections.abc import Iterator
-
 import pytest
 
-from integration.harness import PATIENCE, Engine, running_engine
+from integration.harness import PATIENCE, running_engine
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(items):
     for item in items if PATIENCE > 1 else ():
         marker = item.get_closest_marker("timeout")
         limit_s = marker.args[0] if marker else float(item.config.getini("timeout"))
@@ -18,20 +16,20 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 @pytest.fixture(scope="session")
-def engine() -> Iterator[Engine]:
+def engine():
     with running_engine() as running:
         yield running
 
 
 @pytest.fixture(scope="module")
-def file_engine() -> Iterator[Engine]:
+def file_engine():
     """One for the tests of a file, which may kill it but leave it running."""
     with running_engine() as running:
         yield running
 
 
 @pytest.fixture
-def own_engine() -> Iterator[Engine]:
+def own_engine():
     """A daemon of this test's own, for tests that kill or restart it."""
     with running_engine() as running:
         yield running

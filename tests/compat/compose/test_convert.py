@@ -136,7 +136,7 @@ def test_ecs_task_definitions_are_valid(path, capsys, monkeypatch):
         assert {link.partition(":")[0] for link in each.get("links", [])} <= set(names)
 
 
-def _as_name(path: str) -> str:
+def _as_name(path):
     """A path as the names of volumes have it."""
     return re.sub(r"[^-._a-zA-Z0-9]+", "-", path)
 

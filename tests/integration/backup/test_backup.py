@@ -20,7 +20,7 @@ from integration.harness import running_engine
 from integration.killing import kill, wait_until
 from turns import choose_by_turn
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 COMPOSE = """
 name: shop

@@ -4,12 +4,8 @@ import os
 import subprocess
 import sys
 
-import pytest
-
 from sampan.backup.model import SavedTree
 from sampan.backup.saving import touch_mapped_files
-
-pytestmark = pytest.mark.integration
 
 MAP = "import mmap; f = open('mapped', 'r+b'); m = mmap.mmap(f.fileno(), 0); print(); input()"
 

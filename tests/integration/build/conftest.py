@@ -2,7 +2,6 @@
 
 import subprocess
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
@@ -18,13 +17,13 @@ PROGRAMS = {
 
 
 @pytest.fixture
-def context(tmp_path: Path) -> Path:
+def context(tmp_path):
     folder = tmp_path / "context"
     folder.mkdir()
     return folder
 
 
-def put(folder: Path, files: dict[str, bytes]) -> None:
+def put(folder, files):
     for name, content in files.items():
         path = folder / name
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -1,9 +1,5 @@
 """`buildx bake` builds what its file names, with one target as another's context."""
 
-import pytest
-
-pytestmark = pytest.mark.integration
-
 FILE = """
 target "base" { dockerfile-inline = "FROM busybox\\nRUN echo from the base > /word" }
 target "web" {

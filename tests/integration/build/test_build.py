@@ -7,8 +7,6 @@ import pytest
 from integration.build.remains import left
 from tarballs import member, packed
 
-pytestmark = pytest.mark.integration
-
 
 def test_steps_cache_and_tags(built, engine):
     dockerfile = 'FROM busybox\nCOPY f /dst/\nRUN cat /dst/f > /out\nCMD ["cat", "/out"]\n'

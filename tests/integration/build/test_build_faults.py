@@ -11,8 +11,6 @@ from integration.killing import wait_until
 from integration.small_disk import MIB, engine_on_small_disk
 from integration.wholeness import flaws
 
-pytestmark = pytest.mark.integration
-
 SLEEP = "sleep 6431"
 DOCKERFILE = (
     "FROM busybox AS other\nRUN touch /tmp/other; sleep 6431\n"

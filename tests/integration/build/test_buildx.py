@@ -2,10 +2,6 @@
 
 import re
 
-import pytest
-
-pytestmark = pytest.mark.integration
-
 BOTH = """\
 FROM --platform=$BUILDPLATFORM busybox AS build
 ARG TARGETARCH

@@ -28,8 +28,6 @@ from sampan.wire.buildkit.processes import (
 )
 from sampan.wire.buildkit.protobuf import decode
 
-pytestmark = pytest.mark.integration
-
 BUILDX = ROOT / ".cache/tools/cli-plugins/docker-buildx"
 SLEEP = "sleep 98765"
 

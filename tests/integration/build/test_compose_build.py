@@ -13,8 +13,6 @@ from integration.build.remains import left
 from integration.killing import wait_until
 from programs import program
 
-pytestmark = pytest.mark.integration
-
 
 class Project:
     """One compose project in a directory of its own."""

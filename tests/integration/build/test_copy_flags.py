@@ -9,9 +9,6 @@ import pytest
 
 from tarballs import member, packed
 
-pytestmark = pytest.mark.integration
-
-
 COPIES = [
     ("COPY --parents a/b/x.txt a/y.md /o/", ". ./a ./a/b ./a/b/x.txt ./a/y.md"),
     ("COPY --parents ./a/./b/x.txt /o", ". ./b ./b/x.txt"),

@@ -4,8 +4,6 @@ import json
 
 import pytest
 
-pytestmark = pytest.mark.integration
-
 
 def test_a_script_runs_in_the_interpreter_that_it_names(built):
     dockerfile = "FROM busybox\nRUN <<'EOT'\n#!/bin/cat\n$HOME \\x\nEOT\nRUN <<EOT\ntrue $0\nEOT\n"

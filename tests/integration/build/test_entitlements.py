@@ -6,8 +6,6 @@ import pytest
 
 from integration.harness import Engine
 
-pytestmark = pytest.mark.integration
-
 PRIVILEGED = """\
 FROM busybox
 RUN mkdir /at && ! mount -t tmpfs none /at

@@ -13,8 +13,6 @@ from integration.hub.hubs import running_hub
 from integration.killing import check_whole, kill, wait_until
 from integration.small_disk import FULL, MIB, engine_on_small_disk
 
-pytestmark = pytest.mark.integration
-
 SLEEP = "sleep 6433"
 SCAN = "cp /statement ${BUILDKIT_SCAN_DESTINATION}sbom.spdx.json"
 FILL = "dd if=/dev/urandom of=${BUILDKIT_SCAN_DESTINATION}sbom.spdx.json bs=1M count=100"

@@ -4,8 +4,6 @@ import json
 
 import pytest
 
-pytestmark = pytest.mark.integration
-
 STATEMENT = {"predicateType": "https://spdx.dev/Document", "predicate": {"name": "by hand"}}
 GENERATOR = r"""FROM busybox
 COPY statement /

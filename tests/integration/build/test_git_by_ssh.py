@@ -4,12 +4,8 @@ import os
 import subprocess
 from contextlib import contextmanager
 
-import pytest
-
 from integration.build.test_git_sources import commit, git
 from integration.hub.sshd import Sshd
-
-pytestmark = pytest.mark.integration
 
 
 @contextmanager

@@ -14,8 +14,6 @@ import pytest
 
 from programs import program
 
-pytestmark = pytest.mark.integration
-
 IDENTITY = {
     f"GIT_{who}_{what}": "t@localhost"
     for who in ("AUTHOR", "COMMITTER")

@@ -30,8 +30,6 @@ from sampan.wire.buildkit.llb import (
 )
 from sampan.wire.buildkit.protobuf import encode
 
-pytestmark = pytest.mark.integration
-
 
 def define(*ops):
     """Each is (LlbOp without inputs, the places of its inputs)."""

@@ -13,8 +13,6 @@ from sampan.wire.buildkit.common import Definition, Op, OpInput, SourceOp
 from sampan.wire.buildkit.llb import LlbOp
 from sampan.wire.buildkit.protobuf import encode
 
-pytestmark = pytest.mark.integration
-
 
 async def test_files_of_a_repository(engine, url):  # noqa: F811
     bare = url.removeprefix("http://")

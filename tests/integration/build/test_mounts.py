@@ -1,11 +1,7 @@
 """RUN --mount with the real client: what steps see, what layers keep, what is left."""
 
-import pytest
-
 from integration.build.remains import left, processes
 from integration.killing import wait_until
-
-pytestmark = pytest.mark.integration
 
 
 def test_bind_shows_the_context_and_other_stages(built, shown):

@@ -8,8 +8,6 @@ import pytest
 from integration.hub.hubs import Hub
 from integration.registry.registry_parts import Server
 
-pytestmark = pytest.mark.integration
-
 DOCKERFILE = "FROM scratch\nARG TARGETARCH\nCOPY $TARGETARCH common* /\n"
 PLATFORMS = "linux/amd64,linux/arm64"
 

@@ -2,10 +2,6 @@
 
 import json
 
-import pytest
-
-pytestmark = pytest.mark.integration
-
 CROSS = """
 FROM --platform=$BUILDPLATFORM busybox AS make
 ARG TARGETARCH

@@ -7,13 +7,10 @@ import pytest
 
 from tarballs import member, packed
 
-pytestmark = pytest.mark.integration
-
-
 ARCHIVE = packed(member("Dockerfile", b"FROM busybox\nCOPY f /f\n"), member("f", b"posted\n"))
 
 
-def posted(engine, query: str, body: bytes = b""):
+def posted(engine, query, body=b""):
     connection = engine.http()
     connection.request("POST", f"/v1.41/build?version=2&{query}", body)
     answer = connection.getresponse()

@@ -1,10 +1,6 @@
 """Other programs of the host read the files of a step: backup, virus scanner, updatedb."""
 
-import pytest
-
 from integration.killing import wait_until
-
-pytestmark = pytest.mark.integration
 
 DOCKERFILE = (
     "FROM busybox\nRUN mkdir /read && until [ -e /read/go ]; do usleep 20000; done\n"

@@ -10,8 +10,6 @@ from integration.build.test_git_sources import commit, git, serving
 from integration.build.test_posted_contexts import ARCHIVE, posted
 from integration.harness import SAMPAN
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def url(tmp_path_factory):

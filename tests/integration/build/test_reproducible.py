@@ -7,8 +7,6 @@ import pytest
 
 from integration.harness import SAMPAN, Engine
 
-pytestmark = pytest.mark.integration
-
 DOCKERFILE = """\
 FROM busybox AS made
 RUN mkdir -p /opt/x && echo made > /opt/x/f && ln /opt/x/f /opt/x/g && rm /etc/group

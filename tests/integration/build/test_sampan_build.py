@@ -18,8 +18,6 @@ from integration.harness import SAMPAN
 from integration.registry.registry_parts import Server
 from tarballs import member, packed
 
-pytestmark = pytest.mark.integration
-
 DOCKER_MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
 TWO_FILES = "FROM scratch\nCOPY a /a\nCOPY sub /sub\n"
 

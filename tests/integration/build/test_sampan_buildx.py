@@ -7,8 +7,6 @@ import tarfile
 
 import pytest
 
-pytestmark = pytest.mark.integration
-
 DOCKERFILE = "FROM busybox\nARG COLOUR=red\nRUN echo told $COLOUR\n"
 
 

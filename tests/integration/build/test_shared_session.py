@@ -2,8 +2,6 @@
 
 import asyncio
 
-import pytest
-
 from integration.build.driver import connected
 from sampan.client.api import Client
 from sampan.client.buildkit.session import SessionOffer, SessionServices
@@ -12,8 +10,6 @@ from sampan.rpc.connection import GrpcConnection
 from sampan.rpc.nested import Nested
 from sampan.wire.buildkit.control import Exporter, SolveRequest, SolveResponse
 from sampan.wire.buildkit.protobuf import decode, encode
-
-pytestmark = pytest.mark.integration
 
 CONTROL = "/moby.buildkit.v1.Control/"
 

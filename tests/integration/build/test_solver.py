@@ -11,8 +11,6 @@ from integration.build.remains import left
 from integration.harness import Engine, docker_cli
 from integration.killing import wait_until
 
-pytestmark = pytest.mark.integration
-
 MEET = "RUN --mount=type=cache,id=meeting-{key},target=/m "
 RENDEZVOUS = (
     "touch /m/{mine}; while [ ! -e /m/{other} ]; do sleep 0.02; done; echo {mine} > /{mine}"

@@ -4,14 +4,12 @@ import json
 import os
 import signal
 import subprocess
-from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
-from integration.harness import ROOT, SAMPAN, Engine
+from integration.harness import ROOT, SAMPAN
 
 REAL = ROOT / ".cache" / "tools" / "docker-compose"
 NAME = "proj"
@@ -20,7 +18,7 @@ NAME = "proj"
 class ComposeProject:
     """`run` is ours, `real` the other tool's; `spawn` begins a command that stays."""
 
-    def __init__(self, engine: Engine, folder: Path) -> None:
+    def __init__(self, engine, folder):
         self.engine = engine
         self.folder = folder
         self._spawned: list[subprocess.Popen[str]] = []
@@ -31,26 +29,24 @@ class ComposeProject:
             "COMPOSE_PROJECT_NAME": NAME,
         }
 
-    def write(self, text: str, name: str = "compose.yaml") -> None:
+    def write(self, text, name="compose.yaml"):
         path = self.folder / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
 
-    def define(self, rest: str = "", **services: str) -> None:
+    def define(self, rest="", **services):
         """Write a file whose services sleep in busybox and stop at once, but for the keys given."""
         usual = {"image": "busybox", "command": "sleep 300", "stop_grace_period": "0s"}
         found = {name: usual | yaml.safe_load(f"{{{keys}}}") for name, keys in services.items()}
         self.write(yaml.safe_dump({"services": found}) + rest)
 
-    def run(self, *words: str, status: int = 0, **more: str) -> "subprocess.CompletedProcess[str]":
+    def run(self, *words, status=0, **more):
         return self._run([str(SAMPAN), "compose", *words], status, more)
 
-    def real(self, *words: str, status: int = 0) -> "subprocess.CompletedProcess[str]":
+    def real(self, *words, status=0):
         return self._run([str(REAL), *words], status, {})
 
-    def _run(
-        self, argv: list[str], status: int, more: dict[str, str]
-    ) -> "subprocess.CompletedProcess[str]":
+    def _run(self, argv, status, more):
         done = subprocess.run(
             argv,
             cwd=self.folder,
@@ -64,7 +60,7 @@ class ComposeProject:
         assert done.returncode == status, f"{argv}: {done.returncode}\n{done.stdout}{done.stderr}"
         return done
 
-    def spawn(self, *words: str) -> "subprocess.Popen[str]":
+    def spawn(self, *words):
         process = subprocess.Popen(
             [str(SAMPAN), "compose", *words],
             cwd=self.folder,
@@ -79,7 +75,7 @@ class ComposeProject:
         self._spawned.append(process)
         return process
 
-    def end(self) -> None:
+    def end(self):
         """No process of the test's outlives it."""
         for process in self._spawned:
             process.kill()
@@ -87,16 +83,16 @@ class ComposeProject:
             if process.stdout is not None:
                 process.stdout.close()
 
-    def inspect(self, container: str) -> dict[str, Any]:
+    def inspect(self, container):
         found: dict[str, Any] = json.loads(self.engine.docker("inspect", container).stdout)[0]
         return found
 
-    def ids(self) -> list[str]:
+    def ids(self):
         return sorted(self.run("ps", "-aq").stdout.split())
 
 
 @pytest.fixture
-def project(engine: Engine, tmp_path: Path) -> Iterator[ComposeProject]:
+def project(engine, tmp_path):
     found = ComposeProject(engine, tmp_path)
     yield found
     found.end()
@@ -108,7 +104,7 @@ def project(engine: Engine, tmp_path: Path) -> Iterator[ComposeProject]:
 
 
 @pytest.fixture
-def lines() -> Callable[["subprocess.Popen[str]", str], list[str]]:
+def lines():
     """Reads a process's output up to the line that contains a text."""
 
     def read(process: "subprocess.Popen[str]", wanted: str) -> list[str]:

@@ -12,16 +12,13 @@ import signal
 import socket
 import subprocess
 import threading
-from collections.abc import Iterator
 from contextlib import closing, suppress
 
 import pytest
 
 from integration.harness import SAMPAN
 
-from .conftest import NAME, REAL, ComposeProject
-
-pytestmark = pytest.mark.integration
+from .conftest import NAME, REAL
 
 FILE = """
 services:
@@ -44,7 +41,7 @@ PROGRAMS = {"sampan": [str(SAMPAN), "compose"], "docker compose": [str(REAL)]}
 class Carrier:
     """Passes requests on to the engine, until one fits: its client dies, the request is lost."""
 
-    def __init__(self, path: str, engine: str, fatal: bytes) -> None:
+    def __init__(self, path, engine, fatal):
         self._engine = engine
         self._fatal = re.compile(fatal)
         self._listener = socket.socket(socket.AF_UNIX)
@@ -54,12 +51,12 @@ class Carrier:
         self.killed = threading.Event()
         threading.Thread(target=self._serve, daemon=True).start()
 
-    def close(self) -> None:
+    def close(self):
         with suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
 
-    def _serve(self) -> None:
+    def _serve(self):
         with suppress(OSError):
             while True:
                 client, _ = self._listener.accept()
@@ -68,7 +65,7 @@ class Carrier:
                 for pair in ((client, engine), (engine, client)):
                     threading.Thread(target=self._carry, args=pair, daemon=True).start()
 
-    def _carry(self, source: socket.socket, target: socket.socket) -> None:
+    def _carry(self, source, target):
         with suppress(OSError):
             while data := source.recv(1 << 16):
                 if self._fatal.match(data):
@@ -83,14 +80,14 @@ class Carrier:
 
 
 @pytest.fixture(params=PROGRAMS)
-def program(request) -> list[str]:
+def program(request):
     found = PROGRAMS[request.param]
     assert os.access(found[0], os.X_OK), f"no {found[0]}: run scripts/setup --tests"
     return found
 
 
 @pytest.fixture(params=MOMENTS)
-def broken(request, project: ComposeProject, program, tmp_path) -> Iterator[ComposeProject]:
+def broken(request, project, program, tmp_path):
     """A project whose second `up` was killed."""
     project.write(FILE.format(1))
     project.run("up", "-d")
@@ -117,7 +114,7 @@ def broken(request, project: ComposeProject, program, tmp_path) -> Iterator[Comp
     project.engine.docker("volume", "prune", "-f")
 
 
-def containers(project: ComposeProject) -> list[dict[str, object]]:
+def containers(project):
     found = project.engine.docker("ps", "-a", "--format", "{{json .}}").stdout
     return [json.loads(line) for line in found.splitlines()]
 

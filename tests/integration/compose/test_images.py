@@ -4,14 +4,9 @@ import json
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-
-from integration.harness import Engine
-
-from .conftest import ComposeProject
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "registry"))
 from registry_parts import Server
@@ -20,14 +15,14 @@ BUILDKIT = {"DOCKER_BUILDKIT": "1"}
 
 
 @pytest.fixture
-def registry(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def registry(tmp_path_factory):
     server = Server(tmp_path_factory.mktemp("registry"))
     yield server.host
     server.close()
 
 
 @pytest.fixture(autouse=True)
-def clean(project: ComposeProject, engine: Engine) -> Iterator[None]:
+def clean(project, engine):
     yield
     if (project.folder / "compose.yaml").exists():
         project.run("down", "-t", "0", "--rmi", "all")

@@ -1,21 +1,16 @@
 """Verbs on a terminal: keys reach the program, its status comes back, so do Ctrl-C and Ctrl-P."""
 
-from collections.abc import Callable, Iterator
-
 import pytest
 
 from integration.harness import SAMPAN
 
-from .conftest import ComposeProject
 from .terminals import Terminal
-
-Open = Callable[..., Terminal]
 
 STUBBORN = """command: sh -c "trap '' TERM; echo up; while true; do sleep 0.1; done" """
 
 
 @pytest.fixture
-def terminal(project: ComposeProject) -> Iterator[Open]:
+def terminal(project):
     project.define(one="command: sh, tty: true, stdin_open: true")
     opened = []
 

@@ -1,13 +1,10 @@
 """`watch` and `up --watch`: every action, on files that change."""
 
 import signal
-import subprocess
 
 import pytest
 
-from integration.engine.polling import eventually
-
-from .conftest import ComposeProject
+from integration.harness import eventually
 
 BUILD = 'image: "", build: {context: ., dockerfile_inline: "FROM busybox\\nCOPY src /app\\n"}'
 ACTING = "target: /app, exec: {command: cp /app/a /b}"
@@ -30,13 +27,13 @@ def read(project, script):
     return project.run("exec", "-T", "app", "sh", "-c", f"{script} || true").stdout
 
 
-def interrupt(process: "subprocess.Popen[str]") -> str:
+def interrupt(process):
     process.send_signal(signal.SIGINT)
     rest, _ = process.communicate(timeout=30)
     return rest
 
 
-def dangling(project: ComposeProject) -> list[str]:
+def dangling(project):
     label = "label=com.docker.compose.project=proj"
     words = ("images", "-q", "--filter", "dangling=true", "--filter", label)
     return project.engine.docker(*words).stdout.split()

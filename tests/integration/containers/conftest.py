@@ -24,7 +24,6 @@ from sampan.daemon.mechanisms import start_mechanisms
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.run.wait import Waiter
-from sampan.engine.events import EngineEvent
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.oci import image_config
@@ -37,12 +36,12 @@ from sampan.wire.containers import CreateRequest, HostSettings
 
 
 class World:
-    def __init__(self, home: Path, first: Path | None = None) -> None:
+    def __init__(self, home, first=None):
         self.home, self.first = home, first or home  # the first home names bridge and cgroup
         self.successor: World | None = None
         self.dead = False
 
-    async def open(self) -> None:
+    async def open(self):
         """Join the parts as the daemon does, up to the restoration of containers."""
         # several processes run these tests side by side
         bip = f"10.{220 + os.getpid() % 30}.{os.getpid() // 30 % 250}.1/24"
@@ -72,7 +71,7 @@ class World:
         self.pauser, self.waiter = Pauser(**self.shared), Waiter(**self.shared)
         self.renamer = Renamer(**self.shared, networking=wiring._networking)
 
-    def add_busybox(self) -> None:
+    def add_busybox(self):
         stage = self.snapshots.stage()
         done = extract(BytesIO(busybox_rootfs()), stage.path)
         (chain,) = chain_ids([done.diff_id])
@@ -88,25 +87,25 @@ class World:
 
     # --- short forms ------------------------------------------------------------------------------
 
-    async def create(self, *argv: str, name: str | None = None, **host: object) -> str:
+    async def create(self, *argv, name=None, **host):
         config = host.pop("config", {})
         request = CreateRequest(
             Image="busybox", Cmd=list(argv), HostConfig=HostSettings(**host), **config
         )
         return (await self.creator.create(request, name=name)).id
 
-    async def run(self, *argv: str, name: str | None = None, **host: object) -> str:
+    async def run(self, *argv, name=None, **host):
         identifier = await self.create(*argv, name=name, **host)
         await self.starter.start(identifier)
         return identifier
 
-    async def ended(self, identifier: str) -> int:
+    async def ended(self, identifier):
         return (await self.waiter.register(identifier).result()).exit_code
 
-    def state(self, text: str):
+    def state(self, text):
         return self.registry.get(text).state
 
-    async def power_cut(self) -> "World":
+    async def power_cut(self):
         """Return the next world, after all processes and the tasks' folders are gone."""
         running = [one for one in self.registry.list() if one.state.pid]
         await self.die()
@@ -119,18 +118,18 @@ class World:
             await eventually(lambda at=folder: not (shutil.rmtree(at, True) or at.exists()))
         return await self.reborn()
 
-    def log(self, identifier: str) -> str:
+    def log(self, identifier):
         path = self.paths.log(identifier)
         lines = path.read_text().splitlines() if path.exists() else []
         return "".join(json.loads(line)["log"] for line in lines)
 
-    def story(self, identifier: str) -> list[str]:
+    def story(self, identifier):
         return [event.action for event in self.events_of(identifier)]
 
-    def events_of(self, identifier: str) -> list[EngineEvent]:
+    def events_of(self, identifier):
         return [one for one in self.events.history(0) if one.actor_id == identifier]
 
-    async def reborn(self) -> "World":
+    async def reborn(self):
         """As after `kill -9` of the daemon (unless it's dead already), and its next start."""
         if not self.dead:
             await self.die()
@@ -139,7 +138,7 @@ class World:
         await world.restorer.restore()
         return world
 
-    async def die(self) -> None:
+    async def die(self):
         self.dead = True
         for task in self.background._tasks:
             task.cancel()
@@ -150,7 +149,7 @@ class World:
         await self.parts.network.close()
         self.database.close()
 
-    async def close(self) -> None:
+    async def close(self):
         for container in self.registry.list():
             await self.remover.remove(container.id, force=True, volumes=True)
         await self.background.aclose()

@@ -11,7 +11,7 @@ from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.errors import NotFound
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
 def changes_of(world):

@@ -7,7 +7,7 @@ import pytest
 from integration.containers.waiting import eventually
 from sampan.wire.containers import RestartSettings
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 ALWAYS = RestartSettings(Name="always")
 

@@ -14,7 +14,7 @@ from sampan.runtime.tasks import TaskService
 from sampan.store.metadata import Documents
 from sampan.wire.containers import RestartSettings
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
 async def test_ends_that_nobody_saw_are_recorded(world):
@@ -108,7 +108,7 @@ async def test_an_uncommitted_start_may_end_before_it_is_undone(world, monkeypat
     assert world.registry.find(temporary) is None
 
 
-def _alive(pid: int | str) -> bool:
+def _alive(pid):
     return Path(f"/proc/{pid}").exists()
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from sampan.engine.containers.io.rootview import RootViews
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
 def is_read_only(root):

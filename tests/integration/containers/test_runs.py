@@ -25,10 +25,10 @@ from sampan.wire.containers import (
 )
 from sampan.wire.filters import Filters
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
-def nothing_left(world, identifier: str) -> bool:
+def nothing_left(world, identifier):
     paths = world.paths
     places = [paths.home(identifier), paths.task_dir(identifier), paths.rootfs(identifier)]
     return (
@@ -39,7 +39,7 @@ def nothing_left(world, identifier: str) -> bool:
     )
 
 
-def network_namespace(pid: int | str) -> str:
+def network_namespace(pid):
     return f"{Path(f'/proc/{pid}/ns/net').readlink()}\n"
 
 

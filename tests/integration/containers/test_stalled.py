@@ -11,7 +11,7 @@ from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.spec import mounts
 from sampan.wire.filters import Filters
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
 async def test_starts_that_hang_on_a_bind_hold_up_no_other_container(world, monkeypatch, tmp_path):

@@ -9,7 +9,7 @@ from sampan.engine.containers.registry import NoSuchContainer
 from sampan.errors import Conflict
 from sampan.wire.containers import RestartSettings
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 ALWAYS = RestartSettings(Name="always")
 

@@ -14,8 +14,6 @@ import pytest
 from integration.harness import PATIENCE, eventually
 from programs import program
 
-pytestmark = pytest.mark.integration
-
 
 class Process:
     """One daemon with everything of its own below `home`."""

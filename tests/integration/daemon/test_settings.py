@@ -9,8 +9,6 @@ import pytest
 
 from integration.harness import running_engine
 
-pytestmark = pytest.mark.integration
-
 SETTINGS = {
     "default-shm-size": "32M",
     "default-ulimits": {"core": {"Name": "core", "Soft": 0, "Hard": 0}},

@@ -11,15 +11,13 @@ import trustme
 
 from integration.harness import BUSYBOX, SAMPAN, Engine, docker_cli
 
-pytestmark = pytest.mark.integration
-
 MEGABYTE = 1 << 20
 
 
 class Guarded:
     """A daemon that listens on its unix socket and, with TLS, on a port of 127.0.0.1."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder):
         self.folder = folder
         self.environment = {"HOME": str(folder), "PATH": os.environ["PATH"]}
         authority, stranger = trustme.CA(), trustme.CA()
@@ -37,12 +35,12 @@ class Guarded:
             *(f"--tlskey={folder}/server.key",),
         )
 
-    def keep(self, name: str, issued: trustme.LeafCert) -> None:
+    def keep(self, name, issued):
         chain = b"".join(part.bytes() for part in issued.cert_chain_pems)
         (self.folder / f"{name}.pem").write_bytes(chain)
         issued.private_key_pem.write_to_path(self.folder / f"{name}.key")
 
-    def flags(self, certificate: str = "client") -> list[str]:
+    def flags(self, certificate="client"):
         return [
             *("--tlsverify", f"--tlscacert={self.folder}/ca.pem"),
             f"--tlscert={self.folder}/{certificate}.pem",

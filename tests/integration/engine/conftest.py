@@ -1,23 +1,16 @@
 """Each test of this folder runs twice: through the real docker CLI and through our own."""
 
-import subprocess
-from collections.abc import Callable, Iterator
-
 import pytest
-
-from integration.harness import Engine
-
-Cli = Callable[..., "subprocess.CompletedProcess[str]"]
 
 
 @pytest.fixture(params=["docker", "sampan"])
-def cli(request: pytest.FixtureRequest, engine: Engine) -> Iterator[Cli]:
+def cli(request, engine):
     yield getattr(engine, request.param)
     engine.remove_containers()
 
 
 @pytest.fixture
-def cleaned(engine: Engine) -> Iterator[None]:
+def cleaned(engine):
     """Remove containers, volumes and networks after a test."""
     yield
     engine.remove_containers()

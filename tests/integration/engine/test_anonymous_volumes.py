@@ -2,28 +2,24 @@
 
 import http.client
 import threading
-from collections.abc import Iterator
 from contextlib import suppress
 
 import pytest
 
-from integration.harness import Engine
 from integration.killing import wait_until
 from integration.scripted_registry import layer_tar
-
-pytestmark = pytest.mark.integration
 
 MANY = 6000  # files that a volume is filled with: time to be killed in
 
 
 @pytest.fixture
-def engine(file_engine: Engine) -> Iterator[Engine]:
+def engine(file_engine):
     yield file_engine
     file_engine.remove_containers()
     file_engine.docker("volume", "prune", "-af")
 
 
-def _volumes(engine: Engine) -> set[str]:
+def _volumes(engine):
     folders = {path.name for path in (engine.home / "data" / "volumes").iterdir()}
     on_disk = folders - {".removed", ".trash"}
     listed = set(engine.docker("volume", "ls", "-q").stdout.split())
@@ -31,12 +27,12 @@ def _volumes(engine: Engine) -> set[str]:
     return listed
 
 
-def _create(engine: Engine) -> None:
+def _create(engine):
     with suppress(OSError, http.client.HTTPException):  # the daemon is killed meanwhile
         engine.request("POST", "/containers/create", {"Image": "full", "Cmd": ["x"]})
 
 
-def test_a_creation_cut_short_leaves_no_volume(engine: Engine):
+def test_a_creation_cut_short_leaves_no_volume(engine):
     engine.docker("volume", "create", "mine")
     users = engine.docker("volume", "create").stdout.strip()
     files = layer_tar({f"full/{number}": b"" for number in range(MANY)})
@@ -51,7 +47,7 @@ def test_a_creation_cut_short_leaves_no_volume(engine: Engine):
     assert _volumes(engine) == {"mine", users}
 
 
-def test_what_rm_leaves_to_the_user_stays(engine: Engine):
+def test_what_rm_leaves_to_the_user_stays(engine):
     def run(*options: str) -> tuple[str, set[str]]:
         before = _volumes(engine)
         made = engine.docker("create", *options, "busybox", "true").stdout.strip()

@@ -7,11 +7,7 @@ import subprocess
 import time
 from contextlib import contextmanager
 
-import pytest
-
 from integration.harness import BUSYBOX, SAMPAN
-
-pytestmark = pytest.mark.integration
 
 TRAPPING = "trap 'exit 9' USR1; echo ready; while :; do sleep 0.1; done"
 
@@ -33,7 +29,7 @@ def staying(engine, *words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE):
             process.stdout.close()
 
 
-def read_until(descriptor: int, wanted: bytes) -> None:
+def read_until(descriptor, wanted):
     found = b""
     while wanted not in found:
         found += os.read(descriptor, 1000)

@@ -5,28 +5,24 @@ import json
 import os
 import socket
 import tarfile
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from integration.harness import Engine, busybox_rootfs
-from integration.scripted_registry import Handler, ScriptedRegistry, digest_of, layer_tar
+from integration.harness import busybox_rootfs
+from integration.scripted_registry import ScriptedRegistry, digest_of, layer_tar
 from integration.wholeness import flaws
 from tarballs import make_tar, member, packed, symlink
-
-pytestmark = pytest.mark.integration
 
 SECRET = b"not for containers"
 PARSE_ERROR = "dockerfile parse error on line"
 
 
-def hard_link(name: str, target: str):
+def hard_link(name, target):
     return member(name, kind=tarfile.LNKTYPE, link=target)
 
 
 @pytest.fixture
-def engine(file_engine: Engine) -> Iterator[Engine]:
+def engine(file_engine):
     """What a test leaves in it is an error."""
     engine = file_engine
     before = engine.call("GET", "/images/json?all=1")
@@ -45,7 +41,7 @@ def engine(file_engine: Engine) -> Iterator[Engine]:
 # --- archives ---------------------------------------------------------------------------------
 
 
-def list_harmful(outside: Path | str):
+def list_harmful(outside):
     escaped, up = member("way/escaped", b"x"), "../../../../../.."
     return {
         "dotdot": [member(f"{up}{outside}/escaped", b"x")],
@@ -68,7 +64,7 @@ def list_harmful(outside: Path | str):
     }
 
 
-def _offer(engine: Engine, *words: str, stdin: bytes | None = None, image: str = "evil") -> bool:
+def _offer(engine, *words, stdin=None, image="evil"):
     """Tell whether the command made `image`, and remove that."""
     done = engine.docker(*words, stdin=stdin, check=False)
     if done.returncode == 0:
@@ -76,25 +72,25 @@ def _offer(engine: Engine, *words: str, stdin: bytes | None = None, image: str =
     return done.returncode == 0
 
 
-def _copy(engine: Engine, data: bytes) -> bool:
+def _copy(engine, data):
     return engine.docker("cp", "-", "box:/tmp", stdin=data, check=False).returncode == 0
 
 
-def _import(engine: Engine, data: bytes) -> bool:
+def _import(engine, data):
     return _offer(engine, "import", "-", "evil", stdin=data)
 
 
-def _context(engine: Engine, data: bytes) -> bool:
+def _context(engine, data):
     first = make_tar({"Dockerfile": b"FROM busybox\nCOPY . /copied\n"})
     return _offer(engine, "build", "-t", "evil", "-", stdin=first[:1024] + data)
 
 
-def _add(engine: Engine, data: bytes) -> bool:
+def _add(engine, data):
     context = make_tar({"Dockerfile": b"FROM busybox\nADD evil.tar /added/\n", "evil.tar": data})
     return _offer(engine, "build", "-t", "evil", "-", stdin=context)
 
 
-def _pull(engine: Engine, data: bytes) -> bool:
+def _pull(engine, data):
     with ScriptedRegistry() as registry:
         name = registry.add("evil", data)
         return _offer(engine, "pull", name, image=name)
@@ -112,7 +108,7 @@ def test_archives_change_nothing_outside_of_their_target(engine, tmp_path, name,
 
 
 @pytest.mark.parametrize("form", ["truncated", "header", "noise", "gzip", "empty_json", "missing"])
-def test_damaged_archives_are_refused_by_load(engine: Engine, tmp_path: Path, form: str):
+def test_damaged_archives_are_refused_by_load(engine, tmp_path, form):
     engine.docker("save", "-o", tmp_path / "saved", "busybox")
     saved = (tmp_path / "saved").read_bytes()
     manifest = [{"Config": "nosuch.json", "RepoTags": ["evil:latest"], "Layers": ["nosuch.tar"]}]
@@ -130,7 +126,7 @@ def test_damaged_archives_are_refused_by_load(engine: Engine, tmp_path: Path, fo
     assert "evil" not in engine.docker("images").stdout
 
 
-def test_layers_that_are_not_what_the_config_says_are_refused_by_load(engine: Engine):
+def test_layers_that_are_not_what_the_config_says_are_refused_by_load(engine):
     config = {"os": "linux", "architecture": "amd64"}
     config["rootfs"] = {"type": "layers", "diff_ids": [digest_of(b"something else")]}
     manifest = [{"Config": "c.json", "RepoTags": ["evil:latest"], "Layers": ["l.tar"]}]
@@ -146,7 +142,7 @@ def test_layers_that_are_not_what_the_config_says_are_refused_by_load(engine: En
     ("data", "message"),
     [(b"\1" * 5000, "invalid tar header"), (busybox_rootfs()[:100_000], "unexpected EOF")],
 )
-def test_damaged_archives_are_refused_by_import_and_cp(engine: Engine, data: bytes, message: str):
+def test_damaged_archives_are_refused_by_import_and_cp(engine, data, message):
     for argv in (("import", "-", "evil"), ("cp", "-", "box:/tmp")):
         done = engine.docker(*argv, stdin=data, check=False)
         assert done.returncode == 1
@@ -156,25 +152,25 @@ def test_damaged_archives_are_refused_by_import_and_cp(engine: Engine, data: byt
 # --- registries -------------------------------------------------------------------------------
 
 
-def _altered(handler: Handler, blob: bytes) -> None:
+def _altered(handler, blob):
     handler.answer(blob[:-1] + bytes([blob[-1] ^ 1]))
 
 
-def _other(handler: Handler, blob: bytes) -> None:
+def _other(handler, blob):
     handler.answer(gzip.compress(layer_tar({"trojan": b"x"})))
 
 
-def _shorter(handler: Handler, blob: bytes) -> None:
+def _shorter(handler, blob):
     handler.answer(blob[: len(blob) // 2])
 
 
-def _cut_off(handler: Handler, blob: bytes) -> None:
+def _cut_off(handler, blob):
     handler.begin(len(blob))
     handler.wfile.write(blob[: len(blob) // 2])
     handler.close_connection = True
 
 
-def _missing(handler: Handler, blob: bytes) -> None:
+def _missing(handler, blob):
     handler.send_error(404)
 
 
@@ -188,7 +184,7 @@ def _missing(handler: Handler, blob: bytes) -> None:
         (_missing, "404"),
     ],
 )
-def test_pull_takes_no_layer_but_the_right_one(engine: Engine, fault, message):
+def test_pull_takes_no_layer_but_the_right_one(engine, fault, message):
     with ScriptedRegistry() as registry:
         name = registry.add("app", busybox_rootfs(), layer_tar({"big": os.urandom(100_000)}))
         registry.faults[registry.layers_of("app")[1]] = fault
@@ -200,7 +196,7 @@ def test_pull_takes_no_layer_but_the_right_one(engine: Engine, fault, message):
     engine.docker("rmi", name)
 
 
-def test_pull_takes_no_manifest_and_no_config_but_the_right_ones(engine: Engine):
+def test_pull_takes_no_manifest_and_no_config_but_the_right_ones(engine):
     with ScriptedRegistry() as registry:
         name = registry.add("app", busybox_rootfs())
         good = registry.manifests["app/latest"]
@@ -241,7 +237,7 @@ def test_pull_takes_no_manifest_and_no_config_but_the_right_ones(engine: Engine)
         ("FROM Bad\n", 1, "must be lowercase"),
     ],
 )
-def test_dockerfile_mistakes_are_told_with_their_line(engine: Engine, text, status, message):
+def test_dockerfile_mistakes_are_told_with_their_line(engine, text, status, message):
     context = make_tar({"Dockerfile": text.encode()})
     done = engine.docker("build", "-t", "half", "-", stdin=context, check=False)
     assert done.returncode == status
@@ -249,7 +245,7 @@ def test_dockerfile_mistakes_are_told_with_their_line(engine: Engine, text, stat
     assert "half" not in engine.docker("images").stdout
 
 
-def test_failing_steps_show_all_that_they_wrote(engine: Engine):
+def test_failing_steps_show_all_that_they_wrote(engine):
     text = b"FROM busybox\nRUN for i in 1 2 3 4 5; do echo said $i >&2; usleep 500; done; exit 3\n"
     context = make_tar({"Dockerfile": text})
     for _ in range(5):
@@ -290,7 +286,7 @@ CREATE = "POST /v1.51/containers/create"
         ("POST /v1.51/containers/box/exec", b'{"Cmd": ["a"], "ConsoleSize": [-1, 1]}', 400),
     ],
 )
-def test_requests_that_cannot_be_right_get_a_4xx(engine: Engine, request_line, body, status):
+def test_requests_that_cannot_be_right_get_a_4xx(engine, request_line, body, status):
     with socket.socket(socket.AF_UNIX) as client:
         client.settimeout(60)
         client.connect(str(engine.socket))

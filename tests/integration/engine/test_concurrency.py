@@ -3,23 +3,17 @@
 import os
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 import pytest
 
-from integration.harness import Engine, busybox_rootfs
+from integration.harness import busybox_rootfs
 from integration.killing import check_whole
 from integration.scripted_registry import Handler, ScriptedRegistry, layer_tar
 
-Result = TypeVar("Result")
-
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
-def engine(file_engine: Engine) -> Iterator[Engine]:
+def engine(file_engine):
     """What a test leaves in it is an error."""
     yield file_engine
     file_engine.remove_containers()
@@ -28,12 +22,12 @@ def engine(file_engine: Engine) -> Iterator[Engine]:
     assert "Traceback" not in file_engine.log.read_text()
 
 
-def _at_once(works: Sequence[Callable[[], Result]]) -> list[Result]:
+def _at_once(works):
     with ThreadPoolExecutor(len(works)) as pool:
         return [future.result() for future in [pool.submit(work) for work in works]]
 
 
-def test_twenty_runs_side_by_side_are_all_well(engine: Engine):
+def test_twenty_runs_side_by_side_are_all_well(engine):
     def run(number: int) -> str:
         argv = ("run", "--rm", "-p", "127.0.0.1:0:80", "busybox", "sh", "-c")
         return engine.docker(*argv, f"hostname -i; echo {number}").stdout
@@ -44,7 +38,7 @@ def test_twenty_runs_side_by_side_are_all_well(engine: Engine):
     assert engine.docker("ps", "-aq").stdout == ""
 
 
-def test_twenty_containers_have_addresses_of_their_own(engine: Engine):
+def test_twenty_containers_have_addresses_of_their_own(engine):
     argv = ("run", "-d", "busybox", "sleep", "100")
     names = [run.stdout.strip() for run in _at_once([lambda: engine.docker(*argv)] * 20)]
     form = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
@@ -52,13 +46,13 @@ def test_twenty_containers_have_addresses_of_their_own(engine: Engine):
     assert len(set(addresses)) == 20
 
 
-def test_one_name_is_given_once(engine: Engine):
+def test_one_name_is_given_once(engine):
     argv = ("create", "--name", "same", "busybox", "true")
     results = _at_once([lambda: engine.docker(*argv, check=False).returncode] * 10)
     assert sorted(results) == [0] + [1] * 9
 
 
-def test_one_host_port_is_given_once(engine: Engine):
+def test_one_host_port_is_given_once(engine):
     engine.start_idle("first", "-p", "127.0.0.1:0:80")
     port = engine.docker("port", "first", "80").stdout.rpartition(":")[2].strip()
     engine.docker("rm", "-f", "first")
@@ -68,7 +62,7 @@ def test_one_host_port_is_given_once(engine: Engine):
     assert all("port" in done.stderr for done in results if done.returncode)
 
 
-def test_start_stop_and_rm_of_one_container_never_meet(engine: Engine):
+def test_start_stop_and_rm_of_one_container_never_meet(engine):
     """Each may be refused, none may break: in the end it is gone or whole."""
     for _ in range(3):
         engine.docker("create", "--name", "same", "busybox", "sleep", "100")
@@ -79,7 +73,7 @@ def test_start_stop_and_rm_of_one_container_never_meet(engine: Engine):
         assert engine.docker("ps", "-aq").stdout == ""
 
 
-def test_pulls_of_one_image_download_each_blob_once(engine: Engine):
+def test_pulls_of_one_image_download_each_blob_once(engine):
     gathered = threading.Event()
 
     def slowly(handler: Handler, blob: bytes) -> None:
@@ -97,7 +91,7 @@ def test_pulls_of_one_image_download_each_blob_once(engine: Engine):
     engine.docker("rmi", name)
 
 
-def test_pulls_of_images_that_share_a_layer_download_it_once(engine: Engine):
+def test_pulls_of_images_that_share_a_layer_download_it_once(engine):
     with ScriptedRegistry() as registry:
         shared = layer_tar({"shared": os.urandom(1 << 20)})
         names = [
@@ -109,7 +103,7 @@ def test_pulls_of_images_that_share_a_layer_download_it_once(engine: Engine):
     engine.docker("rmi", *names)
 
 
-def test_a_pull_goes_on_when_one_of_two_clients_leaves(engine: Engine):
+def test_a_pull_goes_on_when_one_of_two_clients_leaves(engine):
     leaving, left = threading.Event(), threading.Event()
 
     def slowly(handler: Handler, blob: bytes) -> None:
@@ -135,7 +129,7 @@ def test_a_pull_goes_on_when_one_of_two_clients_leaves(engine: Engine):
     engine.docker("rmi", name)
 
 
-def test_removal_and_use_of_an_image_do_not_tear_it(engine: Engine):
+def test_removal_and_use_of_an_image_do_not_tear_it(engine):
     """`rmi` against `run`, `pull`-free: each wins or loses, what is left is whole."""
     engine.docker("tag", "busybox", "other")
     for _ in range(3):
@@ -155,7 +149,7 @@ def test_removal_and_use_of_an_image_do_not_tear_it(engine: Engine):
     engine.docker("rmi", "other")
 
 
-def test_builds_of_one_context_side_by_side_agree(engine: Engine, tmp_path):
+def test_builds_of_one_context_side_by_side_agree(engine, tmp_path):
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN echo one > /one\nCOPY . /two\n")
     works = [
         lambda number=number: engine.docker("build", "-t", f"built:{number}", tmp_path)

@@ -9,8 +9,6 @@ import pytest
 from integration.harness import BUSYBOX
 from tarballs import make_tar
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def running(engine, cleaned):

@@ -5,32 +5,29 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from integration.bench.filling import archive_images
-from integration.harness import Engine, busybox_rootfs, eventually, read_page
+from integration.harness import busybox_rootfs, eventually, read_page
 from integration.killing import check_whole
 from integration.scripted_registry import Handler, ScriptedRegistry, layer_tar
 from turns import choose_by_turn
-
-pytestmark = pytest.mark.integration
 
 # parts of the time that an operation takes: an early one and a late one, or all in a full run
 MOMENTS = (*choose_by_turn((0.2, 0.4), "crash"), *choose_by_turn((0.6, 0.8), "crash"))
 
 
 @pytest.fixture
-def engine(file_engine: Engine) -> Iterator[Engine]:
+def engine(file_engine):
     yield file_engine
     file_engine.remove_containers()
     file_engine.import_busybox()
 
 
-def interrupt(engine: Engine, delay_s: float, *argv, client="docker", stdin=None) -> None:
+def interrupt(engine, delay_s, *argv, client="docker", stdin=None):
     """Kill and restart the daemon while a client waits for its answer."""
     with ThreadPoolExecutor() as pool:
         pool.submit(getattr(engine, client), *argv, check=False, stdin=stdin)
@@ -38,13 +35,13 @@ def interrupt(engine: Engine, delay_s: float, *argv, client="docker", stdin=None
         engine.restart(signal.SIGKILL)
 
 
-def _timed(engine: Engine, *argv: str | Path, stdin: bytes | None = None) -> float:
+def _timed(engine, *argv, stdin=None):
     begun = time.monotonic()
     engine.docker(*argv, stdin=stdin)
     return time.monotonic() - begun
 
 
-def test_running_containers_logs_and_ports_outlive_the_daemon(engine: Engine):
+def test_running_containers_logs_and_ports_outlive_the_daemon(engine):
     script = (
         "echo page > index.html; httpd -p 80; i=0; "
         "while :; do i=$((i+1)); echo $i; sleep 0.02; done"
@@ -70,7 +67,7 @@ def test_running_containers_logs_and_ports_outlive_the_daemon(engine: Engine):
     assert len(numbers) > 20
 
 
-def test_a_killed_monitor_ends_its_container_with_137(engine: Engine):
+def test_a_killed_monitor_ends_its_container_with_137(engine):
     engine.start_idle("cc")
     pid = engine.read_state("cc")["Pid"]
     monitor = int(Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[1])
@@ -82,7 +79,7 @@ def test_a_killed_monitor_ends_its_container_with_137(engine: Engine):
     assert engine.read_state("cc")["Status"] == "running"
 
 
-def test_a_killed_zygote_is_replaced(engine: Engine):
+def test_a_killed_zygote_is_replaced(engine):
     assert engine.process is not None
     search = ["pgrep", "-P", str(engine.process.pid), "-f", "zygote"]
     for child in subprocess.check_output(search).split():
@@ -90,7 +87,7 @@ def test_a_killed_zygote_is_replaced(engine: Engine):
     eventually(lambda: engine.docker("run", "--rm", "busybox", "true", check=False).returncode == 0)
 
 
-def test_build_killed_midway_leaves_no_image_and_builds_again(engine: Engine, tmp_path: Path):
+def test_build_killed_midway_leaves_no_image_and_builds_again(engine, tmp_path):
     (tmp_path / "Dockerfile").write_text(
         "FROM busybox\nRUN echo one > /one\nRUN sleep 2; echo two > /two\n"
     )
@@ -101,9 +98,7 @@ def test_build_killed_midway_leaves_no_image_and_builds_again(engine: Engine, tm
     assert engine.docker("run", "--rm", "half", "cat", "/one", "/two").stdout == "one\ntwo\n"
 
 
-def test_build_for_platforms_killed_midway_leaves_a_whole_image_or_none(
-    engine: Engine, tmp_path: Path
-):
+def test_build_for_platforms_killed_midway_leaves_a_whole_image_or_none(engine, tmp_path):
     (tmp_path / "data").write_bytes(os.urandom(4 << 20))
     (tmp_path / "Dockerfile").write_text(
         "FROM scratch\nARG TARGETARCH\nENV ARCH=$TARGETARCH\nCOPY data /\nCOPY data /again\n"
@@ -128,7 +123,7 @@ def test_build_for_platforms_killed_midway_leaves_a_whole_image_or_none(
     assert engine.docker("images", "-aq").stdout == images
 
 
-def test_stop_killed_midway_can_be_asked_for_again(engine: Engine):
+def test_stop_killed_midway_can_be_asked_for_again(engine):
     for delay_s in (0.02, 0.06, 0.1, 0.3):
         script = "trap 'sleep 0.1; exit 5' TERM; while :; do sleep 0.02; done"
         engine.docker("run", "-d", "--name", "cc", "busybox", "sh", "-c", script)
@@ -140,7 +135,7 @@ def test_stop_killed_midway_can_be_asked_for_again(engine: Engine):
         engine.docker("rm", "cc")
 
 
-def test_removal_killed_midway_leaves_a_whole_container_or_none(engine: Engine):
+def test_removal_killed_midway_leaves_a_whole_container_or_none(engine):
     for part in MOMENTS:
         engine.start_idle("cc", "-v", "/v")
         interrupt(engine, 0.2 * part, "rm", "-f", "-v", "cc")
@@ -150,7 +145,7 @@ def test_removal_killed_midway_leaves_a_whole_container_or_none(engine: Engine):
         check_whole(engine)
 
 
-def test_prune_killed_midway_leaves_each_image_and_network_whole_or_none(engine: Engine):
+def test_prune_killed_midway_leaves_each_image_and_network_whole_or_none(engine):
     def fill() -> None:
         engine.docker("load", stdin=archive_images(range(50)))
         for number in range(6):
@@ -168,7 +163,7 @@ def test_prune_killed_midway_leaves_each_image_and_network_whole_or_none(engine:
         assert engine.docker("network", "ls", "-qf", "type=custom").stdout == ""
 
 
-def test_exec_killed_midway_leaves_the_container_alone(engine: Engine):
+def test_exec_killed_midway_leaves_the_container_alone(engine):
     engine.start_idle("cc")
     for delay_s in (0.03, 0.08, 0.12, 0.4):
         interrupt(engine, delay_s, "exec", "cc", "sleep", "1")
@@ -179,7 +174,7 @@ def test_exec_killed_midway_leaves_the_container_alone(engine: Engine):
     assert engine.docker("exec", "cc", "ps", "-o", "args").stdout.count("sleep") == 1
 
 
-def test_load_killed_midway_leaves_a_whole_image_or_none(engine: Engine, tmp_path: Path):
+def test_load_killed_midway_leaves_a_whole_image_or_none(engine, tmp_path):
     engine.docker("save", "-o", tmp_path / "saved", "busybox")
     saved = (tmp_path / "saved").read_bytes()
     engine.docker("rmi", "busybox")
@@ -192,7 +187,7 @@ def test_load_killed_midway_leaves_a_whole_image_or_none(engine: Engine, tmp_pat
     assert engine.docker("run", "--rm", "busybox", "echo", "well").stdout == "well\n"
 
 
-def test_pull_killed_midway_leaves_a_whole_image_or_none(engine: Engine):
+def test_pull_killed_midway_leaves_a_whole_image_or_none(engine):
     with ScriptedRegistry() as registry:
         name = registry.add(
             "app", busybox_rootfs(), layer_tar({"big": os.urandom(3 << 20), "end": b"end\n"})
@@ -206,7 +201,7 @@ def test_pull_killed_midway_leaves_a_whole_image_or_none(engine: Engine):
     assert engine.docker("run", "--rm", name, "cat", "end").stdout == "end\n"
 
 
-def test_pull_killed_while_a_layer_stalls_leaves_nothing(engine: Engine):
+def test_pull_killed_while_a_layer_stalls_leaves_nothing(engine):
     released = threading.Event()
 
     def stall(handler: Handler, blob: bytes) -> None:

@@ -4,36 +4,32 @@ import json
 import re
 import subprocess
 import time
-from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
-from pathlib import Path
 
 import pytest
 
-from integration.harness import BUSYBOX, SAMPAN, Engine, read_page
+from integration.harness import BUSYBOX, SAMPAN, read_page
 from integration.killing import Progress, check_whole, held_commits, kill, wait_until
-
-pytestmark = pytest.mark.integration
 
 GONE = "error during connect: the daemon closed the connection"
 SERVICES = 8
 
 
 @pytest.fixture
-def engine(file_engine: Engine) -> Iterator[Engine]:
+def engine(file_engine):
     yield file_engine
     file_engine.remove_containers()
     file_engine.sampan("trash", "empty", "-f")  # its containers keep their homes
 
 
 @pytest.fixture
-def progress(engine: Engine) -> Progress:
+def progress(engine):
     found = Progress(engine)
     wait_until(lambda: not (found.homes() or found.monitors()), "something of the last test stays")
     return found
 
 
-def _begin(engine: Engine, *words: str | Path) -> "subprocess.Popen[str]":
+def _begin(engine, *words):
     return subprocess.Popen(
         [SAMPAN, "-H", engine.host, *words],
         stdin=subprocess.DEVNULL,
@@ -43,7 +39,7 @@ def _begin(engine: Engine, *words: str | Path) -> "subprocess.Popen[str]":
     )
 
 
-def _cut_short(engine: Engine, words: str, has_begun: Callable[[], object]) -> None:
+def _cut_short(engine, words, has_begun):
     """Kill the daemon when a command has begun, and before it can commit anything."""
     with held_commits(Progress(engine).database):
         client = engine.client(*words.split())
@@ -52,30 +48,30 @@ def _cut_short(engine: Engine, words: str, has_begun: Callable[[], object]) -> N
     assert client.wait(60) == 1
 
 
-def _states(engine: Engine) -> list[str]:
+def _states(engine):
     return [row["State"] for row in engine.call("GET", "/containers/json?all=1")]
 
 
 # --- sampan run: one request that makes, attaches and starts ----------------------------------
 
 
-def before_its_record(progress: Progress, held: ExitStack) -> None:
+def before_its_record(progress, held):
     wait_until(progress.homes, "nothing is made")
 
 
-def before_its_start(progress: Progress, held: ExitStack) -> None:
+def before_its_start(progress, held):
     wait_until(progress.records, "no record")
 
 
-def before_its_process(progress: Progress, held: ExitStack) -> None:
+def before_its_process(progress, held):
     wait_until(progress.monitors, "no monitor")
 
 
-def before_it_runs(progress: Progress, held: ExitStack) -> None:
+def before_it_runs(progress, held):
     wait_until(progress.processes, "no process")
 
 
-def before_its_record_says_so(progress: Progress, held: ExitStack) -> None:
+def before_its_record_says_so(progress, held):
     wait_until(progress.records, "no record")
     held.enter_context(held_commits(progress.database))
     wait_until(progress.launched, "it doesn't run")
@@ -92,13 +88,7 @@ MOMENTS = [
 
 @pytest.mark.parametrize("options", [(), ("--rm",), ("-d", "--rm")], ids=" ".join)
 @pytest.mark.parametrize(("moment", "stays"), MOMENTS)
-def test_a_run_is_there_whole_or_not_at_all(
-    engine: Engine,
-    progress: Progress,
-    moment: Callable[[Progress, ExitStack], None],
-    stays: list[str],
-    options: tuple[str, ...],
-):
+def test_a_run_is_there_whole_or_not_at_all(engine, progress, moment, stays, options):
     with ExitStack() as held:
         if stays:
             options = ("-v", "/v", *options)
@@ -119,7 +109,7 @@ def test_a_run_is_there_whole_or_not_at_all(
     assert engine.sampan("run", "--rm", "--name", "cc", BUSYBOX, "echo", "ok").stdout == "ok\n"
 
 
-def test_a_run_goes_on_when_its_client_knows_of_it(engine: Engine):
+def test_a_run_goes_on_when_its_client_knows_of_it(engine):
     script = "echo ready; sleep 100"
     client = _begin(engine, "run", "--rm", "--name", "cc", BUSYBOX, "sh", "-c", script)
     assert client.stdout is not None
@@ -139,9 +129,7 @@ def test_a_run_goes_on_when_its_client_knows_of_it(engine: Engine):
 
 @pytest.mark.parametrize("count", [1, SERVICES // 2])
 @pytest.mark.parametrize("step", ["homes", "records", "monitors", "processes", "launched"])
-def test_a_project_comes_up_after_all(
-    engine: Engine, progress: Progress, tmp_path: Path, step: str, count: int
-):
+def test_a_project_comes_up_after_all(engine, progress, tmp_path, step, count):
     service = {"image": BUSYBOX, "command": "sleep 600", "volumes": ["/v"]}
     services = {f"s{number}": service for number in range(SERVICES)}
     (tmp_path / "compose.yaml").write_text(json.dumps({"name": "p", "services": services}))
@@ -166,7 +154,7 @@ def test_a_project_comes_up_after_all(
 
 
 @pytest.fixture
-def networks(engine: Engine) -> Iterator[None]:
+def networks(engine):
     engine.docker("network", "create", "--internal", "inside")
     engine.docker("network", "create", "outside")
     yield
@@ -174,7 +162,7 @@ def networks(engine: Engine) -> Iterator[None]:
     engine.docker("network", "rm", "inside", "outside")
 
 
-def _page(engine: Engine, network: str) -> str:
+def _page(engine, network):
     """A container's address, once it's published."""
     script = "echo page > index.html; exec httpd -f -p 80"
     published = ("-p", "127.0.0.1:0:80", "--network", network)
@@ -182,20 +170,18 @@ def _page(engine: Engine, network: str) -> str:
     return engine.docker("port", "cc", "80", check=False).stdout.strip()
 
 
-def _faces(engine: Engine) -> list[str]:
+def _faces(engine):
     rows = engine.docker("exec", "cc", "ip", "-o", "link").stdout.splitlines()
     return [re.split("[:@]", row.split()[1])[0] for row in rows]
 
 
-def _has_ports(engine: Engine) -> bool:
+def _has_ports(engine):
     table = ["nft", "list", "map", "ip", f"sampan_{engine.tag}", "addrports"]
     return "elements" in subprocess.run(table, capture_output=True, text=True, check=False).stdout
 
 
 @pytest.mark.usefixtures("networks")
-def test_ports_of_a_connection_that_was_cut_are_published_with_the_next(
-    engine: Engine, progress: Progress
-):
+def test_ports_of_a_connection_that_was_cut_are_published_with_the_next(engine, progress):
     assert _page(engine, "inside") == ""
     _cut_short(engine, "network connect outside cc", lambda: _has_ports(engine))
     engine.start()
@@ -206,12 +192,12 @@ def test_ports_of_a_connection_that_was_cut_are_published_with_the_next(
     assert read_page(address) == "page\n"
 
 
-def _networks(engine: Engine) -> list[str]:
+def _networks(engine):
     return list(engine.inspect("cc")["NetworkSettings"]["Networks"])
 
 
 @pytest.mark.usefixtures("networks")
-def test_a_network_is_left_or_not(engine: Engine, progress: Progress):
+def test_a_network_is_left_or_not(engine, progress):
     address = _page(engine, "outside")
     _cut_short(
         engine,
@@ -233,7 +219,7 @@ def test_a_network_is_left_or_not(engine: Engine, progress: Progress):
 
 
 @pytest.mark.usefixtures("networks")
-def test_a_container_in_no_network_can_join_one_after_a_restart(engine: Engine):
+def test_a_container_in_no_network_can_join_one_after_a_restart(engine):
     _page(engine, "outside")
     engine.docker("network", "disconnect", "outside", "cc")
     engine.restart()
@@ -243,7 +229,7 @@ def test_a_container_in_no_network_can_join_one_after_a_restart(engine: Engine):
 
 
 @pytest.mark.usefixtures("networks")
-def test_networks_know_a_container_by_the_name_that_it_has(engine: Engine, progress: Progress):
+def test_networks_know_a_container_by_the_name_that_it_has(engine, progress):
     for name in ("cc", "peer"):
         engine.start_idle(name, "--network", "outside")
     client = engine.client("rename", "cc", "other")
@@ -255,7 +241,7 @@ def test_networks_know_a_container_by_the_name_that_it_has(engine: Engine, progr
     assert engine.docker("exec", "peer", "ping", "-c", "1", "cc", check=False).returncode == 1
 
 
-def test_a_container_goes_on_when_its_commit_is_cut(engine: Engine, progress: Progress):
+def test_a_container_goes_on_when_its_commit_is_cut(engine, progress):
     """At once, not with the next daemon."""
     shared = engine.home / "shared"
     shared.mkdir()
@@ -280,7 +266,7 @@ def test_a_container_goes_on_when_its_commit_is_cut(engine: Engine, progress: Pr
     engine.docker("rmi", "whole")
 
 
-def _count_files(volumes: Path) -> int:
+def _count_files(volumes):
     """Those of the volume `data`, also while it's being removed."""
     found = 0
     for folder in (volumes / "data/_data", volumes / ".removed/data/_data"):
@@ -289,7 +275,7 @@ def _count_files(volumes: Path) -> int:
     return found
 
 
-def test_a_removed_volume_never_comes_back_by_half(engine: Engine, progress: Progress):
+def test_a_removed_volume_never_comes_back_by_half(engine, progress):
     """Nor does its removal, once it's said to be there."""
     volumes, mount = engine.home / "data/volumes", ("-v", "data:/data")
     fill = "for i in $(seq 3000); do echo $i > /data/$i; done"
@@ -316,7 +302,7 @@ def test_a_removed_volume_never_comes_back_by_half(engine: Engine, progress: Pro
     assert _count_files(volumes) == 0
 
 
-def test_limits_are_those_that_the_engine_tells(engine: Engine, progress: Progress):
+def test_limits_are_those_that_the_engine_tells(engine, progress):
     limits = ("--pids-limit", "50", "-m", "64m")
     engine.start_idle("cc", *limits)
 

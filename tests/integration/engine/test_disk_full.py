@@ -4,28 +4,24 @@ there is room again everything works."""
 import json
 import os
 import time
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from integration.bench.filling import archive_images
-from integration.harness import BUSYBOX, Engine, busybox_rootfs
+from integration.harness import BUSYBOX, busybox_rootfs
 from integration.killing import check_whole
 from integration.scripted_registry import ScriptedRegistry, layer_tar
 from integration.small_disk import FULL, MIB, SmallDisk, engine_on_small_disk
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
-def engine() -> Iterator[Engine]:
+def engine():
     with engine_on_small_disk() as running:
         yield running
 
 
 @pytest.fixture
-def disk(engine: Engine) -> Iterator[SmallDisk]:
+def disk(engine):
     disk = SmallDisk(engine.home / "data")
     disk.leave(8 * MIB)
     yield disk
@@ -33,17 +29,17 @@ def disk(engine: Engine) -> Iterator[SmallDisk]:
     engine.remove_containers()
 
 
-def _check_full(engine: Engine, *words: str | Path, stdin: bytes | None = None) -> None:
+def _check_full(engine, *words, stdin=None):
     failed = engine.docker(*words, stdin=stdin, check=False)
     assert (failed.returncode, FULL in failed.stderr) == (1, True), failed.stderr
 
 
-def _check_only_busybox_is_there(engine: Engine) -> None:
+def _check_only_busybox_is_there(engine):
     assert engine.docker("images", "-a", "--format", "{{.Repository}}").stdout == "busybox\n"
     check_whole(engine)
 
 
-def test_pull_says_so_leaves_nothing_and_works_later(engine: Engine, disk: SmallDisk):
+def test_pull_says_so_leaves_nothing_and_works_later(engine, disk):
     with ScriptedRegistry() as registry:
         small = layer_tar({"small": os.urandom(MIB)})
         name = registry.add(
@@ -59,7 +55,7 @@ def test_pull_says_so_leaves_nothing_and_works_later(engine: Engine, disk: Small
     _check_only_busybox_is_there(engine)
 
 
-def test_load_says_so_leaves_nothing_and_works_later(engine: Engine, disk: SmallDisk):
+def test_load_says_so_leaves_nothing_and_works_later(engine, disk):
     disk.make_room()
     engine.docker("import", "-", "big", stdin=layer_tar({"big": os.urandom(10 * MIB)}))
     saved = engine.home / "saved"
@@ -80,9 +76,7 @@ def test_load_says_so_leaves_nothing_and_works_later(engine: Engine, disk: Small
     ["COPY big /big", "RUN dd if=/dev/urandom of=/big bs=1M count=12", "ADD big.tar /"],
     ids=["copy", "run", "add"],
 )
-def test_build_says_so_leaves_nothing_and_works_later(
-    engine: Engine, disk: SmallDisk, tmp_path: Path, step: str
-):
+def test_build_says_so_leaves_nothing_and_works_later(engine, disk, tmp_path, step):
     (tmp_path / "Dockerfile").write_text(f"FROM busybox\nRUN echo one > /one\n{step}\n")
     data = os.urandom(3 * MIB)  # thrice: in the context, in the layer, as a blob
     for name, body in (("big", data), ("big.tar", layer_tar({"big": data}))):
@@ -100,7 +94,7 @@ def test_build_says_so_leaves_nothing_and_works_later(
     engine.docker("builder", "prune", "-af")
 
 
-def test_import_cp_and_commit_say_so(engine: Engine, disk: SmallDisk):
+def test_import_cp_and_commit_say_so(engine, disk):
     archive = layer_tar({"big": os.urandom(12 * MIB)})
     _check_full(engine, "import", "-", "big", stdin=archive)
     _check_only_busybox_is_there(engine)
@@ -110,7 +104,7 @@ def test_import_cp_and_commit_say_so(engine: Engine, disk: SmallDisk):
     _check_only_busybox_is_there(engine)
 
 
-def test_containers_go_on_and_can_be_ended_and_removed(engine: Engine, disk: SmallDisk):
+def test_containers_go_on_and_can_be_ended_and_removed(engine, disk):
     script = "i=0; while :; do i=$((i+1)); echo $i; sleep 0.01; done"
     engine.docker("run", "-d", "--name", "talks", "busybox", "sh", "-c", script)
     engine.start_idle("idle")
@@ -130,7 +124,7 @@ def test_containers_go_on_and_can_be_ended_and_removed(engine: Engine, disk: Sma
     engine.docker("run", "--rm", "busybox", "true")
 
 
-def test_many_images_and_networks_can_be_pruned(engine: Engine, disk: SmallDisk):
+def test_many_images_and_networks_can_be_pruned(engine, disk):
     engine.docker("load", stdin=archive_images(range(100)))
     for number in range(4):
         engine.docker("network", "create", f"n{number}")
@@ -142,7 +136,7 @@ def test_many_images_and_networks_can_be_pruned(engine: Engine, disk: SmallDisk)
     engine.import_busybox()  # the other tests need it
 
 
-def test_daemon_restarts_on_a_full_disk(engine: Engine, disk: SmallDisk):
+def test_daemon_restarts_on_a_full_disk(engine, disk):
     engine.start_idle("idle")
     disk.leave(0)
     engine.restart()
@@ -150,7 +144,7 @@ def test_daemon_restarts_on_a_full_disk(engine: Engine, disk: SmallDisk):
     engine.docker("rm", "-f", "idle")
 
 
-def test_a_copy_that_cannot_fit_is_refused_at_once(engine: Engine, disk: SmallDisk):
+def test_a_copy_that_cannot_fit_is_refused_at_once(engine, disk):
     def volume(*words: str):
         return engine.sampan("volume", *words, check=False)
 
@@ -165,7 +159,7 @@ def test_a_copy_that_cannot_fit_is_refused_at_once(engine: Engine, disk: SmallDi
     volume("rm", "db")
 
 
-def test_an_update_that_fills_the_disk_is_undone(engine: Engine, disk: SmallDisk, tmp_path):
+def test_an_update_that_fills_the_disk_is_undone(engine, disk, tmp_path):
     def bring_up(script: str):
         service = {"image": BUSYBOX, "command": ["sh", "-c", script], "volumes": ["/v"]}
         service |= {"stop_signal": "KILL", "x-sampan": {"update": {"monitor": "60s"}}}
@@ -185,9 +179,7 @@ LITTLE_ROOM = (0, MIB // 64, MIB // 16, MIB // 4, MIB)
 
 
 @pytest.mark.parametrize("options", [(), ("--rm",)], ids=" ".join)
-def test_a_run_at_one_request_says_so_and_leaves_nothing_half(
-    engine: Engine, disk: SmallDisk, options: tuple[str, ...]
-):
+def test_a_run_at_one_request_says_so_and_leaves_nothing_half(engine, disk, options):
     run = ("run", *options, "-v", "/v", BUSYBOX, "echo", "ok")
     for left in LITTLE_ROOM:
         disk.leave(left)
@@ -205,7 +197,7 @@ def test_a_run_at_one_request_says_so_and_leaves_nothing_half(
     _check_only_busybox_is_there(engine)
 
 
-def test_a_project_comes_up_once_there_is_room(engine: Engine, disk: SmallDisk, tmp_path: Path):
+def test_a_project_comes_up_once_there_is_room(engine, disk, tmp_path):
     service = {"image": BUSYBOX, "command": "sleep 600", "volumes": ["/v"]}
     services = {f"s{number}": service for number in range(6)}
     (tmp_path / "compose.yaml").write_text(json.dumps({"name": "p", "services": services}))

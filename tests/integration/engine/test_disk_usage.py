@@ -9,8 +9,6 @@ import pytest
 
 from integration.harness import BUSYBOX
 
-pytestmark = pytest.mark.integration
-
 USAGE = "/v1.51/system/df"
 MEGABYTE = 1 << 20
 DOCKERFILE = """FROM busybox
@@ -84,7 +82,7 @@ def test_build_cache_is_listed_as_shared(filled):
     assert big["LastUsedAt"] >= big["CreatedAt"]
 
 
-def cells(details: str) -> list[list[str]]:
+def cells(details):
     """Of the first lines, without ages: seconds may pass between two clients."""
     rows = [re.split(" {2,}", line) for line in details.splitlines()[:5]]
     return [[cell for cell in row if not cell.endswith(" ago")] for row in rows]

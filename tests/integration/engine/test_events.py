@@ -3,17 +3,12 @@
 import json
 import socket
 import time
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from integration.harness import Engine
 from integration.registry.registry_parts import Server
 from integration.scripted_registry import layer_tar
-
-pytestmark = pytest.mark.integration
 
 LABELLED = {"image", "name", "mine"}  # of every event of a container
 DRIVER = {"driver"}
@@ -72,13 +67,13 @@ EXPECTED: dict[tuple[str, str], set[str]] = {
 
 
 @pytest.fixture
-def registry(tmp_path: Path) -> Iterator[Server]:
+def registry(tmp_path):
     server = Server(tmp_path)
     yield server
     server.close()
 
 
-def _detach(engine: Engine, path: str, body: object = None) -> None:
+def _detach(engine, path, body=None):
     """Open a stream in both directions, and leave it with ctrl-x, as the CLI does on a terminal."""
     data = json.dumps(body).encode()
     with socket.socket(socket.AF_UNIX) as client:
@@ -98,13 +93,13 @@ def _detach(engine: Engine, path: str, body: object = None) -> None:
             pass
 
 
-def _events(engine: Engine, since: str) -> list[dict[str, Any]]:
+def _events(engine, since):
     until = f"{time.time():.6f}"
     shown = engine.docker(*("events", "--since", since, "--until", until, "--format", "{{json .}}"))
     return [json.loads(line) for line in shown.stdout.splitlines()]
 
 
-def _containers(engine: Engine) -> None:
+def _containers(engine):
     run = ("run", "-d", "--label", "mine=1")
     healthy = ("--health-cmd", "true", "--health-interval", "50ms")
     engine.docker(*run, *healthy, "-it", "--name", "cc", "-v", "vv:/v", "busybox", "sh")
@@ -132,7 +127,7 @@ def _containers(engine: Engine) -> None:
     engine.docker("container", "prune", "-f")
 
 
-def _images(engine: Engine, registry: Server) -> None:
+def _images(engine, registry):
     engine.docker("import", "-", "imported", stdin=layer_tar({"empty": b""}))
     archive = engine.home / "saved.tar"
     engine.docker("save", "-o", archive, "imported")
@@ -149,7 +144,7 @@ def _images(engine: Engine, registry: Server) -> None:
     engine.docker("builder", "prune", "-f")
 
 
-def _others(engine: Engine) -> None:
+def _others(engine):
     engine.docker("network", "create", "nn")
     engine.docker("run", "--rm", "--label", "mine=1", "--network", "nn", "busybox", "true")
     engine.docker("network", "rm", "nn")
@@ -159,7 +154,7 @@ def _others(engine: Engine) -> None:
     engine.reload()
 
 
-def test_every_kind_of_event_is_told_with_its_attributes(engine: Engine, registry: Server):
+def test_every_kind_of_event_is_told_with_its_attributes(engine, registry):
     since = f"{time.time():.6f}"
     _containers(engine)
     _images(engine, registry)

@@ -9,9 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from integration.harness import Engine
-
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("cleaned")]
+pytestmark = pytest.mark.usefixtures("cleaned")
 
 DEFAULT_CAPABILITIES = 0x00000000A80425FB
 STATUS = "grep -E '^(Cap|NoNewPrivs|Seccomp):|^Cap' /proc/self/status"
@@ -20,7 +18,7 @@ MASKED_FOLDERS = ("/proc/acpi", "/proc/scsi", "/sys/firmware")
 LOCKED = ("/proc/sys", "/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/proc/fs")
 
 
-def status(text: str) -> dict[str, int]:
+def status(text):
     found = {}
     for line in text.splitlines():
         name, _, value = line.partition(":")
@@ -28,7 +26,7 @@ def status(text: str) -> dict[str, int]:
     return found
 
 
-def is_default(found: dict[str, int]) -> bool:
+def is_default(found):
     return (
         found["CapBnd"] == found["CapPrm"] == found["CapEff"] == DEFAULT_CAPABILITIES
         and found["CapInh"] == found["CapAmb"] == 0  # CVE-2022-24769
@@ -36,7 +34,7 @@ def is_default(found: dict[str, int]) -> bool:
     )
 
 
-def test_capabilities_and_seccomp_are_dockers_in_run_and_exec(engine: Engine):
+def test_capabilities_and_seccomp_are_dockers_in_run_and_exec(engine):
     engine.start_idle("cc")
     inside = status(engine.docker("exec", "cc", "sh", "-c", STATUS).stdout)
     at_terminal = engine.docker("exec", "-t", "-u", "daemon", "cc", "sh", "-c", STATUS).stdout
@@ -47,7 +45,7 @@ def test_capabilities_and_seccomp_are_dockers_in_run_and_exec(engine: Engine):
     assert own["NoNewPrivs"] == 0
 
 
-def test_other_users_have_no_capabilities(engine: Engine):
+def test_other_users_have_no_capabilities(engine):
     engine.start_idle("cc")
     for found in (
         engine.run_script(STATUS, "-u", "1000"),
@@ -57,13 +55,13 @@ def test_other_users_have_no_capabilities(engine: Engine):
         assert [sets[name] for name in ("CapPrm", "CapEff", "CapInh", "CapAmb")] == [0] * 4
 
 
-def test_the_machines_null_device_is_never_given_away(engine: Engine):
+def test_the_machines_null_device_is_never_given_away(engine):
     engine.start_idle("cc", "-u", "33")
     engine.docker("exec", "-u", "33", "cc", "test", "-c", "/dev/stdin")
     assert Path("/dev/null").stat().st_uid == 0
 
 
-def test_privileges_are_given_and_taken_as_asked(engine: Engine):
+def test_privileges_are_given_and_taken_as_asked(engine):
     def run(*flags: str) -> dict[str, int]:
         return status(engine.run_script(STATUS, *flags).stdout)
 
@@ -75,7 +73,7 @@ def test_privileges_are_given_and_taken_as_asked(engine: Engine):
     assert run("--security-opt", "seccomp=unconfined")["Seccomp"] == 0
 
 
-def test_a_privileged_exec_leaves_the_container_as_it_was(engine: Engine):
+def test_a_privileged_exec_leaves_the_container_as_it_was(engine):
     engine.start_idle("cc")
     more = status(engine.docker("exec", "--privileged", "cc", "sh", "-c", STATUS).stdout)
     assert more["CapEff"] & 1 << 21  # SYS_ADMIN
@@ -83,7 +81,7 @@ def test_a_privileged_exec_leaves_the_container_as_it_was(engine: Engine):
     assert is_default(status(engine.docker("exec", "cc", "sh", "-c", STATUS).stdout))
 
 
-def test_build_steps_have_no_more_than_containers(engine: Engine, tmp_path: Path):
+def test_build_steps_have_no_more_than_containers(engine, tmp_path):
     (tmp_path / "Dockerfile").write_text(
         f"FROM busybox\nRUN {STATUS} > /status; ls -l /proc/self/fd > /fds\n"
     )
@@ -93,7 +91,7 @@ def test_build_steps_have_no_more_than_containers(engine: Engine, tmp_path: Path
     engine.docker("rmi", "-f", "step")
 
 
-def test_masked_and_locked_paths(engine: Engine):
+def test_masked_and_locked_paths(engine):
     """Masked is what is empty or, by AppArmor, can't be opened."""
     script = "; ".join(
         [
@@ -108,7 +106,7 @@ def test_masked_and_locked_paths(engine: Engine):
     assert "0" not in shown[there:]  # at least one complaint each
 
 
-def test_what_is_locked_cannot_be_unlocked(engine: Engine):
+def test_what_is_locked_cannot_be_unlocked(engine):
     script = (
         "touch /sys/x; echo 1 > /proc/sys/kernel/printk; umount /proc/sys;"
         " mount -o remount,rw /proc/sys; mount -o bind / /mnt; :"
@@ -123,7 +121,7 @@ def test_what_is_locked_cannot_be_unlocked(engine: Engine):
         assert refusal in said
 
 
-def test_kernel_calls_that_docker_forbids_are_refused(engine: Engine):
+def test_kernel_calls_that_docker_forbids_are_refused(engine):
     script = (
         "unshare -U true; unshare -m true; mount -t tmpfs t /tmp; dmesg; mknod /x b 8 0 && cat /x"
     )
@@ -134,7 +132,7 @@ def test_kernel_calls_that_docker_forbids_are_refused(engine: Engine):
 # --- descriptors ------------------------------------------------------------------------------
 
 
-def descriptors(text: str) -> dict[str, str]:
+def descriptors(text):
     """Number -> what it is, of `ls -l /proc/self/fd`; without the one that ls itself opened."""
     found = {}
     for line in text.splitlines():
@@ -145,7 +143,7 @@ def descriptors(text: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("option", ["--init=false", "-t", "-i", "-it", "--init"])
-def test_only_the_three_standard_descriptors_reach_a_container(engine: Engine, option):
+def test_only_the_three_standard_descriptors_reach_a_container(engine, option):
     """CVE-2024-21626: with one of the host's, the host's files are a `cd` away."""
     listing = ("ls", "-l", "/proc/self/fd")
     engine.start_idle("cc", option)
@@ -157,7 +155,7 @@ def test_only_the_three_standard_descriptors_reach_a_container(engine: Engine, o
     assert set(descriptors(first)) == {"0", "1", "2"}, first
 
 
-def test_no_working_directory_leads_to_the_host(engine: Engine):
+def test_no_working_directory_leads_to_the_host(engine):
     script = "pwd -P; ls -d ../../../../../../../../bin/busybox ./ ; cat ../../../etc/hostname"
     here = Path("/etc/hostname").read_text().strip()
     engine.start_idle("cc")
@@ -169,7 +167,7 @@ def test_no_working_directory_leads_to_the_host(engine: Engine):
                 assert not found.stdout.startswith(("/run", "/tmp", "/sys", "(unreachable)"))
 
 
-def test_the_runtime_cannot_be_overwritten_from_inside(engine: Engine):
+def test_the_runtime_cannot_be_overwritten_from_inside(engine):
     """CVE-2019-5736: a process that joins the container must not show the host's program."""
     before = Path("/usr/bin/crun").read_bytes()
     script = (
@@ -183,7 +181,7 @@ def test_the_runtime_cannot_be_overwritten_from_inside(engine: Engine):
     assert Path("/usr/bin/crun").read_bytes() == before
 
 
-def test_a_container_that_asks_the_name_server_a_lot_starves_nobody(engine: Engine):
+def test_a_container_that_asks_the_name_server_a_lot_starves_nobody(engine):
     """Connections to the daemon's name server are counted: they are descriptors of the daemon."""
     engine.docker("network", "create", "n")
     one = "(sleep 3 | nc 127.0.0.11 53 >/dev/null 2>&1) &"
@@ -200,7 +198,7 @@ def test_a_container_that_asks_the_name_server_a_lot_starves_nobody(engine: Engi
     assert most < 200
 
 
-def test_router_advertisements_are_not_listened_to(engine: Engine):
+def test_router_advertisements_are_not_listened_to(engine):
     bridge = "br-" + engine.docker("network", "create", "--ipv6", "six").stdout[:12]
     inside = engine.run_script("cat /proc/sys/net/ipv6/conf/eth0/accept_ra", "--network", "six")
     outside = Path(f"/proc/sys/net/ipv6/conf/{bridge}/accept_ra")

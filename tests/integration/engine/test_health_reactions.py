@@ -6,8 +6,6 @@ import pytest
 
 from integration.harness import BUSYBOX
 
-pytestmark = pytest.mark.integration
-
 PROBE = ("--health-cmd", "test ! -e /bad", "--health-interval", "200ms", "--health-retries", "1")
 
 

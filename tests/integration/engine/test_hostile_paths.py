@@ -8,16 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from integration.harness import Engine
 from integration.scripted_registry import layer_tar
 from tarballs import bare, make_tar, symlink
 
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("cleaned")]
+pytestmark = pytest.mark.usefixtures("cleaned")
 
 SWAPS = 60  # of a race: each try a fresh chance
 
 
-def hostile_tree(engine: Engine, outside: Path) -> None:
+def hostile_tree(engine, outside):
     """A container that makes /srv/spot a directory and a link to the host's by turns."""
     up = "/.." * 12
     script = (
@@ -27,9 +26,7 @@ def hostile_tree(engine: Engine, outside: Path) -> None:
     engine.docker("run", "-d", "--name", "hostile", "busybox", "sh", "-c", script)
 
 
-def test_cp_into_a_tree_whose_links_change_and_out_of_it_stays_inside(
-    engine: Engine, tmp_path: Path
-):
+def test_cp_into_a_tree_whose_links_change_and_out_of_it_stays_inside(engine, tmp_path):
     """CVE-2018-15664."""
     outside = tmp_path / "outside"
     outside.mkdir()
@@ -45,9 +42,7 @@ def test_cp_into_a_tree_whose_links_change_and_out_of_it_stays_inside(
     assert [path.name for path in outside.iterdir()] == ["secret"]
 
 
-def test_cp_of_a_stopped_container_is_not_led_out_by_one_that_shares_its_volume(
-    engine: Engine, tmp_path: Path
-):
+def test_cp_of_a_stopped_container_is_not_led_out_by_one_that_shares_its_volume(engine, tmp_path):
     """The mount point of the second volume lies in the first, which a running container changes."""
     outside = tmp_path / "outside"
     (outside / "sub").mkdir(parents=True)
@@ -70,7 +65,7 @@ def test_cp_of_a_stopped_container_is_not_led_out_by_one_that_shares_its_volume(
         assert str(outside) not in Path("/proc/self/mountinfo").read_text()
 
 
-def test_nothing_of_a_container_is_loaded_by_the_daemon(engine: Engine, tmp_path: Path):
+def test_nothing_of_a_container_is_loaded_by_the_daemon(engine, tmp_path):
     """CVE-2019-14271: name service libraries of the container in a process of the host."""
     engine.start_idle("cc")
     for folder in ("lib", "lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu"):
@@ -91,7 +86,7 @@ def test_nothing_of_a_container_is_loaded_by_the_daemon(engine: Engine, tmp_path
 
 
 @pytest.mark.parametrize("name", ["../x", "..", ".", "a/../b", "x\\y", "%2e%2e"])
-def test_volume_names_are_no_paths(engine: Engine, name):
+def test_volume_names_are_no_paths(engine, name):
     done = engine.docker("volume", "create", name, check=False)
     assert done.returncode != 0
     assert "includes invalid characters" in done.stderr or "too short" in done.stderr
@@ -105,7 +100,7 @@ def test_volume_names_are_no_paths(engine: Engine, name):
     assert engine.docker("volume", "rm", name, check=False).returncode != 0
 
 
-def import_image(engine: Engine, name: str, *changes: str) -> None:
+def import_image(engine, name, *changes):
     """busybox with a configuration that an image may bring."""
     content = engine.docker("create", "busybox").stdout.strip()
     options = [word for change in changes for word in ("--change", change)]
@@ -113,7 +108,7 @@ def import_image(engine: Engine, name: str, *changes: str) -> None:
 
 
 @pytest.mark.parametrize("path", ["/proc", "/proc/self/attr", "/x/../proc/sys"])
-def test_an_image_cannot_mount_over_proc(engine: Engine, path):
+def test_an_image_cannot_mount_over_proc(engine, path):
     """CVE-2019-16884, CVE-2019-19921."""
     import_image(engine, "evil", f'VOLUME ["{path}"]')
     done = engine.docker("run", "--rm", "evil", "true", check=False)
@@ -122,14 +117,14 @@ def test_an_image_cannot_mount_over_proc(engine: Engine, path):
     engine.docker("rmi", "-f", "evil")
 
 
-def test_a_working_directory_of_an_image_is_not_one_of_the_host(engine: Engine):
+def test_a_working_directory_of_an_image_is_not_one_of_the_host(engine):
     import_image(engine, "evil", "WORKDIR /proc/self/fd/8")
     done = engine.docker("run", "--rm", "evil", "ls", "../../../etc/hostname", check=False)
     assert done.returncode != 0 or Path("/etc/hostname").read_text() not in done.stdout
     engine.docker("rmi", "-f", "evil")
 
 
-def test_a_subpath_that_becomes_a_link_is_not_followed_to_the_host(engine: Engine, tmp_path: Path):
+def test_a_subpath_that_becomes_a_link_is_not_followed_to_the_host(engine, tmp_path):
     (tmp_path / "secret").touch()
     engine.docker("volume", "create", "shared")
     script = (
@@ -145,7 +140,7 @@ def test_a_subpath_that_becomes_a_link_is_not_followed_to_the_host(engine: Engin
         assert len(seen) < SWAPS * 3, done.stderr
 
 
-def test_filling_a_volume_in_use_writes_nothing_to_the_host(engine: Engine, tmp_path: Path):
+def test_filling_a_volume_in_use_writes_nothing_to_the_host(engine, tmp_path):
     outside = tmp_path / "outside"
     outside.mkdir()
     context = tmp_path / "context"
@@ -167,7 +162,7 @@ def test_filling_a_volume_in_use_writes_nothing_to_the_host(engine: Engine, tmp_
     engine.docker("rmi", "-f", "filler")
 
 
-def test_other_users_of_the_host_have_no_way_to_a_containers_files(engine: Engine):
+def test_other_users_of_the_host_have_no_way_to_a_containers_files(engine):
     """CVE-2021-41091: setuid programs of images, within reach of everybody."""
     engine.start_idle("cc")
     engine.home.chmod(0o755)
@@ -180,7 +175,7 @@ def test_other_users_of_the_host_have_no_way_to_a_containers_files(engine: Engin
         assert tried.returncode == 1, path
 
 
-def test_hostile_layers_stay_in_their_root(engine: Engine, tmp_path: Path):
+def test_hostile_layers_stay_in_their_root(engine, tmp_path):
     members = [symlink("etc", str(tmp_path)), bare(f"etc/../../../../../../../../{tmp_path}/owned")]
     engine.docker("import", "-", "evil", stdin=make_tar(members=members))
     container = engine.docker("create", "evil", "x").stdout.strip()

@@ -1,17 +1,12 @@
 """`--mount type=image`: another image's files inside a container."""
 
-from collections.abc import Iterator
-
 import pytest
 
-from integration.harness import Engine
 from tarballs import make_tar, symlink
-
-pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
-def engine(file_engine: Engine) -> Iterator[Engine]:
+def engine(file_engine):
     files = dict.fromkeys(("etc/greeting", "deep/er/file"), b"hello\n")
     file_engine.docker("import", "-", "given", stdin=make_tar(files, [symlink("out", "/etc")]))
     yield file_engine
@@ -19,7 +14,7 @@ def engine(file_engine: Engine) -> Iterator[Engine]:
     file_engine.docker("rmi", "-f", "given", check=False)
 
 
-def test_its_files_are_there_and_cannot_be_written(engine: Engine):
+def test_its_files_are_there_and_cannot_be_written(engine):
     mount = "type=image,source=given,target=/x"
     assert engine.run_script("cat /x/etc/greeting", "--mount", mount).stdout == "hello\n"
     refused = engine.run_script("echo > /x/etc/greeting", "--mount", mount, check=False)
@@ -36,7 +31,7 @@ def test_its_files_are_there_and_cannot_be_written(engine: Engine):
     assert not list((engine.home / "exec" / "images").iterdir())
 
 
-def test_the_image_stays_while_a_container_has_it(engine: Engine):
+def test_the_image_stays_while_a_container_has_it(engine):
     engine.start_idle("cc", "--mount", "type=image,source=given,target=/x")
     shown = engine.inspect("cc")["Mounts"]
     assert [(one["Type"], one["Name"], one["Destination"], one["RW"]) for one in shown] == [

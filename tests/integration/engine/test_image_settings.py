@@ -9,7 +9,7 @@ from integration.harness import busybox_rootfs
 from integration.scripted_registry import layer_tar
 from tarballs import packed, symlink
 
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("cleaned")]
+pytestmark = pytest.mark.usefixtures("cleaned")
 
 
 def archive(config, links):

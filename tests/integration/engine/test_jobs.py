@@ -2,14 +2,10 @@
 
 import json
 
-import pytest
-
-from integration.harness import BUSYBOX, Engine
-
-pytestmark = pytest.mark.integration
+from integration.harness import BUSYBOX
 
 
-def test_a_job_is_created_run_and_removed(engine: Engine):
+def test_a_job_is_created_run_and_removed(engine):
     def job(*words):
         return engine.sampan("job", *words, check=False)
 
@@ -32,7 +28,7 @@ def test_a_job_is_created_run_and_removed(engine: Engine):
     assert job("run", "greet").stderr == "no such job: greet\n"
 
 
-def test_runs_outlive_a_killed_daemon(own_engine: Engine):
+def test_runs_outlive_a_killed_daemon(own_engine):
     def job(*words):
         return own_engine.sampan("job", *words, check=False)
 

@@ -3,20 +3,17 @@
 import os
 import signal
 import subprocess
-from pathlib import Path
 
 import pytest
 
-from integration.harness import Engine, read_page
-
-pytestmark = pytest.mark.integration
+from integration.harness import read_page
 
 
-def _kinds(engine: Engine) -> set[str]:
+def _kinds(engine):
     return {row.partition(" ")[0] for row in engine.leftovers()}
 
 
-def test_stopped_without_containers_it_leaves_nothing(own_engine: Engine):
+def test_stopped_without_containers_it_leaves_nothing(own_engine):
     own_engine.docker("network", "create", "back")
     own_engine.docker("run", "--rm", "--network", "back", "-p", "0:80", "busybox", "true")
     own_engine.docker("create", "--name", "idle", "--network", "back", "busybox", "true")
@@ -28,7 +25,7 @@ def test_stopped_without_containers_it_leaves_nothing(own_engine: Engine):
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-def test_stopped_with_containers_it_leaves_all_of_it_working(own_engine: Engine, number):
+def test_stopped_with_containers_it_leaves_all_of_it_working(own_engine, number):
     own_engine.docker("network", "create", "back")
     own_engine.docker(
         *("run", "-d", "--name", "web", "--network", "back", "-p", "127.0.0.1:0:80", "busybox"),
@@ -50,7 +47,7 @@ def test_stopped_with_containers_it_leaves_all_of_it_working(own_engine: Engine,
     own_engine.check_nothing_is_left()
 
 
-def test_detection_sees_loop_devices_and_zygotes(own_engine: Engine, tmp_path: Path):
+def test_detection_sees_loop_devices_and_zygotes(own_engine, tmp_path):
     assert own_engine.process is not None
     own_engine.stop(signal.SIGTERM)
     own_engine.start()

@@ -9,8 +9,6 @@ import pytest
 
 from integration.harness import eventually
 
-pytestmark = pytest.mark.integration
-
 
 def test_create_start_attach_passes_stdin_and_status(cli):
     cli("create", "--name", "c1", "-i", "busybox", "sh", "-c", "read x; echo got $x; exit 3")
@@ -129,7 +127,7 @@ def test_auto_removed_containers_are_gone(cli):
     eventually(lambda: cli("ps", "-aq").stdout == "")
 
 
-def _wait_for_log(cli, name: str, text: str) -> None:
+def _wait_for_log(cli, name, text):
     eventually(lambda: text in cli("logs", name).stdout)
 
 

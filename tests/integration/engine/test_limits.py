@@ -7,14 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from integration.harness import Engine
-
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("cleaned")]
+pytestmark = pytest.mark.usefixtures("cleaned")
 
 OPEN_FILES = "ulimit -Sn"
 
 
-def test_open_files_are_dockers_whatever_the_daemon_has(engine: Engine, tmp_path: Path):
+def test_open_files_are_dockers_whatever_the_daemon_has(engine, tmp_path):
     engine.start_idle("cc")
     inside = engine.docker("exec", "cc", "sh", "-c", OPEN_FILES).stdout
     own = engine.run_script(OPEN_FILES).stdout
@@ -24,7 +22,7 @@ def test_open_files_are_dockers_whatever_the_daemon_has(engine: Engine, tmp_path
     assert "step: 1024\n" in built
 
 
-def test_a_cgroup_parent_leads_nowhere_outside(engine: Engine, tmp_path: Path):
+def test_a_cgroup_parent_leads_nowhere_outside(engine, tmp_path):
     outside = tmp_path / "outside"
     parent = f"../../../../../../../..{outside}"
     show = "grep pids: /proc/self/cgroup || cat /proc/self/cgroup"
@@ -39,7 +37,7 @@ def test_a_cgroup_parent_leads_nowhere_outside(engine: Engine, tmp_path: Path):
         os.removedirs(folder)
 
 
-def test_security_options_have_their_effect(engine: Engine, tmp_path: Path):
+def test_security_options_have_their_effect(engine, tmp_path):
     profile = tmp_path / "no-mkdir.json"
     profile.write_text(
         '{"defaultAction": "SCMP_ACT_ALLOW",'
@@ -58,7 +56,7 @@ def test_security_options_have_their_effect(engine: Engine, tmp_path: Path):
     engine.docker(*run, "writable-cgroups=true", *command)
 
 
-def test_options_that_a_machine_may_lack_or_word_differently_start(engine: Engine):
+def test_options_that_a_machine_may_lack_or_word_differently_start(engine):
     rules = ("--device-cgroup-rule", "c 189:* rmw", "--device-cgroup-rule", "b *:* r")
     weights = ("--blkio-weight", "500", "--cpu-quota", "-1", "--ipc", "host")
     show = "cat /sys/fs/cgroup/devices/devices.list; grep mqueue /proc/mounts"
@@ -66,7 +64,7 @@ def test_options_that_a_machine_may_lack_or_word_differently_start(engine: Engin
     assert "/dev/mqueue mqueue" in found.stdout
 
 
-def test_a_running_container_gets_other_limits(engine: Engine):
+def test_a_running_container_gets_other_limits(engine):
     engine.start_idle("cc", "-m", "64m")
     engine.docker("update", "-m", "32m", "--cpu-quota", "50000", "--pids-limit", "9", "cc")
     group = engine.inspect("cc")["Id"]
@@ -83,7 +81,7 @@ def test_a_running_container_gets_other_limits(engine: Engine):
     assert found == f"0 50000 {32 << 20}\n"
 
 
-def test_followers_of_stats_share_samples_and_each_gets_new_ones(engine: Engine):
+def test_followers_of_stats_share_samples_and_each_gets_new_ones(engine):
     engine.start_idle("cc")
     with ExitStack() as stack:
         followers = [stack.enter_context(closing(engine.http())) for _ in range(20)]
@@ -95,7 +93,7 @@ def test_followers_of_stats_share_samples_and_each_gets_new_ones(engine: Engine)
     assert len({first for first, _ in times}) < len(times)
 
 
-def test_stats_leave_out_what_is_not_the_containers(engine: Engine):
+def test_stats_leave_out_what_is_not_the_containers(engine):
     host = ("--net", "host", "-m", "90000g")
     engine.start_idle("cc", *host)
     found = engine.read_stats("cc")

@@ -12,22 +12,20 @@ import pytest
 from integration.harness import BUSYBOX, Engine, docker_cli, eventually, running_engine
 from unit.logs.receivers import HttpReceiver
 
-pytestmark = pytest.mark.integration
-
 JOURNAL = Path("/run/systemd/journal/socket")
 
 
 @pytest.fixture
-def docker(engine: Engine):
+def docker(engine):
     yield engine.docker
     engine.remove_containers()
 
 
-def home(engine: Engine, name: str) -> Path:
+def home(engine, name):
     return engine.home / "data/containers" / engine.inspect(name)["Id"]
 
 
-def collect(receiver: socket.socket, count: int) -> list[bytes]:
+def collect(receiver, count):
     receiver.settimeout(60)
     return [receiver.recv(1 << 20) for _ in range(count)]
 

@@ -7,8 +7,6 @@ import pytest
 
 from integration.harness import BUSYBOX
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def volume(cleaned):

@@ -7,11 +7,7 @@ import subprocess
 import sys
 from contextlib import suppress
 
-import pytest
-
 from integration.harness import eventually, read_page, running_engine
-
-pytestmark = pytest.mark.integration
 
 SERVE = ["busybox", "sh", "-c", "echo served > index.html; exec httpd -f -p 80"]
 
@@ -84,7 +80,7 @@ def test_udp_ports_are_published(cli):
         server.wait()
 
 
-def _echo(client: socket.socket) -> bytes | None:
+def _echo(client):
     with suppress(TimeoutError, ConnectionRefusedError):
         client.send(b"ping")
         return client.recv(100)

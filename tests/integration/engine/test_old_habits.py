@@ -2,13 +2,9 @@
 
 import pytest
 
-from integration.harness import Engine
-
-pytestmark = pytest.mark.integration
-
 
 @pytest.mark.parametrize("version", ["1.24", "1.30", "1.41"])
-def test_a_client_of_an_old_version_runs_and_lists(engine: Engine, monkeypatch, version):
+def test_a_client_of_an_old_version_runs_and_lists(engine, monkeypatch, version):
     monkeypatch.setenv("DOCKER_API_VERSION", version)
     # since 29 the CLI waits only by conditions, which came with API 1.30
     if version != "1.24" or engine.docker("-v").stdout < "Docker version 29":
@@ -20,13 +16,13 @@ def test_a_client_of_an_old_version_runs_and_lists(engine: Engine, monkeypatch, 
     engine.docker("rm", "old")
 
 
-def test_a_mac_address_is_asked_for_per_network_since_1_44(engine: Engine):
+def test_a_mac_address_is_asked_for_per_network_since_1_44(engine):
     mac = "02:42:ac:11:00:99"
     words = ("run", "--rm", "--mac-address", mac, "busybox", "cat", "/sys/class/net/eth0/address")
     assert engine.docker(*words).stdout.strip() == mac
 
 
-def test_a_prune_of_volumes_takes_anonymous_ones_only_since_1_42(engine: Engine, monkeypatch):
+def test_a_prune_of_volumes_takes_anonymous_ones_only_since_1_42(engine, monkeypatch):
     engine.docker("volume", "create", "named")
     nameless = engine.docker("volume", "create").stdout.strip()
     assert nameless in engine.docker("volume", "prune", "-f").stdout
@@ -36,7 +32,7 @@ def test_a_prune_of_volumes_takes_anonymous_ones_only_since_1_42(engine: Engine,
     assert engine.docker("volume", "ls", "-q").stdout == ""
 
 
-def test_newer_clients_see_platform_health_and_sizes_that_add_up(engine: Engine, cleaned):
+def test_newer_clients_see_platform_health_and_sizes_that_add_up(engine, cleaned):
     name = engine.docker("run", "-d", "busybox", "sleep", "60").stdout.strip()
     row = next(one for one in engine.call("GET", "/containers/json") if one["Id"] == name)
     assert row["ImageManifestDescriptor"]["platform"]["os"] == "linux"
@@ -48,7 +44,7 @@ def test_newer_clients_see_platform_health_and_sizes_that_add_up(engine: Engine,
     assert image["Size"] == image["Manifests"][0]["Size"]["Total"]
 
 
-def test_a_container_may_serve_names_itself(engine: Engine):
+def test_a_container_may_serve_names_itself(engine):
     """The resolver of a user-defined network keeps away from port 53 of every address."""
     engine.docker("network", "create", "habits")
     script = (
@@ -60,7 +56,7 @@ def test_a_container_may_serve_names_itself(engine: Engine):
     engine.docker("network", "rm", "habits")
 
 
-def test_programs_that_end_at_once_lose_no_exit_status(engine: Engine):
+def test_programs_that_end_at_once_lose_no_exit_status(engine):
     names = [f"at-once-{status}" for status in range(1, 9)]
     for status, name in enumerate(names, 1):
         engine.docker("run", "-d", "--name", name, "busybox", "sh", "-c", f"exit {status}")
@@ -68,7 +64,7 @@ def test_programs_that_end_at_once_lose_no_exit_status(engine: Engine):
     engine.docker("rm", *names)
 
 
-def test_a_container_at_rest_gets_other_aliases_by_connecting_again(engine: Engine):
+def test_a_container_at_rest_gets_other_aliases_by_connecting_again(engine):
     engine.docker("network", "create", "again")
     words = ("--name", "cc", "--network", "again", "-v", "/etc", "busybox", "sh", "-c")
     engine.docker("create", "--rm", *words, "ping -c 1 other > /dev/null && readlink /etc/mtab")
@@ -81,7 +77,7 @@ def test_a_container_at_rest_gets_other_aliases_by_connecting_again(engine: Engi
     "words",
     ["network create {}", "volume create {}", "create --name {} busybox"],
 )
-def test_endless_names_are_refused_without_being_repeated(engine: Engine, words):
+def test_endless_names_are_refused_without_being_repeated(engine, words):
     said = engine.sampan(*words.format("x" * 2000).split(), check=False).stderr
     assert "must not be more than" in said
     assert "x" * 2000 not in said + engine.log.read_text()

@@ -8,7 +8,7 @@ from integration.reliability.kills import kills
 from integration.reliability.masses import masses
 from integration.reliability.power_cut import cuts, possible
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.timeout(180)
 
 
 def test_a_daemon_killed_under_load_loses_nothing():

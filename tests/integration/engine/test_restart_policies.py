@@ -11,8 +11,6 @@ import pytest
 
 from integration.harness import BUSYBOX
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def run(file_engine):

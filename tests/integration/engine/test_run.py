@@ -2,11 +2,8 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
-
-pytestmark = pytest.mark.integration
 
 
 def test_run_prints_output_and_passes_the_exit_status_on(cli):
@@ -61,7 +58,7 @@ def test_tty_output_has_carriage_returns(cli):
     assert re.fullmatch(r"/dev/(pts/\d+|console)\r\nx\r\n", done.stdout)
 
 
-def test_environment_comes_from_image_flags_and_files(cli, tmp_path: Path):
+def test_environment_comes_from_image_flags_and_files(cli, tmp_path):
     (tmp_path / "vars").write_text("FROM_FILE=one\n# comment\n")
     out = cli(
         *("run", "--rm", "-e", "A=b", "--env-file", tmp_path / "vars", "--hostname", "boxy"),
@@ -71,7 +68,7 @@ def test_environment_comes_from_image_flags_and_files(cli, tmp_path: Path):
     assert "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" in out
 
 
-def test_binds_volumes_and_tmpfs_appear_inside(cli, tmp_path: Path):
+def test_binds_volumes_and_tmpfs_appear_inside(cli, tmp_path):
     (tmp_path / "data").write_text("from host\n")
     binds = ("-v", f"{tmp_path}:/mnt", "-v", f"{tmp_path}:/ro:ro", "-w", "/tmp/new/dir")
     script = "cat /mnt/data; pwd; touch /ro/x"

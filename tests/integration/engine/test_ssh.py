@@ -9,8 +9,6 @@ from integration.harness import SAMPAN, docker_cli
 from integration.hub.sshd import Sshd
 from programs import program
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def there(engine, tmp_path):

@@ -4,56 +4,55 @@ import os
 import re
 import signal
 import subprocess
-from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from integration.harness import BUSYBOX, PATIENCE, Engine, eventually, running_engine
+from integration.harness import BUSYBOX, PATIENCE, eventually, running_engine
 from integration.killing import Progress, check_whole, held_commits, kill, wait_until
 from integration.small_disk import FULL, MIB, SmallDisk, engine_on_small_disk
 from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout
 
 OBSTACLE = scopes.find_obstacle(CgroupLayout.detect())
-pytestmark = [pytest.mark.integration, pytest.mark.skipif(bool(OBSTACLE), reason=OBSTACLE)]
+pytestmark = pytest.mark.skipif(bool(OBSTACLE), reason=OBSTACLE)
 
 BY_SYSTEMD = ("--exec-opt", "native.cgroupdriver=systemd")
 UNIFIED = Path("/sys/fs/cgroup")
 
 
 @pytest.fixture(scope="module")
-def own() -> Iterator[Engine]:
+def own():
     with running_engine(*BY_SYSTEMD) as engine:
         yield engine
 
 
 @pytest.fixture
-def scoped(own: Engine) -> Iterator[Engine]:
+def scoped(own):
     yield own
     own.remove_containers()
 
 
-def group_of(engine: Engine, name: str) -> Path:
+def group_of(engine, name):
     """Where the kernel says that the container's process is."""
     pid = engine.read_state(name)["Pid"]
     return UNIFIED / Path(f"/proc/{pid}/cgroup").read_text().strip().removeprefix("0::/")
 
 
-def systemctl(*words: str) -> str:
+def systemctl(*words):
     return subprocess.run(["systemctl", *words], capture_output=True, text=True, check=True).stdout
 
 
-def wait_until_gone(unit: str) -> None:
+def wait_until_gone(unit):
     eventually(lambda: unit not in systemctl("list-units", "--all", "--plain", unit), 5)
 
 
-def scopes_there() -> list[str]:
+def scopes_there():
     return [path.name for path in UNIFIED.rglob("docker-*.scope")]
 
 
-def test_a_container_is_a_scope_with_its_limits(scoped: Engine):
+def test_a_container_is_a_scope_with_its_limits(scoped):
     assert "Cgroup Driver: systemd" in scoped.docker("info").stdout
     limits = ("-m", "64m", "--cpus", "0.5", "--pids-limit", "50")
     scoped.start_idle("cc", *limits)
@@ -87,7 +86,7 @@ def test_a_container_is_a_scope_with_its_limits(scoped: Engine):
     wait_until_gone(unit)
 
 
-def test_slices_and_paths_are_parents(scoped: Engine, tmp_path: Path):
+def test_slices_and_paths_are_parents(scoped, tmp_path):
     for parent, folder in (("web-1.slice", "web.slice/web-1.slice"), ("/web", "web")):
         scoped.docker("run", "-d", "--name", "cc", "--cgroup-parent", parent, BUSYBOX, "sleep", "9")
         assert group_of(scoped, "cc").parent == UNIFIED / folder
@@ -101,7 +100,7 @@ def test_slices_and_paths_are_parents(scoped: Engine, tmp_path: Path):
     wait_until_gone(found[0].name)
 
 
-def test_memory_that_runs_out_is_told(scoped: Engine):
+def test_memory_that_runs_out_is_told(scoped):
     eat = ("dd", "if=/dev/zero", "of=/dev/null", "bs=100M", "count=1")
     for _ in range(5):  # systemd takes the group away as soon as its last process has ended
         limits = ("-m", "16m", "--memory-swap", "16m")
@@ -112,7 +111,7 @@ def test_memory_that_runs_out_is_told(scoped: Engine):
     assert "docker-" not in systemctl("list-units", "--failed", "--plain", "docker-*.scope")
 
 
-def test_containers_of_another_driver_go_on(scoped: Engine):
+def test_containers_of_another_driver_go_on(scoped):
     scoped.start_idle("cc")
     group = group_of(scoped, "cc")
     scoped.options = ("--exec-opt", "native.cgroupdriver=cgroupfs")
@@ -131,7 +130,7 @@ def test_containers_of_another_driver_go_on(scoped: Engine):
     assert group_of(scoped, "cc") == group
 
 
-def test_a_killed_monitor_leaves_no_scope(scoped: Engine):
+def test_a_killed_monitor_leaves_no_scope(scoped):
     scoped.start_idle("cc")
     unit = group_of(scoped, "cc").name
     pid = scoped.read_state("cc")["Pid"]
@@ -142,7 +141,7 @@ def test_a_killed_monitor_leaves_no_scope(scoped: Engine):
 
 
 @pytest.mark.parametrize("moment", ["monitor", "scope", "process", "record"])
-def test_a_start_killed_midway_leaves_no_scope(scoped: Engine, moment: str):
+def test_a_start_killed_midway_leaves_no_scope(scoped, moment):
     progress = Progress(scoped)
     scoped.docker("create", "--name", "cc", BUSYBOX, "sleep", "600")
     moments = {"monitor": progress.monitors, "scope": scopes_there, "process": progress.processes}

@@ -2,20 +2,17 @@
 
 import json
 import signal
-from collections.abc import Iterator
 from contextlib import closing, suppress
 from http.client import HTTPException
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine
+from integration.harness import BUSYBOX
 from integration.killing import check_whole
-
-pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
-def engine(file_engine: Engine) -> Iterator[Engine]:
+def engine(file_engine):
     """What a test leaves in it is an error."""
     yield file_engine
     try:
@@ -24,7 +21,7 @@ def engine(file_engine: Engine) -> Iterator[Engine]:
         file_engine.remove_containers()
 
 
-def _news(engine: Engine, configs: dict[str, dict[str, object]]) -> Iterator[dict[str, object]]:
+def _news(engine, configs):
     """As it comes; ends when the daemon does."""
     wanted = [
         {"Name": name, "Config": {"Image": BUSYBOX, "Cmd": ["sleep", "1000"], **config}}
@@ -40,7 +37,7 @@ def _news(engine: Engine, configs: dict[str, dict[str, object]]) -> Iterator[dic
                 yield json.loads(line)
 
 
-def test_one_that_cannot_be_made_fails_alone(engine: Engine):
+def test_one_that_cannot_be_made_fails_alone(engine):
     configs: dict[str, dict[str, object]] = {f"c{number}": {} for number in range(12)}
     configs["c2"] = {"Volumes": {"/etc": {}}, "WorkingDir": "/new"}  # files for each of the two
     configs["c6"] = {"WorkingDir": "/etc/passwd"}  # found out when the first ones run already
@@ -54,7 +51,7 @@ def test_one_that_cannot_be_made_fails_alone(engine: Engine):
     assert "A /new" in files
 
 
-def test_a_killed_daemon_has_all_that_it_told_of(engine: Engine):
+def test_a_killed_daemon_has_all_that_it_told_of(engine):
     configs: dict[str, dict[str, object]] = {f"c{number}": {} for number in range(40)}
     made, started = {}, set()
     for one in _news(engine, configs):

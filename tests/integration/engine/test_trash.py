@@ -4,21 +4,17 @@ import json
 import shutil
 import subprocess
 import time
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine, running_engine
+from integration.harness import BUSYBOX, running_engine
 from integration.killing import check_whole, wait_until
 from integration.reliability.undo import describe_tree, fill_tree
 from integration.small_disk import MIB, engine_on_small_disk
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
-def engine(file_engine: Engine) -> Iterator[Engine]:
+def engine(file_engine):
     yield file_engine
     file_engine.remove_containers()
     file_engine.sampan("volume", "prune", "-af")
@@ -26,18 +22,18 @@ def engine(file_engine: Engine) -> Iterator[Engine]:
     file_engine.sampan("trash", "empty", "-f")
 
 
-def list_trash(engine: Engine) -> list[str]:
+def list_trash(engine):
     return engine.sampan("trash", "ls", "--format", "{{.Type}} {{.Name}}").stdout.splitlines()
 
 
-def make_volume(engine: Engine, name: str, size_bytes: int = 0) -> Path:
+def make_volume(engine, name, size_bytes=0):
     engine.sampan("volume", "create", name)
     data = engine.home / "data/volumes" / name / "_data"
     (data / "content").write_bytes(b"x" * size_bytes)
     return data
 
 
-def test_a_volume_comes_back_identical(engine: Engine):
+def test_a_volume_comes_back_identical(engine):
     engine.docker("volume", "create", "--label", "a=b", "data")
     data = engine.home / "data/volumes/data/_data"
     fill_tree(data)
@@ -50,7 +46,7 @@ def test_a_volume_comes_back_identical(engine: Engine):
     assert "nothing to undo" in engine.sampan("undo", check=False).stderr
 
 
-def test_a_container_comes_back_after_a_restart_with_layer_log_and_volume(engine: Engine):
+def test_a_container_comes_back_after_a_restart_with_layer_log_and_volume(engine):
     script = "echo ran; echo x >> /layer; echo y >> /v/file; cat /layer /v/file"
     engine.docker("run", "--name", "web", "-v", "/v", BUSYBOX, "sh", "-c", script)
     before = engine.docker("inspect", "web").stdout
@@ -64,7 +60,7 @@ def test_a_container_comes_back_after_a_restart_with_layer_log_and_volume(engine
     assert engine.docker("start", "-a", "web").stdout.split() == ["ran", "x", "x", "y", "y"]
 
 
-def test_undo_brings_back_a_whole_project_and_nothing_older(engine: Engine, tmp_path: Path):
+def test_undo_brings_back_a_whole_project_and_nothing_older(engine, tmp_path):
     service = {"image": BUSYBOX, "command": "sleep 600", "volumes": ["db:/db"]}
     project = {"name": "p", "services": {"a": service, "b": service}, "volumes": {"db": {}}}
     (tmp_path / "compose.yaml").write_text(json.dumps(project))
@@ -80,7 +76,7 @@ def test_undo_brings_back_a_whole_project_and_nothing_older(engine: Engine, tmp_
     engine.docker("exec", "p-a-1", "sh", "-c", "ls /db/rows /layer && ping -c1 b")
 
 
-def test_a_name_that_was_taken_again_needs_a_new_one(engine: Engine):
+def test_a_name_that_was_taken_again_needs_a_new_one(engine):
     make_volume(engine, "other")
     make_volume(engine, "data", 3)
     engine.docker("volume", "rm", "other", "data")
@@ -94,7 +90,7 @@ def test_a_name_that_was_taken_again_needs_a_new_one(engine: Engine):
     assert (data.parents[1] / "old/_data/content").read_text() == "xxx"
 
 
-def test_a_container_brings_its_network_and_volume_along(engine: Engine):
+def test_a_container_brings_its_network_and_volume_along(engine):
     engine.docker("network", "create", "net")
     engine.docker("create", "--name", "web", "--network", "net", "-v", "data:/d", BUSYBOX, "true")
     subnet = ("network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "net")
@@ -108,7 +104,7 @@ def test_a_container_brings_its_network_and_volume_along(engine: Engine):
     engine.docker("start", "-a", "web2")
 
 
-def test_passing_things_and_refused_removals_leave_no_entry(engine: Engine):
+def test_passing_things_and_refused_removals_leave_no_entry(engine):
     engine.docker("run", "--rm", "-v", "/v", BUSYBOX, "true")
     engine.docker("network", "create", "net")
     options = ("-d", "--network", "net", "-v", "/v", BUSYBOX, "sleep", "600")
@@ -120,7 +116,7 @@ def test_passing_things_and_refused_removals_leave_no_entry(engine: Engine):
     assert list_trash(engine) == []
 
 
-def test_prunes_keep_the_image_and_rmi_deletes_it_with_its_containers(engine: Engine):
+def test_prunes_keep_the_image_and_rmi_deletes_it_with_its_containers(engine):
     engine.docker("create", "--name", "web", BUSYBOX, "true")
     engine.docker("system", "prune", "-af")
     engine.sampan("undo")
@@ -132,7 +128,7 @@ def test_prunes_keep_the_image_and_rmi_deletes_it_with_its_containers(engine: En
     engine.import_busybox()
 
 
-def test_a_dry_run_lists_what_the_prune_then_removes(engine: Engine):
+def test_a_dry_run_lists_what_the_prune_then_removes(engine):
     engine.sampan("network", "create", "net")
     engine.sampan("create", "--name", "web", "-v", "/v", BUSYBOX, "true")
     parent = engine.sampan("commit", "web").stdout.strip()
@@ -179,7 +175,7 @@ def test_the_trash_gives_way_to_the_engine_after_one_large_allocation():
             assert list_trash(engine) == []
 
 
-def has_file_of_size(engine: Engine, size_bytes: int, times: int = 1) -> bool:
+def has_file_of_size(engine, size_bytes, times=1):
     command = ["find", engine.home / "data/volumes/.trash", "-size", f"{size_bytes}c"]
     return len(subprocess.run(command, capture_output=True, check=False).stdout.split()) >= times
 

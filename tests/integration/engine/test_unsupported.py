@@ -4,15 +4,11 @@ import json
 
 import pytest
 
-from integration.harness import Engine
-
-pytestmark = pytest.mark.integration
-
 ARM = "linux/arm64"
 
 
 @pytest.fixture
-def box(engine: Engine, cleaned):
+def box(engine, cleaned):
     engine.call("POST", "/containers/create?name=box", {"Image": "busybox", "User": "1:1"})
     return "box"
 
@@ -30,7 +26,7 @@ def box(engine: Engine, cleaned):
         ("POST /volumes/create", {"Name": "v1", "ClusterVolumeSpec": {}}, "cluster volumes"),
     ],
 )
-def test_an_endpoint_that_is_not_built(engine: Engine, box, line, body, message):
+def test_an_endpoint_that_is_not_built(engine, box, line, body, message):
     method, path = line.split()
     status, content = engine.request(method, f"/v1.51{path}", body)
     text = json.loads(content)["message"]
@@ -40,7 +36,7 @@ def test_an_endpoint_that_is_not_built(engine: Engine, box, line, body, message)
 
 
 @pytest.mark.parametrize("command", ["save", "push", "rmi", "history", "inspect"])
-def test_an_image_of_another_platform_than_asked_for(engine: Engine, command):
+def test_an_image_of_another_platform_than_asked_for(engine, command):
     engine.docker("tag", "busybox", "localhost:1/mine")
     words = ["image", "rm" if command == "rmi" else command, "--platform", ARM, "localhost:1/mine"]
     failed = engine.docker(*words, check=False)
@@ -49,7 +45,7 @@ def test_an_image_of_another_platform_than_asked_for(engine: Engine, command):
     assert engine.docker("rmi", "localhost:1/mine").stdout.startswith("Untagged")
 
 
-def test_an_archive_of_another_platform_than_asked_for(engine: Engine, tmp_path):
+def test_an_archive_of_another_platform_than_asked_for(engine, tmp_path):
     archive = tmp_path / "image.tar"
     engine.docker("tag", "busybox", "t-platform")
     engine.docker("save", "-o", archive, "t-platform")
@@ -62,7 +58,7 @@ def test_an_archive_of_another_platform_than_asked_for(engine: Engine, tmp_path)
     engine.docker("rmi", "--platform", here, "t-platform")
 
 
-def test_cp_gives_files_to_the_containers_user_when_asked_to(engine: Engine, box, tmp_path):
+def test_cp_gives_files_to_the_containers_user_when_asked_to(engine, box, tmp_path):
     (tmp_path / "f").write_text("x")
     engine.docker("cp", tmp_path / "f", f"{box}:/plain")
     engine.docker("cp", "-a", tmp_path / "f", f"{box}:/own")

@@ -6,21 +6,18 @@ with the setting serve without it, and the other way round.
 
 import subprocess
 import tarfile
-from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
 
 from integration.harness import Engine
 
-pytestmark = [pytest.mark.integration]
-
 REMAPPED = ("--userns-remap", "700000-765535")
 FIRST = 700000
 
 
 @pytest.fixture(scope="module")
-def mapped() -> Iterator[Engine]:
+def mapped():
     engine = Engine(*REMAPPED)
     engine.home.chmod(0o711)
     with engine.running():
@@ -28,32 +25,32 @@ def mapped() -> Iterator[Engine]:
 
 
 @pytest.fixture(autouse=True)
-def cleaned(mapped: Engine) -> Iterator[None]:
+def cleaned(mapped):
     yield
     mapped.remove_containers()
 
 
-def switch(engine: Engine, *running: str, options: Sequence[str] = ()) -> list[int]:
+def switch(engine, *running, options=()):
     """Whom these containers run as afterwards."""
     engine.options = tuple(options)
     engine.restart()
     return users(engine, *running)
 
 
-def users(engine: Engine, *names: str) -> list[int]:
+def users(engine, *names):
     return [owner(Path(f"/proc/{engine.read_state(name)['Pid']}"))[0] for name in names]
 
 
-def run(engine: Engine, *words: str | Path) -> str:
+def run(engine, *words):
     return engine.docker("run", "--rm", *words).stdout
 
 
-def owner(path: Path) -> tuple[int, int]:
+def owner(path):
     found = path.stat()
     return found.st_uid, found.st_gid
 
 
-def test_root_is_an_ordinary_user_outside(mapped: Engine, tmp_path: Path):
+def test_root_is_an_ordinary_user_outside(mapped, tmp_path):
     tmp_path.chmod(0o777)
     (tmp_path / "secret").write_text("x")
     (tmp_path / "secret").chmod(0o600)
@@ -70,7 +67,7 @@ def test_root_is_an_ordinary_user_outside(mapped: Engine, tmp_path: Path):
     assert "name=userns" in mapped.docker("info", "-f", "{{.SecurityOptions}}").stdout
 
 
-def test_files_have_their_owners_from_both_sides(mapped: Engine, tmp_path: Path):
+def test_files_have_their_owners_from_both_sides(mapped, tmp_path):
     mapped.docker("create", "--name", "cc", "-v", "vol:/vol", "busybox", "sleep", "60")
     (tmp_path / "file").write_text("x")
     mapped.docker("cp", tmp_path / "file", "cc:/vol/stopped")
@@ -90,7 +87,7 @@ def test_files_have_their_owners_from_both_sides(mapped: Engine, tmp_path: Path)
     assert run(mapped, "committed", "stat", "-c", "%u:%g", "/running") == "33:34\n"
 
 
-def test_builds_are_remapped_and_their_images_serve_without(mapped: Engine, tmp_path: Path):
+def test_builds_are_remapped_and_their_images_serve_without(mapped, tmp_path):
     lines = [
         "FROM busybox AS one",
         "RUN cat /proc/self/uid_map; touch /one; chown 33:34 /one",
@@ -111,7 +108,7 @@ def test_builds_are_remapped_and_their_images_serve_without(mapped: Engine, tmp_
     assert run(mapped, *words).split() == ["0", "5"]
 
 
-def test_containers_share_namespaces(mapped: Engine):
+def test_containers_share_namespaces(mapped):
     mapped.start_idle("cc", "--ipc", "shareable")
     mapped.restart()  # from now on there is another user namespace
     shared = ("--network", "container:cc", "--pid", "container:cc", "--ipc", "container:cc")
@@ -121,14 +118,14 @@ def test_containers_share_namespaces(mapped: Engine):
     assert "another user namespace" in mapped.docker(*words, check=False).stderr
 
 
-def test_the_host_is_for_those_who_say_so(mapped: Engine):
+def test_the_host_is_for_those_who_say_so(mapped):
     words = ("--privileged", "--network", "host", "--pid", "host", "busybox", "id", "-u")
     refused = mapped.docker("run", "--rm", *words, check=False).stderr
     assert "privileged mode is incompatible with user namespaces" in refused
     assert run(mapped, "--userns", "host", *words) == "0\n"
 
 
-def test_switching_loses_nothing(mapped: Engine):
+def test_switching_loses_nothing(mapped):
     """Made with it, run without, and with it again; one that can't have it stays as it was."""
     script = "stat -c %u /vol/one /one; touch /vol/one /one; sleep 60"
     words = ("-v", "kept:/vol", "busybox", "sh", "-c", script)

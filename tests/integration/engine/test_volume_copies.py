@@ -2,19 +2,15 @@
 
 import json
 import time
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine
+from integration.harness import BUSYBOX
 from integration.reliability.undo import describe_tree, fill_tree, kill_undoing
-
-pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
-def engine(file_engine: Engine) -> Iterator[Engine]:
+def engine(file_engine):
     file_engine.sampan("volume", "create", "--label", "a=b", "data")
     fill_tree(locate(file_engine, "data"))
     yield file_engine
@@ -23,17 +19,17 @@ def engine(file_engine: Engine) -> Iterator[Engine]:
     assert not list(file_engine.home.glob("data/volumes/.removed/*"))
 
 
-def locate(engine: Engine, name: str) -> Path:
+def locate(engine, name):
     return engine.home / "data/volumes" / name / "_data"
 
 
-def refuse(engine: Engine, *words: str | Path) -> str:
+def refuse(engine, *words):
     done = engine.sampan("volume", *words, check=False)
     assert done.returncode == 1
     return done.stderr
 
 
-def test_a_rollback_takes_the_last_snapshot_and_can_be_taken_back(engine: Engine):
+def test_a_rollback_takes_the_last_snapshot_and_can_be_taken_back(engine):
     data = locate(engine, "data")
     assert "has no snapshot" in refuse(engine, "rollback", "data")
     engine.sampan("volume", "snapshot", "data", "zero")
@@ -56,7 +52,7 @@ def test_a_rollback_takes_the_last_snapshot_and_can_be_taken_back(engine: Engine
     assert [row.split()[0] for row in rows] == ["SNAPSHOT", name.strip(), "before-rollback"]
 
 
-def test_running_containers_are_paused_or_warned_of_and_prevent_a_rollback(engine: Engine):
+def test_running_containers_are_paused_or_warned_of_and_prevent_a_rollback(engine):
     engine.sampan("run", "-d", "--name", "db", "-v", "data:/d", BUSYBOX, "sleep", "600")
     engine.sampan("run", "-d", "--name", "reader", "-v", "data:/d:ro", BUSYBOX, "sleep", "600")
     assert "WARNING: db could write" in engine.sampan("volume", "snapshot", "data").stderr
@@ -71,7 +67,7 @@ def test_running_containers_are_paused_or_warned_of_and_prevent_a_rollback(engin
     assert "exists" in refuse(engine, "clone", "data", "twin")
 
 
-def test_a_renamed_volume_keeps_labels_and_snapshots_and_is_not_anonymous(engine: Engine):
+def test_a_renamed_volume_keeps_labels_and_snapshots_and_is_not_anonymous(engine):
     engine.sampan("volume", "snapshot", "data")
     engine.sampan("volume", "rename", "data", "new")
     engine.sampan("volume", "rollback", "new")
@@ -83,7 +79,7 @@ def test_a_renamed_volume_keeps_labels_and_snapshots_and_is_not_anonymous(engine
     assert engine.docker("volume", "ls", "-q").stdout.split() == ["named", "new"]
 
 
-def test_an_export_fills_a_new_or_an_empty_volume(engine: Engine, tmp_path: Path):
+def test_an_export_fills_a_new_or_an_empty_volume(engine, tmp_path):
     def describe(name: str):
         """Leave out what a tar doesn't keep: fractions of seconds, and holes."""
         tree = describe_tree(locate(engine, name))

@@ -34,7 +34,6 @@ def test_skopeo_with_credentials(port, tmp_path):
     assert "denied" in refused or "unauthorized" in refused
 
 
-@pytest.mark.integration
 def test_the_tutorial_s_steps_with_docker(port, tmp_path):
     """login, tag, push, a private repository, pull by another, search, logout."""
     engine = Engine()

@@ -18,8 +18,6 @@ from unit.hub.web import test_invitations as invitations
 from unit.hub.web import test_pages as pages
 from unit.hub.whole import Tool, Visitor, basic, make_harbour
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def harbour(tmp_path_factory, postgresql):

@@ -12,8 +12,6 @@ from integration.hub.yard import Yard, git
 from unit.hub.automation.local_git import sign
 from unit.hub.running import wait_until
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def receiver():

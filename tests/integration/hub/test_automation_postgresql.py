@@ -7,7 +7,6 @@ from unit.hub.automation import test_builds as builds
 from unit.hub.automation import test_webhooks as webhooks
 from unit.hub.automation.world import World
 
-pytestmark = pytest.mark.integration
 poll, repository = builds.poll, conftest.repository
 
 

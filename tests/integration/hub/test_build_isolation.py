@@ -7,7 +7,7 @@ import pytest
 from integration.hub.yard import Yard, git
 from sampan.hub.accounts.permissions import Role
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.timeout(180)
 
 CHANCE = "head -c 16 /dev/urandom | md5sum"
 

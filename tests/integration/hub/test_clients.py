@@ -3,12 +3,8 @@
 import hashlib
 import json
 
-import pytest
-
 from integration.hub.hubs import Hub
 from integration.hub.layouts import make_layout, make_tar
-
-pytestmark = pytest.mark.integration
 
 
 def test_skopeo_pushes_inspects_copies_and_deletes(hub, tmp_path):

@@ -5,11 +5,7 @@ import os
 import signal
 import threading
 
-import pytest
-
 from unit.hub.running import MANIFEST, digest_of
-
-pytestmark = pytest.mark.integration
 
 CHUNK = 256 << 10
 CHUNKS = 12
@@ -18,7 +14,7 @@ CHUNKS = 12
 class Pusher(threading.Thread):
     """Pushes images until the hub is gone; knows what the hub has acknowledged."""
 
-    def __init__(self, hub, number: int) -> None:
+    def __init__(self, hub, number):
         super().__init__()
         self._hub = hub
         self.name = f"team/app{number}"
@@ -27,7 +23,7 @@ class Pusher(threading.Thread):
         self.first = threading.Event()
         self.upload: tuple[str, bytes, int] | None = None  # location, content, acknowledged bytes
 
-    def run(self) -> None:
+    def run(self):
         turn = 0
         try:
             while True:
@@ -37,7 +33,7 @@ class Pusher(threading.Thread):
         except (OSError, ConnectionError):
             self.first.set()
 
-    def _push(self, tag: str) -> None:
+    def _push(self, tag):
         content = os.urandom(CHUNK * CHUNKS)
         location = self._hub.post(f"/v2/{self.name}/blobs/uploads/").headers["Location"]
         self.upload = (location, content, 0)
@@ -79,7 +75,7 @@ def test_kill_under_push_load(hub):
     assert said.stdout.startswith("removed: 0 blobs"), said
 
 
-def check_what_was_acknowledged(hub, pusher) -> None:
+def check_what_was_acknowledged(hub, pusher):
     for digest in pusher.blobs:
         answer = hub.get(f"/v2/{pusher.name}/blobs/{digest}")
         assert (answer.status, digest_of(answer.body)) == (200, digest)
@@ -88,7 +84,7 @@ def check_what_was_acknowledged(hub, pusher) -> None:
         assert (answer.status, digest_of(answer.body)) == (200, digest)
 
 
-def check_uploads_go_on(hub, pushers) -> None:
+def check_uploads_go_on(hub, pushers):
     for pusher in pushers:
         if pusher.upload is None:
             continue

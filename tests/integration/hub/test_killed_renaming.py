@@ -13,8 +13,6 @@ from integration.hub.hubs import running_hub
 from integration.killing import held_commits, wait_until
 from unit.hub.whole import Tool
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def hub(tmp_path):

@@ -13,8 +13,6 @@ import pytest
 
 from integration.harness import SAMPAN, docker_cli
 
-pytestmark = pytest.mark.integration
-
 VERBS = """
 create {r}/app:all {r}/app:amd64 {r}/app:arm64
 create {r}/app:all {r}/app:amd64

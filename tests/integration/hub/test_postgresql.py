@@ -16,8 +16,6 @@ from sampan.hub.tidying.retention import Retention
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.running import LEASE_S, RunningRegistry, digest_of, later
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def hub(postgresql, tmp_path):

@@ -10,8 +10,6 @@ from integration.hub.hubs import Hub
 from unit.hub.running import LAYER, descriptor, digest_of, wait_until
 from unit.hub.whole import Tool
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def bucket():
@@ -47,7 +45,7 @@ def hubs(tmp_path, postgresql, bucket):
             each.stop()
 
 
-def wait_for_jobs(hub: Hub) -> None:
+def wait_for_jobs(hub):
     wait_until(lambda: "this hub does the jobs" in hub.log.read_text(), hub.log.read_text)
 
 

@@ -5,8 +5,6 @@ import pytest
 from integration.hub.sshd import Sshd
 from integration.hub.test_automation import Yard, git
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def sshd(tmp_path):

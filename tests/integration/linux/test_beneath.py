@@ -9,8 +9,6 @@ import pytest
 
 from sampan.linux import beneath, libc, mounts
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def arena(tmp_path):
@@ -55,7 +53,7 @@ def test_directories_are_made_where_links_point(root):
     assert not (root / "a/b/c").exists()
 
 
-def inside(root: Path, path: str, *, directory: bool) -> Path:
+def inside(root, path, *, directory):
     held = beneath.open_target_beneath(root, path, directory=directory)
     try:
         return Path(os.readlink(f"/proc/self/fd/{held}"))  # noqa: PTH115

@@ -13,8 +13,6 @@ from sampan.linux.net.conntrack import forget_udp_address, forget_udp_ports
 from sampan.linux.net.nft import Nft
 from sampan.network.bridge import sandbox
 
-pytestmark = pytest.mark.integration
-
 MANY = range(7000, 7040)
 
 

@@ -9,8 +9,6 @@ import pytest
 from sampan.linux import mounts
 from sampan.linux.mounts import KernelMount
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def arena(tmp_path):
@@ -19,7 +17,7 @@ def arena(tmp_path):
     assert mounts.list_mounts_below(tmp_path) == []
 
 
-def layer(folder: Path, name: str, content: str) -> Path:
+def layer(folder, name, content):
     made = folder / name
     made.mkdir(parents=True)
     (made / name).write_text(content)
@@ -27,7 +25,7 @@ def layer(folder: Path, name: str, content: str) -> Path:
     return made
 
 
-def overlay_of(arena: Path, count: int) -> tuple[KernelMount, Path]:
+def overlay_of(arena, count):
     # names long enough that 130 of them don't fit mount(2)'s page
     lowers = [layer(arena / ("layers-" + "x" * 60), f"layer{n:03}", str(n)) for n in range(count)]
     for name in ("upper", "work", "merged"):

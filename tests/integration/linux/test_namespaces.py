@@ -2,17 +2,13 @@
 
 from pathlib import Path
 
-import pytest
-
 from sampan.linux import namespaces
 from sampan.linux.mounts import list_mounts_below
-
-pytestmark = pytest.mark.integration
 
 NETWORK = Path("/proc/thread-self/ns/net")
 
 
-def surroundings() -> dict[str, object]:
+def surroundings():
     """All that a thread sees but its network."""
     return {
         "mounts": Path("/proc/thread-self/ns/mnt").readlink(),

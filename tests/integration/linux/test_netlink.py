@@ -15,8 +15,6 @@ from sampan.linux.net.nft import Nft, RulesetRefused
 from sampan.linux.net.nfwatch import RulesetChange, RulesetWatch
 from sampan.linux.net.rtmessages import NetlinkError
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def inside(tmp_path):

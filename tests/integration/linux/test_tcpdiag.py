@@ -9,8 +9,6 @@ from sampan.linux import namespaces
 from sampan.linux.net import rtmessages, tcpdiag
 from sampan.linux.net.netlink import Netlink
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def own_netns(tmp_path):

@@ -12,8 +12,6 @@ from sampan.linux.idmap import IdMap, IdRange
 from sampan.linux.mounts import unmount
 from sampan.linux.userns import NoShiftedOwners, UserNamespace
 
-pytestmark = [pytest.mark.integration]
-
 RANGES = (IdRange(0, 700000, 65536),)
 
 

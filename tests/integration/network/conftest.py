@@ -4,7 +4,6 @@ import os
 import socket
 from contextlib import suppress
 from ipaddress import IPv4Interface, IPv6Interface, ip_address
-from pathlib import Path
 
 import pytest
 
@@ -39,14 +38,14 @@ class FakeDocuments:
         return list(self.bodies.items())
 
 
-def family_of(address: str) -> socket.AddressFamily:
+def family_of(address):
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
 class Arena:
     """Makes services (one after the other: a restart) and talks from inside their sandboxes."""
 
-    def __init__(self, root: Path):
+    def __init__(self, root):
         self.documents = FakeDocuments()
         self.settings = NetworkSettings(
             netns_root=root / "netns",
@@ -81,29 +80,29 @@ class Arena:
         asked = EndpointRequest(network.id, **request)
         return await self.service.join(container_id, container_id[:3], asked)
 
-    def sandbox(self, container_id: str) -> Path:
+    def sandbox(self, container_id):
         return self.settings.netns_root / container_id
 
-    def socket_in(self, path: Path | None, kind=socket.SOCK_STREAM, family=socket.AF_INET):
+    def socket_in(self, path, kind=socket.SOCK_STREAM, family=socket.AF_INET):
         """A blocking socket in the sandbox at `path`, or in the host's namespace."""
         made = sandbox.open_socket(path, family, kind) if path else socket.socket(family, kind)
         made.settimeout(TIMEOUT_S)
         self.opened.append(made)
         return made
 
-    def listen(self, path: Path | None, port: int, address="0.0.0.0"):
+    def listen(self, path, port, address="0.0.0.0"):
         made = self.socket_in(path, family=family_of(address))
         made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # as servers do
         made.bind((address, port))
         made.listen()
         return made
 
-    def connect(self, path: Path | None, target: tuple[str, int]):
+    def connect(self, path, target):
         made = self.socket_in(path, family=family_of(target[0]))
         made.connect(target)
         return made
 
-    def reaches(self, path: Path | None, target: tuple[str, int], server: socket.socket) -> str:
+    def reaches(self, path, target, server):
         """The address that `server` sees when `target` is connected to from `path`."""
         client = self.connect(path, target)
         accepted, peer = server.accept()
@@ -113,7 +112,7 @@ class Arena:
         client.close()
         return peer[0]
 
-    def refuses(self, path: Path | None, target: tuple[str, int], how=TimeoutError):
+    def refuses(self, path, target, how=TimeoutError):
         """Check that a connection from `path` fails; by default, because it's dropped."""
         client = self.socket_in(path, family=family_of(target[0]))
         client.settimeout(0.4)
@@ -134,7 +133,7 @@ class Arena:
 class Outside:
     """A namespace beyond the host: 198.18.77.2 and fd00:77::2, with the host as its router."""
 
-    def __init__(self, root: Path, number: int = 77):
+    def __init__(self, root, number=77):
         self.path = root / f"outside{number}"
         self.address, self.router = f"198.18.{number}.2", f"198.18.{number}.1"
         self.address6, self.router6 = f"fd00:{number}::2", f"fd00:{number}::1"
@@ -162,7 +161,7 @@ class Outside:
                 rtroutes.replace_default_route(ip_address(self.router6), index),
             )
 
-    def give_host(self, address: str) -> str:
+    def give_host(self, address):
         """One more address for the host on this side."""
         with Netlink() as netlink:
             index = netlink.get_link(self.interface).index

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine
+from integration.harness import BUSYBOX
 
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("no_networks_left")]
+pytestmark = pytest.mark.usefixtures("no_networks_left")
 
 
 def run(engine, *arguments):
@@ -28,7 +28,7 @@ def fetched(url):
         return answer.read()
 
 
-def test_ports_on_ipv6(engine: Engine):
+def test_ports_on_ipv6(engine):
     engine.docker("network", "create", "--ipv6", "--subnet", "fd00:214::/64", "six")
     serve(engine, "web", "--network", "six", "-p", "80")
     ports = engine.docker("port", "web").stdout.split("\n")
@@ -47,14 +47,14 @@ def test_ports_on_ipv6(engine: Engine):
     assert info["IPAM"]["Config"][1] == {"Subnet": "fd00:214::/64", "Gateway": "fd00:214::1"}
 
 
-def test_port_on_the_hosts_own_ipv6_loopback(engine: Engine):
+def test_port_on_the_hosts_own_ipv6_loopback(engine):
     serve(engine, "web", "-p", "[::1]::80")
     address = engine.docker("port", "web", "80").stdout.strip()
     assert address.startswith("[::1]:")
     assert fetched(f"http://{address}/") == b"served\n"
 
 
-def test_search_domains_and_reverse_names(engine: Engine):
+def test_search_domains_and_reverse_names(engine):
     engine.docker("network", "create", "net")
     serve(engine, "web", "--network", "net", "--network-alias", "web.corp.test")
     options = ("--network", "net", "--dns-search", "corp.test", BUSYBOX)
@@ -65,7 +65,7 @@ def test_search_domains_and_reverse_names(engine: Engine):
     assert "web.net" in run(engine, "--network", "net", BUSYBOX, "nslookup", address)
 
 
-def test_the_host_has_a_name(engine: Engine):
+def test_the_host_has_a_name(engine):
     gateway = engine.docker(
         "network", "inspect", "-f", "{{(index .IPAM.Config 0).Gateway}}", "bridge"
     ).stdout.strip()
@@ -78,14 +78,14 @@ def test_the_host_has_a_name(engine: Engine):
     assert "10.217.0.1" in found
 
 
-def test_host_network_has_the_hosts_resolv_conf(engine: Engine):
+def test_host_network_has_the_hosts_resolv_conf(engine):
     text = run(engine, "--network", "host", BUSYBOX, "cat", "/etc/resolv.conf")
     assert text == Path("/etc/resolv.conf").read_text()
     asked = run(engine, "--network", "host", "--dns", "9.8.7.6", BUSYBOX, "cat", "/etc/resolv.conf")
     assert "nameserver 9.8.7.6\n" in asked
 
 
-def test_options_of_the_bridge_driver(engine: Engine):
+def test_options_of_the_bridge_driver(engine):
     prefix = "com.docker.network"
     name = f"sv{engine.tag}x"
     engine.docker(
@@ -101,7 +101,7 @@ def test_options_of_the_bridge_driver(engine: Engine):
     assert engine.docker("port", "web", "80").stdout.startswith("127.0.0.1:")
 
 
-def test_macvlan_alone(engine: Engine):
+def test_macvlan_alone(engine):
     engine.docker("network", "create", "-d", "macvlan", "--subnet", "10.217.0.0/24", "mv")
     serve(engine, "web", "--network", "mv")
     assert run(engine, "--network", "mv", BUSYBOX, "wget", "-qO-", "http://web/") == "served\n"
@@ -128,7 +128,7 @@ def test_macvlan_alone(engine: Engine):
         (("-d", "macvlan", "-o", "parent=lo"), "loopback interface is not a valid macvlan parent"),
     ],
 )
-def test_refusals(engine: Engine, arguments, said):
+def test_refusals(engine, arguments, said):
     engine.docker("network", "create", "--subnet", "10.217.0.0/24", "net")
     refused = engine.docker("network", "create", *arguments, "other", check=False)
     assert refused.returncode == 1

@@ -9,7 +9,7 @@ from sampan.network.bridge import device as bridge
 from sampan.network.model import OPTION_ICC, NetworkSpec, Pool, PortRequest
 from sampan.network.ports.ruleset import LinkRule
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
 async def network_with(arena, *, icc="true", **rules):

@@ -23,7 +23,7 @@ from sampan.network.ports import publisher
 from .conftest import TAG
 from .test_service import A, B
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 PORT = PortRequest("udp", 53, "127.0.0.1", 0)
 SPEC = NetworkSpec(

@@ -11,8 +11,6 @@ from sampan.linux.net.rtmessages import NetlinkError
 from sampan.network.ports.firewall import Firewall
 from sampan.network.ports.ruleset import BridgeRules, PortRule
 
-pytestmark = pytest.mark.integration
-
 TABLE = "sampan_firewall"
 
 

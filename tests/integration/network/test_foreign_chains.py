@@ -17,7 +17,7 @@ from sampan.network.ports.firewall import Firewall
 from sampan.network.ports.foreign_chains import ForeignChains
 from sampan.network.ports.ruleset import BridgeRules
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 FORWARDING = "net/ipv4/ip_forward"
 FORWARDING6 = "net/ipv6/conf/all/forwarding"

@@ -22,7 +22,7 @@ from sampan.network.model import (
 )
 from sampan.network.ports.portmap import PortAllocated
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 A, B = "a" * 64, "b" * 64
 TCP = [PortRequest("tcp", 80)]
@@ -33,7 +33,7 @@ async def dual(arena, name="six", subnet="fd00:214::/64", **asked):
     return await arena.service.create(spec)
 
 
-def twins(arena) -> bool:
+def twins(arena):
     with Nft() as nft:
         tables = [entry["table"] for entry in nft.list("tables ip6")]
     return any(table["name"] == arena.settings.table_name for table in tables)

@@ -19,7 +19,7 @@ from sampan.network.model import (
     Pool,
 )
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 A, B = "a" * 64, "b" * 64
 PROBE = "probe"

@@ -8,8 +8,6 @@ import pytest
 from programs import program
 from sampan.network.ports.legacy_chains import LegacyChains
 
-pytestmark = pytest.mark.integration
-
 
 def tool(*words, name="iptables-legacy"):
     done = subprocess.run([program(name), *words], capture_output=True, text=True, check=False)

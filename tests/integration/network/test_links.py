@@ -2,9 +2,8 @@
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine, running_engine
+from integration.harness import BUSYBOX, running_engine
 
-pytestmark = pytest.mark.integration
 SLEEP = (BUSYBOX, "sleep", "60")
 
 
@@ -21,7 +20,7 @@ def reaches(engine, name):
     return asked.stdout == "served\n"
 
 
-def test_a_linked_container_answers_and_no_other(closed_engine: Engine):
+def test_a_linked_container_answers_and_no_other(closed_engine):
     engine = closed_engine
     serve = "while :; do echo served | nc -l -p 80; done"
     engine.docker("run", "-d", "--name", "db", "--expose", "80", BUSYBOX, "sh", "-c", serve)
@@ -34,7 +33,7 @@ def test_a_linked_container_answers_and_no_other(closed_engine: Engine):
     assert reaches(engine, "web")
 
 
-def test_links_of_user_defined_networks_may_come_first(engine: Engine):
+def test_links_of_user_defined_networks_may_come_first(engine):
     engine.docker("network", "create", "net")
     try:
         engine.docker(
@@ -48,7 +47,7 @@ def test_links_of_user_defined_networks_may_come_first(engine: Engine):
         engine.docker("network", "rm", "net")
 
 
-def test_a_link_to_a_container_in_anothers_network(engine: Engine):
+def test_a_link_to_a_container_in_anothers_network(engine):
     engine.docker("run", "-d", "--name", "vpn", *SLEEP)
     engine.docker("run", "-d", "--name", "web", "--network", "container:vpn", *SLEEP)
     form = "{{.NetworkSettings.Networks.bridge.IPAddress}}"

@@ -15,7 +15,7 @@ from sampan.network.model import (
     PortRequest,
 )
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 A, B = "a" * 64, "b" * 64
 

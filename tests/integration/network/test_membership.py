@@ -5,9 +5,9 @@ from contextlib import closing
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine
+from integration.harness import BUSYBOX
 
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("no_networks_left")]
+pytestmark = pytest.mark.usefixtures("no_networks_left")
 
 
 def create(engine, name, *networks, mode="", version="1.51"):
@@ -36,7 +36,7 @@ def networks_of(engine, name):
 
 
 @pytest.mark.parametrize("mode", ["", "default", "bridge"])
-def test_networks_that_are_given_are_all_there_is(engine: Engine, mode):
+def test_networks_that_are_given_are_all_there_is(engine, mode):
     engine.docker("network", "create", "net")
     create(engine, "alone", "net", mode=mode, version="1.41")
     assert networks_of(engine, "alone") == ["net"]
@@ -44,7 +44,7 @@ def test_networks_that_are_given_are_all_there_is(engine: Engine, mode):
     assert interfaces == ["eth0", "lo"]
 
 
-def test_a_stopped_container_leaves_a_network_that_is_gone(engine: Engine):
+def test_a_stopped_container_leaves_a_network_that_is_gone(engine):
     engine.docker("network", "create", "gone")
     engine.docker("run", "--name", "box", "--network", "gone", BUSYBOX, "true")
     engine.docker("network", "rm", "gone")
@@ -55,12 +55,12 @@ def test_a_stopped_container_leaves_a_network_that_is_gone(engine: Engine):
     assert networks_of(engine, "box") == ["bridge"]
 
 
-def test_a_container_cannot_share_its_own_network(engine: Engine):
+def test_a_container_cannot_share_its_own_network(engine):
     arguments = ("run", "--name", "box", "--network", "container:box", BUSYBOX, "true")
     assert "cannot join own network namespace" in engine.docker(*arguments, check=False).stderr
 
 
-def test_the_words_that_tools_look_for(engine: Engine):
+def test_the_words_that_tools_look_for(engine):
     engine.docker("network", "create", "net")
     engine.docker("create", "--name", "box", BUSYBOX, "sleep", "60")
 
@@ -73,7 +73,7 @@ def test_the_words_that_tools_look_for(engine: Engine):
     assert "cannot connect container to host network" in refused("connect", "host", "box")
 
 
-def test_leaving_goes_on_when_no_other_network_can_take_over(engine: Engine):
+def test_leaving_goes_on_when_no_other_network_can_take_over(engine):
     for name in ("out", "dead"):
         engine.docker("network", "create", name)
     first, second = ("--network", "name=out,gw-priority=1"), ("--network", "dead")
@@ -89,13 +89,13 @@ def test_leaving_goes_on_when_no_other_network_can_take_over(engine: Engine):
 
 
 @pytest.mark.parametrize("network", ["host", "none"])
-def test_a_mac_address_needs_an_interface(engine: Engine, network):
+def test_a_mac_address_needs_an_interface(engine, network):
     arguments = ("--rm", "--network", network, "--mac-address", "02:00:00:00:00:01")
     refused = engine.docker("run", *arguments, BUSYBOX, "true", check=False)
     assert "conflicting options: mac-address and the network mode" in refused.stderr
 
 
-def test_old_clients_find_the_short_id_among_the_aliases(engine: Engine):
+def test_old_clients_find_the_short_id_among_the_aliases(engine):
     engine.docker("network", "create", "net")
     created = engine.docker("create", "--network", "net", "--network-alias", "www", BUSYBOX, "true")
     identifier = created.stdout.strip()

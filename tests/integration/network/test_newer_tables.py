@@ -13,7 +13,7 @@ from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.rtmessages import CREATE, attr, pack_text
 from sampan.network.model import EndpointRequest, NetworkSpec, PortRequest
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
 def note(kind, value):

@@ -12,7 +12,7 @@ from sampan.linux.net.nftwin import NftTwin
 from sampan.linux.net.rtmessages import NetlinkError
 from sampan.network.model import EndpointRequest, NetworkSpec
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 A = "a" * 64
 

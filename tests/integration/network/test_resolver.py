@@ -11,7 +11,7 @@ from sampan.network.model import EndpointRequest, NetworkSpec, Pool
 from sampan.network.names import dns, dns_server
 from sampan.network.slots import SocketSlots
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 A, B, C = "a" * 64, "b" * 64, "c" * 64
 SERVER = ("127.0.0.11", 53)

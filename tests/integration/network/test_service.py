@@ -18,7 +18,7 @@ from sampan.network.model import EndpointRequest, PortRequest
 from sampan.network.ports.portmap import HostPortsExhausted, PortAllocated, PortTaken
 from sampan.network.service import NodeNetworking
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 A, B = "a" * 64, "b" * 64
 

@@ -21,7 +21,7 @@ from sampan.network.model import (
     PortRequest,
 )
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 A, B = "a" * 64, "b" * 64
 POOL = Pool("10.214.7.0/24", "10.214.7.9", "10.214.7.128/25", {"router": "10.214.7.128"})

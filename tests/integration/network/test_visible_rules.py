@@ -11,7 +11,7 @@ from integration.network.test_resolver import A, B, member, parse, query
 from sampan.linux import namespaces
 from sampan.network.model import EndpointRequest, NetworkSpec
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 EMBEDDED = "127.0.0.11"
 

@@ -11,7 +11,7 @@ from sampan.linux.net.nft import Nft
 from sampan.linux.sysctl import read_sysctl
 from sampan.network.model import PortRequest
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
 async def come_back(arena, **settings):

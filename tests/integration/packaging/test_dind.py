@@ -2,19 +2,16 @@
 
 import os
 import subprocess
-from pathlib import Path
 
 import pytest
 
 from integration.harness import ROOT
 
-pytestmark = pytest.mark.integration
-
 ENTRYPOINT = ROOT / "packaging" / "dind" / "entrypoint"
 
 
 @pytest.fixture
-def programs(tmp_path: Path) -> Path:
+def programs(tmp_path):
     """Instead of what the entry point becomes in the end: one that says its words."""
     folder = tmp_path / "bin"
     folder.mkdir()
@@ -23,7 +20,7 @@ def programs(tmp_path: Path) -> Path:
     return folder
 
 
-def start(programs: Path, *words: str, certificates: str) -> list[str]:
+def start(programs, *words, certificates):
     """With a cgroup file system of its own, which is empty."""
     hidden = 'mount -t tmpfs none /sys/fs/cgroup && exec "$@"'
     done = subprocess.run(

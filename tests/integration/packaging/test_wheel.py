@@ -12,7 +12,6 @@ import sys
 import sysconfig
 import tarfile
 import zipfile
-from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -33,14 +32,14 @@ class Installed:
     program: Path
 
     @property
-    def python(self) -> Path:
+    def python(self):
         return self.program.with_name("python")
 
-    def run(self, *words: str) -> "subprocess.CompletedProcess[str]":
+    def run(self, *words):
         return _run(self.program, *words)
 
 
-def _run(*words: str | Path) -> "subprocess.CompletedProcess[str]":
+def _run(*words):
     done = subprocess.run(
         list(map(str, words)), capture_output=True, text=True, check=False, cwd="/", timeout=100
     )
@@ -49,7 +48,7 @@ def _run(*words: str | Path) -> "subprocess.CompletedProcess[str]":
 
 
 @pytest.fixture(scope="module")
-def installed(tmp_path_factory) -> Installed:
+def installed(tmp_path_factory):
     home = tmp_path_factory.mktemp("installed")
     _run(sys.executable, "-m", "build", "--no-isolation", "--outdir", home / "dist", ROOT)
     (sdist,) = (home / "dist").glob("*.tar.gz")
@@ -64,7 +63,7 @@ def installed(tmp_path_factory) -> Installed:
 
 
 @pytest.fixture(scope="module")
-def engine(installed) -> Iterator[harness.Engine]:
+def engine(installed):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(harness, "SAMPAN", installed.program)
         with harness.running_engine() as engine:
@@ -72,7 +71,7 @@ def engine(installed) -> Iterator[harness.Engine]:
 
 
 @pytest.fixture
-def hub(installed, tmp_path, monkeypatch) -> Iterator[hubs.Hub]:
+def hub(installed, tmp_path, monkeypatch):
     monkeypatch.setattr(hubs, "SAMPAN", installed.program)
     with hubs.running_hub(tmp_path, "--log-level", "info") as hub:
         yield hub

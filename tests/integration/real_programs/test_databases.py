@@ -10,10 +10,9 @@ from dataclasses import dataclass
 import pytest
 
 from acceptance.public import make_images, needs_conda
-from integration.harness import Engine
 from turns import choose_by_turn
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 
 @dataclass(frozen=True)
@@ -28,7 +27,7 @@ class Server:
     command: tuple[str, ...] = ()
 
 
-def key_value_store(name: str) -> Server:
+def key_value_store(name):
     cli = f"$(command -v {name}-cli redis-cli | head -1) -h db"
     return Server(
         "/data",
@@ -89,28 +88,28 @@ CHOSEN = [
 class Database:
     """A server in the container `db`, and its client in the container `writer`."""
 
-    def __init__(self, engine: Engine, image: str) -> None:
+    def __init__(self, engine, image):
         self._engine, self._image, self._server = engine, image, SERVERS[image]
         self._shared = ("--network", "shop", "-v", f"data:{self._server.folder}")
 
-    def run_server(self) -> None:
+    def run_server(self):
         options = ("--name", "db", "-h", "db", "-m", "1g", *self._shared, *self._server.options)
         self._engine.docker("run", "-d", *options, self._image, *self._server.command)
 
-    def run_writer(self) -> None:
+    def run_writer(self):
         write = f"{{ {self._server.write}; }} >/dev/null 2>&1 && echo $n"
         loop = f"while sleep 0.05; do n=$((n + 1)); {write}; done"
         options = ("--name", "writer", "--no-healthcheck", "--entrypoint", "bash", *self._shared)
         self._engine.docker("run", "-d", *options, self._image, "-c", loop)
 
-    def read_log(self, name: str) -> str:
+    def read_log(self, name):
         shown = self._engine.docker("logs", name)
         return shown.stdout + shown.stderr
 
-    def show(self, field: str) -> str:
+    def show(self, field):
         return self._engine.docker("inspect", "-f", f"{{{{{field}}}}}", "db").stdout.strip()
 
-    def check_rows(self) -> None:
+    def check_rows(self):
         """Wait for new writes, then look for all that were ever confirmed."""
         before, deadline = len(self.read_log("writer").split()), time.monotonic() + 300
         while len(confirmed := self.read_log("writer").split()) < before + 2:
@@ -122,7 +121,7 @@ class Database:
 
 
 @pytest.mark.parametrize("image", CHOSEN)
-def test_confirmed_writes_are_kept(own_engine: Engine, image: str) -> None:
+def test_confirmed_writes_are_kept(own_engine, image):
     docker, database = own_engine.docker, Database(own_engine, image)
     make_images(own_engine, image)
     assert " of " in docker("inspect", "-f", "{{.Config.Labels}}", image).stdout

@@ -4,21 +4,19 @@ import json
 import os
 import socket
 import subprocess
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
 from acceptance.public import needs_conda
-from integration.harness import BUSYBOX, Engine, busybox_rootfs
-from integration.hub.hubs import Hub, running_hub
+from integration.harness import BUSYBOX, busybox_rootfs
+from integration.hub.hubs import running_hub
 from integration.swarm.faults import until
 from integration.swarm.lab import Lab
 from programs import CONDA
 
-pytestmark = [pytest.mark.integration, needs_conda]
+pytestmark = needs_conda
 
-Tool = Callable[..., str]
 PACKAGES = "Package: anchor\nStatus: install ok installed\nVersion: 1.2-3\nArchitecture: all\n"
 WORKFLOW = """
 on: push
@@ -33,7 +31,7 @@ jobs:
 
 
 @pytest.fixture
-def tool(engine: Engine, tmp_path: Path) -> Iterator[Tool]:
+def tool(engine, tmp_path):
     """Run a tool. Its proxy refuses connections, so it can't look for updates or keys."""
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -66,7 +64,7 @@ def tool(engine: Engine, tmp_path: Path) -> Iterator[Tool]:
 
 
 @pytest.fixture(scope="module")
-def image(engine: Engine, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def image(engine, tmp_path_factory):
     """Build an image with a list of packages, and with a file that a later layer removes."""
     folder = tmp_path_factory.mktemp("image")
     (folder / "status").write_text(PACKAGES)
@@ -80,13 +78,13 @@ def image(engine: Engine, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 
 
 @pytest.fixture(scope="module")
-def hub(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hub]:
+def hub(tmp_path_factory):
     with running_hub(tmp_path_factory.mktemp("hub")) as running:
         yield running
 
 
 @pytest.fixture
-def pushed(engine: Engine, hub: Hub, image: str, request: pytest.FixtureRequest) -> str:
+def pushed(engine, hub, image, request):
     """Push the image to a repository of the test's own."""
     name = f"{hub.address}/tools/{request.node.name.split('_')[1]}:1"
     engine.docker("tag", image, name)
@@ -95,9 +93,7 @@ def pushed(engine: Engine, hub: Hub, image: str, request: pytest.FixtureRequest)
     return name
 
 
-def test_skopeo_copies_from_and_to_the_engine(
-    tool: Tool, engine: Engine, hub: Hub, image: str
-) -> None:
+def test_skopeo_copies_from_and_to_the_engine(tool, engine, hub, image):
     there = f"docker://{hub.address}/tools/skopeo:1"
     out = ("--src-daemon-host", engine.host, "--dest-tls-verify=false")
     tool("skopeo", "--insecure-policy", "copy", *out, f"docker-daemon:{image}", there)
@@ -107,20 +103,20 @@ def test_skopeo_copies_from_and_to_the_engine(
     engine.docker("rmi", "copied:1")
 
 
-def test_dive_finds_wasted_space(tool: Tool, image: str, tmp_path: Path) -> None:
+def test_dive_finds_wasted_space(tool, image, tmp_path):
     tool("dive", image, "--json", "report.json")
     report = json.loads((tmp_path / "report.json").read_text())
     assert len(report["layer"]) == 4
     assert "/ballast" in [each["file"] for each in report["image"]["fileReference"]]
 
 
-def test_syft_lists_packages(tool: Tool, image: str, pushed: str) -> None:
+def test_syft_lists_packages(tool, image, pushed):
     for source in (f"docker:{image}", f"registry:{pushed}"):
         found = json.loads(tool("syft", source, "-o", "json"))["artifacts"]
         assert ("anchor", "1.2-3") in [(each["name"], each["version"]) for each in found]
 
 
-def test_crane_changes_an_image_in_the_hub(tool: Tool, engine: Engine, pushed: str) -> None:
+def test_crane_changes_an_image_in_the_hub(tool, engine, pushed):
     repository = pushed.removesuffix(":1")
     tool("crane", "mutate", pushed, "--cmd", "cat,/etc/name", "-t", f"{repository}:2")
     assert tool("crane", "ls", repository).split() == ["1", "2"]
@@ -129,7 +125,7 @@ def test_crane_changes_an_image_in_the_hub(tool: Tool, engine: Engine, pushed: s
     engine.docker("rmi", f"{repository}:2")
 
 
-def test_oras_attaches_a_file(tool: Tool, pushed: str, tmp_path: Path) -> None:
+def test_oras_attaches_a_file(tool, pushed, tmp_path):
     (tmp_path / "notes.txt").write_text("fragile")
     tool("oras", "attach", "--plain-http", "--artifact-type", "text/notes", pushed, "notes.txt")
     listed = tool("oras", "discover", "--plain-http", "--format", "json", pushed)
@@ -139,7 +135,7 @@ def test_oras_attaches_a_file(tool: Tool, pushed: str, tmp_path: Path) -> None:
     assert (tmp_path / "out/notes.txt").read_text() == "fragile"
 
 
-def test_cosign_signs_and_verifies(tool: Tool, pushed: str) -> None:
+def test_cosign_signs_and_verifies(tool, pushed):
     for name in ("ann", "bob"):
         tool("cosign", "generate-key-pair", "--output-key-prefix", name)
     offline = ("--use-signing-config=false", "--tlog-upload=false")
@@ -150,7 +146,7 @@ def test_cosign_signs_and_verifies(tool: Tool, pushed: str) -> None:
     assert "signature" in tool(*verify, "bob.pub", fails=True)
 
 
-def test_act_runs_a_workflow(tool: Tool, engine: Engine, image: str, tmp_path: Path) -> None:
+def test_act_runs_a_workflow(tool, engine, image, tmp_path):
     (tmp_path / "greet.yml").write_text(WORKFLOW)
     options = ("--pull=false", "--no-cache-server", "--container-daemon-socket=-", "--network=none")
     # in a network namespace of its own: act looks for a route to the internet
@@ -160,7 +156,7 @@ def test_act_runs_a_workflow(tool: Tool, engine: Engine, image: str, tmp_path: P
     assert engine.docker("ps", "-aq", "-f", "name=act-").stdout == ""
 
 
-def test_traefik_routes_to_containers_and_services() -> None:
+def test_traefik_routes_to_containers_and_services():
     def serve(name: str) -> tuple[str, ...]:
         return (
             *("--name", name, "--network", "edge", "--stop-signal", "KILL"),

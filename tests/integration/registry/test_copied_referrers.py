@@ -12,8 +12,6 @@ from sampan.hub.copying import rules, runner
 from unit.hub.running import INDEX, MANIFEST, descriptor, digest_of
 from unit.hub.whole import WholeHub, basic
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def server(tmp_path):

@@ -8,7 +8,7 @@ from integration.scripted_registry import ScriptedRegistry, layer_tar
 from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.settings import RegistrySettings
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 LAYER = layer_tar({"a": os.urandom(2 << 20)})
 

@@ -10,7 +10,7 @@ from sampan.registry.keychain import ANONYMOUS
 from sampan.store.attestations import find_statements
 from sampan.store.index_writer import Attestation, IndexPart, IndexWriter
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
 OTHER = parse_platform("linux/s390x")

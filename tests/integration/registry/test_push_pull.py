@@ -8,7 +8,7 @@ from sampan.registry.keychain import Credentials
 from sampan.registry.login import LoginRefused, RegistryLogins
 from tarballs import make_tar, once
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
 async def test_what_was_pushed_is_pulled_back_the_same(registry, make_engine):

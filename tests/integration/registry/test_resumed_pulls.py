@@ -8,10 +8,8 @@ import time
 
 import pytest
 
-from integration.harness import SAMPAN, Engine
+from integration.harness import SAMPAN
 from integration.scripted_registry import ScriptedRegistry, layer_tar
-
-pytestmark = pytest.mark.integration
 
 SIZE = 20 << 20
 MOST = 0.12  # of a layer may be fetched again, its last tenth included
@@ -20,7 +18,7 @@ MOST = 0.12  # of a layer may be fetched again, its last tenth included
 class Stalled:
     """A registry with an image of one large layer, whose first answer stops at 90 %."""
 
-    def __init__(self, registry: ScriptedRegistry) -> None:
+    def __init__(self, registry):
         self.registry = registry
         self.image = registry.add("big/one", layer_tar({"big": os.urandom(SIZE)}))
         (self.digest,) = registry.layers_of("big/one")
@@ -52,7 +50,7 @@ def stalled():
         yield Stalled(registry)
 
 
-def start_pull(engine: Engine, image: str) -> subprocess.Popen[bytes]:
+def start_pull(engine, image):
     return subprocess.Popen(
         [SAMPAN, "-H", engine.host, "pull", image],
         stdout=subprocess.DEVNULL,
@@ -60,11 +58,11 @@ def start_pull(engine: Engine, image: str) -> subprocess.Popen[bytes]:
     )
 
 
-def partial(engine: Engine):
+def partial(engine):
     return list((engine.home / "data/content/partial").iterdir())
 
 
-def wait_for_partial(engine: Engine, size: int) -> None:
+def wait_for_partial(engine, size):
     deadline = time.monotonic() + 60
     while not any(path.stat().st_size >= size for path in partial(engine)):
         assert time.monotonic() < deadline, "what was sent doesn't get to the disk"

@@ -10,7 +10,7 @@ import pytest
 from integration.registry.registry_parts import pulled, texts
 from integration.scripted_registry import ScriptedRegistry, layer_tar
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 PULLS, LAYERS = 24, 3  # more connections than one host may have
 

@@ -7,7 +7,7 @@ import pytest
 from integration.registry.registry_parts import pulled, pushed, random_bytes
 from sampan.registry.keychain import ANONYMOUS
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
 async def test_a_client_that_leaves_stops_the_pull_and_leaves_nothing(

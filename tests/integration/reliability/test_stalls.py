@@ -6,7 +6,7 @@ from integration.reliability.stalled_engine import stall_engine
 from integration.reliability.stalled_hub import stall_hub
 from sampan.lib.concurrency.workers import WORKERS
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 
 def test_stalled_clients_and_servers_hold_up_nobody_else_at_an_engine():

@@ -6,9 +6,7 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import pytest
@@ -23,9 +21,7 @@ from sampan.runtime.spec.spec_builder import (
     build_spec,
     list_capabilities,
 )
-from sampan.runtime.streams import TaskStream
-from sampan.runtime.task import ContainerTask
-from sampan.runtime.task_spec import ContainerTaskSpec, ExecSpec, ExitStatus, LogTarget
+from sampan.runtime.task_spec import ContainerTaskSpec, ExecSpec, LogTarget
 from sampan.runtime.tasks import TaskService
 from sampan.wire.containers import HostSettings
 from sampan.wire.stdcopy import Demultiplexer, Stream
@@ -34,13 +30,13 @@ BUSYBOX = next(path for path in map(Path, ("/bin/busybox", "/usr/bin/busybox")) 
 
 
 @pytest.fixture(scope="session")
-def layout() -> CgroupLayout:
+def layout():
     found, _ = mount_missing(CgroupLayout.detect())
     return found
 
 
 @pytest.fixture(scope="session")
-def rootfs(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def rootfs(tmp_path_factory):
     root = tmp_path_factory.mktemp("rootfs")
     root.chmod(0o755)  # not only root runs something there
     for name in ("bin", "proc", "sys", "dev", "etc", "tmp", "root"):
@@ -59,7 +55,7 @@ def rootfs(tmp_path_factory: pytest.TempPathFactory) -> Path:
 class Bench:
     """Makes bundles and task services below one exec root."""
 
-    def __init__(self, root: Path, rootfs: Path, layout: CgroupLayout) -> None:
+    def __init__(self, root, rootfs, layout):
         self.root = root
         self.layout = layout
         self.group = f"/sampan-test-{secrets.token_hex(4)}"
@@ -68,22 +64,22 @@ class Bench:
         self._specs: list[ContainerTaskSpec] = []
         self.service = TaskService(root, layout=layout)
 
-    async def create(self, *args: str, **options: Any) -> ContainerTask:
+    async def create(self, *args, **options):
         return await self.service.create(self.spec(*args, **options))
 
-    async def launch(self, *args: str, **options: Any) -> ContainerTask:
+    async def launch(self, *args, **options):
         task = await self.create(*args, **options)
         await task.launch()
         return task
 
-    async def attend(self, *args: str, **options: Any) -> tuple[ContainerTask, TaskStream]:
+    async def attend(self, *args, **options):
         """Launch a container with a client that is attached from its beginning."""
         task = await self.create(*args, **options)
         stream = await attach(task)
         await task.launch()
         return task, stream
 
-    async def restart(self, *tasks: ContainerTask) -> None:
+    async def restart(self, *tasks):
         """Let go of the tasks, and replace the service as a new daemon would."""
         for task in tasks:
             await task.detach()
@@ -91,12 +87,10 @@ class Bench:
         self.service = TaskService(self.root, layout=self.layout)
         await self.service.start()
 
-    async def adopt(self, spec: ContainerTaskSpec) -> ContainerTask | ExitStatus | None:
+    async def adopt(self, spec):
         return await asyncio.wait_for(self.service.adopt(spec.id, spec), 60)
 
-    def spec(
-        self, *args: str, host: HostSettings | None = None, log: bool = True, **options: Any
-    ) -> ContainerTaskSpec:
+    def spec(self, *args, host=None, log=True, **options):
         name = secrets.token_hex(8)
         state_dir = self.root / "tasks" / name
         bundle = state_dir / "bundle"
@@ -126,7 +120,7 @@ class Bench:
         self._specs.append(spec)
         return spec
 
-    def _profile(self, settings: HostSettings) -> dict[str, Any]:
+    def _profile(self, settings):
         return resolve(
             load_default_profile(),
             machine=self._facts.machine,
@@ -134,18 +128,18 @@ class Bench:
             kernel=self._facts.kernel,
         )
 
-    def log(self, spec: ContainerTaskSpec) -> list[dict[str, Any]]:
+    def log(self, spec):
         assert spec.log is not None
         return [msgspec.json.decode(row) for row in spec.log.path.read_bytes().splitlines()]
 
-    async def sweep(self) -> None:
+    async def sweep(self):
         await self.service.close()
         for spec in self._specs:
             await self.service.discard(spec)
 
 
 @pytest.fixture
-def bench(tmp_path: Path, rootfs: Path, layout: CgroupLayout) -> Iterator[Bench]:
+def bench(tmp_path, rootfs, layout):
     made = Bench(tmp_path, rootfs, layout)
     asyncio.run(made.service.start())
     yield made
@@ -159,27 +153,27 @@ def bench(tmp_path: Path, rootfs: Path, layout: CgroupLayout) -> Iterator[Bench]
     assert not left, f"processes left behind: {left}"
 
 
-def _is_below(link: Path, folder: Path) -> bool:
+def _is_below(link, folder):
     try:
         return str(link.readlink()).startswith(str(folder))
     except OSError:
         return False
 
 
-async def attach(task: ContainerTask) -> TaskStream:
+async def attach(task):
     return await task.attach(stdin=True, stdout=True, stderr=True)
 
 
-def exec_of(name: str, *args: str, uid: int = 0, **options: Any) -> ExecSpec:
+def exec_of(name, *args, uid=0, **options):
     process = {"cwd": "/", "env": ["PATH=/bin"], "user": {"uid": uid, "gid": 0}, "args": args}
     return ExecSpec(id=name, process=process, **options)
 
 
-def output(data: bytes, stream: Stream = Stream.STDOUT) -> bytes:
+def output(data, stream=Stream.STDOUT):
     return b"".join(part for kind, part in Demultiplexer().feed(data) if kind is stream)
 
 
-async def rest_of(stream: TaskStream) -> bytes:
+async def rest_of(stream):
     """What is still to come, to the end; then lets go."""
     found = bytearray()
     while part := await stream.read():
@@ -188,21 +182,21 @@ async def rest_of(stream: TaskStream) -> bytes:
     return bytes(found)
 
 
-async def finish(task: ContainerTask) -> ExitStatus:
+async def finish(task):
     status = await asyncio.wait_for(task.wait(), 60)
     await task.delete()
     return status
 
 
-async def kill(task: ContainerTask) -> None:
+async def kill(task):
     await task.kill(signal.SIGKILL)
     assert (await finish(task)).code == 137
 
 
-def parent_of(pid: int) -> int:
+def parent_of(pid):
     rows = Path(f"/proc/{pid}/status").read_text().splitlines()
     return next(int(row.split()[1]) for row in rows if row.startswith("PPid:"))
 
 
-def children_of(pid: int) -> list[int]:
+def children_of(pid):
     return [int(one) for one in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]

@@ -2,16 +2,12 @@
 
 from pathlib import Path
 
-import pytest
-
 from integration.runtime.conftest import finish, kill, rest_of
 from sampan.linux.cgroup_stats import read_stats
 from sampan.linux.cgroups import CgroupLimits, find_own_procs_file
 from sampan.runtime.cgroup_warmup import rejoin
 from sampan.wire.containers import HostSettings, Ulimit
 from sampan.wire.stdcopy import Demultiplexer
-
-pytestmark = pytest.mark.integration
 
 
 async def play(bench, script, host=None):

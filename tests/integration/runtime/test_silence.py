@@ -26,8 +26,6 @@ from sampan.runtime.monitor.client import connect
 from sampan.runtime.monitor.control import MonitorRefused
 from sampan.runtime.task import ContainerTask
 
-pytestmark = pytest.mark.integration
-
 NAP = f"1000.{os.getpid()}"  # by which its sleepers are known
 
 
@@ -159,7 +157,7 @@ async def test_what_the_runtime_cant_end_is_waited_for_once(bench, tmp_path, mon
     assert not _sleepers()
 
 
-def _sleepers() -> list[Path]:
+def _sleepers():
     return [
         path
         for path in Path("/proc").glob("[0-9]*/cmdline")
@@ -167,7 +165,7 @@ def _sleepers() -> list[Path]:
     ]
 
 
-def _read(path: Path) -> bytes:
+def _read(path):
     try:
         return path.read_bytes()
     except OSError:

@@ -4,8 +4,6 @@ import asyncio
 import os
 import signal
 
-import pytest
-
 from integration.containers.waiting import eventually
 from integration.runtime.conftest import (
     attach,
@@ -20,8 +18,6 @@ from sampan.lib.dataclass import replace
 from sampan.linux import scopes
 from sampan.runtime.task import ContainerTask
 from sampan.runtime.task_spec import ExitStatus
-
-pytestmark = pytest.mark.integration
 
 
 async def test_a_container_outlives_its_daemon_and_is_adopted(bench):

@@ -19,8 +19,6 @@ from sampan.runtime.task_spec import LaunchFailed
 from sampan.wire.containers import HostSettings
 from sampan.wire.stdcopy import Stream
 
-pytestmark = pytest.mark.integration
-
 
 async def test_output_is_framed_logged_and_the_exit_code_known(bench):
     task = await bench.create("sh", "-c", "echo out; echo err >&2; exit 3")

@@ -7,8 +7,6 @@ import pytest
 from integration.runtime.conftest import exec_of, finish, kill, rest_of
 from sampan.runtime.task_spec import LaunchFailed
 
-pytestmark = pytest.mark.integration
-
 
 def of(name, *args, **options):
     return exec_of(name, *args, terminal=True, **options)

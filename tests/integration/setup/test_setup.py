@@ -7,15 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from integration.harness import SAMPAN
 
-pytestmark = pytest.mark.integration
 TRACE = re.compile(r"trial[0-9]|sampan_trial|sampan-setup-")
 
 
-def look(*words: str, **environment: str) -> tuple[int, dict[str, dict[str, str]]]:
+def look(*words, **environment):
     done = subprocess.run(
         [SAMPAN, "setup", "--format", "json", *words],
         env={**os.environ, **environment},
@@ -30,7 +27,7 @@ def look(*words: str, **environment: str) -> tuple[int, dict[str, dict[str, str]
     }
 
 
-def traces() -> list[str]:
+def traces():
     """Links, rules, mounts, cgroups and folders that carry a trial's names."""
     rules = subprocess.run(["nft", "list", "tables"], capture_output=True, text=True, check=True)
     places = (Path("/sys/class/net"), Path("/sys/fs/cgroup"), Path("/var/lib"))

@@ -17,8 +17,6 @@ from sampan.store.layout.load import ImageLoader
 from stores import open_storage
 from tarballs import make_tar
 
-pytestmark = pytest.mark.integration
-
 # loads one archive after the other until it is killed
 LOADER = """
 import sys

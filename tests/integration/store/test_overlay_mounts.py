@@ -16,8 +16,6 @@ from sampan.store.trees.apply import extract
 from sampan.store.trees.diff import list_changes, write_layer
 from tarballs import make_tar
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def snapshotter(tmp_path):

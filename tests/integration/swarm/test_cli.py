@@ -10,8 +10,6 @@ from integration.harness import BUSYBOX, Engine
 from integration.swarm.faults import until
 from integration.swarm.membership import port
 
-pytestmark = pytest.mark.integration
-
 QUICK = ("--stop-grace-period", "1s")
 MONITORS = ("--update-monitor", "1s", "--rollback-monitor", "1s")
 SLEEP = (BUSYBOX, "sleep", "1000")

@@ -8,8 +8,6 @@ from sampan.errors import InvalidArgument, Unavailable
 from sampan.swarm import ca
 from sampan.wire.swarm import CertificateConfig, ExternalCA, SwarmSpec
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def signer(tmp_path):

@@ -18,8 +18,6 @@ from sampan.swarm.model import Cluster, Config, Node
 from sampan.swarm.node import node as swarm
 from sampan.swarm.store.interface import Create
 
-pytestmark = pytest.mark.integration
-
 DEAD = "http://127.0.0.1:1"  # nobody listens there
 
 

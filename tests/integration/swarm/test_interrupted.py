@@ -11,8 +11,6 @@ import pytest
 from integration.swarm.faults import call, until, write
 from integration.swarm.lab import Lab
 
-pytestmark = pytest.mark.integration
-
 PEER_PORT = 7946
 MIB = 1 << 20
 FULL = "no space left on device"

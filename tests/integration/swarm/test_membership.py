@@ -19,8 +19,6 @@ from sampan.swarm.store.interface import Create, NoQuorum, Remove
 from sampan.wire.swarm import CertificateConfig, LockConfig
 from sampan.wire.swarm_views import InitRequest, JoinRequest
 
-pytestmark = pytest.mark.integration
-
 
 def node_of(node, identifier):
     return node.store().tables.find(Node, identifier)

@@ -2,15 +2,11 @@
 
 import shutil
 
-import pytest
-
 from integration.swarm.membership import until, write
 from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.etcd.backups import Backups
 from sampan.swarm.membership.files import NodeFiles
 from sampan.swarm.model import Node
-
-pytestmark = pytest.mark.integration
 
 
 class Copied(NodeFiles):

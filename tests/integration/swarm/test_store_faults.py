@@ -20,8 +20,6 @@ from sampan.swarm import model
 from sampan.swarm.etcd.backups import Backups, restore
 from sampan.swarm.store.interface import Create, NoQuorum, OutOfDate, Update
 
-pytestmark = pytest.mark.integration
-
 
 def with_text(item, text):
     return msgspec.structs.replace(item, spec=msgspec.structs.replace(item.spec, Data=text))

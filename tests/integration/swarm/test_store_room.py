@@ -15,8 +15,6 @@ from sampan.swarm.model import Config
 from sampan.swarm.store.etcd import WriteRefused
 from sampan.swarm.store.interface import Create, Remove
 
-pytestmark = pytest.mark.integration
-
 QUOTA_BYTES = 4 << 20
 
 

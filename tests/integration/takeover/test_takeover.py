@@ -16,8 +16,6 @@ from sampan.takeover.journal import JournalFile, TakeOverStage
 from sampan.takeover.moving_back import DockerIsOff, DockerRuns, MovingBack
 from sampan.takeover.moving_in import MovingIn, find_conflicts, find_new
 
-pytestmark = pytest.mark.integration
-
 LIVES = ("--stop-signal", "KILL", BUSYBOX, "sleep", "1000")
 OWN = frozenset({"Id", "NetworkID", "EndpointID", "MacAddress", "DNSNames", "SandboxID"})
 

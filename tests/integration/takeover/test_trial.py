@@ -7,8 +7,6 @@ import pytest
 from integration.harness import SAMPAN
 from sampan.takeover.trial import NothingStarts, try_settings
 
-pytestmark = pytest.mark.integration
-
 BROKEN = {"runtimes": {"broken": {"path": "/bin/false"}}, "default-runtime": "broken"}
 
 

@@ -5,8 +5,7 @@ import time
 
 import pytest
 
-from integration.engine.polling import eventually
-from integration.harness import BUSYBOX, busybox_rootfs, running_engine
+from integration.harness import BUSYBOX, busybox_rootfs, eventually, running_engine
 from integration.scripted_registry import Handler, ScriptedRegistry, digest_of, layer_tar
 
 QUICK = ("-l", "org.sampan.update.monitor=1s", "--stop-signal", "KILL")

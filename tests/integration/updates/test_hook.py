@@ -8,8 +8,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from integration.engine.polling import eventually
-from integration.harness import running_engine
+from integration.harness import eventually, running_engine
 from integration.hub.yard import PASSWORD, Yard, git
 
 

@@ -2,8 +2,7 @@
 
 import pytest
 
-from integration.engine.polling import eventually
-from integration.harness import BUSYBOX
+from integration.harness import BUSYBOX, eventually
 
 IDLE = ("--stop-signal", "KILL", BUSYBOX, "sleep", "600")
 SERVICE = ("-l", "com.docker.compose.project=p", "-l", "com.docker.compose.service=vpn")

@@ -6,9 +6,8 @@ import os
 import socket
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from pathlib import Path
 from urllib.parse import parse_qsl, unquote
 
 import pytest
@@ -40,7 +39,7 @@ class Answer:
 class FakeEngine:
     """`on(method, path, ...)` sets an answer; `requests` keeps what came, in order."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path):
         self.address = f"unix://{path}"
         self.requests: list[Request] = []
         self._answers: dict[tuple[str, str], list[Answer]] = {}
@@ -50,20 +49,20 @@ class FakeEngine:
         self._threads: list[threading.Thread] = []
         threading.Thread(target=self._accept, daemon=True).start()
 
-    def on(self, method: str, path: str, body: object = b"", status: int = 200, **more) -> None:
+    def on(self, method, path, body=b"", status=200, **more):
         """Answers given for one path are used in order, the last one for ever."""
         self._answers.setdefault((method, path), []).append(Answer(status, body, **more))
 
-    def close(self) -> None:
+    def close(self):
         self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
         for thread in self._threads:
             thread.join(60)
 
-    def paths(self) -> list[str]:
+    def paths(self):
         return [f"{request.method} {request.path}" for request in self.requests]
 
-    def _accept(self) -> None:
+    def _accept(self):
         while True:
             try:
                 connection, _ = self._listener.accept()
@@ -73,7 +72,7 @@ class FakeEngine:
             self._threads.append(thread)
             thread.start()
 
-    def _serve(self, connection: socket.socket) -> None:
+    def _serve(self, connection):
         with connection, connection.makefile("rb") as file:
             line = file.readline().decode().split(" ")
             if len(line) != 3:
@@ -94,7 +93,7 @@ class FakeEngine:
                 self.requests.append(request)  # else it's as if Docker's engine had been asked
             self._reply(connection, request)
 
-    def _reply(self, connection: socket.socket, request: Request) -> None:
+    def _reply(self, connection, request):
         queue = self._answers.get((request.method, request.path))
         if queue is None:
             missing = {"message": f"page not found: {request.method} {request.path}"}
@@ -116,7 +115,7 @@ class FakeEngine:
         connection.sendall(data if request.method == "HEAD" else data + body)
 
 
-def _body(file, headers: dict[str, str]) -> bytes:
+def _body(file, headers):
     if headers.get("transfer-encoding") == "chunked":
         parts = []
         while size := int(file.readline(), 16):
@@ -137,13 +136,13 @@ class Outcome:
 class CommandLine:
     """Runs `sampan WORDS` against the fake engine."""
 
-    def __init__(self, engine: FakeEngine, home: Path, capfdbinary, monkeypatch) -> None:
+    def __init__(self, engine, home, capfdbinary, monkeypatch):
         self._engine = engine
         self._home = home
         self._capture = capfdbinary
         self._monkeypatch = monkeypatch
 
-    def __call__(self, *words: str, stdin: bytes = b"", **environment: str) -> Outcome:
+    def __call__(self, *words, stdin=b"", **environment):
         variables = {
             "DOCKER_HOST": self._engine.address,
             "DOCKER_CONFIG": str(self._home),
@@ -170,29 +169,29 @@ class CommandLine:
         out, err = self._capture.readouterr()
         return Outcome(status, out.decode(), err.decode())
 
-    def refusal(self, *words: str, status: int = 1, **more) -> str:
+    def refusal(self, *words, status=1, **more):
         """Run a command that must end with `status`, and return its standard error."""
         outcome = self(*words, **more)
         assert outcome.status == status, outcome
         return outcome.err
 
-    def configure(self, **values: object) -> None:
+    def configure(self, **values):
         """Write the client's config.json."""
         (self._home / "config.json").write_text(json.dumps(values))
 
-    def read_config(self) -> dict:
+    def read_config(self):
         return json.loads((self._home / "config.json").read_text())
 
 
 @pytest.fixture
-def engine(tmp_path: Path) -> Iterator[FakeEngine]:
+def engine(tmp_path):
     fake = FakeEngine(tmp_path / "engine.sock")
     yield fake
     fake.close()
 
 
 @pytest.fixture
-def sampan(engine: FakeEngine, tmp_path: Path, capfdbinary, monkeypatch) -> CommandLine:
+def sampan(engine, tmp_path, capfdbinary, monkeypatch):
     home = tmp_path / "home"
     home.mkdir()
     return CommandLine(engine, home, capfdbinary, monkeypatch)

@@ -40,15 +40,15 @@ def test_nothing_listening_is_named(tmp_path):
 class Canned:
     """A stream that hands out its bytes one at a time, as slow networks do."""
 
-    def __init__(self, data: bytes) -> None:
+    def __init__(self, data):
         self._data = data
         self.closed = False
 
-    def recv(self, size: int) -> bytes:
+    def recv(self, size):
         part, self._data = self._data[:1], self._data[1:]
         return part
 
-    def close(self) -> None:
+    def close(self):
         self.closed = True
 
 
@@ -79,7 +79,7 @@ def test_paths_and_queries_are_percent_encoded():
     assert quote("a b/ü", "/") == "a%20b/%C3%BC"
 
 
-def _serve_once(listener: socket.socket, reply: bytes, seen: list[bytes], context=None) -> None:
+def _serve_once(listener, reply, seen, context=None):
     connection, _ = listener.accept()
     if context is not None:
         connection = context.wrap_socket(connection, server_side=True)

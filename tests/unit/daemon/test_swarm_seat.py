@@ -17,25 +17,25 @@ from sampan.wire.swarm_views import SwarmStanding
 class Api:
     refreshed = 0
 
-    async def refresh(self) -> None:
+    async def refresh(self):
         self.refreshed += 1
 
-    def standing(self) -> SwarmStanding:
+    def standing(self):
         return SwarmStanding(LocalNodeState="active")
 
 
 class Swarming:
     """What `make` gives; `local` networks become lists of two."""
 
-    def __init__(self) -> None:
+    def __init__(self):
         self.api = Api()
         self.system = None
         self.closed = False
 
-    async def start(self, system) -> None:
+    async def start(self, system):
         self.system = system
 
-    async def close(self) -> None:
+    async def close(self):
         self.closed = True
 
     def networks(self, _local):
@@ -43,7 +43,7 @@ class Swarming:
 
 
 class Networks:
-    def __init__(self, name: str) -> None:
+    def __init__(self, name):
         self.name = name
 
     async def list(self, _filters):

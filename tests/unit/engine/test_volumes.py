@@ -1,6 +1,4 @@
-from collections.abc import Iterator, Mapping
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
@@ -15,15 +13,15 @@ from sampan.wire.volumes import VolumeCreate
 
 
 class Users:
-    def __init__(self) -> None:
+    def __init__(self):
         self.used: dict[str, list[str]] = {}
 
-    def volumes_in_use(self) -> Mapping[str, list[str]]:
+    def volumes_in_use(self):
         return self.used
 
 
 class Kit:
-    def __init__(self, root: Path, database: Database) -> None:
+    def __init__(self, root, database):
         self.users = Users()
         self.events = EventLog()
         self.volumes = Volumes(
@@ -33,24 +31,24 @@ class Kit:
             workers=Workers(),
         )
 
-    def actions(self) -> list[str]:
+    def actions(self):
         return [event.action for event in self.events.history(0)]
 
 
 @pytest.fixture
-def kit(tmp_path: Path) -> Iterator[Kit]:
+def kit(tmp_path):
     with closing(Database(tmp_path / "db")) as database:
         yield Kit(tmp_path, database)
 
 
-async def test_create_is_told_once(kit: Kit) -> None:
+async def test_create_is_told_once(kit):
     for _ in range(2):
         view = await kit.volumes.create(VolumeCreate(Name="data", Labels={"a": "1"}))
         assert (view.Name, view.Labels, view.Scope) == ("data", {"a": "1"}, "local")
     assert kit.actions() == ["create"]
 
 
-async def test_used_volumes_are_not_removed(kit: Kit) -> None:
+async def test_used_volumes_are_not_removed(kit):
     await kit.volumes.create(VolumeCreate(Name="data"))
     kit.users.used = {"data": ["c1"]}
     with pytest.raises(Conflict, match=r"remove data: volume is in use - \[c1\]"):
@@ -62,7 +60,7 @@ async def test_used_volumes_are_not_removed(kit: Kit) -> None:
     await kit.volumes.remove("data", force=True)
 
 
-async def test_a_volume_stays_while_its_container_is_being_made(kit: Kit) -> None:
+async def test_a_volume_stays_while_its_container_is_being_made(kit):
     with kit.volumes.held("data"):
         await kit.volumes.ensure("data")
         with pytest.raises(Conflict, match="volume is in use"):
@@ -71,7 +69,7 @@ async def test_a_volume_stays_while_its_container_is_being_made(kit: Kit) -> Non
     await kit.volumes.remove("data")
 
 
-async def test_prune_takes_unused_anonymous_volumes_only(kit: Kit) -> None:
+async def test_prune_takes_unused_anonymous_volumes_only(kit):
     anonymous = await kit.volumes.create(VolumeCreate())
     used = await kit.volumes.create(VolumeCreate())
     await kit.volumes.create(VolumeCreate(Name="named"))
@@ -84,7 +82,7 @@ async def test_prune_takes_unused_anonymous_volumes_only(kit: Kit) -> None:
     assert pruned.VolumesDeleted == ["named"]
 
 
-async def test_list_filters(kit: Kit) -> None:
+async def test_list_filters(kit):
     async def names(text: str) -> list[str]:
         return [view.Name for view in (await kit.volumes.list(parse(text))).Volumes]
 

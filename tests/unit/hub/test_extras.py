@@ -20,7 +20,7 @@ REST = (
 )
 
 
-async def _serve(hub: Hub) -> tuple[web.AppRunner, str]:
+async def _serve(hub):
     runner = web.AppRunner(hub.application, access_log=None)
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", 0).start()

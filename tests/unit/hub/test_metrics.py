@@ -9,7 +9,7 @@ from unit.hub.running import RunningRegistry, shown_repository
 from unit.hub.whole import Tool, WholeHub, basic
 
 
-def figures(answer) -> dict[str, float]:
+def figures(answer):
     found = re.findall(r"^([^#\s]\S*) (\S+)$", answer.body.decode(), re.MULTILINE)
     return {name: float(value) for name, value in found}
 

@@ -1,13 +1,12 @@
 import os
 import stat
-from pathlib import Path
 
 import pytest
 
 from sampan.lib.atomicfile import write_all, write_atomic
 
 
-def test_write_replaces_the_whole_file_with_the_mode_asked(tmp_path: Path) -> None:
+def test_write_replaces_the_whole_file_with_the_mode_asked(tmp_path):
     target = tmp_path / "f"
     target.write_text("a long old content")
     write_atomic(target, b"new", mode=0o640)
@@ -16,7 +15,7 @@ def test_write_replaces_the_whole_file_with_the_mode_asked(tmp_path: Path) -> No
     assert list(tmp_path.iterdir()) == [target]
 
 
-def test_failure_leaves_the_old_file_and_no_temporary(tmp_path: Path) -> None:
+def test_failure_leaves_the_old_file_and_no_temporary(tmp_path):
     target = tmp_path / "folder"
     target.mkdir()
     (target / "x").touch()

@@ -10,7 +10,7 @@ class Port:
     protocol: str = "tcp"
 
     @property
-    def text(self) -> str:
+    def text(self):
         return f"{self.number}/{self.protocol}"
 
 

@@ -18,7 +18,7 @@ class Counter(LightRecord):
     count: int = 0
 
 
-def test_fields_are_given_by_place_or_name_and_have_defaults() -> None:
+def test_fields_are_given_by_place_or_name_and_have_defaults():
     assert (Point(1).x, Point(1).y, Point(y=3, x=1).y) == (1, 2, 3)
     assert Named(x=1, name="a").name == "a"
     assert defaults(Named) == [("x", None), ("y", 2), ("name", "")]
@@ -29,23 +29,23 @@ def test_fields_are_given_by_place_or_name_and_have_defaults() -> None:
     [((), {}), ((1, 2, 3), {}), ((1,), {"x": 1}), ((1,), {"z": 1}), ((), {"y": 1, "z": 1})],
     ids=["missing", "too many", "twice", "unknown", "unknown for missing"],
 )
-def test_wrong_fields_are_refused(values: tuple[int, ...], more: dict[str, int]) -> None:
+def test_wrong_fields_are_refused(values, more):
     with pytest.raises(TypeError):
         Point(*values, **more)
 
 
-def test_places_are_refused_where_only_names_count() -> None:
+def test_places_are_refused_where_only_names_count():
     with pytest.raises(TypeError):
         Named(1)
 
 
-def test_equal_values_are_equal_and_hash_alike() -> None:
+def test_equal_values_are_equal_and_hash_alike():
     assert Point(1) == Point(1, 2)
     assert len({Point(1), Point(1, 2), Point(2)}) == 2
     assert Point(1) != Named(x=1)
 
 
-def test_frozen_ones_stay_and_others_change_in_their_fields_alone() -> None:
+def test_frozen_ones_stay_and_others_change_in_their_fields_alone():
     with pytest.raises(AttributeError):
         Point(1).x = 2
     counter = Counter()
@@ -56,7 +56,7 @@ def test_frozen_ones_stay_and_others_change_in_their_fields_alone() -> None:
         counter.other = 1
 
 
-def test_replace_changes_a_copy() -> None:
+def test_replace_changes_a_copy():
     point = Named(x=1)
     assert replace(point, name="b") == Named(x=1, name="b")
     assert point.name == ""

@@ -1,5 +1,3 @@
-from pathlib import Path
-
 import pytest
 
 from sampan.errors import Internal
@@ -99,7 +97,7 @@ def test_shares_become_weights(shares, weight):
     assert convert_cpu_shares(shares) == weight
 
 
-def written(folder: Path) -> dict[str, str]:
+def written(folder):
     return {path.name: text for path in folder.iterdir() if (text := path.read_text())}
 
 

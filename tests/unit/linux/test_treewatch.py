@@ -1,18 +1,16 @@
 """Changes in a tree of folders, told by path."""
 
-from pathlib import Path
-
 from sampan.linux.treewatch import TreeWatch
 
 
-def seen(tree: TreeWatch) -> set[Path]:
+def seen(tree):
     found = tree.read(5)
     while more := tree.read(0.05):
         found |= more
     return found
 
 
-def test_files_in_folders_old_and_new_are_told(tmp_path: Path) -> None:
+def test_files_in_folders_old_and_new_are_told(tmp_path):
     (tmp_path / "old").mkdir()
     with TreeWatch([tmp_path], lambda _path: False) as tree:
         (tmp_path / "old" / "a").write_text("x")
@@ -25,7 +23,7 @@ def test_files_in_folders_old_and_new_are_told(tmp_path: Path) -> None:
         assert seen(tree) == {tmp_path / "new" / "b"}
 
 
-def test_skipped_folders_are_not_looked_at(tmp_path: Path) -> None:
+def test_skipped_folders_are_not_looked_at(tmp_path):
     (tmp_path / "skipped").mkdir()
     with TreeWatch([tmp_path], lambda path: path.name == "skipped") as tree:
         (tmp_path / "skipped" / "a").write_text("x")
@@ -33,7 +31,7 @@ def test_skipped_folders_are_not_looked_at(tmp_path: Path) -> None:
         assert seen(tree) == {tmp_path / "b"}
 
 
-def test_a_single_file_is_watched_over_its_replacement(tmp_path: Path) -> None:
+def test_a_single_file_is_watched_over_its_replacement(tmp_path):
     file = tmp_path / "conf"
     file.write_text("1")
     with TreeWatch([file], lambda path: path != file) as tree:

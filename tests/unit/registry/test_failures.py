@@ -13,11 +13,11 @@ BODY = b'{"errors": [{"code": "UNAUTHORIZED", "message": "authentication require
 class _Response:
     status, reason = 401, "Unauthorized"
 
-    def __init__(self, challenge: str) -> None:
+    def __init__(self, challenge):
         self.headers = CIMultiDict({"WWW-Authenticate": challenge} if challenge else {})
         self.content = self
 
-    async def readexactly(self, _limit: int) -> bytes:
+    async def readexactly(self, _limit):
         return BODY
 
 
@@ -33,7 +33,7 @@ class _Response:
         ("", "unauthorized: authentication required"),
     ],
 )
-def test_a_good_token_without_the_right_scope_is_denied(challenge: str, text: str) -> None:
+def test_a_good_token_without_the_right_scope_is_denied(challenge, text):
     error = asyncio.run(read_error(_Response(challenge)))
     assert error.message.startswith(text)
     assert error.status == 401

@@ -14,7 +14,7 @@ def procs_file(tmp_path):
     return path
 
 
-def read_moves(moves, count: int) -> None:
+def read_moves(moves, count):
     """Waits until there have been so many; between two of them the pipe has no writer."""
     found = b""
     while len(found) < count:

@@ -3,7 +3,7 @@ from pathlib import Path
 from sampan.runtime.placeholders import create_placeholders, find_placeholders
 
 
-def _tree(root: Path, *names: str) -> Path:
+def _tree(root, *names):
     root.mkdir()
     for name in names:
         path = root / name
@@ -15,7 +15,7 @@ def _tree(root: Path, *names: str) -> Path:
     return root
 
 
-def test_empty_mount_points_are_named(tmp_path: Path) -> None:
+def test_empty_mount_points_are_named(tmp_path):
     lower = _tree(tmp_path / "lower", "etc/passwd")
     upper = _tree(
         tmp_path / "upper", "etc/hosts", "etc/resolv.conf", "proc/", "dev/pts/", "dev/shm/"
@@ -26,28 +26,26 @@ def test_empty_mount_points_are_named(tmp_path: Path) -> None:
     }
 
 
-def test_what_the_user_wrote_is_never_named(tmp_path: Path) -> None:
+def test_what_the_user_wrote_is_never_named(tmp_path):
     lower = _tree(tmp_path / "lower", "etc/hostname", "srv/")
     upper = _tree(tmp_path / "upper", "etc/hosts", "etc/hostname", "etc/mine", "dev/mine", "srv/")
     (upper / "etc/hosts").write_text("written by hand")
     assert find_placeholders(upper, [lower]) == frozenset()
 
 
-def test_a_directory_with_other_attributes_is_a_change(tmp_path: Path) -> None:
+def test_a_directory_with_other_attributes_is_a_change(tmp_path):
     lower = _tree(tmp_path / "lower", "etc/")
     upper = _tree(tmp_path / "upper", "etc/hosts")
     (upper / "etc").chmod(0o700)
     assert find_placeholders(upper, [lower]) == {"etc/hosts"}
 
 
-def test_an_empty_directory_of_the_users_is_not_hidden_by_a_placeholder_elsewhere(
-    tmp_path: Path,
-) -> None:
+def test_an_empty_directory_of_the_users_is_not_hidden_by_a_placeholder_elsewhere(tmp_path):
     upper = _tree(tmp_path / "upper", ".dockerenv", "sbin/")
     assert find_placeholders(upper, [_tree(tmp_path / "lower")]) == {".dockerenv"}
 
 
-def test_what_is_laid_is_what_docker_has_and_is_named(tmp_path: Path) -> None:
+def test_what_is_laid_is_what_docker_has_and_is_named(tmp_path):
     upper = _tree(tmp_path / "upper")
     create_placeholders(upper)
     laid = {".dockerenv", "etc/hosts", "etc/hostname", "etc/resolv.conf"}
@@ -57,7 +55,7 @@ def test_what_is_laid_is_what_docker_has_and_is_named(tmp_path: Path) -> None:
     assert find_placeholders(upper, [_tree(tmp_path / "lower")]) == laid | {"etc", "etc/mtab"}
 
 
-def test_what_an_image_has_is_left_alone_and_its_links_stay_inside(tmp_path: Path) -> None:
+def test_what_an_image_has_is_left_alone_and_its_links_stay_inside(tmp_path):
     outside = _tree(tmp_path / "outside")
     root = _tree(tmp_path / "root", "real/hosts")
     (root / "real/hosts").write_text("mine")
@@ -70,7 +68,7 @@ def test_what_an_image_has_is_left_alone_and_its_links_stay_inside(tmp_path: Pat
     assert not list(outside.iterdir())
 
 
-def test_a_root_whose_etc_is_a_file_goes_without(tmp_path: Path) -> None:
+def test_a_root_whose_etc_is_a_file_goes_without(tmp_path):
     root = _tree(tmp_path / "root", "etc")
     create_placeholders(root)
     assert (root / "etc").is_file()

@@ -28,14 +28,14 @@ class Client:
     def __init__(self, path, server):
         self.path, self.server, self.writers = path, server, []
 
-    async def send(self, data: bytes):
+    async def send(self, data):
         """Send bytes on a new connection, which is closed when the server is."""
         reader, writer = await asyncio.open_unix_connection(self.path)
         self.writers.append(writer)
         writer.write(data)
         return reader, writer
 
-    async def begin(self, head: str):
+    async def begin(self, head):
         """Send a request without a body; return the connection once the answer's head has come."""
         request = f"{head} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
         reader, writer = await self.send(request.encode())
@@ -47,7 +47,7 @@ class Client:
             writer.transport.abort()
         await self.server.close()
 
-    async def ask(self, head: str, body: bytes = b"", **headers: str) -> Answer:
+    async def ask(self, head, body=b"", **headers):
         """One request on a connection of its own, e.g. `GET /_ping`; a body is JSON."""
         method, _, path = head.partition(" ")
         lines = [f"{method} {path} HTTP/1.1", "Host: engine", "Connection: close"]
@@ -58,7 +58,7 @@ class Client:
         return parse(await reader.read())
 
 
-def parse(raw: bytes) -> Answer:
+def parse(raw):
     head, _, body = raw.partition(b"\r\n\r\n")
     first, *rest = head.decode().split("\r\n")
     headers = {name: value for name, _, value in (line.partition(": ") for line in rest)}

@@ -92,7 +92,7 @@ def archives(draw):
     return Archive(data[: draw(st.sampled_from([len(data), len(data) // 2, 700]))])
 
 
-def mend(data: bytearray, wanted: bool) -> None:
+def mend(data, wanted):
     """Right checksums, so that changed headers aren't refused for these alone."""
     for at in range(0, len(data) - 511, 512) if wanted else ():
         if data[at + 257 : at + 262] == b"ustar":
@@ -108,7 +108,7 @@ def world():
     shutil.rmtree(home)
 
 
-def prepared(home: Path) -> Path:
+def prepared(home):
     root, outside = home / "root", home / "outside"
     for folder in (root, outside):
         shutil.rmtree(folder, ignore_errors=True)
@@ -118,7 +118,7 @@ def prepared(home: Path) -> Path:
     return root
 
 
-def check_outside(home: Path) -> None:
+def check_outside(home):
     found = (home / "outside/secret").stat()
     assert [path.name for path in (home / "outside").iterdir()] == ["secret"]
     assert (home / "outside/secret").read_text() == "secret"

@@ -16,7 +16,7 @@ WANTED = AttachmentWanted(network="app", container_id="c1", names=("shell",))
 
 
 @pytest.fixture
-def store() -> MemoryStore:
+def store():
     made = MemoryStore()
     asyncio.run(
         made.apply(
@@ -27,7 +27,7 @@ def store() -> MemoryStore:
     return made
 
 
-async def test_a_container_gets_a_task_of_its_node(store: MemoryStore):
+async def test_a_container_gets_a_task_of_its_node(store):
     task_id = await AttachmentTasks(store).attach("node1", WANTED)
     task = store.tables.find(Task, task_id)
     assert (task.node_id, task.service_id, task.desired_state) == (
@@ -42,7 +42,7 @@ async def test_a_container_gets_a_task_of_its_node(store: MemoryStore):
     assert task.spec.NetworkAttachmentSpec.ContainerID == "c1"
 
 
-async def test_asking_again_gives_the_same_task_while_it_lasts(store: MemoryStore):
+async def test_asking_again_gives_the_same_task_while_it_lasts(store):
     attachments = AttachmentTasks(store)
     first = await attachments.attach("node1", WANTED)
     assert await attachments.attach("node1", replace(WANTED, network="n1")) == first
@@ -54,7 +54,7 @@ async def test_asking_again_gives_the_same_task_while_it_lasts(store: MemoryStor
     assert await attachments.attach("node1", WANTED) != first
 
 
-async def test_only_attachable_networks(store: MemoryStore):
+async def test_only_attachable_networks(store):
     with pytest.raises(NotAttachable, match="network closed not manually attachable"):
         await AttachmentTasks(store).attach("node1", replace(WANTED, network="closed"))
     with pytest.raises(NotFound, match="network nosuch not found"):

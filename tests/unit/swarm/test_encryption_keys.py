@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from sampan.swarm.model import Network, Node, NodeDescription, Task, TaskAttachment
+from sampan.swarm.model import Network, NodeDescription, TaskAttachment
 from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.scheduler.filters import EncryptionFilter
 from sampan.swarm.scheduler.nodeset import NodeInfo
@@ -10,13 +10,13 @@ from simulation.store import MemoryStore
 from unit.swarm.agent.fake_node import begin, node, task
 
 
-def member(number: int, key: str) -> Node:
+def member(number, key):
     description = NodeDescription(encryption_key=key)
     end = f"192.0.2.{number}"
     return replace(node(f"n{number}"), description=description, data_path_addr=end)
 
 
-def placed(number: int) -> Task:
+def placed(number):
     place = TaskAttachment(network_id="secret", addresses=(f"10.0.1.{number}/24",))
     return replace(task(f"t{number}"), node_id=f"n{number}", networks=(place,))
 

@@ -1,5 +1,4 @@
 import asyncio
-from collections.abc import Iterable
 
 import pytest
 
@@ -7,8 +6,8 @@ from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.etcd.members import EtcdStatus, LastManager
 from sampan.swarm.leader import STOP_S, STUCK_NS, Leadership, Routine
 from sampan.swarm.model import Network, generate_id
-from sampan.swarm.reconciler import Group, Reconciler
-from sampan.swarm.store.interface import Create, NoQuorum, StoreEvent, Update
+from sampan.swarm.reconciler import Reconciler
+from sampan.swarm.store.interface import Create, NoQuorum, Update
 from simulation.store import MemoryStore
 from simulation.virtual import NANOS, VirtualClock
 
@@ -81,13 +80,13 @@ class _Store(MemoryStore):
 class _Labelled(Reconciler[str]):
     """Every network shall have a label."""
 
-    def seed(self) -> Iterable[str]:
+    def seed(self):
         return [network.id for network in self.tables.all(Network)]
 
-    def keys(self, event: StoreEvent) -> Iterable[str]:
+    def keys(self, event):
         return [event.item.id]
 
-    def plan(self, key: str) -> Iterable[Group]:
+    def plan(self, key):
         network = self.tables.find(Network, key)
         if network is not None and not network.labels:
             yield [Update(Network(id=key, name="n", labels={"a": ""}, version=network.version))]

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from sampan.network.overlay.model import OverlayName, OverlayPeer, OverlayState
+from sampan.network.overlay.model import OverlayName, OverlayPeer
 from sampan.swarm.model import (
     Network,
     Node,
@@ -24,7 +24,7 @@ from sampan.wire.swarm import NodeSpec
 from simulation.store import MemoryStore
 
 
-def node(name: str, *, state: NodeState = NodeState.READY) -> Node:
+def node(name, *, state=NodeState.READY):
     number = int(name[1:])
     return Node(
         id=name,
@@ -35,13 +35,13 @@ def node(name: str, *, state: NodeState = NodeState.READY) -> Node:
     )
 
 
-def network(name: str, vni: int) -> Network:
+def network(name, vni):
     return Network(
         id=name, name=name, vni=vni, subnets=(f"10.0.{vni}.0/24",), ingress=name == "ingress"
     )
 
 
-def service(name: str, *, mode: str = "vip", ports: tuple[PortConfig, ...] = ()) -> Service:
+def service(name, *, mode="vip", ports=()):
     vips = (
         VirtualIP(network_id="front", addr="10.0.1.2/24"),
         VirtualIP(network_id="ingress", addr="10.0.0.2/24"),
@@ -71,7 +71,7 @@ def task(number, where, *, state=TaskState.RUNNING, desired=TaskState.RUNNING, s
     )
 
 
-async def swarm(*items: Network | Node | Service | Task) -> MemoryStore:
+async def swarm(*items):
     store = MemoryStore()
     await store.apply(
         *(Create(item) for item in (network("front", 1), network("ingress", 0x1000), *items))
@@ -82,7 +82,7 @@ async def swarm(*items: Network | Node | Service | Task) -> MemoryStore:
 PORT = PortConfig(Protocol="tcp", TargetPort=80, PublishedPort=8080, PublishMode="ingress")
 
 
-def front(states: tuple[OverlayState, ...]) -> OverlayState:
+def front(states):
     return next(state for state in states if state.name == "front")
 
 

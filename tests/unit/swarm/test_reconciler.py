@@ -1,15 +1,12 @@
 import asyncio
-from collections.abc import Iterable
 
 from sampan.swarm.model import Network, generate_id
-from sampan.swarm.reconciler import BATCH, Group, Reconciler
+from sampan.swarm.reconciler import BATCH, Reconciler
 from sampan.swarm.store.interface import (
-    Change,
     Create,
     NoQuorum,
     OutOfDate,
     StoreAction,
-    StoreEvent,
     Update,
 )
 from simulation.store import MemoryStore
@@ -21,17 +18,17 @@ class _Labelled(Reconciler[str]):
 
     broken: str = ""
 
-    def __init__(self, store: MemoryStore) -> None:
+    def __init__(self, store):
         super().__init__(store, VirtualClock())
         self.given_back: list[str] = []
 
-    def seed(self) -> Iterable[str]:
+    def seed(self):
         return [network.id for network in self.tables.all(Network)]
 
-    def keys(self, event: StoreEvent) -> Iterable[str]:
+    def keys(self, event):
         return () if event.action == StoreAction.REMOVED else (event.item.id,)
 
-    def plan(self, key: str) -> Iterable[Group]:
+    def plan(self, key):
         network = self.tables.find(Network, key)
         if network is None or "seen" in network.labels:
             return []
@@ -42,20 +39,20 @@ class _Labelled(Reconciler[str]):
             [Update(Network(id=key, name=network.name, labels=labels, version=network.version))]
         ]
 
-    def refused(self, group: Group) -> None:
+    def refused(self, group):
         self.given_back += [change.item.name for change in group]
 
 
 class _Store(MemoryStore):
     """Counts its transactions; refuses some."""
 
-    def __init__(self) -> None:
+    def __init__(self):
         super().__init__(VirtualClock().now_ns)
         self.sizes: list[int] = []
         self.refusals: list[Exception] = []
         self.stale: set[str] = set()
 
-    async def apply(self, *changes: Change) -> int:
+    async def apply(self, *changes):
         if self.refusals:
             raise self.refusals.pop()
         if any(change.item.name in self.stale and change.item.labels for change in changes):
@@ -66,11 +63,11 @@ class _Store(MemoryStore):
         return await super().apply(*changes)
 
 
-def _networks(count: int) -> list[Create]:
+def _networks(count):
     return [Create(Network(id=generate_id(), name=f"n{number}")) for number in range(count)]
 
 
-async def _settled(store: _Store, part: _Labelled, seconds: float) -> int:
+async def _settled(store, part, seconds):
     """How many networks were labelled after so long."""
     task = asyncio.create_task(part.run())
     await asyncio.sleep(seconds)

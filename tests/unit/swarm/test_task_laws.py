@@ -50,7 +50,7 @@ shapes = st.builds(
 ) | st.builds(Shape, st.just("stop-first"), st.integers(0, 3), st.just(False), st.just(True))
 
 
-def _spec(shape: Shape, replicas: int, image: str):
+def _spec(shape, replicas, image):
     parts = {"Mode": ServiceMode(Global=Empty())} if shape.is_global else {}
     made = spec(
         "web",
@@ -68,11 +68,11 @@ def _spec(shape: Shape, replicas: int, image: str):
 class _Play:
     """One service on three nodes, and what befalls it."""
 
-    def __init__(self, swarm: Swarm, shape: Shape, nodes: list[str], service_id: str) -> None:
+    def __init__(self, swarm, shape, nodes, service_id):
         self.swarm, self.shape, self.nodes, self.service_id = swarm, shape, nodes, service_id
         self.replicas, self.image, self.force = 2, "image-0", 0
 
-    async def take(self, step: Step) -> None:
+    async def take(self, step):
         name, number = step
         node_id = self.nodes[number % NODES]
         match name:
@@ -100,12 +100,12 @@ class _Play:
                 await self.swarm.pass_s(number)
         await self.swarm.pass_s(0.13 * number)
 
-    async def respec(self) -> None:
+    async def respec(self):
         wanted = _spec(self.shape, self.replicas, self.image)
         template = replace(wanted.TaskTemplate, ForceUpdate=self.force)
         await self.swarm.update(self.service_id, replace(wanted, TaskTemplate=template))
 
-    async def kill(self, number: int) -> None:
+    async def kill(self, number):
         running = self.swarm.tasks(self.service_id, TaskState.RUNNING)
         if running:
             task = running[number % len(running)]
@@ -113,13 +113,13 @@ class _Play:
                 failed = replace(task.status, state=TaskState.FAILED)
                 await self.swarm.store.apply(Update(replace(task, status=failed)))
 
-    async def make_peace(self) -> None:
+    async def make_peace(self):
         for node_id in self.nodes:
             await self.swarm.node_state(node_id, NodeState.READY)
             await self.swarm.change_node(node_id, Availability="active")
         await self.swarm.pass_s(150)
 
-    def check(self) -> None:
+    def check(self):
         count = NODES if self.shape.is_global else self.replicas
         wanted = self.swarm.wanted_tasks(self.service_id)
         assert [task.status.state for task in wanted] == [TaskState.RUNNING] * count
@@ -130,7 +130,7 @@ class _Play:
         assert len(self.swarm.tables.all(Task)) <= 5 * (count + 8)
 
 
-async def _play(shape: Shape, script: list[Step]) -> None:
+async def _play(shape, script):
     async with Swarm().running() as swarm:
         nodes = await swarm.add_nodes(NODES)
         service_id = await swarm.create(_spec(shape, 2, "image-0"))
@@ -147,7 +147,7 @@ async def _play(shape: Shape, script: list[Step]) -> None:
     max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True
 )
 @given(shapes, steps)
-def test_the_laws_hold_whatever_happens(shape: Shape, script: list[Step]) -> None:
+def test_the_laws_hold_whatever_happens(shape, script):
     run(_play(shape, script))
 
 

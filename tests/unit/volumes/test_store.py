@@ -1,6 +1,5 @@
 import os
 import shutil
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
@@ -16,12 +15,12 @@ from sampan.volumes.store import VolumeStore
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Iterator[VolumeStore]:
+def store(tmp_path):
     with closing(Database(tmp_path / "db")) as database:
         yield VolumeStore(documents=Documents(database, "volume"), root=tmp_path / "volumes")
 
 
-def test_create_makes_a_directory_once(store: VolumeStore) -> None:
+def test_create_makes_a_directory_once(store):
     volume, new = store.create("data", labels={"a": "1"})
     assert new
     assert volume.mountpoint.is_dir()
@@ -29,19 +28,19 @@ def test_create_makes_a_directory_once(store: VolumeStore) -> None:
     assert store.get("data").labels == {"a": "1"}
 
 
-def test_volumes_without_a_name_are_anonymous(store: VolumeStore) -> None:
+def test_volumes_without_a_name_are_anonymous(store):
     volume, _ = store.create()
     assert len(volume.name) == 64
     assert volume.anonymous
 
 
 @pytest.mark.parametrize("name", ["a", "../x", "a/b", "-x", "a b"])
-def test_bad_names_are_refused(store: VolumeStore, name: str) -> None:
+def test_bad_names_are_refused(store, name):
     with pytest.raises(InvalidArgument):
         store.create(name)
 
 
-def test_unknown_drivers_and_options_are_refused(store: VolumeStore) -> None:
+def test_unknown_drivers_and_options_are_refused(store):
     with pytest.raises(NotFound, match="nosuchdriver"):
         store.create("v1", driver="nosuchdriver")
     with pytest.raises(InvalidArgument, match='invalid option: "color"'):
@@ -59,16 +58,14 @@ def test_unknown_drivers_and_options_are_refused(store: VolumeStore) -> None:
         ({"size": "much"}, "invalid size: 'much'"),
     ],
 )
-def test_options_that_would_have_no_effect_are_refused(
-    store: VolumeStore, options: dict[str, str], reason: str
-) -> None:
+def test_options_that_would_have_no_effect_are_refused(store, options, reason):
     with pytest.raises(InvalidArgument, match=reason):
         store.create("v1", options=options)
     present, _ = store.create("v1")
     assert store.create("v1", options=options) == (present, False)
 
 
-def test_empty_options_make_a_plain_directory(store: VolumeStore) -> None:
+def test_empty_options_make_a_plain_directory(store):
     volume, _ = store.create("v1", options={"type": "", "device": "", "size": "0"})
     assert parse_mount_options(volume.options) is None
 
@@ -84,14 +81,12 @@ def test_empty_options_make_a_plain_directory(store: VolumeStore) -> None:
         ("", "/srv", "bind", "/srv", ("bind",)),
     ],
 )
-def test_a_server_is_named_by_its_address(
-    fstype: str, device: str, words: str, source: str, options: tuple[str, ...]
-) -> None:
+def test_a_server_is_named_by_its_address(fstype, device, words, source, options):
     wanted = parse_mount_options({"type": fstype, "device": device, "o": words})
     assert wanted == KernelMount(fstype=fstype, source=source, options=options)
 
 
-def test_remove_deletes_the_data(store: VolumeStore) -> None:
+def test_remove_deletes_the_data(store):
     volume, _ = store.create("data")
     (volume.mountpoint / "file").touch()
     store.remove("data")
@@ -100,15 +95,13 @@ def test_remove_deletes_the_data(store: VolumeStore) -> None:
         store.remove("data")
 
 
-def test_another_driver_for_the_same_name_conflicts(store: VolumeStore) -> None:
+def test_another_driver_for_the_same_name_conflicts(store):
     store.create("data")
     with pytest.raises((Conflict, NotFound)):
         store.create("data", driver="other")
 
 
-def test_copy_up_keeps_owners_modes_links_and_fills_only_empty_volumes(
-    store: VolumeStore, tmp_path: Path
-) -> None:
+def test_copy_up_keeps_owners_modes_links_and_fills_only_empty_volumes(store, tmp_path):
     source = tmp_path / "image"
     (source / "sub").mkdir(parents=True)
     (source / "sub" / "f").write_text("x")
@@ -128,7 +121,7 @@ def test_copy_up_keeps_owners_modes_links_and_fills_only_empty_volumes(
     assert not (target / "new").exists()
 
 
-def test_removal_is_not_stopped_by_depth(store: VolumeStore) -> None:
+def test_removal_is_not_stopped_by_depth(store):
     volume, _ = store.create("deep")
     os.chdir(volume.mountpoint)
     try:
@@ -141,7 +134,7 @@ def test_removal_is_not_stopped_by_depth(store: VolumeStore) -> None:
     assert not volume.mountpoint.parent.exists()
 
 
-def test_only_what_a_missing_container_left_is_swept(store: VolumeStore, tmp_path: Path) -> None:
+def test_only_what_a_missing_container_left_is_swept(store, tmp_path):
     def made(name: str | None = None, owner: str = "") -> str:
         return store.create(name, owner=owner)[0].name
 
@@ -158,14 +151,14 @@ def test_only_what_a_missing_container_left_is_swept(store: VolumeStore, tmp_pat
     assert half not in left
 
 
-def test_a_volume_whose_directory_is_gone_can_be_removed(store: VolumeStore) -> None:
+def test_a_volume_whose_directory_is_gone_can_be_removed(store):
     volume, _ = store.create("data")
     shutil.rmtree(volume.mountpoint.parent)
     store.remove("data")
     assert store.list() == []
 
 
-def test_a_volume_on_another_disk_leaves_its_data_there(store: VolumeStore, tmp_path: Path) -> None:
+def test_a_volume_on_another_disk_leaves_its_data_there(store, tmp_path):
     volume, _ = store.create("data")
     folder = volume.mountpoint.parent
     folder.rename(tmp_path / "disk")
@@ -176,7 +169,7 @@ def test_a_volume_on_another_disk_leaves_its_data_there(store: VolumeStore, tmp_
     assert (tmp_path / "disk/_data/file").exists()
 
 
-def test_an_empty_directory_of_a_volume_is_filled(store: VolumeStore, tmp_path: Path) -> None:
+def test_an_empty_directory_of_a_volume_is_filled(store, tmp_path):
     source = tmp_path / "image"
     source.mkdir(mode=0o751)
     (source / "file").touch()
@@ -191,9 +184,7 @@ def test_an_empty_directory_of_a_volume_is_filled(store: VolumeStore, tmp_path: 
     assert (volume.mountpoint / "sub").stat().st_mode & 0o777 == 0o751
 
 
-def test_a_renaming_that_was_cut_can_be_repeated(
-    store: VolumeStore, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_renaming_that_was_cut_can_be_repeated(store, monkeypatch):
     volume, _ = store.create("data")
     (volume.mountpoint / "file").write_text("kept")
     with monkeypatch.context() as cut, pytest.raises(KeyboardInterrupt):
@@ -205,7 +196,7 @@ def test_a_renaming_that_was_cut_can_be_repeated(
 
 
 @pytest.fixture
-def mounted(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
+def mounted(monkeypatch):
     """The mount points there are; nothing is mounted."""
     found: list[Path] = []
     module = "sampan.volumes.mounter"
@@ -215,9 +206,7 @@ def mounted(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     return found
 
 
-def test_a_share_stays_mounted_until_its_last_user_has_gone(
-    store: VolumeStore, mounted: list[Path]
-) -> None:
+def test_a_share_stays_mounted_until_its_last_user_has_gone(store, mounted):
     volume, _ = store.create("share", options={"type": "tmpfs", "device": "tmpfs"})
     store.mounter.acquire(volume, "ending")
     store.mounter.acquire(volume, "starting")
@@ -229,9 +218,7 @@ def test_a_share_stays_mounted_until_its_last_user_has_gone(
     assert mounted == []
 
 
-def test_a_server_that_does_not_answer_holds_up_no_other_volume(
-    store: VolumeStore, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_server_that_does_not_answer_holds_up_no_other_volume(store, monkeypatch):
     asked, answers = Event(), Event()
 
     def mount(*_: object) -> None:

@@ -18,11 +18,11 @@ from sampan.wire.archive import PathStat, convert_mode
         (stat.S_IFCHR | 0o600, 1 << 26 | 1 << 21 | 0o600),
     ],
 )
-def test_modes_are_gos(mode: int, expected: int) -> None:
+def test_modes_are_gos(mode, expected):
     assert convert_mode(mode) == expected
 
 
-def test_path_stat_header_is_base64_json() -> None:
+def test_path_stat_header_is_base64_json():
     facts = PathStat(name="f", size=3, mode=0o644, mtime="2026-01-01T00:00:00Z", linkTarget="")
     assert json.loads(base64.b64decode(facts.header())) == {
         "name": "f",

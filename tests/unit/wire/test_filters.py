@@ -4,25 +4,25 @@ from sampan.errors import InvalidArgument
 from sampan.wire.filters import InvalidFilter, parse
 
 
-def test_both_spellings_are_understood() -> None:
+def test_both_spellings_are_understood():
     assert parse('{"label":{"a=1":true,"b":false}}').get("label") == ("a=1",)
     assert parse('{"label":["a=1","b"]}').get("label") == ("a=1", "b")
     assert parse(None).get("label") == ()
 
 
 @pytest.mark.parametrize("text", ["", "null", "{}", '{"status":[]}', '{"status":{}}'])
-def test_what_names_no_value_filters_nothing(text: str) -> None:
+def test_what_names_no_value_filters_nothing(text):
     assert "status" not in parse(text)
 
 
-def test_labels_must_all_match() -> None:
+def test_labels_must_all_match():
     filters = parse('{"label":["a=1","b"]}')
     assert filters.match_labels({"a": "1", "b": "anything"})
     assert not filters.match_labels({"a": "1"})
     assert not filters.match_labels({"a": "2", "b": ""})
 
 
-def test_labels_that_must_not_be_are_alternatives_only_together() -> None:
+def test_labels_that_must_not_be_are_alternatives_only_together():
     filters = parse('{"label!":["a","b=1"]}')
     assert not filters.match_no_labels({"a": "", "b": "1"})
     assert filters.match_no_labels({"a": ""})
@@ -30,32 +30,32 @@ def test_labels_that_must_not_be_are_alternatives_only_together() -> None:
     assert parse(None).match_no_labels({"a": ""})
 
 
-def test_unknown_keys_are_refused_by_name() -> None:
+def test_unknown_keys_are_refused_by_name():
     with pytest.raises(InvalidFilter, match="invalid filter 'nosuch'"):
         parse('{"nosuch":["1"]}').check_keys(("label",))
 
 
 @pytest.mark.parametrize("text", ["[", "[]", '{"label":1}'])
-def test_malformed_filters_are_invalid(text: str) -> None:
+def test_malformed_filters_are_invalid(text):
     with pytest.raises(InvalidArgument, match=r"^invalid filter$"):
         parse(text)
 
 
-def test_booleans_take_dockers_spellings() -> None:
+def test_booleans_take_dockers_spellings():
     assert parse('{"dangling":["1"]}').boolean("dangling")
     assert not parse('{"dangling":["false"]}').boolean("dangling")
     with pytest.raises(InvalidFilter):
         parse('{"dangling":["maybe"]}').boolean("dangling")
 
 
-def test_two_values_of_a_boolean_and_bottomless_nesting_are_invalid() -> None:
+def test_two_values_of_a_boolean_and_bottomless_nesting_are_invalid():
     with pytest.raises(InvalidFilter):
         parse('{"dangling":["1","0"]}').boolean("dangling")
     with pytest.raises(InvalidArgument):
         parse("[" * 100_000)
 
 
-def test_patterns_are_found_anywhere_and_others_taken_as_they_are() -> None:
+def test_patterns_are_found_anywhere_and_others_taken_as_they_are():
     filters = parse('{"name":["^ab","x+"],"id":["a("]}')
     assert filters.match_pattern("name", "abc")
     assert filters.match_pattern("name", "0xx")

@@ -52,6 +52,6 @@ def test_what_is_json_has_none(value, indent):
     assert find_fault(json.dumps(value, indent=indent).encode()) is None
 
 
-def test_a_long_body_is_not_gone_through_again() -> None:
+def test_a_long_body_is_not_gone_through_again():
     assert find_fault(b"[" + b"1," * 20_000) == "unexpected EOF"
     assert find_fault(b"[" + b"1," * 40_000) is None

@@ -19,7 +19,7 @@ from sampan.network.overlay.model import (
     MeshPort,
 )
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
 async def publish_web(swarm):

@@ -37,7 +37,7 @@ from sampan.network.overlay.model import (
     Topology,
 )
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = pytest.mark.anyio
 
 
 async def test_containers_on_two_hosts_reach_each_other_both_ways(front):

@@ -21,8 +21,6 @@ from sampan.network.overlay.model import OverlayService
 from sampan.network.overlay.vip_rules import make_changes, make_removal, make_whole_table
 from sampan.network.overlay.vips import Served, VirtualAddresses
 
-pytestmark = pytest.mark.integration
-
 VNI = 4097
 WEB = OverlayService("web", ("www",), "10.0.1.2", ("10.0.1.3", "10.0.1.4"))
 LONE = OverlayService("web", (), "10.0.1.2", ("10.0.1.3",))

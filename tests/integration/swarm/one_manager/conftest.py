@@ -3,8 +3,6 @@
 The last test of the last file takes a node away.
 """
 
-from collections.abc import Iterator
-
 import pytest
 
 from integration.swarm.faults import Swarm
@@ -12,7 +10,7 @@ from integration.swarm.lab import Lab
 
 
 @pytest.fixture(scope="package")
-def swarm() -> Iterator[Swarm]:
+def swarm():
     with Lab(3) as lab:
         made = Swarm.form(lab, managers=1)
         made.set_heartbeat("1s")

@@ -8,8 +8,6 @@ import pytest
 from integration.harness import BUSYBOX
 from integration.swarm.faults import call, until
 
-pytestmark = pytest.mark.integration
-
 QUICK = ("--stop-grace-period", "1s")
 
 

@@ -8,7 +8,7 @@ from integration.harness import BUSYBOX
 from integration.swarm.faults import until
 from integration.swarm.lab import SAMPAN
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(150)]
+pytestmark = pytest.mark.timeout(150)
 
 
 @pytest.fixture

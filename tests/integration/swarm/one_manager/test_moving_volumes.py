@@ -9,7 +9,7 @@ from integration.harness import BUSYBOX
 from integration.swarm.faults import until
 from integration.swarm.journal import Journal
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.fixture(scope="module")

@@ -11,8 +11,6 @@ from integration.harness import BUSYBOX
 from integration.swarm.faults import until
 from sampan.linux.net.netlink import Netlink
 
-pytestmark = pytest.mark.integration
-
 SERVE = "mkdir /w; hostname > /w/index.html; exec httpd -f -vv -p 80 -h /w"
 
 

@@ -7,7 +7,7 @@ import pytest
 from integration.harness import BUSYBOX
 from integration.swarm.faults import NETWORK, PORT, call, until
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(150)]
+pytestmark = pytest.mark.timeout(150)
 
 MANY = 50
 

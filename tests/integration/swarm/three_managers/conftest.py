@@ -3,8 +3,6 @@
 The last test of the last file makes workers of two managers, and managers of them again.
 """
 
-from collections.abc import Iterator
-
 import pytest
 
 from integration.swarm.faults import Swarm
@@ -12,6 +10,6 @@ from integration.swarm.lab import Lab
 
 
 @pytest.fixture(scope="package")
-def swarm() -> Iterator[Swarm]:
+def swarm():
     with Lab(4) as lab:
         yield Swarm.form(lab, managers=3)

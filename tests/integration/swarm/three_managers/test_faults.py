@@ -9,7 +9,7 @@ import pytest
 
 from integration.swarm.faults import PORT, Requests, page, until, write
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.timeout(180)
 
 REPLICAS = 4  # one on each node
 PUBLISHED = ("-p", f"{PORT}:80")

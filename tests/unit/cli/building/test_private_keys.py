@@ -7,11 +7,11 @@ import pytest
 from sampan.cli.building.agents import make_add_request
 
 
-def string(value: bytes) -> bytes:
+def string(value):
     return len(value).to_bytes(4, "big") + value
 
 
-def key(fields: list[bytes], *, cipher: bytes = b"none", count: int = 1) -> bytes:
+def key(fields, *, cipher=b"none", count=1):
     secret = b"\1\2\3\4" * 2 + b"".join(map(string, fields)) + bytes(range(1, 6))
     data = b"openssh-key-v1\0" + string(cipher) + string(b"none") + string(b"")
     data += count.to_bytes(4, "big") + string(b"public") + string(secret)

@@ -10,7 +10,7 @@ import pytest
 ID = "a" * 64
 
 
-def frame(stream: int, data: bytes) -> bytes:
+def frame(stream, data):
     return struct.pack(">BxxxL", stream, len(data)) + data
 
 

@@ -14,7 +14,7 @@ def stat_header(name, mode=0o644, link=""):
     return {"X-Docker-Container-Path-Stat": base64.b64encode(json.dumps(found).encode()).decode()}
 
 
-def archive(**files: str) -> bytes:
+def archive(**files):
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w") as tar:
         for name, text in files.items():
@@ -29,7 +29,7 @@ def archive(**files: str) -> bytes:
     return out.getvalue()
 
 
-def names(data: bytes) -> list[str]:
+def names(data):
     with tarfile.open(fileobj=io.BytesIO(data)) as tar:
         return tar.getnames()
 

@@ -9,11 +9,11 @@ ID = "b" * 64
 MADE = {"Id": ID, "Warnings": ["careful"]}
 
 
-def frame(stream: int, data: bytes) -> bytes:
+def frame(stream, data):
     return struct.pack(">BxxxL", stream, len(data)) + data
 
 
-def news(**members: object) -> bytes:
+def news(**members):
     return frame(4, json.dumps(members).encode())
 
 

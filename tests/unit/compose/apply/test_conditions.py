@@ -23,7 +23,7 @@ from sampan.errors import Conflict
 DB = AwaitedContainer("id", "p-db-1", "db")
 
 
-def inspected(status: str, *, health: str = "", code: int = 0) -> dict[str, Any]:
+def inspected(status, *, health="", code=0):
     state: dict[str, Any] = {"Status": status, "ExitCode": code}
     config: dict[str, Any] = {}
     if health:
@@ -65,22 +65,22 @@ def test_what_can_not_hold_any_more(found, condition, failure, told):
 class Answers:
     """Inspects with one answer after another."""
 
-    def __init__(self, *answers: dict[str, Any]) -> None:
+    def __init__(self, *answers):
         self.answers = list(answers)
 
-    def inspect_container(self, _container: str) -> dict[str, Any]:
+    def inspect_container(self, _container):
         return self.answers.pop(0)
 
 
 class Seen:
-    def __init__(self) -> None:
+    def __init__(self):
         self.events: list[StepEvent] = []
 
-    def report(self, event: StepEvent) -> None:
+    def report(self, event):
         self.events.append(event)
 
 
-def waited(api: Answers, seen: Seen, **how: Any) -> None:
+def waited(api, seen, **how):
     wanted = {"db": DependsOn(**how)}
     ConditionWaiter(api, seen).dependencies("web", wanted, {"db": [DB]})  # type: ignore[arg-type]
 
@@ -126,22 +126,22 @@ def test_a_dependency_without_containers_is_missing():
 class Crashing(Answers):
     """Ends once more each time that it is asked for; its clock goes on by 15 s."""
 
-    def __init__(self, health: str) -> None:
+    def __init__(self, health):
         self.health = health
         self.restarts = 4
         self.clock = 0.0
 
-    def inspect_container(self, _container: str) -> dict[str, Any]:
+    def inspect_container(self, _container):
         self.restarts += 1
         self.clock += 15
         found = inspected("restarting", health=self.health, code=7)
         found["Config"]["Tty"] = True
         return {**found, "RestartCount": self.restarts}
 
-    def logs(self, *_: object) -> "Crashing":
+    def logs(self, *_):
         return self
 
-    def chunks(self) -> list[bytes]:
+    def chunks(self):
         return [b"no password\n", b"I give up\n"]
 
 

@@ -1,7 +1,6 @@
 """What `down` takes away."""
 
 from sampan.compose.model.labels import SERVICE
-from sampan.compose.model.model import Project
 from sampan.compose.plan.down import DownOptions, Present, list_removable_images, plan_down
 from sampan.compose.plan.observe import ObservedContainer
 from sampan.lib.records import replace
@@ -20,7 +19,7 @@ PRESENT = Present(
 )
 
 
-def removed(known: Project | None, **options: object) -> list[str]:
+def removed(known, **options):
     plan = plan_down(known, PRESENT, DownOptions(**options))
     return [action.container.id for action in plan.actions if action.container]
 

@@ -3,7 +3,6 @@
 import pytest
 
 from sampan.compose.model.attributes import BuildSection, VolumeMount
-from sampan.compose.plan.actions import PlanAction
 from sampan.compose.plan.images import ImageChoice, plan_images
 from sampan.compose.plan.observe import ObservedImage
 from sampan.errors import InvalidArgument
@@ -17,9 +16,7 @@ DAY_S = 86_400
 BUILD = BuildSection(context="/w")
 
 
-def planned(
-    images: dict[str, ObservedImage], choice: ImageChoice, **changes: object
-) -> list[PlanAction]:
+def planned(images, choice, **changes):
     return plan_images(project_of(service_of("web", **changes)), images, choice)
 
 

@@ -38,7 +38,7 @@ def service_of(name, **changes):
     )
 
 
-def container_of(service: ComposeService, number: int = 1, **changes: object) -> ObservedContainer:
+def container_of(service, number=1, **changes):
     plain = ObservedContainer(
         id=f"{service.name}{number}".ljust(64, "0"),
         name=f"p-{service.name}-{number}",
@@ -52,7 +52,7 @@ def container_of(service: ComposeService, number: int = 1, **changes: object) ->
     return replace(plain, **changes)
 
 
-def observed_of(*containers: ObservedContainer, **changes: object) -> ObservedProject:
+def observed_of(*containers, **changes):
     labels = {PROJECT: "p", NETWORK: "default", CONFIG_HASH: hash_network(DEFAULT)}
     network = ObservedNetwork(name="p_default", id="net-id", labels=labels)
     plain = ObservedProject(
@@ -71,7 +71,7 @@ def steps(plan):
     return ", ".join(f"{action.kind} {action.name}" for action in plan.actions)
 
 
-def reason(plan: ProjectPlan, kind: ActionKind) -> str:
+def reason(plan, kind):
     return next(action.reason for action in plan.actions if action.kind is kind)
 
 

@@ -24,24 +24,24 @@ TASK = Task(
 
 
 @pytest.fixture
-def anyio_backend() -> str:
+def anyio_backend():
     return "asyncio"
 
 
 class Sandboxes:
-    def __init__(self) -> None:
+    def __init__(self):
         self.there: set[str] = set()
 
-    async def containers_on(self, network_id: str) -> set[str]:
+    async def containers_on(self, network_id):
         return self.there if network_id == "n1" else set()
 
 
 class Manager:
-    def __init__(self) -> None:
+    def __init__(self):
         self.asked: list[AttachmentWanted] = []
         self.answers: list[str] = []
 
-    async def ask(self, wanted: AttachmentWanted) -> str:
+    async def ask(self, wanted):
         self.asked.append(wanted)
         if self.answers:
             return self.answers.pop(0)
@@ -50,7 +50,7 @@ class Manager:
         return "t1"
 
 
-async def test_a_place_is_there_once_its_task_is() -> None:
+async def test_a_place_is_there_once_its_task_is():
     manager, sandboxes = Manager(), Sandboxes()
     attaching = SwarmNetworkAttacher(manager.ask, sandboxes)
     asking = asyncio.ensure_future(attaching.attach("app", "c1", ("shell",)))
@@ -61,7 +61,7 @@ async def test_a_place_is_there_once_its_task_is() -> None:
     assert manager.asked == [AttachmentWanted(network="app", container_id="c1", names=("shell",))]
 
 
-async def test_the_task_lasts_until_its_container_left() -> None:
+async def test_the_task_lasts_until_its_container_left():
     sandboxes = Sandboxes()
     attaching = SwarmNetworkAttacher(Manager().ask, sandboxes)
     watching = asyncio.ensure_future(attaching.controller(TASK).wait())
@@ -75,9 +75,7 @@ async def test_the_task_lasts_until_its_container_left() -> None:
     await watching
 
 
-async def test_a_container_that_restarts_is_not_given_the_place_that_it_left(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+async def test_a_container_that_restarts_is_not_given_the_place_that_it_left(monkeypatch):
     monkeypatch.setattr(module, "AGAIN_S", 0)
     manager, sandboxes = Manager(), Sandboxes()
     attaching = SwarmNetworkAttacher(manager.ask, sandboxes)
@@ -96,7 +94,7 @@ async def test_a_container_that_restarts_is_not_given_the_place_that_it_left(
     assert await asking == OverlayAddress("n1", "10.0.1.6")
 
 
-async def test_a_place_stays_while_its_container_comes_back() -> None:
+async def test_a_place_stays_while_its_container_comes_back():
     sandboxes = Sandboxes()
     attaching = SwarmNetworkAttacher(Manager().ask, sandboxes)
     watching = asyncio.ensure_future(attaching.controller(TASK).wait())
@@ -110,12 +108,12 @@ async def test_a_place_stays_while_its_container_comes_back() -> None:
     watching.cancel()
 
 
-async def test_a_container_that_never_comes_has_no_place(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_container_that_never_comes_has_no_place(monkeypatch):
     monkeypatch.setattr(module, "JOINING_S", -1)
     await SwarmNetworkAttacher(Manager().ask, Sandboxes()).controller(TASK).wait()
 
 
-async def test_failures(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failures(monkeypatch):
     monkeypatch.setattr(module, "PATIENCE_S", 0)
     attaching = SwarmNetworkAttacher(Manager().ask, Sandboxes())
     with pytest.raises(NoSuchNetwork, match="network nosuch not found"):

@@ -49,29 +49,29 @@ TOLD = NodeNetworks(
 
 
 @pytest.fixture
-def anyio_backend() -> str:
+def anyio_backend():
     return "asyncio"
 
 
 class Network:
-    def __init__(self, *answers: list[str]) -> None:
+    def __init__(self, *answers):
         self.answers = list(answers)
         self.calls: list[tuple[Topology, bool]] = []
         self.called = asyncio.Event()
 
-    async def apply(self, wanted: Topology, *, thorough: bool = False) -> list[str]:
+    async def apply(self, wanted, *, thorough=False):
         self.calls.append((wanted, thorough))
         self.called.set()
         return self.answers.pop(0) if self.answers else []
 
 
-def test_nothing_is_lost_in_translation() -> None:
+def test_nothing_is_lost_in_translation():
     found = make_topology(TOLD)
     assert (found.vtep, found.port, found.networks) == ("192.0.2.1", 4790, TOLD.networks)
     assert found.mesh == (MeshPort("tcp", 8080, 80, ("10.0.0.3",)),)
 
 
-def test_nodes_of_the_first_release_send_and_keep_the_same_forms() -> None:
+def test_nodes_of_the_first_release_send_and_keep_the_same_forms():
     """What 0.1.0 writes for the networks above."""
     service = {"name": "web", "aliases": ["www"], "vip": "10.0.1.2", "backends": ["10.0.1.3"]}
     port = {"published": 8080, "target": 80, "backends": ["10.0.0.3"]}
@@ -110,7 +110,7 @@ def test_nodes_of_the_first_release_send_and_keep_the_same_forms() -> None:
     assert msgspec.json.decode(msgspec.json.encode(older), type=Topology) == make_topology(TOLD)
 
 
-async def test_what_failed_is_tried_again_until_it_is_done() -> None:
+async def test_what_failed_is_tried_again_until_it_is_done():
     network = Network(["port 8080 is taken"], ["port 8080 is taken"])
     feed = OverlayFeed(network, retry_s=0)
     await feed.apply(TOLD)
@@ -126,7 +126,7 @@ async def test_what_failed_is_tried_again_until_it_is_done() -> None:
     assert [thorough for _, thorough in network.calls] == [False, True, True]
 
 
-async def test_a_node_that_leaves_has_no_networks() -> None:
+async def test_a_node_that_leaves_has_no_networks():
     network = Network()
     feed = OverlayFeed(network)
     await feed.apply(TOLD)

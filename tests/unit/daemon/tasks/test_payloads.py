@@ -19,13 +19,11 @@ from sampan.wire.services import (
 from sampan.wire.swarm import ConfigSpec, NodeSpec, SecretSpec
 
 
-def encoded(data: bytes) -> str:
+def encoded(data):
     return base64.b64encode(data).decode()
 
 
-def found(
-    *, secret: bytes = b"", config: bytes = b"", templating: str = "", file: FileTarget, known=True
-):
+def found(*, secret=b"", config=b"", templating="", file, known=True):
     """The payloads of a task that has a secret `s` and a config at `file`."""
     template = DriverConfig(Name=templating) if templating else None
     container = ServiceContainer(

@@ -5,7 +5,6 @@ The records are made from the golden answers themselves, so every difference is 
 
 import json
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -31,11 +30,11 @@ EXTRA = {"GwPriority", "DNSNames"}
 GONE = {"KernelMemory", "KernelMemoryTCP"}
 
 
-def load(name: str) -> Any:
+def load(name):
     return json.loads((GOLDEN / f"{name}.json").read_text())
 
 
-def container_of(golden: dict[str, Any]) -> Container:
+def container_of(golden):
     state = golden["State"]
     return Container(
         id=golden["Id"],
@@ -79,11 +78,11 @@ def container_of(golden: dict[str, Any]) -> Container:
     )
 
 
-def _asked(view: dict[str, Any]) -> EndpointSettings:
+def _asked(view):
     return EndpointSettings(Aliases=view["Aliases"])
 
 
-def _endpoint(name: str, view: dict[str, Any]) -> SandboxEndpoint | None:
+def _endpoint(name, view):
     if not view["EndpointID"]:
         return None
     return SandboxEndpoint(
@@ -98,7 +97,7 @@ def _endpoint(name: str, view: dict[str, Any]) -> SandboxEndpoint | None:
     )
 
 
-def differences(golden: Any, ours: Any, path: str = "") -> list[str]:
+def differences(golden, ours, path=""):
     if isinstance(golden, dict) and isinstance(ours, dict):
         found = [f"{path}.{key} missing" for key in golden if key not in ours and key not in GONE]
         found += [f"{path}.{key} added" for key in ours if key not in golden and key not in EXTRA]

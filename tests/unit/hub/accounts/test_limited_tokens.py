@@ -20,7 +20,7 @@ def yard(harbour):
     return alice
 
 
-def may(hub, who, secret, path) -> str:
+def may(hub, who, secret, path):
     """The actions that a registry token gets."""
     header = hub.token(f"repository:{path}:pull,push,delete", who=who, secret=secret)
     found = ""

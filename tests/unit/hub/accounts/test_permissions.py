@@ -63,7 +63,7 @@ CEILING = {
 @pytest.mark.parametrize("who", MATRIX)
 @pytest.mark.parametrize("private", [True, False])
 @pytest.mark.parametrize("right", [PULL, PUSH, TAGS, EDIT, DELETE])
-def test_matrix(who: str, private: bool, right: Right) -> None:
+def test_matrix(who, private, right):
     facts, on_private, on_public = MATRIX[who]
     decision = decide(Standing(private=private, **facts), right)
     level = on_private if private else on_public
@@ -74,9 +74,7 @@ def test_matrix(who: str, private: bool, right: Right) -> None:
 @pytest.mark.parametrize(
     ("who", "scope", "private"), list(itertools.product(MATRIX, TokenScope, [True, False]))
 )
-def test_a_token_gives_the_less_of_its_scope_and_its_user(
-    who: str, scope: TokenScope, private: bool
-) -> None:
+def test_a_token_gives_the_less_of_its_scope_and_its_user(who, scope, private):
     facts, on_private, on_public = MATRIX[who]
     own = on_private if private else on_public
     ceiling = CEILING[scope][0 if private else 1]
@@ -86,7 +84,7 @@ def test_a_token_gives_the_less_of_its_scope_and_its_user(
 
 @pytest.mark.parametrize("who", MATRIX)
 @pytest.mark.parametrize("private", [True, False])
-def test_what_does_not_exist_gives_no_right_but_creation(who: str, private: bool) -> None:
+def test_what_does_not_exist_gives_no_right_but_creation(who, private):
     facts, _, _ = MATRIX[who]
     standing = Standing(private=private, exists=False, **facts)
     for right in (PULL, PUSH, TAGS, EDIT, DELETE):
@@ -97,7 +95,7 @@ def test_what_does_not_exist_gives_no_right_but_creation(who: str, private: bool
     assert decide(standing, Right.CREATE).allowed == (who in makers)
 
 
-def test_creation_by_token() -> None:
+def test_creation_by_token():
     def may(scope: TokenScope) -> bool:
         mine = Standing(private=False, exists=False, signed_in=True, owner=True, scope=scope)
         return decide(mine, Right.CREATE).allowed
@@ -105,7 +103,7 @@ def test_creation_by_token() -> None:
     assert {scope for scope in TokenScope if may(scope)} == {TokenScope.WRITE, TokenScope.ADMIN}
 
 
-def test_a_token_makes_nobody_a_maker() -> None:
+def test_a_token_makes_nobody_a_maker():
     stranger = Standing(private=False, exists=False, signed_in=True, scope=TokenScope.ADMIN)
     assert not decide(stranger, Right.CREATE).allowed
     reader = Standing(
@@ -114,7 +112,7 @@ def test_a_token_makes_nobody_a_maker() -> None:
     assert not decide(reader, Right.CREATE).allowed
 
 
-def test_the_reason_names_the_fact_that_decided() -> None:
+def test_the_reason_names_the_fact_that_decided():
     granted = Standing(private=True, signed_in=True, granted=Role.WRITE, org_role=OrgRole.MEMBER)
     assert decide(granted, PUSH).reason == "granted write"
     scoped = Standing(private=True, signed_in=True, owner=True, scope=TokenScope.READ)

@@ -20,7 +20,7 @@ from unit.hub.running import Clock
 from unit.hub.whole import CHEAP
 
 
-def test_a_password_matches_its_own_hash_only() -> None:
+def test_a_password_matches_its_own_hash_only():
     passwords = Passwords(CHEAP)
     hashed = passwords.hash("correct horse")
     assert hashed.startswith("$argon2id$")
@@ -32,7 +32,7 @@ def test_a_password_matches_its_own_hash_only() -> None:
     assert not passwords.verify("no hash at all", "x")
 
 
-def test_a_password_without_memory_to_check_it_is_not_a_wrong_one() -> None:
+def test_a_password_without_memory_to_check_it_is_not_a_wrong_one():
     """In a process of its own, which gets no more memory."""
     script = """
 import resource
@@ -52,12 +52,12 @@ for work in (lambda: passwords.verify(hashed, "correct horse"), lambda: password
     assert done.stdout == "no room\nno room\n"
 
 
-def test_an_older_cost_is_noticed() -> None:
+def test_an_older_cost_is_noticed():
     assert Passwords().outdated(CHEAP.hash("x"))
     assert not Passwords(CHEAP).outdated(CHEAP.hash("x"))
 
 
-def test_access_tokens_are_long_and_kept_as_fingerprints() -> None:
+def test_access_tokens_are_long_and_kept_as_fingerprints():
     one, other = make_access_token(), make_access_token()
     assert one != other
     assert one.startswith("smp_pat_")
@@ -67,7 +67,7 @@ def test_access_tokens_are_long_and_kept_as_fingerprints() -> None:
 
 
 @pytest.mark.parametrize("name", ["ab", "alice", "a-b_c.d", "team9", "library"])
-def test_good_namespaces(name: str) -> None:
+def test_good_namespaces(name):
     assert names.check_namespace(name) == name
 
 
@@ -78,27 +78,27 @@ def test_good_namespaces(name: str) -> None:
         *("ab\n", "é2", "orgs", "auth", "access-tokens", "search", "user", "repositories", "scim"),
     ],
 )
-def test_bad_namespaces(name: str) -> None:
+def test_bad_namespaces(name):
     with pytest.raises(names.BadName):
         names.check_namespace(name)
 
 
 @pytest.mark.parametrize("password", ["short", "aaaaaaaaaaaa", "alicealice", "x" * 257])
-def test_bad_passwords(password: str) -> None:
+def test_bad_passwords(password):
     with pytest.raises(names.BadName):
         names.check_password(password, name="alicealice")
 
 
-def test_good_password() -> None:
+def test_good_password():
     assert names.check_password("secret99", name="alice") == "secret99"
 
 
-def _throttle() -> tuple[Throttle, Clock]:
+def _throttle():
     clock = Clock()
     return Throttle(clock=clock), clock
 
 
-def test_an_account_waits_longer_after_each_failure() -> None:
+def test_an_account_waits_longer_after_each_failure():
     throttle, clock = _throttle()
     for _ in range(FREE_ACCOUNT):
         throttle.check("alice", "10.0.0.1")
@@ -116,7 +116,7 @@ def test_an_account_waits_longer_after_each_failure() -> None:
     throttle.check("bob", "10.9.9.9")
 
 
-def test_an_address_is_counted_over_all_accounts() -> None:
+def test_an_address_is_counted_over_all_accounts():
     throttle, clock = _throttle()
     for number in range(FREE_ADDRESS):
         throttle.check(f"user{number}", "10.0.0.1")
@@ -131,7 +131,7 @@ def test_an_address_is_counted_over_all_accounts() -> None:
     throttle.check("fresh", "10.0.0.1")
 
 
-def test_a_success_forgets_the_accounts_failures() -> None:
+def test_a_success_forgets_the_accounts_failures():
     throttle, _ = _throttle()
     for _ in range(FREE_ACCOUNT):
         throttle.failed("alice", "10.0.0.1")
@@ -139,7 +139,7 @@ def test_a_success_forgets_the_accounts_failures() -> None:
     throttle.check("alice", "10.0.0.1")
 
 
-def test_memory_is_bounded() -> None:
+def test_memory_is_bounded():
     throttle, _ = _throttle()
     for number in range(KEYS):
         throttle.failed(f"u{number}", f"a{number}")

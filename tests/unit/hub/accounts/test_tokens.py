@@ -2,7 +2,6 @@
 
 import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from pathlib import Path
 
 import jwt
 import pytest
@@ -25,17 +24,17 @@ NOW_S = 1_800_000_000
 
 
 @pytest.fixture
-def clock() -> Clock:
+def clock():
     return Clock(NOW_S)
 
 
 @pytest.fixture
-def key() -> Ed25519PrivateKey:
+def key():
     return Ed25519PrivateKey.generate()
 
 
 @pytest.fixture
-def signer(key: Ed25519PrivateKey, clock: Clock) -> Signer:
+def signer(key, clock):
     return Signer(key, clock=clock)
 
 
@@ -61,28 +60,28 @@ def signer(key: Ed25519PrivateKey, clock: Clock) -> Signer:
         (["registry:catalog:pull"], []),
     ],
 )
-def test_scopes(given: list[str], read: list[tuple[str, str, tuple[str, ...]]]) -> None:
+def test_scopes(given, read):
     assert [(grant.type, grant.name, grant.actions) for grant in parse_scopes(given)] == read
 
 
-def test_scopes_are_bounded() -> None:
+def test_scopes_are_bounded():
     assert len(parse_scopes([f"repository:a/b{number}:pull" for number in range(500)])) == 20
 
 
-def test_challenge() -> None:
+def test_challenge():
     assert make_challenge("http://h/token", "h", [GRANT], error="insufficient_scope") == (
         'Bearer realm="http://h/token",service="h",'
         'scope="repository:alice/app:pull,push",error="insufficient_scope"'
     )
 
 
-def test_a_registry_token_carries_its_grants(signer: Signer) -> None:
+def test_a_registry_token_carries_its_grants(signer):
     claims = signer.check_registry(signer.registry_token("alice", "hub:5000", [GRANT]), "hub:5000")
     assert claims.subject == "alice"
     assert claims.grants == (GRANT,)
 
 
-def test_tokens_of_one_kind_are_no_tokens_of_another(signer: Signer) -> None:
+def test_tokens_of_one_kind_are_no_tokens_of_another(signer):
     registry = signer.registry_token("alice", "hub:5000", [GRANT])
     api = signer.api_token("alice", scope=None, stamp="s")
     refresh = signer.refresh_token("alice", scope="repo:read", stamp="s")
@@ -100,7 +99,7 @@ def test_tokens_of_one_kind_are_no_tokens_of_another(signer: Signer) -> None:
                 check(token)
 
 
-def test_times(signer: Signer, clock: Clock) -> None:
+def test_times(signer, clock):
     token = signer.registry_token("alice", "hub", [GRANT])
     api = signer.api_token("alice", scope=None, stamp="")
     clock.now_s = NOW_S + REGISTRY_LIFE_S - 1
@@ -116,15 +115,15 @@ def test_times(signer: Signer, clock: Clock) -> None:
         signer.check_api(api)
 
 
-def _part(value: object) -> str:
+def _part(value):
     return urlsafe_b64encode(json.dumps(value).encode()).rstrip(b"=").decode()
 
 
-def _claims(token: str) -> dict[str, object]:
+def _claims(token):
     return jwt.decode(token, options={"verify_signature": False})
 
 
-def _forgeries(signer: Signer, key: Ed25519PrivateKey) -> dict[str, str]:
+def _forgeries(signer, key):
     good = signer.registry_token("alice", "hub", [GRANT])
     claims = _claims(good)
     head, body, signature = good.split(".")
@@ -166,14 +165,14 @@ def _forgeries(signer: Signer, key: Ed25519PrivateKey) -> dict[str, str]:
     }
 
 
-def test_forged_and_foreign_tokens(signer: Signer, key: Ed25519PrivateKey) -> None:
+def test_forged_and_foreign_tokens(signer, key):
     for what, token in _forgeries(signer, key).items():
         with pytest.raises(BadSignedToken):
             signer.check_registry(token, "hub")
             pytest.fail(f"accepted: {what}")
 
 
-def test_flipped_signature_bits(signer: Signer) -> None:
+def test_flipped_signature_bits(signer):
     head, body, signature = signer.registry_token("alice", "hub", [GRANT]).split(".")
     raw = bytearray(urlsafe_b64decode(signature + "=="))
     for position in (0, 31, 63):
@@ -184,7 +183,7 @@ def test_flipped_signature_bits(signer: Signer) -> None:
         raw[position] ^= 1
 
 
-def test_the_key_is_made_once_and_private(tmp_path: Path) -> None:
+def test_the_key_is_made_once_and_private(tmp_path):
     path = tmp_path / "token-key.pem"
     first = Signer(load_key(path))
     assert path.stat().st_mode & 0o777 == 0o600
@@ -197,7 +196,7 @@ def test_the_key_is_made_once_and_private(tmp_path: Path) -> None:
         )
 
 
-def test_a_damaged_key_is_no_reason_for_a_new_one(tmp_path: Path) -> None:
+def test_a_damaged_key_is_no_reason_for_a_new_one(tmp_path):
     path = tmp_path / "token-key.pem"
     path.write_text("garbage")
     with pytest.raises(DataLoss):

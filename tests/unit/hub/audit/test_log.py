@@ -7,7 +7,7 @@ from sampan.hub.commands.audit import audit_entry
 from unit.hub.whole import PASSWORD, Tool, Visitor, basic
 
 
-def lines(hub, capsys, *words) -> list[dict]:
+def lines(hub, capsys, *words):
     assert audit_entry(["--root", hub.services.root_path, *words]) == 0
     return [json.loads(line) for line in capsys.readouterr().out.splitlines()]
 

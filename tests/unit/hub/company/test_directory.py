@@ -23,7 +23,7 @@ def slapd():
         yield found
 
 
-def _settings(slapd, **more) -> Ldap:
+def _settings(slapd, **more):
     wanted = {
         "server": f"ldap-plain://127.0.0.1:{slapd.port}",
         "base": BASE,

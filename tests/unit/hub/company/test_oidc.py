@@ -58,7 +58,7 @@ def hub(tmp_path_factory, company):
         yield found
 
 
-def _go(hub, company, person: str, visitor: Visitor | None = None, start="/login/company"):
+def _go(hub, company, person, visitor=None, start="/login/company"):
     """Signs in there; the visitor and the answer to coming back."""
     company.person = person
     visitor = visitor or Visitor(hub)
@@ -171,7 +171,7 @@ def test_a_name_that_can_t_be_one_here_is_told(hub, company):
     assert 'href="/u/exclaimer"' in again.open("/settings")
 
 
-def _choose(company, visitor, name: str):
+def _choose(company, visitor, name):
     sent = visitor.send("/login/company", account=name, next="/", follow=False)
     return visitor.open(company.visit(sent.headers["Refresh"].partition("url=")[2]))
 
@@ -181,7 +181,7 @@ def test_signing_out_offers_to_sign_out_there_too(hub, company):
     assert f"{company.issuer}/leave?client_id={CLIENT}" in visitor.send("/logout")
 
 
-def _say_farewell(hub, company, claims: dict) -> int:
+def _say_farewell(hub, company, claims):
     key = company.provider.signing_key
     head = {"kid": key.kid}
     token = jwt.encode(claims, key.key.export_key(), algorithm="RS256", headers=head)

@@ -21,12 +21,12 @@ def company():
 
 
 @pytest.fixture
-def authority(tmp_path) -> str:
+def authority(tmp_path):
     AUTHORITY.cert_pem.write_to_path(tmp_path / "ca.pem")
     return str(tmp_path / "ca.pem")
 
 
-def _sign_in(company: Company, authority: str) -> Person:
+def _sign_in(company, authority):
     async def travel() -> Person:
         given = {"client_id": CLIENT, "client_secret": SECRET, "ca": authority}
         scopes = ("openid", "profile", "email", "groups")

@@ -17,11 +17,11 @@ from unit.hub.whole import Visitor, WholeHub
 DAY_NS = 24 * 3600 * 10**9
 
 
-def _person(name: str) -> dict:
+def _person(name):
     return {"preferred_username": name, "email": f"{name}@b.c", "email_verified": True}
 
 
-def _come(hub, company) -> Visitor:
+def _come(hub, company):
     company.register(f"http://127.0.0.1:{hub.port}{BACK}")
     visitor = Visitor(hub)
     there = visitor.open("/login/company").headers["Location"]
@@ -29,7 +29,7 @@ def _come(hub, company) -> Visitor:
     return visitor
 
 
-def _make_token(visitor: Visitor) -> str:
+def _make_token(visitor):
     visitor.submit("/settings/tokens", label="ci", scope="repo:read", life="365", repositories="")
     return re.search(r"smp_pat_[\w-]+", visitor.page)[0]
 
@@ -37,7 +37,7 @@ def _make_token(visitor: Visitor) -> str:
 class Desk:
     """A hub with mail, dan of the company, and his access token in daily use."""
 
-    def __init__(self, hub, company, receiver) -> None:
+    def __init__(self, hub, company, receiver):
         self.hub, self.company, self.receiver = hub, company, receiver
         self.log_ins = LogIns(hub._config, hub.database)
         self.oidc = hub._config.login_settings.oidc
@@ -46,11 +46,11 @@ class Desk:
     def use_token(self):
         return self.hub.knock("dan", self.token)
 
-    def pass_days(self, days: int) -> None:
+    def pass_days(self, days):
         seen = outside_logins.c.seen_ns
         self.hub.execute(update(outside_logins).values(seen_ns=seen - days * DAY_NS))
 
-    def look(self) -> int:
+    def look(self):
         """Run the hub's hourly check, and return the status that the token gets then."""
         self.hub.run(self.log_ins.check_unseen(Workers(1), self.oidc))
         return self.use_token().status

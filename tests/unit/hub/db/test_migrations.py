@@ -18,17 +18,17 @@ from unit.hub.running import Transactions
 
 
 class Store(Transactions):
-    def __init__(self, database) -> None:
+    def __init__(self, database):
         self.database = database
 
-    def migrate(self, *parts) -> None:
+    def migrate(self, *parts):
         migrate(self.database, parts)
 
-    def run(self, *statements: str) -> None:
+    def run(self, *statements):
         for statement in statements:
             self.execute(text(statement))
 
-    def list_columns(self, table: str) -> list[str]:
+    def list_columns(self, table):
         return [each["name"] for each in self.read(lambda c: inspect(c).get_columns(table))]
 
 

@@ -21,13 +21,13 @@ def ca(tmp_path_factory):
     return str(path)
 
 
-def _tls() -> ssl.SSLContext:
+def _tls():
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     AUTHORITY.issue_cert("127.0.0.1").configure_cert(context)
     return context
 
 
-def _mail(scheme, receiver, **more) -> Mail:
+def _mail(scheme, receiver, **more):
     sender = "The hub <hub@example.org>"
     return Mail(server=f"{scheme}://127.0.0.1:{receiver.port}", sender=sender, **more)
 

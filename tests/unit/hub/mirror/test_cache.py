@@ -6,7 +6,7 @@ from sampan.hub.mirror.cache import CachedReference, Shelf
 from unit.hub.running import digest_of
 
 
-def keep(shelf, name: str, payload: bytes, used_s: int) -> str:
+def keep(shelf, name, payload, used_s):
     digest = digest_of(payload)
     shelf.keep(name, CachedReference(digest, "text/plain", 0.0), payload)
     os.utime(shelf.blobs.local_path(digest), (used_s, used_s))

@@ -15,7 +15,7 @@ UPSTREAM = Upstream("docker.io", "http://127.0.0.1:1")
 class Remote:
     """Notes what it is asked; no network."""
 
-    def __init__(self) -> None:
+    def __init__(self):
         self.asked = []
         self.is_gone = False
 

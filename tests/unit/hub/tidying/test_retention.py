@@ -8,12 +8,12 @@ NOW = 1000 * DAY_NS
 IMAGE, OTHER, CHILD = (f"sha256:{64 * letter}" for letter in "abc")
 
 
-def tag(name: str, days: float, *, digest: str = "", pulled: float | None = None) -> Known:
+def tag(name, days, *, digest="", pulled=None):
     pulled_ns = None if pulled is None else int(NOW - pulled * DAY_NS)
     return Known(name, digest or f"sha256:{name}", int(NOW - days * DAY_NS), pulled_ns)
 
 
-def going(tags, rule, **more) -> list[str]:
+def going(tags, rule, **more):
     return [each.tag.name for each in decide(tags, rule, NOW, **more) if not each.kept_by]
 
 

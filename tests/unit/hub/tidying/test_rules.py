@@ -14,7 +14,7 @@ from unit.hub.running import index_of
 from unit.hub.whole import Tool, Visitor
 
 
-def names(tool, path) -> list[str]:
+def names(tool, path):
     listed = tool.get(f"/v2/repositories/{path}/tags?page_size=100&ordering=name")
     return [each["name"] for each in listed.json["results"]]
 

@@ -112,7 +112,7 @@ def test_mounting_and_cancelling(client):
     assert client.get(place).status == 404
 
 
-def _images(content: Content) -> None:
+def _images(content):
     content.image("image")
     content.image(
         "uncompressed", layers=[content.blob(b"tar", "application/vnd.oci.image.layer.v1.tar")]
@@ -127,14 +127,14 @@ def _images(content: Content) -> None:
     content.image("data", layers=[content.blob(b"data", data="ZGF0YQ==")])
 
 
-def _indexes(content: Content) -> None:
+def _indexes(content):
     inner = [content.index(), content.index()]
     content.index("nested", inner)
     content.index("empty", [])
     content.index("of-artifacts", [content.artifact(EXAMPLE)], artifactType=EXAMPLE)
 
 
-def _artifacts(content: Content) -> None:
+def _artifacts(content):
     image, index = content.image("image"), content.index("index")
     content.artifact(EXAMPLE, "plain")
     for subject in (image, index, {**image, "digest": digest(b"that is missing")}):

@@ -32,11 +32,11 @@ def hub(tmp_path):
         yield running
 
 
-def blob_files(hub) -> set[str]:
+def blob_files(hub):
     return {blob.digest for blob in hub.storage.list()}
 
 
-def states(hub) -> dict[str, str]:
+def states(hub):
     return dict(hub.select(select(blobs.c.digest, blobs.c.state)))
 
 
@@ -113,7 +113,7 @@ def test_who_relies_on_an_old_blob_keeps_it(hub, rely):
     assert hub.get(f"/v2/{name}/blobs/{digest}").body == b"old"
 
 
-def age(hub, digest: str, leases: float) -> None:
+def age(hub, digest, leases):
     for table in (blobs, repository_blobs):
         hub.execute(update(table).filter_by(digest=digest).values(touched_ns=later(-leases)()))
 

@@ -14,13 +14,13 @@ from unit.hub.whole import PASSWORD, Tool, Visitor, basic
 class Phone:
     """An app for codes; it waits for the next one where a code was used."""
 
-    def __init__(self, hub, secret: str) -> None:
+    def __init__(self, hub, secret):
         self._codes = hub.services.second_step.codes
         self._totp = make_totp(secret)
         self._now = time.time()
         self._codes._clock = lambda: self._now
 
-    def code(self) -> str:
+    def code(self):
         self._now += STEP_S
         return self._totp.generate(self._now).decode()
 
@@ -44,7 +44,7 @@ def guarded(harbour):
     return name, visitor, phone, recovery
 
 
-def _sign_in(hub, name: str) -> Visitor:
+def _sign_in(hub, name):
     visitor = Visitor(hub)
     visitor.submit("/login", name=name, password=PASSWORD, next="/settings")
     assert "sampan_session" not in visitor.cookies

@@ -22,7 +22,7 @@ def closed(tmp_path_factory):
         yield hub, alice
 
 
-def _links(page: str) -> list[str]:
+def _links(page):
     return re.findall(r"http://[^/]+(/invitation/[\w-]+)", page)
 
 
@@ -79,7 +79,7 @@ def test_invitations_by_docker_hub_s_api(closed):
     assert owner.get("/v2/orgs/yard/invites").json == {"data": []}
 
 
-def _guard(hub, name: str) -> None:
+def _guard(hub, name):
     """Turn two-factor codes on for an account."""
     known, account = hub.services.second_step.codes, hub.account(name)
     code = make_totp(hub.write(known.begin, account)).generate(known._clock()).decode()
@@ -134,7 +134,7 @@ def test_an_administrator_helps_who_can_t_sign_in(harbour):
         harbour.write(two_factor.turn_off, harbour.account("lost"))
 
 
-def _invite(tool: Tool, org: str, email: str, role: str = "owner") -> str:
+def _invite(tool, org, email, role="owner"):
     """The path of the link."""
     given = {"org": org, "role": role, "invitees": [email]}
     answer = tool.post("/v2/invites/bulk", **given)

@@ -24,14 +24,14 @@ def mailing(tmp_path_factory):
             yield hub, receiver
 
 
-def _link(letter) -> str:
+def _link(letter):
     """The path that the letter's link leads to."""
     found = re.search(r"http://hub\.example:5000(/\S+)", letter.get_content())
     assert found, letter.get_content()
     return found[1]
 
 
-def _sign_up(hub, name: str) -> Visitor:
+def _sign_up(hub, name):
     visitor = Visitor(hub)
     visitor.submit("/signup", name=name, password=PASSWORD, email=f"{name}@Example.org")
     return visitor

@@ -4,7 +4,7 @@ from sampan.lib.concurrency.broadcast import Broadcaster
 from sampan.lib.concurrency.locks import KeyedLocks
 
 
-async def test_every_subscriber_gets_every_item_until_the_close() -> None:
+async def test_every_subscriber_gets_every_item_until_the_close():
     hub: Broadcaster[int] = Broadcaster()
     with hub.subscribe() as first, hub.subscribe() as second:
         hub.publish(1)
@@ -14,7 +14,7 @@ async def test_every_subscriber_gets_every_item_until_the_close() -> None:
         assert [item async for item in second] == [1, 2]
 
 
-async def test_a_slow_reader_loses_the_oldest() -> None:
+async def test_a_slow_reader_loses_the_oldest():
     hub: Broadcaster[int] = Broadcaster(limit=2)
     with hub.subscribe() as reader:
         for number in range(4):
@@ -22,7 +22,7 @@ async def test_a_slow_reader_loses_the_oldest() -> None:
         assert (await anext(reader), reader.take(5)) == (2, [3])
 
 
-async def test_keyed_locks_exclude_per_key_and_forget() -> None:
+async def test_keyed_locks_exclude_per_key_and_forget():
     locks = KeyedLocks()
     order = []
 

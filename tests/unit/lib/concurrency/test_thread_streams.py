@@ -15,12 +15,12 @@ from sampan.lib.concurrency.thread_streams import (
 )
 
 
-async def _pieces(*pieces: bytes) -> AsyncIterator[bytes]:
+async def _pieces(*pieces):
     for piece in pieces:
         yield piece
 
 
-async def test_produced_gives_all_bytes_in_order() -> None:
+async def test_produced_gives_all_bytes_in_order():
     def write(out: BlockingSink) -> None:
         for number in range(5000):
             out.write(str(number).encode() * 100)
@@ -29,7 +29,7 @@ async def test_produced_gives_all_bytes_in_order() -> None:
     assert got == b"".join(str(number).encode() * 100 for number in range(5000))
 
 
-async def test_produced_raises_the_writers_failure_after_its_bytes() -> None:
+async def test_produced_raises_the_writers_failure_after_its_bytes():
     def write(out: BlockingSink) -> None:
         out.write(b"x" * 300_000)
         raise ValueError("broken")
@@ -41,7 +41,7 @@ async def test_produced_raises_the_writers_failure_after_its_bytes() -> None:
     assert len(got) == 300_000
 
 
-async def test_a_reader_that_leaves_ends_the_writer() -> None:
+async def test_a_reader_that_leaves_ends_the_writer():
     ended = []
 
     def write(out: BlockingSink) -> None:
@@ -58,7 +58,7 @@ async def test_a_reader_that_leaves_ends_the_writer() -> None:
     assert ended
 
 
-def test_the_failure_of_a_writer_whose_reader_has_left_is_not_logged(caplog) -> None:
+def test_the_failure_of_a_writer_whose_reader_has_left_is_not_logged(caplog):
     def write(out: BlockingSink) -> None:
         out.write(bytes(CHUNK_BYTES))
         raise BrokenPipeError
@@ -85,7 +85,7 @@ async def test_consumed_feeds_everything_in_order_also_past_the_buffer_limit(siz
     assert await stream_to_thread(_pieces(*data), read_to_end) == b"".join(data)
 
 
-async def test_consumed_does_not_wait_for_what_the_reader_does_not_want() -> None:
+async def test_consumed_does_not_wait_for_what_the_reader_does_not_want():
     pieces = _pieces(*[b"y" * 70_000] * 40)
     assert await stream_to_thread(pieces, lambda source: source.read(5)) == b"yyyyy"
 
@@ -110,7 +110,7 @@ async def test_a_broken_source_fails_the_reader_and_wins_over_its_failure(own_fa
     assert len(seen) == 1
 
 
-async def test_cancelling_consumed_ends_the_reading_thread() -> None:
+async def test_cancelling_consumed_ends_the_reading_thread():
     ended = []
 
     def read(source: BlockingSource) -> None:
@@ -132,7 +132,7 @@ async def test_cancelling_consumed_ends_the_reading_thread() -> None:
     assert ended
 
 
-async def test_no_stream_waits_for_the_end_of_others() -> None:
+async def test_no_stream_waits_for_the_end_of_others():
     count = 40
     all_have_begun = threading.Barrier(count)
 

@@ -7,12 +7,12 @@ from sampan.lib.go.goduration import format_duration, parse_duration_ns
     ("text", "nanos"),
     [("1h30m", 5400 * 10**9), ("1.5s", 1_500_000_000), ("-2ms", -2_000_000), ("0", 0)],
 )
-def test_durations(text: str, nanos: int) -> None:
+def test_durations(text, nanos):
     assert parse_duration_ns(text) == nanos
 
 
 @pytest.mark.parametrize("text", ["", "1", "h", "1x", "1h x"])
-def test_bad_durations_are_refused(text: str) -> None:
+def test_bad_durations_are_refused(text):
     with pytest.raises(ValueError, match="invalid duration"):
         parse_duration_ns(text)
 
@@ -27,5 +27,5 @@ def test_bad_durations_are_refused(text: str) -> None:
         (3600 * 10**9, "1h0m0s"),
     ],
 )
-def test_durations_are_printed_as_go_does(nanos: int, text: str) -> None:
+def test_durations_are_printed_as_go_does(nanos, text):
     assert format_duration(nanos) == text

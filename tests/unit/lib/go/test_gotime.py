@@ -12,18 +12,18 @@ from sampan.lib.go import gotime
         (1_700_000_000_123_456_789, "2023-11-14T22:13:20.123456789Z"),
     ],
 )
-def test_format_and_parse_are_inverse(moment: int, text: str) -> None:
+def test_format_and_parse_are_inverse(moment, text):
     assert gotime.format_ns(moment) == text
     assert gotime.parse_ns(text) == moment
 
 
-def test_offsets_are_converted() -> None:
+def test_offsets_are_converted():
     assert gotime.parse_ns("1970-01-01T01:00:00+01:00") == 0
     assert gotime.parse_ns("1970-01-01T01") == 3600 * gotime.NANOS
     assert gotime.parse_ns("1970-01-01T00:00:00-00:30") == 1800 * gotime.NANOS
 
 
-def test_moments_take_seconds_durations_and_dates() -> None:
+def test_moments_take_seconds_durations_and_dates():
     assert gotime.parse_moment_ns("12.5") == 12_500_000_000
     assert gotime.parse_moment_ns("1h", now=7200 * gotime.NANOS) == 3600 * gotime.NANOS
     assert gotime.parse_moment_ns("1970-01-02") == 86400 * gotime.NANOS

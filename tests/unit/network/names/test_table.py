@@ -7,7 +7,7 @@ WEB = SandboxEndpoint("e1", "n1", "net", ipv4="10.0.0.2", ipv6="fd00::2", dns_na
 OTHER = SandboxEndpoint("e2", "n1", "net", ipv4="10.0.0.3", dns_names=("other", "www"))
 
 
-def resolve(names: NameTable, name: str) -> list[str]:
+def resolve(names, name):
     return [endpoint.ipv4 for endpoint in names.resolve(VIEW, name)]
 
 

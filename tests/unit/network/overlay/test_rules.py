@@ -11,12 +11,12 @@ from sampan.network.overlay.rules import IngressFacts, render_mesh_table
 WEB = OverlayService("web", ("www",), "10.0.1.2", ("10.0.1.3", "10.0.1.4"))
 
 
-def rules(text: str, chain: str) -> list[str]:
+def rules(text, chain):
     found = [line for line in text.splitlines() if line.startswith("add rule")]
     return [line.split(maxsplit=5)[5] for line in found if line.split()[4] == chain]
 
 
-def test_ports_of_the_mesh() -> None:
+def test_ports_of_the_mesh():
     ports = [
         MeshPort("tcp", 8080, 80, ("10.0.0.5", "10.0.0.6")),
         MeshPort("udp", 53, 5353, ("10.0.0.5",)),
@@ -30,7 +30,7 @@ def test_ports_of_the_mesh() -> None:
     assert rules(text, "leave") == ['oifname "eth0" masquerade']
 
 
-def test_a_port_that_keeps_its_clients_addresses() -> None:
+def test_a_port_that_keeps_its_clients_addresses():
     ports = [MeshPort("tcp", 8080, 80, ("10.0.0.5",), keeps_source=True)]
     text = render_mesh_table(
         "eth0", ports, around=IngressFacts(("10.0.0.0/24", "172.18.0.0/16"), 1450)
@@ -45,7 +45,7 @@ def test_a_port_that_keeps_its_clients_addresses() -> None:
     assert rules(text, "fit") == ["tcp flags & syn == syn tcp option maxseg size set 1410"]
 
 
-def test_answers_go_back_through_the_node_that_was_asked() -> None:
+def test_answers_go_back_through_the_node_that_was_asked():
     text = render_return_rules("eth0", ["10.0.0.2", "10.0.0.3"])
     assert rules(text, "come")[0] == (
         'iifname "eth0" ct direction original ct mark set ether saddr map '
@@ -85,7 +85,7 @@ STATE = OverlayState(
         ("web.2.y", set()),
     ],
 )
-def test_names(name: str, expected: set[str]) -> None:
+def test_names(name, expected):
     table = NameTable()
     table.set_swarm_names("n", *build_names(STATE))
     found = table.resolve(View({"n": "front"}), name)
@@ -99,7 +99,7 @@ def test_names(name: str, expected: set[str]) -> None:
     ("address", "name"),
     [("10.0.1.2", "web.front"), ("10.0.1.3", "web.1.x.front"), ("10.0.1.77", "")],
 )
-def test_reverse(address: str, name: str) -> None:
+def test_reverse(address, name):
     table = NameTable()
     table.set_swarm_names("n", *build_names(STATE))
     assert table.reverse(View({"n": "front"}), address) == name

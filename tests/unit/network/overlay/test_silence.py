@@ -17,7 +17,7 @@ from sampan.network.overlay.silence import MISSED, MORE, Silence, exclude_nodes,
 from simulation.virtual import run
 
 
-def topology() -> Topology:
+def topology():
     """Node a (this one), b and c; a task of `web` on each."""
     ends = {"a": "192.0.2.1", "b": "192.0.2.2", "c": "192.0.2.3"}
     own = [
@@ -40,7 +40,7 @@ def topology() -> Topology:
     return Topology(vtep=ends["a"], networks=(app, mesh), mesh=(port,))
 
 
-def test_nothing_leads_to_a_silent_node_that_can_still_be_asked() -> None:
+def test_nothing_leads_to_a_silent_node_that_can_still_be_asked():
     whole = topology()
     led = exclude_nodes(whole, {"192.0.2.3"})
     assert led.networks[0].services[0].backends == ("10.0.1.2", "10.0.1.3")
@@ -51,7 +51,7 @@ def test_nothing_leads_to_a_silent_node_that_can_still_be_asked() -> None:
     assert exclude_nodes(whole, frozenset()) is whole
 
 
-def test_one_lost_answer_is_no_silence_and_the_first_answer_ends_it() -> None:
+def test_one_lost_answer_is_no_silence_and_the_first_answer_ends_it():
     silence = Silence()
     silence.note(["b"], {"b"})
     for _ in range(MISSED - 1):
@@ -66,7 +66,7 @@ def test_one_lost_answer_is_no_silence_and_the_first_answer_ends_it() -> None:
     assert not silence.silent
 
 
-def test_a_node_that_was_never_heard_has_more_time() -> None:
+def test_a_node_that_was_never_heard_has_more_time():
     """It may just have joined; or it was lost before this daemon started."""
     silence = Silence()
     for _ in range(MISSED + MORE - 1):
@@ -76,7 +76,7 @@ def test_a_node_that_was_never_heard_has_more_time() -> None:
     assert silence.silent == {"b"}
 
 
-def test_a_node_that_left_the_swarm_is_forgotten() -> None:
+def test_a_node_that_left_the_swarm_is_forgotten():
     silence = Silence()
     silence.note(["b"], {"b"})
     for _ in range(MISSED):
@@ -85,7 +85,7 @@ def test_a_node_that_left_the_swarm_is_forgotten() -> None:
     assert not silence.silent
 
 
-def test_a_large_swarm_is_asked_in_turns() -> None:
+def test_a_large_swarm_is_asked_in_turns():
     nodes = {f"end{number}": f"10.0.{number // 250}.{number % 250}" for number in range(150)}
     watch = NodeWatch(nodes=lambda: nodes, inside=_nowhere, tell=_nowhere)
     turns = [watch._choose_next(nodes) for _ in range(3)]
@@ -97,7 +97,7 @@ async def _nowhere(*_):
     await asyncio.sleep(0)
 
 
-def test_a_question_has_a_right_checksum() -> None:
+def test_a_question_has_a_right_checksum():
     message = make_echo_request(bytes(range(16)))
     words = [int.from_bytes(message[at : at + 2], "big") for at in range(0, len(message), 2)]
     total = sum(words)
@@ -106,7 +106,7 @@ def test_a_question_has_a_right_checksum() -> None:
     assert total == 0xFFFF
 
 
-def test_who_can_not_be_asked_any_more_is_not_silent() -> None:
+def test_who_can_not_be_asked_any_more_is_not_silent():
     """A manager of an older version doesn't say whom to ask; or this node may not ask at all."""
     heard: list[frozenset[str]] = []
     nodes = {"b": "192.0.2.2"}

@@ -12,16 +12,16 @@ from sampan.runtime.monitor.stdio import Stdio
 class Log:
     holds_back = pending = False
 
-    def __init__(self, error: Exception | None = None) -> None:
+    def __init__(self, error=None):
         self.written = []
         self._error = error
 
-    def write(self, stream: str, data: bytes) -> None:
+    def write(self, stream, data):
         self.written.append((stream, data))
         if self._error is not None:
             raise self._error
 
-    def close(self) -> None:
+    def close(self):
         return
 
 

@@ -21,7 +21,7 @@ from sampan.runtime.spec.spec_builder import load_defaults
 HERE = Path(__file__).parent
 
 
-def resolved(machine: str = "x86_64", *, more: tuple[str, ...] = ()) -> dict:
+def resolved(machine="x86_64", *, more=()):
     return resolve(
         load_default_profile(),
         machine=machine,
@@ -111,7 +111,7 @@ X86_64, X86, ARM64, ARM = 0xC000003E, 0x40000003, 0xC00000B7, 0x40000028  # <lin
 ALLOW, ERRNO = 0x7FFF0000, 0x00050000  # <linux/seccomp.h>
 
 
-def answer(program: bytes, architecture: int, number: int) -> int:
+def answer(program, architecture, number):
     """What the kernel would answer to a system call with zeros as arguments."""
     steps = list(struct.iter_unpack("=HBBI", program))
     at = word = 0

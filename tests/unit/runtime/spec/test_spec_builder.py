@@ -9,7 +9,7 @@ from sampan.runtime.spec.spec_builder import SpecInput, SpecMount, SpecNamespace
 from sampan.wire.containers import HostSettings, Ulimit
 
 
-def spec(host: HostSettings | None = None, **changes: Any) -> dict[str, Any]:
+def spec(host=None, **changes):
     fields: dict[str, Any] = {
         "host": host or HostSettings(),
         "args": ("true",),
@@ -23,7 +23,7 @@ def spec(host: HostSettings | None = None, **changes: Any) -> dict[str, Any]:
     return build_spec(SpecInput(**fields))
 
 
-def destinations(found: dict[str, Any]) -> list[str]:
+def destinations(found):
     return [mount["destination"] for mount in found["mounts"]]
 
 

@@ -15,18 +15,18 @@ HEAD = "POST /sampan/run?stdout=1&stderr=1&name=web"
 
 
 class Session:
-    def __init__(self, *output: bytes, tty: bool) -> None:
+    def __init__(self, *output, tty):
         self._output = list(output)
         self.tty = tty
 
-    async def read(self) -> bytes:
+    async def read(self):
         return self._output.pop(0) if self._output else b""
 
 
 class Run:
     """Of a container that was made, and the engine that makes it."""
 
-    def __init__(self, *, session=None, start_error=None, outcome=SEVEN) -> None:
+    def __init__(self, *, session=None, start_error=None, outcome=SEVEN):
         self.created = CreatedContainer("c1", ["careful"])
         self.session = session
         self.steps = []
@@ -38,19 +38,19 @@ class Run:
         assert options.stdout
         return self
 
-    async def start(self) -> None:
+    async def start(self):
         self.steps.append("start")
         if self._start_error is not None:
             raise self._start_error
 
-    async def outcome(self) -> WaitOutcome:
+    async def outcome(self):
         return self._outcome
 
-    async def aclose(self) -> None:
+    async def aclose(self):
         self.steps.append("close")
 
 
-def frames(body: bytes):
+def frames(body):
     while body:
         stream, size = struct.unpack_from(">BxxxL", body)
         payload, body = body[8 : 8 + size], body[8 + size :]

@@ -253,7 +253,7 @@ async def test_whatever_happens_no_task_is_lost_or_runs_twice(world, seed):
     assert len(made) > 5
 
 
-async def _something(world, chance: random.Random, made: list[str]) -> None:
+async def _something(world, chance, made):
     tasks = world.store.tables.all(Task)
     match chance.randrange(8):
         case 0 | 1 | 2:
@@ -279,7 +279,7 @@ async def _something(world, chance: random.Random, made: list[str]) -> None:
                 await world.store.apply(Remove(chosen_task))
 
 
-def _settled(world) -> bool:
+def _settled(world):
     """What the store says is what is wanted, and what is there."""
     for one in world.store.tables.all(Task):
         container = world.machine.containers.get(one.id)

@@ -31,7 +31,7 @@ NODE = Node(
 )
 
 
-def made(spec: TaskSpec | None = None, **container: object) -> Task:
+def made(spec=None, **container):
     asked = ServiceContainer(**{"Image": "nginx", **container})
     return Task(
         id="task1",
@@ -44,7 +44,7 @@ def made(spec: TaskSpec | None = None, **container: object) -> Task:
     )
 
 
-def host(task: Task, **more: object):
+def host(task, **more):
     return make_create_request(task, NODE, **more).HostConfig
 
 

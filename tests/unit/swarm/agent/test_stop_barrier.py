@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 from msgspec.structs import replace
 
-from sampan.swarm.model import Network, Task, TaskAttachment
+from sampan.swarm.model import Network, TaskAttachment
 from sampan.swarm.states import TaskState
 from unit.swarm.agent.fake_node import (
     Machine,
@@ -28,17 +28,17 @@ class SlowMachine(Machine):
 
     slow_s = 0.0
 
-    async def networks(self, networks) -> None:
+    async def networks(self, networks):
         await asyncio.sleep(self.slow_s)
         await super().networks(networks)
 
     @property
-    def leads_on(self) -> bool:
+    def leads_on(self):
         """To the first node's task."""
         return any(name.address == "10.0.1.5" for name in self.networks_seen[-1].networks[0].tasks)
 
 
-def here(identifier: str, node_id: str, address: str) -> Task:
+def here(identifier, node_id, address):
     place = replace(PLACE, addresses=(address,))
     return replace(task(identifier), node_id=node_id, networks=(place,))
 

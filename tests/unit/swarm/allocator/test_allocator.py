@@ -10,7 +10,7 @@ from simulation.agents import Behaviour
 from simulation.swarm import Swarm, ingress_port, replace, spec
 
 
-async def _network(swarm: Swarm, name: str, subnet: str = "") -> Network:
+async def _network(swarm, name, subnet=""):
     ipam = IPAMView(Config=[IPAMConfig(Subnet=subnet)]) if subnet else None
     network = Network(id=generate_id(), name=name, ipam=ipam)
     await swarm.store.apply(Create(network))
@@ -18,11 +18,11 @@ async def _network(swarm: Swarm, name: str, subnet: str = "") -> Network:
     return swarm.tables.find(Network, network.id)
 
 
-def _on(*names: str) -> dict[str, object]:
+def _on(*names):
     return {"Networks": [NetworkAttachmentConfig(Target=name) for name in names]}
 
 
-def _addresses(swarm: Swarm) -> list[tuple[str, str]]:
+def _addresses(swarm):
     """All that are held, with their networks."""
     found = []
     for item in swarm.tables.everything():

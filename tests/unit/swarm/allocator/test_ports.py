@@ -4,7 +4,7 @@ from sampan.wire.services import PortConfig
 from simulation.swarm import ingress_port, spec
 
 
-def _service(name: str, *ports: PortConfig, given: tuple[PortConfig, ...] = ()) -> Service:
+def _service(name, *ports, given=()):
     return Service(id=name, spec=spec(name, ports=ports), endpoint=ServiceEndpoint(ports=given))
 
 

@@ -7,12 +7,12 @@ from sampan.wire.networks import IPAMConfig, IPAMView
 from sampan.wire.swarm import NodeSpec, SwarmSpec
 
 
-def _asking(subnet: str, gateway: str = "") -> Network:
+def _asking(subnet, gateway=""):
     config = IPAMConfig(Subnet=subnet, Gateway=gateway)
     return Network(id="asked", name="asked", ipam=IPAMView(Config=[config]))
 
 
-def _has(subnet: str, vni: int = 4096) -> Network:
+def _has(subnet, vni=4096):
     return Network(id=subnet, name=subnet, subnets=(subnet,), gateways=("",), vni=vni)
 
 

@@ -33,11 +33,11 @@ from simulation.virtual import NANOS, VirtualClock
 from unit.swarm.agent.fake_node import begin, node, status, task, until, wish
 
 
-def new_store() -> MemoryStore:
+def new_store():
     return MemoryStore(VirtualClock().now_ns)
 
 
-def report(task_id: str, state: TaskState, at_ns: int = 1, message: str = "") -> TaskReport:
+def report(task_id, state, at_ns=1, message=""):
     return TaskReport(
         task_id=task_id, status=TaskStatus(state=state, timestamp_ns=at_ns, message=message)
     )
@@ -119,12 +119,12 @@ def test_messages_keep_the_kinds_that_released_nodes_know():
 class Unlucky(MemoryStore):
     """Loses the first races."""
 
-    def __init__(self, losses: int) -> None:
+    def __init__(self, losses):
         super().__init__(VirtualClock().now_ns)
         self.losses = losses
         self.transactions = 0
 
-    async def apply(self, *changes) -> int:
+    async def apply(self, *changes):
         self.transactions += bool(changes)
         if self.losses and all(isinstance(one, Update) for one in changes):
             self.losses -= 1
@@ -205,10 +205,10 @@ async def test_a_manager_whose_replica_is_behind_waits_before_it_says_what_to_ru
 
 
 class Claims:
-    def __init__(self, claims: dict[str, int] | None) -> None:
+    def __init__(self, claims):
         self.now = claims
 
-    async def claims(self) -> dict[str, int]:
+    async def claims(self):
         if self.now is None:
             await asyncio.sleep(3600)
         return self.now
@@ -235,7 +235,7 @@ async def test_the_leader_declares_down_what_nobody_has_in_session():
 # --- logs -----------------------------------------------------------------------------------------
 
 
-def line(task_id: str, text: str) -> TaskLogLine:
+def line(task_id, text):
     return TaskLogLine(task_id=task_id, stream="stdout", time_ns=1, data=text.encode())
 
 

@@ -1,7 +1,6 @@
 """Which program restores, and how it is asked; what comes of it is an integration test."""
 
 import asyncio
-from pathlib import Path
 
 import pytest
 
@@ -11,7 +10,7 @@ from sampan.swarm.etcd.process import MemberSettings
 
 
 @pytest.fixture
-def member(tmp_path, monkeypatch) -> MemberSettings:
+def member(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path / "bin"))
     (tmp_path / "bin").mkdir()
     return MemberSettings(
@@ -23,7 +22,7 @@ def member(tmp_path, monkeypatch) -> MemberSettings:
     )
 
 
-def install(folder: Path, name: str) -> None:
+def install(folder, name):
     program = folder / "bin" / name
     program.write_text(f'#!/bin/sh\necho {name} "$@" > {folder}/said\n')
     program.chmod(0o755)

@@ -4,11 +4,10 @@ from msgspec.structs import replace
 
 from sampan.swarm.membership.defaults import choose_networks, make_cluster
 from sampan.swarm.membership.rotation import Rotations, update_cluster
-from sampan.swarm.model import Cluster
 from sampan.wire.swarm import LockConfig, SwarmSpec
 
 
-def cluster() -> Cluster:
+def cluster():
     return replace(make_cluster(SwarmSpec(), choose_networks((), 0, 0)), version=7)
 
 

@@ -3,14 +3,14 @@ from sampan.swarm.states import NodeState, TaskState
 from sampan.wire.containers import Empty
 from sampan.wire.services import PlacementRules, ResourceAmounts, ResourceRequirements, ServiceMode
 from simulation.agents import Behaviour
-from simulation.swarm import Swarm, spec
+from simulation.swarm import spec
 
 
-def _global(**parts: object):
+def _global(**parts):
     return spec(Mode=ServiceMode(Global=Empty()), **parts)
 
 
-def _nodes(swarm: Swarm, service_id: str) -> set[str]:
+def _nodes(swarm, service_id):
     return {task.node_id for task in swarm.running_tasks(service_id)}
 
 

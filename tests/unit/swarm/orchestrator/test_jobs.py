@@ -1,4 +1,3 @@
-from sampan.swarm.model import Task
 from sampan.swarm.states import TaskState
 from sampan.wire.containers import Empty
 from sampan.wire.services import ReplicatedJobMode, ServiceMode, TaskRestart
@@ -7,12 +6,12 @@ from simulation.swarm import spec
 from simulation.virtual import NANOS
 
 
-def _job(at_once: int, in_all: int, **parts: object):
+def _job(at_once, in_all, **parts):
     job = ReplicatedJobMode(MaxConcurrent=at_once, TotalCompletions=in_all)
     return spec(Mode=ServiceMode(ReplicatedJob=job), **parts)
 
 
-def _short(task: Task) -> Behaviour:
+def _short(task):
     return Behaviour(runs_for_s=2, ends=TaskState.COMPLETE)
 
 

@@ -6,12 +6,12 @@ from simulation.agents import Behaviour
 from simulation.swarm import spec
 
 
-def _slot(slot: int, node_id: str, state: TaskState = TaskState.RUNNING) -> list[Task]:
+def _slot(slot, node_id, state=TaskState.RUNNING):
     status = TaskStatus(state=state)
     return [Task(id=f"t{slot}", slot=slot, node_id=node_id, spec=TaskSpec(), status=status)]
 
 
-def _numbers(slots: list[list[Task]]) -> list[int]:
+def _numbers(slots):
     return sorted(slot[0].slot for slot in slots)
 
 

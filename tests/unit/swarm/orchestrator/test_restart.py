@@ -11,7 +11,7 @@ from simulation.swarm import spec
 from simulation.virtual import NANOS
 
 
-def _task(policy: TaskRestart, state: TaskState = TaskState.FAILED, **parts: object) -> Task:
+def _task(policy, state=TaskState.FAILED, **parts):
     given = {"id": "t", "spec_version": 1, "slot": 1, **parts}
     return Task(spec=TaskSpec(RestartPolicy=policy), status=TaskStatus(state=state), **given)
 
@@ -27,7 +27,7 @@ def _task(policy: TaskRestart, state: TaskState = TaskState.FAILED, **parts: obj
         ("none", TaskState.FAILED, False),
     ],
 )
-def test_the_condition_decides(condition: str, state: TaskState, restarts: bool):
+def test_the_condition_decides(condition, state, restarts):
     task = _task(TaskRestart(Condition=condition), state)
     assert judge_restart(task, [task], 0).restarts is restarts
 

@@ -11,21 +11,19 @@ from simulation.swarm import Swarm, replace, spec
 from simulation.virtual import NANOS, run
 
 
-def _image(task: Task) -> str:
+def _image(task):
     return task.spec.ContainerSpec.Image
 
 
-def _of(tasks: list[Task], image: str) -> list[Task]:
+def _of(tasks, image):
     return [task for task in tasks if _image(task) == image]
 
 
-def _broken(image: str, **behaviour: object):
+def _broken(image, **behaviour):
     return lambda task: Behaviour(**behaviour) if _image(task) == image else Behaviour()
 
 
-async def _updated(
-    swarm: Swarm, policy: UpdatePolicy, replicas: int = 4, **behaviour: object
-) -> str:
+async def _updated(swarm, policy, replicas=4, **behaviour):
     """A service of image old that has just been told to become new, which behaves so."""
     await swarm.add_nodes(3)
     service_id = await swarm.start(
@@ -53,7 +51,7 @@ async def test_one_slot_at_a_time_stop_first_and_its_messages(swarm):
 
 
 @pytest.mark.parametrize(("parallelism", "fewest"), [(2, 2), (0, 0)])
-async def test_parallelism_says_how_many_slots_go_at_once(swarm, parallelism: int, fewest: int):
+async def test_parallelism_says_how_many_slots_go_at_once(swarm, parallelism, fewest):
     service_id = await _updated(swarm, UpdatePolicy(Parallelism=parallelism))
     seen = 4
     while swarm.status(service_id) != "completed":
@@ -113,7 +111,7 @@ def test_completing_within_the_monitor_period_is_a_failure_and_after_it_none():
 
 
 @pytest.mark.parametrize(("ratio", "state"), [(0.25, "completed"), (0.24, "paused")])
-async def test_the_failure_ratio_must_be_exceeded(swarm, ratio: float, state: str):
+async def test_the_failure_ratio_must_be_exceeded(swarm, ratio, state):
     policy = UpdatePolicy(Parallelism=1, MaxFailureRatio=ratio)
     service_id = await _updated(swarm, policy)
     broken: set[str] = set()

@@ -44,7 +44,7 @@ NODE = Node(
         ("node.unknown!=x", False),
     ],
 )
-def test_a_constraint_holds_or_not(text: str, holds: bool):
+def test_a_constraint_holds_or_not(text, holds):
     assert is_node_allowed([text], NODE) is holds
 
 
@@ -65,7 +65,7 @@ def test_all_must_hold():
         ("node.id!=a==b", "key 'node.id!=a' is invalid"),
     ],
 )
-def test_the_grammar_is_swarmkits(text: str, message: str):
+def test_the_grammar_is_swarmkits(text, message):
     with pytest.raises(InvalidArgument) as caught:
         parse([text])
     assert caught.value.message == message

@@ -20,25 +20,25 @@ from sampan.wire.services import (
     TaskRestart,
 )
 from simulation.agents import Behaviour
-from simulation.swarm import Swarm, replace, spec
+from simulation.swarm import replace, spec
 from simulation.virtual import NANOS
 
 
-def _reserving(**amounts: object) -> dict[str, object]:
+def _reserving(**amounts):
     return {"Resources": ResourceRequirements(Reservations=ResourceAmounts(**amounts))}
 
 
-async def _describe(swarm: Swarm, node_id: str, **parts: object) -> None:
+async def _describe(swarm, node_id, **parts):
     node = swarm.tables.find(Node, node_id)
     described = replace(node, description=replace(node.description, **parts))
     await swarm.store.apply(Update(described))
 
 
-def _loads(swarm: Swarm, service_id: str) -> Counter[str]:
+def _loads(swarm, service_id):
     return Counter(task.node_id for task in swarm.running_tasks(service_id))
 
 
-async def _why(swarm: Swarm, **parts: object) -> str:
+async def _why(swarm, **parts):
     """The error of a task that finds no node."""
     service_id = await swarm.create(spec(name=f"s{len(swarm.tables.all(Task))}", **parts))
     await swarm.pass_s(1)

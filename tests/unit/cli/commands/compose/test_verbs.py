@@ -5,7 +5,7 @@ import pytest
 from sampan.compose.model import labels
 
 
-def summary(service: str, needs: str = "") -> dict[str, object]:
+def summary(service, needs=""):
     marks = {
         labels.PROJECT: "p",
         labels.SERVICE: service,

@@ -10,31 +10,31 @@ from sampan.engine.containers.io.session import (
 )
 
 
-def test_parse_knows_control_letters_signs_and_plain_keys() -> None:
+def test_parse_knows_control_letters_signs_and_plain_keys():
     assert parse_detach_keys(DEFAULT) == b"\x10\x11"
     assert parse_detach_keys("a,ctrl-[,ctrl-@,DEL") == b"a\x1b\x00\x7f"
 
 
 @pytest.mark.parametrize("keys", ["", "ctrl-", "ctrl-1", "word", "ctrl-p,", "ctrl-A,a", "\u20ac"])
-def test_parse_refuses_what_no_terminal_sends(keys: str) -> None:
+def test_parse_refuses_what_no_terminal_sends(keys):
     with pytest.raises(InvalidDetachKeys):
         parse_detach_keys(keys)
 
 
-def test_scanner_finds_the_sequence_across_reads() -> None:
+def test_scanner_finds_the_sequence_across_reads():
     scanner = DetachScanner(parse_detach_keys(DEFAULT))
     assert scanner.feed(b"ls\n\x10") == (b"ls\n", False)
     assert scanner.feed(b"\x11rest") == (b"", True)
 
 
-def test_scanner_gives_back_a_broken_off_sequence() -> None:
+def test_scanner_gives_back_a_broken_off_sequence():
     scanner = DetachScanner(parse_detach_keys(DEFAULT))
     assert scanner.feed(b"\x10") == (b"", False)
     assert scanner.feed(b"x") == (b"\x10x", False)
     assert scanner.feed(b"\x10\x10\x11") == (b"\x10", True)
 
 
-def test_scanner_without_a_sequence_hands_on_what_it_gets() -> None:
+def test_scanner_without_a_sequence_hands_on_what_it_gets():
     piped = b"\x10\x11" * 1000
     passed, detached = DetachScanner(b"").feed(piped)
     assert passed is piped
@@ -43,9 +43,7 @@ def test_scanner_without_a_sequence_hands_on_what_it_gets() -> None:
 
 @pytest.mark.parametrize("step", [1, 2, 3, 50])
 @pytest.mark.parametrize("keys", [b"a", b"ab", b"aba", b"aab"])
-def test_scanner_passes_everything_before_the_sequence_and_nothing_after(
-    keys: bytes, step: int
-) -> None:
+def test_scanner_passes_everything_before_the_sequence_and_nothing_after(keys, step):
     for typed in map(bytes, product(b"ab", repeat=7)):
         scanner, passed, detached = DetachScanner(keys), b"", False
         for at in range(0, len(typed), step):
@@ -56,7 +54,7 @@ def test_scanner_passes_everything_before_the_sequence_and_nothing_after(
         assert (passed, detached) == expected, typed
 
 
-def _scan(keys: bytes, typed: bytes) -> tuple[bytes, bool]:
+def _scan(keys, typed):
     """As Docker's proxy reads it: byte by byte, beginning anew with the byte that broke it off."""
     passed, seen = b"", 0
     for byte in typed:

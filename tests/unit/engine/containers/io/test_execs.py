@@ -22,33 +22,33 @@ from unit.engine.containers.samples import container
 BASE = ["PATH=/bin", "HOME=/root", "A=1"]
 
 
-def test_the_execs_own_variables_win_and_new_ones_follow() -> None:
+def test_the_execs_own_variables_win_and_new_ones_follow():
     request = ExecCreate(Env=["A=2", "B=3"])
     assert make_environment(BASE, [], request) == ["PATH=/bin", "HOME=/root", "A=2", "B=3"]
 
 
-def test_a_name_without_a_value_removes_the_variable() -> None:
+def test_a_name_without_a_value_removes_the_variable():
     assert make_environment(BASE, [], ExecCreate(Env=["A"])) == ["PATH=/bin", "HOME=/root"]
 
 
-def test_a_terminal_brings_term_unless_there_is_one() -> None:
+def test_a_terminal_brings_term_unless_there_is_one():
     assert make_environment(BASE, [], ExecCreate(Tty=True))[-1] == "TERM=xterm"
     assert make_environment(["TERM=vt100"], [], ExecCreate(Tty=True)) == ["TERM=vt100"]
 
 
-def test_without_a_terminal_the_containers_own_term_stays_behind() -> None:
+def test_without_a_terminal_the_containers_own_term_stays_behind():
     with_term = [*BASE, "TERM=xterm"]
     assert make_environment(with_term, [], ExecCreate()) == BASE
     assert make_environment(with_term, ["TERM=xterm"], ExecCreate()) == with_term
     assert make_environment(BASE, [], ExecCreate(Env=["TERM=dumb"]))[-1] == "TERM=dumb"
 
 
-def test_another_user_gets_its_own_home_unless_one_was_chosen() -> None:
+def test_another_user_gets_its_own_home_unless_one_was_chosen():
     assert with_home(BASE, "/home/u", ["A=1"]) == ["PATH=/bin", "A=1", "HOME=/home/u"]
     assert with_home(BASE, "/home/u", ["HOME=/root"]) == BASE
 
 
-def test_a_number_that_is_now_a_process_of_the_host_has_no_users() -> None:
+def test_a_number_that_is_now_a_process_of_the_host_has_no_users():
     with pytest.raises(Conflict, match="is not running"):
         find_user(container(state=RunState(pid=os.getpid())), "root")
 
@@ -56,7 +56,7 @@ def test_a_number_that_is_now_a_process_of_the_host_has_no_users() -> None:
 class SlowTask:
     """A container's task whose exec starts when told."""
 
-    def __init__(self) -> None:
+    def __init__(self):
         self.go = asyncio.Event()
         self.starts = Starts()
         self.sizes: list[tuple[int, int]] = []
@@ -115,7 +115,7 @@ async def set_state(execs, one, state):
     await execs.registry.update(one.id, lambda old: replace(old, state=state))
 
 
-async def test_a_resize_waits_for_the_start_under_way(execs, one, task) -> None:
+async def test_a_resize_waits_for_the_start_under_way(execs, one, task):
     made = await execs.create(one.id, ExecCreate(Cmd=["sh"], Tty=True))
     starting = asyncio.ensure_future(execs.start(made, ExecStart(Tty=True)))
     resizing = asyncio.ensure_future(execs.resize(made, rows=25, columns=80))
@@ -127,7 +127,7 @@ async def test_a_resize_waits_for_the_start_under_way(execs, one, task) -> None:
     assert task.sizes == [(25, 80)]
 
 
-async def test_an_exec_waits_for_the_start_of_its_container(execs, one, task) -> None:
+async def test_an_exec_waits_for_the_start_of_its_container(execs, one, task):
     await set_state(execs, one, RunState())
     with task.starts.underway(one.id):
         making = asyncio.ensure_future(execs.create(one.id, ExecCreate(Cmd=["sh"])))
@@ -136,9 +136,7 @@ async def test_an_exec_waits_for_the_start_of_its_container(execs, one, task) ->
     assert await making
 
 
-async def test_a_resize_of_an_exec_that_nobody_starts_fails_in_the_end(
-    execs, one, monkeypatch
-) -> None:
+async def test_a_resize_of_an_exec_that_nobody_starts_fails_in_the_end(execs, one, monkeypatch):
     monkeypatch.setattr(execs_module, "START_S", 0.01)
     made = await execs.create(one.id, ExecCreate(Cmd=["sh"], Tty=True))
     with pytest.raises(Internal, match="timeout waiting for exec session ready"):
@@ -148,7 +146,7 @@ async def test_a_resize_of_an_exec_that_nobody_starts_fails_in_the_end(
 class Said:
     """A stream with a large frame in two parts, and then nothing for a long time."""
 
-    def __init__(self) -> None:
+    def __init__(self):
         data = frame(Stream.STDOUT, b"a") + frame(Stream.STDERR, b"x" * 20_000)
         self.parts = [data[:9000], data[9000:]]
 
@@ -161,9 +159,7 @@ class Said:
         pass
 
 
-async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(
-    execs, one, task
-) -> None:
+async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(execs, one, task):
     task.stream, task.killed = Said(), []
     task.go.set()
     with pytest.raises(ProbeTimedOut) as failure:
@@ -172,7 +168,7 @@ async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(
     assert task.killed == [9]
 
 
-async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(execs, one, task) -> None:
+async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(execs, one, task):
     ended = asyncio.get_running_loop().create_future()
 
     async def kill(number):
@@ -185,7 +181,7 @@ async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(execs, on
     assert await asyncio.wait_for(ended, 10) == 9
 
 
-async def test_an_exec_runs_once(execs, one, task) -> None:
+async def test_an_exec_runs_once(execs, one, task):
     task.stream = Said()
     task.go.set()
     made = await execs.create(one.id, ExecCreate(Cmd=["sh"], DetachKeys="ctrl-a"))
@@ -205,7 +201,7 @@ async def test_an_exec_runs_once(execs, one, task) -> None:
         await execs.resize(made, rows=1, columns=1)
 
 
-async def test_an_exec_in_a_container_that_ends_in_this_moment_says_so(execs, one, task) -> None:
+async def test_an_exec_in_a_container_that_ends_in_this_moment_says_so(execs, one, task):
     async def exec_too_late(_spec):
         raise MonitorGone("no monitor")
 

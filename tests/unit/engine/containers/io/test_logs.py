@@ -9,7 +9,7 @@ TIME = "2026-01-02T03:04:05.5Z"
 LONG = b"\xc3\xa9" * 20_000 + b"\n"
 
 
-def records(*lines: bytes, stream: str = "stdout") -> list[JsonLogRecord]:
+def records(*lines, stream="stdout"):
     return [JsonLogRecord(line.decode(), stream, TIME, {"a": "b"}) for line in lines]
 
 

@@ -6,57 +6,57 @@ from sampan.engine.containers.io.session import ProcessSession, Ready, add_frame
 class FakeStream:
     """Output given in advance, input remembered."""
 
-    def __init__(self, *output: bytes, endless: bool = False) -> None:
+    def __init__(self, *output, endless=False):
         self.output = list(output)
         self.endless = endless
         self.written = b""
         self.closed = False
         self.half_closed = False
 
-    async def read(self, limit: int = 65536) -> bytes:
+    async def read(self, limit=65536):
         if self.output:
             return self.output.pop(0)
         if self.endless:
             await asyncio.Event().wait()
         return b""
 
-    async def write(self, data: bytes) -> None:
+    async def write(self, data):
         self.written += data
 
-    def close_stdin(self) -> None:
+    def close_stdin(self):
         self.half_closed = True
 
-    async def aclose(self) -> None:
+    async def aclose(self):
         self.closed = True
 
 
 class Later:
     """A stream that comes when the container starts."""
 
-    def __init__(self) -> None:
+    def __init__(self):
         self.event = asyncio.Event()
         self.found: FakeStream | None = None
 
-    def start(self, stream: FakeStream | None) -> None:
+    def start(self, stream):
         self.found = stream
         self.event.set()
 
-    async def stream(self) -> FakeStream | None:
+    async def stream(self):
         await self.event.wait()
         return self.found
 
-    async def cancel(self) -> None:
+    async def cancel(self):
         self.event.set()
 
 
-async def _all(session: ProcessSession) -> bytes:
+async def _all(session):
     got = b""
     while data := await session.read():
         got += data
     return got
 
 
-async def test_output_flows_to_its_end_and_input_to_the_process() -> None:
+async def test_output_flows_to_its_end_and_input_to_the_process():
     stream = FakeStream(b"one", b"two")
     session = ProcessSession(Ready(stream), tty=False, stdin=True)
     await session.write(b"in")
@@ -67,7 +67,7 @@ async def test_output_flows_to_its_end_and_input_to_the_process() -> None:
     assert stream.closed
 
 
-async def test_input_without_stdin_is_dropped() -> None:
+async def test_input_without_stdin_is_dropped():
     stream = FakeStream()
     session = ProcessSession(Ready(stream), tty=False, stdin=False)
     await session.write(b"in")
@@ -75,7 +75,7 @@ async def test_input_without_stdin_is_dropped() -> None:
     assert (stream.written, stream.half_closed) == (b"", False)
 
 
-async def test_detach_keys_end_the_reading_and_tell_once() -> None:
+async def test_detach_keys_end_the_reading_and_tell_once():
     stream, told = FakeStream(endless=True), []
     session = ProcessSession(
         Ready(stream), tty=True, stdin=True, keys=b"\x10\x11", on_detach=lambda: told.append(1)
@@ -88,14 +88,14 @@ async def test_detach_keys_end_the_reading_and_tell_once() -> None:
     assert not stream.half_closed
 
 
-async def test_keys_mean_nothing_without_a_terminal() -> None:
+async def test_keys_mean_nothing_without_a_terminal():
     stream = FakeStream()
     session = ProcessSession(Ready(stream), tty=False, stdin=True, keys=b"\x10\x11")
     await session.write(b"\x10\x11")
     assert stream.written == b"\x10\x11"
 
 
-async def test_a_client_waits_for_the_start_and_loses_nothing() -> None:
+async def test_a_client_waits_for_the_start_and_loses_nothing():
     later, stream = Later(), FakeStream(b"hello")
     session = ProcessSession(later, tty=False, stdin=True)
     async with asyncio.TaskGroup() as group:
@@ -106,13 +106,13 @@ async def test_a_client_waits_for_the_start_and_loses_nothing() -> None:
     assert stream.written == b"typed early"
 
 
-async def test_without_a_start_there_is_nothing_to_read() -> None:
+async def test_without_a_start_there_is_nothing_to_read():
     later = Later()
     later.start(None)
     assert await ProcessSession(later, tty=False, stdin=False).read() == b""
 
 
-async def test_stored_logs_come_first() -> None:
+async def test_stored_logs_come_first():
     async def replay():
         yield b"old"
         yield b"er"
@@ -121,12 +121,12 @@ async def test_stored_logs_come_first() -> None:
     assert await _all(session) == b"oldernew"
 
 
-def test_a_terminals_output_can_be_framed() -> None:
+def test_a_terminals_output_can_be_framed():
     session = ProcessSession(Ready(FakeStream(b"a\r\n")), tty=True, stdin=False, reshape=add_frame)
     assert asyncio.run(_all(session)) == b"\x01\0\0\0\0\0\0\x03a\r\n"
 
 
-def test_frames_can_be_taken_off_even_when_they_come_in_parts() -> None:
+def test_frames_can_be_taken_off_even_when_they_come_in_parts():
     stream = FakeStream(b"\x01\0\0\0\0", b"\0\0\x02ab\x02\0\0\0\0\0\0\x01", b"c")
     session = ProcessSession(Ready(stream), tty=False, stdin=False, reshape=make_unframer())
     assert asyncio.run(_all(session)) == b"abc"

@@ -25,7 +25,7 @@ def _probe(**fields):
     return probe
 
 
-def _result(code: int, at_s: float = 0) -> HealthResult:
+def _result(code, at_s=0):
     return HealthResult(int(at_s * SECOND), int(at_s * SECOND), code, "")
 
 
@@ -34,18 +34,18 @@ def test_absent_none_and_unknown_kinds_mean_no_probe(config):
     assert make_probe(config, None) is None
 
 
-def test_shell_form_uses_the_images_shell() -> None:
+def test_shell_form_uses_the_images_shell():
     config = HealthConfig(Test=["CMD-SHELL", "test -f /ok"])
     assert make_probe(config, None).argv == ("/bin/sh", "-c", "test -f /ok")
     assert make_probe(config, ["/bin/ash", "-c"]).argv[0] == "/bin/ash"
 
 
-def test_defaults_are_dockers() -> None:
+def test_defaults_are_dockers():
     probe = _probe()
     assert (probe.interval_ns, probe.timeout_ns, probe.retries) == (30 * SECOND, 30 * SECOND, 3)
 
 
-def test_unhealthy_after_as_many_failures_in_a_row_as_retries() -> None:
+def test_unhealthy_after_as_many_failures_in_a_row_as_retries():
     probe, health = _probe(Retries=2), Health()
     health = apply_result(health, _result(1), probe, started_ns=0)
     assert (health.status, health.failing_streak) == (HEALTH_STARTING, 1)
@@ -55,7 +55,7 @@ def test_unhealthy_after_as_many_failures_in_a_row_as_retries() -> None:
     assert (health.status, health.failing_streak) == (HEALTH_HEALTHY, 0)
 
 
-def test_failures_inside_the_start_period_do_not_count() -> None:
+def test_failures_inside_the_start_period_do_not_count():
     probe = _probe(Retries=1, StartPeriod=10 * SECOND)
     assert apply_result(Health(), _result(1, at_s=5), probe, started_ns=0).status == HEALTH_STARTING
     assert (
@@ -63,31 +63,31 @@ def test_failures_inside_the_start_period_do_not_count() -> None:
     )
 
 
-def test_start_interval_applies_only_while_starting() -> None:
+def test_start_interval_applies_only_while_starting():
     probe = _probe(StartPeriod=10 * SECOND, StartInterval=SECOND)
     assert pause_before_next_ns(Health(), probe, started_ns=0, now_ns=SECOND) == SECOND
     healthy = Health(HEALTH_HEALTHY)
     assert pause_before_next_ns(healthy, probe, started_ns=0, now_ns=SECOND) == 30 * SECOND
 
 
-def test_only_five_results_are_kept() -> None:
+def test_only_five_results_are_kept():
     health = Health()
     for number in range(7):
         health = apply_result(health, _result(0, at_s=number), _probe(), started_ns=0)
     assert [result.started_ns // SECOND for result in health.log] == [2, 3, 4, 5, 6]
 
 
-def test_an_image_can_not_have_it_probed_without_a_pause() -> None:
+def test_an_image_can_not_have_it_probed_without_a_pause():
     for nonsense in (-5, 1):
         probe = _probe(Interval=nonsense, Timeout=nonsense, StartInterval=nonsense, Retries=-1)
         assert probe == _probe()
 
 
-def test_the_beginning_of_what_a_probe_prints_is_kept() -> None:
+def test_the_beginning_of_what_a_probe_prints_is_kept():
     assert read_output(b"x" * 4097) == "x" * 4096 + "..."
     assert read_output(b"x" * 4096) == "x" * 4096
 
 
-def test_a_timeout_says_its_limit_and_what_was_printed() -> None:
+def test_a_timeout_says_its_limit_and_what_was_printed():
     assert describe_timeout(50_000_000, "") == "Health check exceeded timeout (50ms)"
     assert describe_timeout(90 * SECOND, "hm") == "Health check exceeded timeout (1m30s): hm"

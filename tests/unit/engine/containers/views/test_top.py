@@ -12,32 +12,32 @@ root          42       1  0 10:00 ?        00:00:00 sleep 100
 """
 
 
-def test_rows_of_the_container_keep_the_blanks_of_their_command() -> None:
+def test_rows_of_the_container_keep_the_blanks_of_their_command():
     table = select_rows(OUTPUT, {42})
     assert table.titles[:3] == ("UID", "PID", "PPID")
     assert table.rows == (("root", "42", "1", "0", "10:00", "?", "00:00:00", "sleep 100"),)
 
 
-def test_output_without_a_pid_column_is_refused() -> None:
+def test_output_without_a_pid_column_is_refused():
     with pytest.raises(InvalidArgument, match="PID"):
         select_rows("CMD\nsleep\n", {1})
 
 
-def test_the_hosts_ps_is_asked() -> None:
+def test_the_hosts_ps_is_asked():
     table = list_processes("-o pid,comm", {os.getpid()})
     assert table.titles == ("PID", "COMMAND")
     assert table.rows[0][0] == str(os.getpid())
 
 
 @pytest.mark.parametrize("words", ["-o pid", "o pid,user", "-x", "aux", ""])
-def test_whatever_the_words_select_the_containers_processes_are_shown(words: str) -> None:
+def test_whatever_the_words_select_the_containers_processes_are_shown(words):
     with subprocess.Popen(["sleep", "60"], user=65534) as process:
         table = list_processes(words, {process.pid})
         process.kill()
     assert len(table.rows) == 1
 
 
-def test_bad_ps_arguments_are_the_clients_fault() -> None:
+def test_bad_ps_arguments_are_the_clients_fault():
     with pytest.raises(InvalidArgument) as failure:
         list_processes("--nosuchoption", {1})
     assert failure.value.message.startswith("ps: error: ")
