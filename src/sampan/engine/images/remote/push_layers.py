@@ -5,13 +5,14 @@ while it is sent, into the content store, under a lease (gc takes it when the pu
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Iterator, Sequence
+from collections.abc import Sequence
+from contextlib import closing
 from functools import partial
-from itertools import islice
 
 from sampan.engine.images.progress import ProgressThrottle, Report, status
 from sampan.engine.images.remote.layer_tasks import run_concurrently
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
+from sampan.lib.concurrency.thread_streams import BlockingSink, stream_from_thread
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
 from sampan.oci.descriptor import Descriptor
@@ -95,21 +96,16 @@ class LayerPusher(StoreUser):
         """Send a layer while it is compressed; return the new blob."""
         packing = Repacking(self.content, plain, self.lease, Form(is_oci=False))
 
-        async def chunks() -> AsyncGenerator[bytes, None]:
-            pieces = packing.write()
-            try:
-                while chunk := await self.workers.run(_take_chunk, pieces):
-                    yield chunk
-            finally:
-                await self.workers.run(pieces.close)
+        def write(out: BlockingSink) -> None:
+            with closing(packing.write()) as pieces:
+                for piece in pieces:
+                    out.write(piece)
 
         show = self.watch(row, plain.size)
         await self.pusher.upload_stream(
-            lambda: packing.result.digest, None, chunks, lambda _: show(packing.read_bytes)
+            lambda: packing.result.digest,
+            None,
+            partial(stream_from_thread, write),
+            lambda _: show(packing.read_bytes),
         )
         return packing.result
-
-
-def _take_chunk(pieces: Iterator[bytes]) -> bytes:
-    """Join some pieces, since each trip to a thread has its price."""
-    return b"".join(islice(pieces, 4))
