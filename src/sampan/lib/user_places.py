@@ -16,7 +16,7 @@ _DEFAULTS = {"CONFIG": ".config", "DATA": ".local/share", "STATE": ".local/state
 
 def find_base_folder(kind: str, environment: Mapping[str, str]) -> str:
     """Return the user's folder for CONFIG, DATA or STATE."""
-    home = environment.get("HOME") or os.path.expanduser("~")  # noqa: PTH111
+    home = environment.get("HOME") or os.path.expanduser("~")  # noqa: PTH111 - no pathlib here
     return environment.get(f"XDG_{kind}_HOME") or f"{home}/{_DEFAULTS[kind]}"
 
 
