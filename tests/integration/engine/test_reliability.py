@@ -6,7 +6,7 @@ from integration.reliability.full_disk import fills
 from integration.reliability.hub_load import hub_load
 from integration.reliability.kills import kills
 from integration.reliability.masses import masses
-from integration.reliability.power_cut import cuts, possible
+from integration.reliability.power_cut import IS_POSSIBLE, cuts
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -19,7 +19,7 @@ def test_a_disk_that_fills_up_at_any_write_needs_no_repair():
     assert fills(2).faults == []
 
 
-@pytest.mark.skipif(not possible(), reason="no loop devices here")
+@pytest.mark.skipif(not IS_POSSIBLE, reason="no loop devices here")
 def test_what_was_promised_outlives_a_power_cut():
     assert cuts(2).faults == []
 

@@ -1,19 +1,17 @@
-"""Round four: many containers, very many execs, a fork bomb; what grew must shrink again."""
+"""The round `masses`: many containers, very many execs, a fork bomb; what grew must shrink."""
 
-import time
 from concurrent.futures import ThreadPoolExecutor
+from timeit import timeit
 
-from integration.harness import Engine
-from integration.reliability.api import Api
 from integration.reliability.outcome import (
     Outcome,
     check_log,
-    check_no_remains,
     check_whole,
-    descriptors,
+    count_descriptors,
     eventually,
-    memory_kib,
-    monitors,
+    find_monitor,
+    read_memory_kib,
+    watch_engine,
 )
 
 CLIENTS = 4
@@ -23,121 +21,84 @@ BOMB = "bomb() { bomb | bomb & }; bomb; sleep 1000"
 PIDS_LIMIT = 64
 
 
+def _measure_rate(work, items):
+    """Do the work for all items with several clients, and return how many a second."""
+    with ThreadPoolExecutor(CLIENTS) as pool:
+        return round(len(items) / timeit(lambda: list(pool.map(work, items)), number=1), 1)
+
+
 class _Masses:
-    def __init__(self, engine: Engine, outcome: Outcome) -> None:
-        assert engine.process is not None
-        self._engine = engine
-        self._outcome = outcome
-        self._api = Api(engine.socket)
-        self._daemon = engine.process.pid
+    def __init__(self, engine, outcome, count):
+        self._engine, self._check, self._figures = engine, outcome.check, outcome.figures
+        self.names = [f"mass{number}" for number in range(count)]
 
-    def start_containers(self, count: int) -> list[str]:
-        begun = time.monotonic()
+    def start(self, name):
+        spec = {"Image": "busybox", "Cmd": ["sleep", "100000"]}
+        self._engine.call("POST", f"/containers/create?name={name}", spec)
+        self._engine.call("POST", f"/containers/{name}/start")
 
-        def start(number: int) -> str:
-            spec = {"Image": "busybox", "Cmd": ["sleep", "100000"]}
-            name = f"mass{number}"
-            self._api.document("POST", f"/containers/create?name={name}", spec)
-            self._api.document("POST", f"/containers/{name}/start")
-            return name
+    def remove(self, name):
+        self._engine.call("DELETE", f"/containers/{name}?force=1")
 
-        with ThreadPoolExecutor(CLIENTS) as pool:
-            names = list(pool.map(start, range(count)))
-        self._outcome.figures |= {
-            "containers at once": count,
-            "started per second": round(count / (time.monotonic() - begun), 1),
-        }
-        return names
+    def _exec(self, number):
+        engine, name, code = self._engine, self.names[number % len(self.names)], number % 100
+        argv = ["sh", "-c", f"echo {number}; exit {code}"]
+        asked = {"Cmd": argv, "AttachStdout": True, "AttachStderr": True}
+        path = "/exec/" + engine.call("POST", f"/containers/{name}/exec", asked)["Id"]
+        status, output = engine.request("POST", f"{path}/start", {})
+        found = status, output[8:], engine.call("GET", f"{path}/json")["ExitCode"]
+        self._check(found == (200, b"%d\n" % number, code), f"exec {number}: {found}")
 
-    def exec_many(self, names: list[str], count: int) -> None:
-        """Memory is measured when caches and thread pools have filled."""
-        warm = max(count // 10, 50)
-        self._execs(names, warm)
-        fds, kib = descriptors(self._daemon), memory_kib(self._daemon)
-        pids = monitors(self._engine, names)
-        theirs = {pid: (descriptors(pid), memory_kib(pid)) for pid in pids}
-        begun = time.monotonic()
-        self._execs(names, count - warm)
-        seconds = time.monotonic() - begun
-        eventually(lambda: descriptors(self._daemon) <= fds, 5)
-        now_fds, now_kib = descriptors(self._daemon), memory_kib(self._daemon)
-        more = [descriptors(pid) - before for pid, (before, _) in theirs.items()]
-        larger = [memory_kib(pid) - before for pid, (_, before) in theirs.items()]
-        check = self._outcome.check
-        check(now_fds <= fds + SPARE_DESCRIPTORS, f"descriptors: {fds}, then {now_fds}")
-        check(max(more) <= 1, f"descriptors of a monitor: {max(more)} more")
-        check(now_kib <= kib + SPARE_KIB, f"memory of the daemon: {kib} KiB, then {now_kib}")
-        check(max(larger) <= 1024, f"memory of a monitor: {max(larger)} KiB more")
-        self._outcome.figures |= {
-            "execs": count,
-            "execs per second": round((count - warm) / seconds, 1),
-            "daemon's descriptors before and after them": f"{fds}, {now_fds}",
-            "daemon's own memory before and after them (KiB)": f"{kib}, {now_kib}",
-            "largest growth of a monitor (KiB)": max(larger),
-        }
+    def exec_many(self, count):
+        """Measure memory only when caches and thread pools have filled."""
+        warm, daemon = max(count // 10, 50), self._engine.process.pid
+        _measure_rate(self._exec, range(warm))
+        descriptors, kib = count_descriptors(daemon), read_memory_kib(daemon)
+        monitors = [find_monitor(self._engine, name) for name in self.names]
+        theirs = {pid: (count_descriptors(pid), read_memory_kib(pid)) for pid in monitors}
+        self._figures["execs per second"] = _measure_rate(self._exec, range(warm, count))
+        self.check_descriptors(descriptors, "the execs")
+        now_kib = read_memory_kib(daemon)
+        more = max(count_descriptors(pid) - before for pid, (before, _) in theirs.items())
+        larger = max(read_memory_kib(pid) - before for pid, (_, before) in theirs.items())
+        self._check(more <= 1, f"descriptors of a monitor: {more} more")
+        self._check(now_kib <= kib + SPARE_KIB, f"memory of the daemon: {kib} KiB, then {now_kib}")
+        self._check(larger <= 1024, f"memory of a monitor: {larger} KiB more")
+        self._figures["daemon's own memory before and after them (KiB)"] = f"{kib}, {now_kib}"
+        self._figures["largest growth of a monitor (KiB)"] = larger
 
-    def _execs(self, names: list[str], count: int) -> None:
-        def work(number: int) -> None:
-            code = number % 100
-            output, found = self._api.exec(
-                names[number % len(names)], ["sh", "-c", f"echo {number}; exit {code}"]
-            )
-            good = output[8:] == b"%d\n" % number and found == code
-            self._outcome.check(good, f"exec {number}: {output!r}, exit code {found}")
+    def check_descriptors(self, before, what):
+        daemon = self._engine.process.pid
+        back = eventually(lambda: count_descriptors(daemon) <= before + SPARE_DESCRIPTORS, 10)
+        both = f"{before}, {count_descriptors(daemon)}"
+        self._check(back, f"descriptors before and after {what}: {both}")
+        self._figures[f"daemon's descriptors before and after {what}"] = both
 
-        with ThreadPoolExecutor(CLIENTS) as pool:
-            list(pool.map(work, range(count)))
-
-    def bomb(self, neighbour: str) -> None:
+    def bomb(self):
         limits = ("--pids-limit", str(PIDS_LIMIT), "--memory", "128m", "--cpus", "1")
-        docker = self._engine.docker
-        docker("run", "-d", "--name", "bomb", *limits, "busybox", "sh", "-c", BOMB)
+        self._engine.docker("run", "-d", "--name", "bomb", *limits, "busybox", "sh", "-c", BOMB)
         seen = 0
         for number in range(20):
-            stats = self._api.document("GET", "/containers/bomb/stats?stream=0&one-shot=1")
-            seen = max(seen, stats["pids_stats"].get("current", 0))
-            output, code = self._api.exec(neighbour, ["echo", str(number)])
-            self._outcome.check((output[8:], code) == (b"%d\n" % number, 0), "beside the bomb")
-        self._outcome.check(seen <= PIDS_LIMIT, f"{seen} processes in spite of {PIDS_LIMIT}")
-        self._outcome.figures["most processes of the fork bomb"] = seen
-        begun = time.monotonic()
-        docker("rm", "-f", "bomb")
-        self._outcome.figures["its removal took (s)"] = round(time.monotonic() - begun, 2)
-
-    def remove(self, names: list[str], fds: int) -> None:
-        begun = time.monotonic()
-        with ThreadPoolExecutor(CLIENTS) as pool:
-            list(pool.map(self._remove_one, names))
-        self._outcome.figures["removed per second"] = round(
-            len(names) / (time.monotonic() - begun), 1
-        )
-        eventually(lambda: descriptors(self._daemon) <= fds + SPARE_DESCRIPTORS, 10)
-        now = descriptors(self._daemon)
-        self._outcome.check(now <= fds + SPARE_DESCRIPTORS, f"descriptors: {fds}, then {now}")
-        self._outcome.figures["daemon's descriptors before and after all"] = f"{fds}, {now}"
-
-    def _remove_one(self, name: str) -> None:
-        self._api.document("DELETE", f"/containers/{name}?force=1")
+            seen = max(seen, self._engine.read_stats("bomb")["pids_stats"].get("current", 0))
+            self._exec(number)
+        self._check(seen <= PIDS_LIMIT, f"{seen} processes in spite of {PIDS_LIMIT}")
+        self._figures["most processes of the fork bomb"] = seen
+        took_s = timeit(lambda: self.remove("bomb"), number=1)
+        self._figures["its removal took (s)"] = round(took_s, 2)
 
 
-def masses(containers: int, execs: int) -> Outcome:
+def masses(containers, execs):
     outcome = Outcome()
-    engine = Engine()
-    engine.start()
-    engine.import_busybox()
-    try:
-        engine.docker("run", "--rm", "busybox", "true")
-        assert engine.process is not None
-        fds = descriptors(engine.process.pid)
-        work = _Masses(engine, outcome)
-        names = work.start_containers(containers)
-        work.exec_many(names, execs)
-        work.bomb(names[0])
+    outcome.figures |= {"containers at once": containers, "execs": execs}
+    with watch_engine(outcome) as engine:
+        engine.run_script("true")
+        descriptors = count_descriptors(engine.process.pid)
+        work = _Masses(engine, outcome, containers)
+        outcome.figures["started per second"] = _measure_rate(work.start, work.names)
+        work.exec_many(execs)
+        work.bomb()
         check_whole(engine, outcome, "with all running")
-        work.remove(names, fds)
-        check_whole(engine, outcome, "after all")
+        outcome.figures["removed per second"] = _measure_rate(work.remove, work.names)
+        work.check_descriptors(descriptors, "all")
         check_log(engine, outcome)
-    finally:
-        engine.shut()
-    check_no_remains(engine, outcome)
     return outcome

@@ -1,94 +1,117 @@
 """What a round has measured, and what was wrong."""
 
+import random
 import shutil
+import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import dataclass, field
+from collections import defaultdict
+from contextlib import contextmanager, nullcontext
+from itertools import count
 from pathlib import Path
 
-from integration.harness import Engine
+from integration.harness import PATIENCE, Engine
 from integration.wholeness import flaws
 
 
-@dataclass
 class Outcome:
     """Filled from several threads: both members are only ever added to."""
 
-    figures: dict[str, object] = field(default_factory=dict)
-    faults: list[str] = field(default_factory=list)
+    def __init__(self):
+        self.figures, self.faults = defaultdict(int), []
 
-    def check(self, condition: object, fault: str) -> None:
+    def check(self, condition, fault):
         if not condition:
             self.faults.append(fault)
 
 
-def eventually(condition: Callable[[], object], timeout_s: float) -> bool:
-    deadline = time.monotonic() + timeout_s
+def eventually(condition, timeout_s):
+    deadline = time.monotonic() + timeout_s * PATIENCE
     while not condition():
         if time.monotonic() > deadline:
             return False
-        time.sleep(0.1)
+        time.sleep(0.05)
     return True
 
 
-def check_whole(engine: Engine, outcome: Outcome, when: str) -> None:
-    """Records, disk and kernel agree; ends of containers and the kernel may take a moment."""
-    engine.docker("image", "prune", "-f")
-    found: list[str] = []
+@contextmanager
+def watch_engine(outcome, disk=nullcontext):
+    """Run an engine whose data root is on `disk(root)`, and note what is left of it afterwards.
 
-    def whole() -> bool:
-        found[:] = flaws(engine)
-        return not found
-
-    if not eventually(whole, 10):
-        outcome.faults.extend(f"{when}: {flaw}" for flaw in found)
-
-
-def check_no_remains(engine: Engine, outcome: Outcome) -> None:
-    """After `shut`. The engine's directory stays if there is something to look for in it."""
-    left: list[str] = []
-
-    def gone() -> bool:
-        left[:] = engine.leftovers()
-        return not left
-
-    if not eventually(gone, 10):
-        outcome.faults.extend(f"left behind: {thing}" for thing in left)
+    Its directory stays if there are faults to look for in it.
+    """
+    engine = Engine()
+    with disk(engine.home / "data"):
+        engine.start()
+        try:
+            engine.import_busybox()
+            yield engine
+            check_whole(engine, outcome, "at the end")
+        finally:
+            engine.shut()
+    if not eventually(lambda: not engine.leftovers(), 10):
+        outcome.faults += [f"left behind: {thing}" for thing in engine.leftovers()]
     if not outcome.faults:
         shutil.rmtree(engine.home)
 
 
-def check_log(engine: Engine, outcome: Outcome) -> None:
-    """No error of the daemon's own making."""
-    rows = engine.log.read_text(errors="replace").splitlines()
+@contextmanager
+def run_clients(works, outcome, seed=1):
+    """Call each `work(chance, number)` again and again in a thread; what it raises is a fault.
+
+    Yields the event that ends them.
+    """
+
+    def repeat(work, client):
+        chance, numbers = random.Random(seed * 1000 + client), count(1)
+        while not over.is_set():
+            try:
+                work(chance, next(numbers))
+            except Exception as error:  # noqa: BLE001 - each is a finding
+                outcome.faults.append(f"client {client} at {time.strftime('%T')}: {error!r:.1000}")
+                time.sleep(0.01)
+
+    over = threading.Event()
+    threads = [threading.Thread(target=repeat, args=(one, n)) for n, one in enumerate(works)]
+    for thread in threads:
+        thread.start()
+    try:
+        yield over
+    finally:
+        over.set()
+        for thread in threads:
+            thread.join(120 * PATIENCE)
+            outcome.check(not thread.is_alive(), "a client hangs")
+
+
+def check_whole(engine, outcome, when):
+    """Check that records, disk and kernel agree; containers and the kernel may take a moment."""
+    engine.call("POST", "/images/prune")
+    if not eventually(lambda: not flaws(engine), 10):
+        outcome.faults += [f"{when}: {flaw}" for flaw in flaws(engine)]
+
+
+def check_log(daemon, outcome):
+    """Check that an engine or a hub has logged no error of its own making."""
+    rows = daemon.log.read_text(errors="replace").splitlines()
     for number, row in enumerate(rows):
-        if row.lstrip().startswith("Traceback") or "ERROR asyncio" in row:
+        if "Traceback" in row or "ERROR asyncio" in row:
             outcome.faults.append("daemon's log: " + " | ".join(rows[max(0, number - 1) :][:40]))
             return
 
 
-def descriptors(pid: int) -> int:
+def count_descriptors(pid):
     return len(list(Path(f"/proc/{pid}/fd").iterdir()))
 
 
-def memory_kib(pid: int) -> int:
-    """Resident memory that is the process's own."""
-    for row in Path(f"/proc/{pid}/status").read_text().splitlines():
-        if row.startswith("RssAnon:"):
-            return int(row.split()[1])
-    return 0
+def read_status(pid, name):
+    """Return a number of /proc/PID/status."""
+    return int(Path(f"/proc/{pid}/status").read_text().partition(f"\n{name}:")[2].split()[0])
 
 
-def parent_of(pid: int) -> int:
-    return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
+def read_memory_kib(pid):
+    """Return the resident memory that is the process's own."""
+    return read_status(pid, "RssAnon")
 
 
-def monitors(engine: Engine, names: list[str]) -> list[int]:
-    """Those of running containers."""
-    rows = engine.docker("inspect", "-f", "{{.State.Pid}}", *names).stdout.split()
-    found = []
-    for row in rows:
-        with suppress(OSError):
-            found.append(parent_of(int(row)))
-    return found
+def find_monitor(engine, name):
+    return read_status(engine.read_state(name)["Pid"], "PPid")

@@ -1,4 +1,4 @@
-"""Round three: the power goes, un-fsynced writes are lost, the machine comes up again.
+"""The round `power`: the power goes, un-fsynced writes are lost, the machine comes up again.
 
 The data root is an ext4 on a loop device. At a random moment of the load its *shutdown* ioctl (as
 fstests use it) stops it without a flush: what is on the device is what the daemon made durable,
@@ -15,319 +15,192 @@ together, whatever a client was told is done is there, with its content, and wor
 
 import fcntl
 import hashlib
-import io
 import os
 import random
 import shutil
 import signal
 import struct
 import subprocess
-import tarfile
-import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import dataclass, field
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from integration.harness import Engine, busybox_rootfs
-from integration.leftovers import CGROUPS
-from integration.reliability.outcome import Outcome, check_no_remains, check_whole, eventually
+from integration.harness import busybox_rootfs
+from integration.reliability.outcome import (
+    Outcome,
+    check_whole,
+    eventually,
+    run_clients,
+    watch_engine,
+)
 from programs import program
+from tarballs import make_tar
 
 SHUTDOWN = 0x8004587D  # _IOR('X', 125, __u32)
 WITHOUT_FLUSH = 2
-STRICT = "noauto_da_alloc,data=writeback,commit=300"
-DISK_MIB = 768
-KEPT = {"busybox"}
+STRICT = "loop,noauto_da_alloc,data=writeback,commit=300"
+IS_POSSIBLE = Path("/dev/loop-control").exists()  # not every sandbox gives its root loop devices
 
 
-class Disk:
-    """An ext4 whose power can be cut."""
-
-    def __init__(self, engine: Engine) -> None:
-        self._image = engine.home / "disk.img"
-        self._root = engine.home / "data"
-        self._root.mkdir()
-        with self._image.open("wb") as out:
-            out.truncate(DISK_MIB << 20)
-        subprocess.run([program("mkfs.ext4"), "-q", "-F", self._image], check=True)
-
-    def mount(self, options: str = "") -> None:
-        words = ",".join(filter(None, ["loop", options]))
-        subprocess.run(["mount", "-o", words, self._image, self._root], check=True)
-
-    def cut(self) -> None:
-        folder = os.open(self._root, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            fcntl.ioctl(folder, SHUTDOWN, struct.pack("I", WITHOUT_FLUSH))
-        finally:
-            os.close(folder)
-
-    def unmount(self) -> None:
-        """Also wait for others' young mount namespaces, which may hold a copy for a moment."""
-        subprocess.run(["umount", self._root], check=True)
-        assert eventually(self._is_released, 20), "the stopped file system is still in use"
-
-    def _is_released(self) -> bool:
-        argv = ["losetup", "-j", self._image]
-        return not subprocess.run(argv, capture_output=True, check=True).stdout
+def _run(*argv, check=True):
+    return subprocess.run(argv, check=check, capture_output=True).stdout
 
 
-def reboot(engine: Engine) -> None:
-    """What else is gone with the power. Works by what the engine has left behind."""
-    assert engine.process is not None
-    with suppress(AssertionError):
-        engine.stop(signal.SIGKILL)
+@contextmanager
+def _mount_disk(root):
+    root.mkdir()
+    _run(program("mkfs.ext4"), "-q", "-F", root.with_suffix(".img"), "768M")
+    _run("mount", "-o", "loop", root.with_suffix(".img"), root)
+    try:
+        yield
+    finally:
+        _run("umount", root, check=False)
 
-    def kill_all() -> bool:
-        found = [row.split() for row in engine.leftovers() if row.startswith("process ")]
-        for _, pid, *_ in found:
+
+def _cut(root):
+    folder = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
+    fcntl.ioctl(folder, SHUTDOWN, struct.pack("I", WITHOUT_FLUSH))
+    os.close(folder)
+
+
+def _mount_again(root, options):
+    """Also wait for others' young mount namespaces, which may hold a copy for a moment."""
+    image = root.with_suffix(".img")
+    _run("umount", root)
+    assert eventually(lambda: not _run("losetup", "-j", image), 20), "the disk is still in use"
+    _run("mount", "-o", options, image, root)
+
+
+def _reboot(engine):
+    """Take away what else is gone with the power."""
+
+    def list_left(kind):
+        return [row.split()[1] for row in engine.leftovers() if row.startswith(kind)]
+
+    def kill_all():
+        for pid in (found := list_left("process")):
             with suppress(ProcessLookupError):
                 os.kill(int(pid), signal.SIGKILL)
         return not found
 
+    engine.stop(signal.SIGKILL)
     assert eventually(kill_all, 20), engine.leftovers()
-    mounts = [row.split()[4] for row in Path("/proc/self/mountinfo").read_text().splitlines()]
-    for target in reversed(mounts):
-        if target.startswith(f"{engine.home}/exec"):
-            subprocess.run(["umount", "-l", target], check=False, stderr=subprocess.DEVNULL)
-    for target in reversed(mounts):
-        if target.startswith(f"{engine.home}/data/"):
-            subprocess.run(["umount", "-l", target], check=False, stderr=subprocess.DEVNULL)
+    for target in reversed(list_left("mount")):
+        if target != f"{engine.home}/data":
+            _run("umount", "-l", target, check=False)
     shutil.rmtree(engine.home / "exec", ignore_errors=True)
-    _forget_network(engine)
-    for pattern in (f"sampan-{engine.tag}", f"*/sampan-{engine.tag}"):
-        for top in CGROUPS.glob(pattern):
-            for folder, _, _ in os.walk(top, topdown=False):
-                with suppress(OSError):
-                    Path(folder).rmdir()
-
-
-def _forget_network(engine: Engine) -> None:
-    for row in engine.leftovers():
-        if row.startswith("link "):
-            _quietly("ip", "link", "delete", row.split()[1])
+    for link in list_left("link"):
+        _run("ip", "link", "delete", link, check=False)
     for family in ("ip", "ip6"):
-        _quietly("nft", "delete", "table", family, f"sampan_{engine.tag}")
+        _run("nft", "delete", "table", family, f"sampan_{engine.tag}", check=False)
+    for top in list_left("cgroup"):
+        for folder, _, _ in os.walk(top, topdown=False):
+            with suppress(OSError):
+                Path(folder).rmdir()
 
 
-def _quietly(*argv: str) -> None:
-    subprocess.run(argv, check=False, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+class _Load:
+    """Clients that write until the power goes, and what they were told is done before that."""
 
+    def __init__(self, engine, outcome):
+        self._engine, self._check, self._figures = engine, outcome.check, outcome.figures
+        self.clients = (self._import, self._create, self._write_records, self._commit)
+        self.is_over = False
+        self._sums = {}  # of the file /body, by image
+        self._removed = set()  # images
+        self._made = {"container": [], "volume": [], "network": []}
+        self._exits = {}
 
-@dataclass
-class Promises:
-    """What clients were told is done."""
-
-    images: dict[str, str] = field(default_factory=dict)  # name -> sum of its file
-    containers: dict[str, str] = field(default_factory=dict)  # name -> image
-    volumes: set[str] = field(default_factory=set)
-    networks: set[str] = field(default_factory=set)
-    exits: dict[str, int] = field(default_factory=dict)  # seen by a client
-    removed: set[str] = field(default_factory=set)  # images
-
-
-def _archive(body: bytes) -> bytes:
-    """A root file system with one more file."""
-    buffer = io.BytesIO(busybox_rootfs())
-    with tarfile.open(fileobj=buffer, mode="a") as out:
-        info = tarfile.TarInfo("body")
-        info.size = len(body)
-        out.addfile(info, io.BytesIO(body))
-    return buffer.getvalue()
-
-
-class Load:
-    """Clients that write until the power goes; from then on nothing that they hear counts."""
-
-    def __init__(self, engine: Engine, outcome: Outcome, number: int) -> None:
-        self._engine = engine
-        self._outcome = outcome
-        self._prefix = f"cut{number}"
-        self.promises = Promises()
-        self._over = threading.Event()
-        self.done = 0
-        works: list[Callable[[random.Random, int], None]] = [
-            self._images,
-            self._containers,
-            self._records,
-            self._commits,
-        ]
-        self._threads = [threading.Thread(target=self._loop, args=(work,)) for work in works]
-
-    def start(self) -> None:
-        for thread in self._threads:
-            thread.start()
-
-    def over(self) -> None:
-        """Just before the cut."""
-        self._over.set()
-
-    def join(self) -> None:
-        for thread in self._threads:
-            thread.join()
-
-    def _loop(self, work: Callable[[random.Random, int], None]) -> None:
-        chance, number = random.Random(work.__name__), 0
-        while not self._over.is_set():
-            number += 1
-            work(chance, number)
-
-    def _ask(self, *argv: str, stdin: bytes | None = None) -> bool:
-        """Whether it was answered with success before the cut."""
-        try:
-            done = self._engine.docker(*argv, check=False, stdin=stdin, timeout=30)
-        except subprocess.TimeoutExpired:
-            self._outcome.check(self._over.is_set(), f"{argv}: no answer")
+    def _ask(self, *argv, stdin=None):
+        """Return whether a command succeeded before the cut."""
+        done = self._engine.docker(*argv, check=False, stdin=stdin)
+        if self.is_over:
             return False
-        if self._over.is_set():
-            return False
-        self.done += 1
-        good = done.returncode == 0
-        self._outcome.check(good or "No such" in done.stderr, f"{argv}: {done.stderr}")
-        return good
+        self._figures["client operations before them"] += 1
+        assert done.returncode == 0 or "No such" in done.stderr, f"{argv}: {done.stderr}"
+        return done.returncode == 0
 
-    def _images(self, chance: random.Random, number: int) -> None:
-        name = f"{self._prefix}image{number}"
-        body = chance.randbytes(chance.randrange(1, 2 << 20))
-        if self._ask("import", "-", name, stdin=_archive(body)):
-            self.promises.images[name] = hashlib.sha256(body).hexdigest()
-        if number % 3 == 0:
-            gone = f"{self._prefix}image{number - 1}"
-            expected = self.promises.images.pop(gone, None)
-            if expected and self._ask("rmi", gone):
-                self.promises.removed.add(gone)
+    def _import(self, chance, number):
+        body = chance.randbytes(512 * chance.randrange(1, 4096))
+        archive = make_tar({"body": body})[: 512 + len(body)] + busybox_rootfs()
+        if self._ask("import", "-", f"image{number}", stdin=archive):
+            self._sums[f"image{number}"] = hashlib.sha256(body).hexdigest()
+        gone = f"image{number - 1}"
+        if number % 3 == 0 and self._sums.pop(gone, None) and self._ask("rmi", gone):
+            self._removed.add(gone)
 
-    def _containers(self, chance: random.Random, number: int) -> None:
-        name, code = f"{self._prefix}made{number}", chance.randrange(100)
+    def _create(self, chance, number):
+        name, code = f"made{number}", chance.randrange(100)
         script = f"echo said; exit {code}"
         if self._ask("create", "--name", name, "-v", "/data", "busybox", "sh", "-c", script):
-            self.promises.containers[name] = "busybox"
+            self._made["container"].append(name)
         if number % 2 and self._ask("start", name) and self._ask("wait", name):
-            self.promises.exits[name] = code
+            self._exits[name] = code
 
-    def _records(self, chance: random.Random, number: int) -> None:
-        if self._ask("volume", "create", f"{self._prefix}vol{number}"):
-            self.promises.volumes.add(f"{self._prefix}vol{number}")
-        if number % 5 == 0 and self._ask("network", "create", f"{self._prefix}net{number}"):
-            self.promises.networks.add(f"{self._prefix}net{number}")
+    def _write_records(self, _chance, number):
+        for kind in ("volume",) if number % 5 else ("volume", "network"):
+            if self._ask(kind, "create", f"{kind}{number}"):
+                self._made[kind].append(f"{kind}{number}")
         time.sleep(0.1)
 
-    def _commits(self, chance: random.Random, number: int) -> None:
-        source, name = f"{self._prefix}source{number}", f"{self._prefix}commit{number}"
-        body = chance.randbytes(200_000)
-        keep = "cat > /body"
-        run = ("run", "-i", "--name", source, "busybox", "sh", "-c", keep)
+    def _commit(self, chance, number):
+        source, name, body = f"source{number}", f"commit{number}", chance.randbytes(200_000)
+        run = ("run", "-i", "--name", source, "busybox", "sh", "-c", "cat > /body")
         if self._ask(*run, stdin=body) and self._ask("commit", source, name):
-            self.promises.images[name] = hashlib.sha256(body).hexdigest()
+            self._sums[name] = hashlib.sha256(body).hexdigest()
 
+    def _list(self, kind):
+        forms = {"image": ["{{.Repository}}"], "container": ["{{.Names}}", "-a"]}
+        words = (kind, "ls", "--format", *forms.get(kind, ["{{.Name}}"]))
+        return set(self._engine.docker(*words).stdout.split())
 
-class _Check:
-    """After the reboot."""
-
-    def __init__(self, engine: Engine, outcome: Outcome, promises: Promises) -> None:
-        self._engine = engine
-        self._outcome = outcome
-        self._promises = promises
-
-    def run(self) -> None:
-        check_whole(self._engine, self._outcome, "after the cut")
-        self._images()
-        self._containers()
-        self._records()
-
-    def _names(self, *argv: str) -> set[str]:
-        return set(self._engine.docker(*argv).stdout.split())
-
-    def _images(self) -> None:
-        found = self._names("images", "--format", "{{.Repository}}")
-        missing = set(self._promises.images) - found
-        self._outcome.check(not missing, f"images lost: {sorted(missing)}")
-        back = self._promises.removed & found
-        self._outcome.check(not back, f"removed images are back: {sorted(back)}")
-        for name in sorted(found & set(self._promises.images)):
-            done = self._engine.docker("run", "--rm", name, "sha256sum", "/body", check=False)
-            good = done.stdout.split()[:1] == [self._promises.images[name]]
-            self._outcome.check(good, f"content of {name}: {done.stdout!r} {done.stderr!r}")
-
-    def _containers(self) -> None:
-        found = self._names("ps", "-a", "--format", "{{.Names}}")
-        missing = set(self._promises.containers) - found
-        self._outcome.check(not missing, f"containers lost: {sorted(missing)}")
-        form = "{{.State.Status}} {{.State.ExitCode}}"
-        for name, code in self._promises.exits.items():
-            seen = self._engine.docker("inspect", "-f", form, name, check=False).stdout.strip()
-            self._outcome.check(seen == f"exited {code}", f"{name}: {seen}, told {code}")
-        for name in sorted(found):
-            self._engine.docker("logs", name)
-        for name in list(self._promises.containers)[-3:]:  # the newest: not synced by chance
-            out = self._engine.docker("start", "-a", name, check=False).stdout
-            self._outcome.check(out.endswith("said\n"), f"start of {name} says {out!r}")
-
-    def _records(self) -> None:
-        for what, wanted in (
-            ("volume", self._promises.volumes),
-            ("network", self._promises.networks),
-        ):
-            form = "{{.Name}}"
-            missing = wanted - self._names(what, "ls", "--format", form)
-            self._outcome.check(not missing, f"{what}s lost: {sorted(missing)}")
-
-    def tidy(self) -> None:
+    def check_promises(self):
         docker = self._engine.docker
-        if names := docker("ps", "-aq").stdout.split():
-            docker("rm", "-f", "-v", *names)
-        docker("volume", "prune", "-a", "-f")
-        docker("network", "prune", "-f")
-        docker("image", "prune", "-f")
-        rest = self._names("images", "--format", "{{.Repository}}") - KEPT - {"<none>"}
-        if rest:
-            docker("rmi", *sorted(rest))
+        for kind, names in {"image": self._sums, **self._made}.items():
+            lost = set(names) - self._list(kind)
+            self._check(not lost, f"{kind}s lost: {sorted(lost)}")
+            self._figures["promised objects found again"] += len(names) - len(lost)
+        back = self._removed & self._list("image")
+        self._check(not back, f"removed images are back: {sorted(back)}")
+        for name, wanted in self._sums.items():
+            done = docker("run", "--rm", name, "sha256sum", "/body", check=False)
+            self._check(done.stdout.startswith(wanted), f"content of {name}: {done}")
+        form = "{{.State.Status}} {{.State.ExitCode}}"
+        for name, code in self._exits.items():
+            seen = docker("inspect", "-f", form, name, check=False).stdout.strip()
+            self._check(seen == f"exited {code}", f"{name}: {seen}, told {code}")
+        for name in self._list("container"):
+            docker("logs", name)
+        for name in self._made["container"][-3:]:  # the newest: not synced by chance
+            said = docker("start", "-a", name, check=False).stdout
+            self._check(said.endswith("said\n"), f"start of {name} says {said!r}")
+
+    def tidy(self):
+        self._engine.remove_containers()
+        for command in ("volume prune -af", "network prune -f", "image prune -f"):
+            self._engine.docker(*command.split())
+        if rest := self._list("image") - {"busybox", "<none>"}:
+            self._engine.docker("rmi", *rest)
 
 
-def possible() -> bool:
-    """Not every sandbox gives loop devices to its root."""
-    return Path("/dev/loop-control").exists()
-
-
-def cuts(count: int, seed: int = 1) -> Outcome:
-    outcome = Outcome()
-    if not possible():
+def cuts(count, seed=1):
+    outcome, chance = Outcome(), random.Random(seed)
+    if not IS_POSSIBLE:
         outcome.figures["power cuts"] = "left out: this machine has no loop devices"
         return outcome
-    engine, chance, promised, operations = Engine(), random.Random(seed), 0, 0
-    disk = Disk(engine)
-    disk.mount()
-    try:
-        engine.start()
-        engine.import_busybox()
+    outcome.figures |= {"power cuts": count, "with strict mount options": (count + 1) // 2}
+    with watch_engine(outcome, _mount_disk) as engine:
         for number in range(count):
-            load = Load(engine, outcome, number)
-            load.start()
-            time.sleep(chance.uniform(0.3, 4))
-            load.over()
-            disk.cut()
-            reboot(engine)
-            load.join()
-            disk.unmount()
-            disk.mount(STRICT if number % 2 == 0 else "")
+            load = _Load(engine, outcome)
+            with run_clients(load.clients, outcome, seed) as over:
+                time.sleep(chance.uniform(0.3, 4))
+                load.is_over = True
+                over.set()
+                _cut(engine.home / "data")
+                _reboot(engine)
+            _mount_again(engine.home / "data", "loop" if number % 2 else STRICT)
             engine.start()
-            check = _Check(engine, outcome, load.promises)
-            check.run()
-            check.tidy()
-            operations += load.done
-            made = load.promises
-            promised += sum(map(len, (made.images, made.containers, made.volumes, made.networks)))
-        outcome.figures |= {
-            "power cuts": count,
-            "with strict mount options": (count + 1) // 2,
-            "client operations before them": operations,
-            "promised objects found again": promised,
-        }
-    finally:
-        with suppress(AssertionError):  # told already
-            engine.shut()
-        _quietly("umount", str(engine.home / "data"))
-    check_no_remains(engine, outcome)
+            check_whole(engine, outcome, "after the cut")
+            load.check_promises()
+            load.tidy()
     return outcome

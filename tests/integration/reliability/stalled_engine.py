@@ -1,35 +1,24 @@
 """Stall an engine's clients, the servers that it calls, and processes in its containers."""
 
-import json
 import os
 import socket
 import threading
-from collections.abc import Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from itertools import count as numbers
 from pathlib import Path
 
-from integration.harness import Engine
-from integration.reliability.api import Api
-from integration.reliability.outcome import (
-    Outcome,
-    check_log,
-    check_no_remains,
-    check_whole,
-    eventually,
-)
+from integration.reliability.outcome import Outcome, check_log, eventually, watch_engine
 from integration.reliability.stalls import (
-    PATIENCE_S,
-    Bench,
+    WAIT_S,
     SilentServer,
-    Stall,
     clients,
     half_upload,
+    play_stalls,
     request,
 )
-from integration.scripted_registry import Handler, ScriptedRegistry, layer_tar
+from integration.scripted_registry import ScriptedRegistry, layer_tar
 from sampan.linux import libc
 
 FILL = f"head -c 8000000 /dev/urandom > /big; yes {'x' * 99} | head -c 30000000; touch /filled"
@@ -39,52 +28,54 @@ HALF_A_TAR = layer_tar({"half": bytes(1 << 20)})[:100_000]
 class _Everyday:
     """The commands that must stay quick."""
 
-    def __init__(self, engine: Engine, registry: ScriptedRegistry) -> None:
+    PROBES = ("ps", "run", "volumes", "pull", "build")
+
+    def __init__(self, engine, registry):
         self._engine = engine
-        self._api = Api(engine.socket)
         self._registry = registry
         self._numbers = numbers()
 
-    def ps(self) -> None:
-        self._api.document("GET", "/containers/json?limit=1")
+    def ps(self):
+        self._engine.call("GET", "/containers/json?limit=1")
 
-    def volumes(self) -> None:
-        self._api.document("GET", "/volumes")
+    def volumes(self):
+        self._engine.call("GET", "/volumes")
 
-    def run(self) -> None:
+    def run(self):
         spec = {"Image": "busybox", "Cmd": ["true"], "HostConfig": {"Binds": ["everyday:/v"]}}
-        path = "/containers/" + self._api.document("POST", "/containers/create", spec)["Id"]
-        self._api.document("POST", f"{path}/start")
-        assert self._api.document("POST", f"{path}/wait")["StatusCode"] == 0
-        self._api.document("DELETE", path)
+        path = "/containers/" + self._engine.call("POST", "/containers/create", spec)["Id"]
+        self._engine.call("POST", f"{path}/start")
+        assert self._engine.call("POST", f"{path}/wait")["StatusCode"] == 0
+        self._engine.call("DELETE", path)
 
-    def pull(self) -> None:
+    def pull(self):
         name = self._registry.add("everyday", layer_tar({"file": os.urandom(100)}))
-        _, said = self._api.call("POST", f"/images/create?fromImage={name}")
+        _, said = self._engine.request("POST", f"/images/create?fromImage={name}")
         assert b"Downloaded newer image" in said, said
 
-    def build(self) -> None:
+    def build(self):
         dockerfile = f"FROM busybox\nLABEL turn={next(self._numbers)}\n"
-        _, said = self._api.call("POST", "/build", layer_tar({"Dockerfile": dockerfile.encode()}))
+        _, said = self._engine.request(
+            "POST", "/build", layer_tar({"Dockerfile": dockerfile.encode()})
+        )
         assert b"Successfully built" in said, said
 
 
 class _Stalls:
     """`count` clients stall; a fifth as many where each needs a process, a fiftieth for servers."""
 
-    def __init__(self, engine: Engine, count: int) -> None:
+    def __init__(self, engine, count):
         self._engine = engine
-        self._api = Api(engine.socket)
         self._count = count
         self._processes = max(count // 5, 2)
         self._calls = max(count // 50, 20)
         self._clients = partial(clients, engine.socket)
         engine.docker("run", "-d", "--name", "full", "busybox", "sh", "-c", f"{FILL}; sleep 100000")
-        filled = partial(self._api.call, "HEAD", "/containers/full/archive?path=/filled")
-        assert eventually(lambda: filled()[0] == 200, PATIENCE_S)
+        filled = partial(self._engine.request, "HEAD", "/containers/full/archive?path=/filled")
+        assert eventually(lambda: filled()[0] == 200, WAIT_S)
         engine.docker("commit", "full", "big")
 
-    def list(self) -> dict[str, Stall]:
+    def list(self):
         unread = {
             "save": "GET /images/big/get",
             "export": "GET /containers/full/export",
@@ -101,15 +92,19 @@ class _Stalls:
             "build": "POST /build",
             "cp": "PUT /containers/full/archive?path=/tmp",
         }
+
+        def stall(data, **options):
+            return partial(self._clients, [data] * self._count, **options)
+
         stalls = {
-            "silent connections": self._each(b""),
-            "half requests": self._each(request("POST /volumes/create", b"{}")[:-1]),
-            "empty uploads": self._each(half_upload("POST /images/load", b"")),
+            "silent connections": stall(b""),
+            "half requests": stall(request("POST /volumes/create", b"{}")[:-1]),
+            "empty uploads": stall(half_upload("POST /images/load", b"")),
         }
         for name, line in unread.items():
-            stalls[f"unread {name}"] = self._each(request(line), answered=True)
+            stalls[f"unread {name}"] = stall(request(line), answered=True)
         for name, line in uploads.items():
-            stalls[f"half-sent {name}"] = self._each(half_upload(line, HALF_A_TAR))
+            stalls[f"half-sent {name}"] = stall(half_upload(line, HALF_A_TAR))
         return stalls | {
             "unread execs": self._execs,
             "endless health checks": self._health_checks,
@@ -121,41 +116,38 @@ class _Stalls:
             "starts on a hung FUSE mount": self._hung_mount,
         }
 
-    def _each(self, data: bytes, *, answered: bool = False) -> Stall:
-        return partial(self._clients, [data] * self._count, answered=answered)
-
     @contextmanager
-    def _containers(self, count: int, script: str, **spec: object) -> Iterator[tuple[str, ...]]:
+    def _containers(self, count, script, **spec):
         """Create containers, yield their paths in the API, and remove them."""
         spec = {"Image": "busybox", "Cmd": ["sh", "-c", script], **spec}
-        made = [self._api.document("POST", "/containers/create", spec) for _ in range(count)]
+        made = [self._engine.call("POST", "/containers/create", spec) for _ in range(count)]
         paths = tuple(f"/containers/{one['Id']}" for one in made)
         yield paths
         for path in paths:
-            self._api.document("DELETE", f"{path}?force=1")
+            self._engine.call("DELETE", f"{path}?force=1")
 
-    def _start(self, paths: Collection[str]) -> int:
+    def _start(self, paths):
         for path in paths:
-            self._api.document("POST", f"{path}/start")
+            self._engine.call("POST", f"{path}/start")
         return len(paths)
 
-    def _execs(self) -> Iterator[int]:
+    def _execs(self):
         with self._containers(1, "sleep 100000") as paths:
             self._start(paths)
             spec = {"Cmd": ["cat", "/dev/zero"], "AttachStdout": True}
-            create = partial(self._api.document, "POST", f"{paths[0]}/exec", spec)
+            create = partial(self._engine.call, "POST", f"{paths[0]}/exec", spec)
             lines = (f"POST /exec/{create()['Id']}/start" for _ in range(self._processes))
             yield from self._clients((request(line, b"{}") for line in lines), answered=True)
 
-    def _health_checks(self) -> Iterator[int]:
+    def _health_checks(self):
         check = {"Test": ["CMD", "sleep", "100000"], "Interval": 10**6, "Timeout": 10**14}
         with self._containers(self._processes, "sleep 100000", Healthcheck=check) as paths:
             yield self._start(paths)
 
-    def _pulls(self) -> Iterator[int]:
+    def _pulls(self):
         over = threading.Event()
 
-        def send_half(handler: Handler, blob: bytes) -> None:
+        def send_half(handler, blob):
             handler.begin(len(blob))
             handler.send_part("half", blob[: len(blob) // 2])
             over.wait()
@@ -169,17 +161,17 @@ class _Stalls:
                 registry.faults[registry.layers_of(f"slow{number}")[0]] = send_half
                 pulls.append(request(f"POST /images/create?fromImage={name}"))
             for count in self._clients(pulls, answered=True):
-                assert eventually(lambda: registry.sent["half"], PATIENCE_S)
+                assert eventually(lambda: registry.sent["half"], WAIT_S)
                 yield count
 
-    def _call(self, path: str) -> Iterator[int]:
+    def _call(self, path):
         with closing(SilentServer()) as server:
             calls = [request(f"POST {path}{server.address}/{one}") for one in range(self._calls)]
             for count in self._clients(calls):
                 server.wait_for(count)
                 yield count
 
-    def _log_receiver(self) -> Iterator[int]:
+    def _log_receiver(self):
         with closing(SilentServer()) as server:
             log = {"Type": "syslog", "Config": {"syslog-address": f"tcp://{server.address}"}}
             script = f"yes {'x' * 9999} | head -c 8000000; sleep 100000"
@@ -187,14 +179,14 @@ class _Stalls:
             with self._containers(count, script, HostConfig={"LogConfig": log}) as paths:
                 yield self._start(paths)
 
-    def _name_server(self) -> Iterator[int]:
+    def _name_server(self):
         docker = self._engine.docker
         docker("network", "create", "names")
         joined = ("run", "-d", "--network", "names", "--name")
         docker(*joined, "silent", "busybox", "sleep", "100000")
         with self._open_udp("silent") as server:
             server.bind(("", 53))
-            shown = json.loads(docker("inspect", "silent").stdout)[0]
+            shown = self._engine.inspect("silent")
             address = shown["NetworkSettings"]["Networks"]["names"]["IPAddress"]
             docker(*joined, "asking", "--dns", address, "busybox", "sleep", "100000")
             with self._open_udp("asking") as client:
@@ -207,26 +199,26 @@ class _Stalls:
         docker("rm", "-f", "silent", "asking")
         docker("network", "rm", "names")
 
-    def _open_udp(self, container: str) -> socket.socket:
+    def _open_udp(self, container):
         """Return a UDP socket in the container's network namespace."""
-        pid = self._api.document("GET", f"/containers/{container}/json")["State"]["Pid"]
+        pid = self._engine.read_state(container)["Pid"]
 
-        def enter() -> socket.socket:
+        def enter():
             with Path(f"/proc/{pid}/ns/net").open("rb") as namespace:
                 libc.setns(namespace.fileno(), libc.CLONE_NEWNET)
             return socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 
         with ThreadPoolExecutor(1) as thread:
             found = thread.submit(enter).result()
-        found.settimeout(PATIENCE_S)
+        found.settimeout(WAIT_S)
         return found
 
-    def _hung_mount(self) -> Iterator[int]:
+    def _hung_mount(self):
         """Start containers on binds and volumes below a FUSE mount whose server never answers."""
         folder = self._engine.home / "fuse"
         (folder / "below").mkdir(parents=True)
         options = {"type": "none", "o": "bind", "device": f"{folder}/below"}
-        self._api.document("POST", "/volumes/create", {"Name": "hung", "DriverOpts": options})
+        self._engine.call("POST", "/volumes/create", {"Name": "hung", "DriverOpts": options})
         with ExitStack() as stack:
             paths: tuple[str, ...] = ()
             for source in (f"{folder}/below", "hung"):
@@ -241,21 +233,12 @@ class _Stalls:
             yield from self._clients(request(f"POST {path}/start") for path in paths)
 
 
-def stall_engine(count: int, *, judges: bool = True, kinds: Collection[str] = ()) -> Outcome:
+def stall_engine(count, *, judges=True, kinds=()):
     outcome = Outcome()
-    stalled, idle = engines = Engine(), Engine()
     with ExitStack() as stack:
         registry = stack.enter_context(ScriptedRegistry())
-        for engine in engines:
-            engine.start()
-            stack.callback(check_no_remains, engine, outcome)
-            stack.callback(engine.shut)
-            engine.import_busybox()
-        users = [_Everyday(engine, registry) for engine in (stalled, idle)]
-        names = ("ps", "run", "volumes", "pull", "build")
-        probes = {name: (getattr(users[0], name), getattr(users[1], name)) for name in names}
-        bench = Bench(stalled, probes, outcome, judges)
-        bench.play_all(_Stalls(stalled, count).list(), kinds)
-        check_whole(stalled, outcome, "after all")
-        check_log(stalled, outcome)
+        engines = [stack.enter_context(watch_engine(outcome)) for _ in range(1 + judges)]
+        users = [_Everyday(engine, registry) for engine in engines]
+        play_stalls(_Stalls(engines[0], count).list(), kinds, engines[0], users, outcome)
+        check_log(engines[0], outcome)
     return outcome

@@ -5,25 +5,17 @@ import os
 import tempfile
 import time
 from base64 import b64encode
-from collections.abc import Collection, Iterator
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 
-from integration.hub.hubs import Hub, running_hub
-from integration.reliability.hub_load import MANIFEST, digest_of
-from integration.reliability.outcome import Outcome
-from integration.reliability.stalls import (
-    PATIENCE_S,
-    Bench,
-    SilentServer,
-    Stall,
-    clients,
-    half_upload,
-    request,
-)
+from integration.hub.hubs import running_hub
+from integration.reliability.hub_load import MANIFEST, make_manifest
+from integration.reliability.outcome import Outcome, check_log
+from integration.reliability.stalls import SilentServer, clients, half_upload, play_stalls, request
+from integration.scripted_registry import digest_of
+from unit.hub.running import PASSWORD
 
-PASSWORD = "a-long-password-7"
 REPOSITORY = "/v2/alice/app"
 TOKEN_S = 120.0  # a registry's token is used for so long
 WEBHOOKS = "/v2/repositories/alice/app/webhook_pipeline"
@@ -32,9 +24,11 @@ WEBHOOKS = "/v2/repositories/alice/app/webhook_pipeline"
 class _User:
     """Somebody with an account and a repository, whose requests must stay quick."""
 
-    def __init__(self, hub: Hub) -> None:
+    PROBES = ("ping", "page", "pull", "push")
+
+    def __init__(self, hub):
         self.hub = hub
-        hub.sampan("user", "add", "--password-stdin", "alice", stdin=PASSWORD, timeout_s=PATIENCE_S)
+        hub.add_user("alice")
         self._session = ""
         login = self.call("POST", "/v2/users/login", {"username": "alice", "password": PASSWORD})
         self._session = "Bearer " + json.loads(login.body)["token"]
@@ -45,7 +39,7 @@ class _User:
         self._token, self._token_s = "", -TOKEN_S
         self.blob = self.push(8 << 20)
 
-    def authorize(self, path: str) -> str:
+    def authorize(self, path):
         """Return the Authorization header for a path: the API and the registry have their own."""
         if path.startswith(("/v2/repositories", "/v2/users")):
             return self._session
@@ -53,43 +47,41 @@ class _User:
             self._token, self._token_s = json.loads(self._sign_in().body)["token"], time.monotonic()
         return f"Bearer {self._token}"
 
-    def call(self, method: str, path: str, body: object = None, kind: str = "application/json"):
+    def call(self, method, path, body=None, kind="application/json"):
         data = body if isinstance(body, bytes | None) else json.dumps(body).encode()
         bearer = self.authorize(path)
         answer = self.hub.call(method, path, data, Authorization=bearer, Content_Type=kind)
         assert answer.status < 300, (path, answer.status, answer.body)
         return answer
 
-    def ping(self) -> None:
+    def ping(self):
         self.call("GET", "/v2/")
 
-    def page(self) -> None:
+    def page(self):
         assert self.hub.call("GET", "/").status == 200
 
-    def pull(self) -> None:
+    def pull(self):
         self.call("GET", f"{REPOSITORY}/blobs/{self.blob}")
 
-    def push(self, size: int = 100_000) -> str:
+    def push(self, size=100_000):
         blob = os.urandom(size)
         self.call("POST", f"{REPOSITORY}/blobs/uploads/?digest={digest_of(blob)}", blob)
-        config = {"digest": digest_of(blob), "size": size, "mediaType": "application/x"}
-        manifest = {"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": []}
-        self.call("PUT", f"{REPOSITORY}/manifests/t{size}", manifest, MANIFEST)
+        self.call("PUT", f"{REPOSITORY}/manifests/t{size}", make_manifest([blob]), MANIFEST)
         return digest_of(blob)
 
 
-def _list_stalls(user: _User, count: int, upstream: SilentServer) -> dict[str, Stall]:
-    def stall(requests: list[bytes], *, answered: bool = False) -> Iterator[int]:
+def _list_stalls(user, count, upstream):
+    def stall(requests, *, answered=False):
         header = f"\r\nAuthorization: {user.authorize(REPOSITORY)}\r\n".encode()
         signed = [one.replace(b"\r\n", header, 1) for one in requests]
         yield from clients(("127.0.0.1", user.hub.port), signed, answered=answered)
 
-    def uploads() -> Iterator[int]:
+    def uploads():
         begun = [user.call("POST", f"{REPOSITORY}/blobs/uploads/") for _ in range(count)]
         lines = [f"PATCH {one.headers['Location']}" for one in begun]
         yield from stall([half_upload(line, bytes(100_000)) for line in lines])
 
-    def webhooks() -> Iterator[int]:
+    def webhooks():
         with closing(SilentServer()) as receiver:
             hook = {"name": "silent", "hook_url": f"http://{receiver.address}/"}
             user.call("POST", WEBHOOKS, {"name": "silent", "webhooks": [hook]})
@@ -99,7 +91,7 @@ def _list_stalls(user: _User, count: int, upstream: SilentServer) -> dict[str, S
             yield max(count // 5, 2)
             user.call("DELETE", f"{WEBHOOKS}/silent")
 
-    def mirrored() -> Iterator[int]:
+    def mirrored():
         lines = [f"GET /v2/mirror/silent/app/manifests/{one}" for one in range(count)]
         with closing(upstream):
             for stalled in stall(list(map(request, lines))):
@@ -119,19 +111,15 @@ def _list_stalls(user: _User, count: int, upstream: SilentServer) -> dict[str, S
     }
 
 
-def stall_hub(count: int, *, judges: bool = True, kinds: Collection[str] = ()) -> Outcome:
+def stall_hub(count, *, judges=True, kinds=()):
     outcome = Outcome()
     with ExitStack() as stack:
         upstream = stack.enter_context(closing(SilentServer()))
         options = ("--webhook-allow=127.0.0.1/32", f"--mirror=silent=http://{upstream.address}")
-        homes = [Path(stack.enter_context(tempfile.TemporaryDirectory())) for _ in range(2)]
-        stalled, idle = (_User(stack.enter_context(running_hub(one, *options))) for one in homes)
-        names = ("ping", "page", "pull", "push")
-        probes = {name: (getattr(stalled, name), getattr(idle, name)) for name in names}
-        bench = Bench(stalled.hub, probes, outcome, judges)
-        bench.play_all(_list_stalls(stalled, count, upstream), kinds)
-        text = stalled.hub.log.read_text(errors="replace")
-        outcome.check(
-            "Traceback" not in text, f"the hub's log: {text.partition('Traceback')[2][:3000]}"
-        )
+        users = []
+        for _ in range(1 + judges):
+            home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            users.append(_User(stack.enter_context(running_hub(home, *options))))
+        play_stalls(_list_stalls(users[0], count, upstream), kinds, users[0].hub, users, outcome)
+        check_log(users[0].hub, outcome)
     return outcome

@@ -8,13 +8,11 @@ import random
 import stat
 import threading
 import time
-from contextlib import closing, suppress
-from pathlib import Path
-from typing import Any
+from contextlib import suppress
 
-from integration.harness import BUSYBOX, Engine, running_engine
+from integration.harness import BUSYBOX
 from integration.killing import kill
-from integration.reliability.outcome import Outcome, check_log, check_whole
+from integration.reliability.outcome import Outcome, check_log, watch_engine
 
 REMOVALS = ("DELETE /containers/box?v=1", "DELETE /volumes/data", "DELETE /networks/net")
 STEPS = {
@@ -25,7 +23,7 @@ STEPS = {
 }
 
 
-def fill_tree(top: Path) -> None:
+def fill_tree(top):
     """Write files with all that a careless copy loses."""
     (top / "folder").mkdir(mode=0o750)
     file = top / "folder/file"
@@ -42,7 +40,7 @@ def fill_tree(top: Path) -> None:
     os.chown(top, 56, 78)
 
 
-def describe_tree(top: Path) -> dict[str, tuple[object, ...]]:
+def describe_tree(top):
     found = {}
     for path in (top, *top.rglob("*")):
         facts = path.lstat()
@@ -55,19 +53,16 @@ def describe_tree(top: Path) -> dict[str, tuple[object, ...]]:
     return found
 
 
-def _ask(engine: Engine, request: str) -> Any:
-    with closing(engine.http()) as connection:
-        connection.request(*request.split())
-        answer = connection.getresponse()
-        body = answer.read()
-    assert answer.status < 400, f"{request}: {body!r}"
+def _ask(engine, request):
+    status, body = engine.request(*request.split())
+    assert status < 400, f"{request}: {body!r}"
     return json.loads(body.splitlines()[-1]) if body else None
 
 
 class Scene:
     """A stopped container with two volumes and a network, and a running one with a volume."""
 
-    def __init__(self, engine: Engine, outcome: Outcome) -> None:
+    def __init__(self, engine, outcome):
         self._engine, self._outcome = engine, outcome
         self._volumes = engine.home / "data/volumes"
         engine.sampan("network", "create", "net")
@@ -81,38 +76,33 @@ class Scene:
         self._trees = {name: self._describe(name) for name in ("busy", "data", "spare")}
         _ask(engine, "POST /volumes/data/snapshots/create")
 
-    def prepare(self, kind: str) -> None:
+    def prepare(self, kind):
         if kind == "restore":
             self.act("removal")
         if kind == "rollback":
             (self._volumes / "data/_data/later").touch()
 
-    def act(self, kind: str) -> None:
+    def act(self, kind):
         with suppress(OSError, http.client.HTTPException):  # the daemon is killed meanwhile
             for request in STEPS[kind]:
                 _ask(self._engine, request)
 
-    def _list_volumes(self) -> set[str]:
+    def _list_volumes(self):
         return {one["Name"] for one in _ask(self._engine, "GET /volumes")["Volumes"]}
 
-    def _describe(self, name: str) -> dict[str, tuple[object, ...]]:
+    def _describe(self, name):
         return describe_tree(self._volumes / name / "_data")
 
-    def check_and_reset(self, when: str) -> None:
+    def check_and_reset(self, when):
         """Everything exists once, in the trash or outside, and has its content."""
         engine, check = self._engine, self._outcome.check
         trash = [one["Name"] for one in _ask(engine, "GET /trash")["Items"]]
-        states = {
-            one["Names"][0][1:]: one["State"] for one in _ask(engine, "GET /containers/json?all=1")
-        }
+        rows = _ask(engine, "GET /containers/json?all=1")
+        states = {one["Names"][0][1:]: one["State"] for one in rows}
         networks = [one["Name"] for one in _ask(engine, "GET /networks") if one["Name"] == "net"]
         volumes = self._list_volumes()
-        found = sorted(
-            ["spare" if one == "moved" else one for one in volumes - {"twin"}]
-            + trash
-            + networks
-            + list(states)
-        )
+        named = ["spare" if one == "moved" else one for one in volumes - {"twin"}]
+        found = sorted([*named, *trash, *networks, *states])
         wanted = sorted(["box", "busy", "data", "net", "spare", "writer", self._own])
         check(found == wanted, f"{when}: there are {found}")
         check(states["writer"] == "running", f"{when}: the writer is {states['writer']}")
@@ -126,15 +116,13 @@ class Scene:
             _ask(engine, "POST /trash/empty")
         self._check_content(when)
 
-    def _check_content(self, when: str) -> None:
+    def _check_content(self, when):
         engine, check = self._engine, self._outcome.check
         if (self._volumes / "data/_data/later").exists():
             files = self._describe("data")
             rest = {**files, ".": self._trees["data"]["."]}
-            check(
-                rest == {**self._trees["data"], "later": files["later"]},
-                f"{when}: half rolled back",
-            )
+            wanted = {**self._trees["data"], "later": files["later"]}
+            check(rest == wanted, f"{when}: half rolled back")
             _ask(engine, "POST /volumes/data/rollback")
         for name, tree in self._trees.items():
             check(self._describe(name) == tree, f"{when}: {name} differs")
@@ -148,10 +136,10 @@ class Scene:
         check(not left, f"{when}: left behind: {left}")
 
 
-def kill_undoing(count: int, seed: int) -> Outcome:
+def kill_undoing(count, seed):
     """Kill the daemon `count` times, each at a random moment of one kind of work."""
     outcome, chance, took_s, interrupted = Outcome(), random.Random(seed), {}, 0
-    with running_engine() as engine:
+    with watch_engine(outcome) as engine:
         scene = Scene(engine, outcome)
         for kind in STEPS:
             scene.prepare(kind)
@@ -173,7 +161,6 @@ def kill_undoing(count: int, seed: int) -> Outcome:
             work.join()
             engine.start()
             scene.check_and_reset(f"kill {number}, in a {kind}")
-        check_whole(engine, outcome, "at the end")
         check_log(engine, outcome)
     outcome.figures.update({"kills": count, "of them before the work had ended": interrupted})
     return outcome
