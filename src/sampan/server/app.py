@@ -167,6 +167,7 @@ class ApiServer:
             failure = convert_error(error, what=f"{request.method} {request.path}")
             log.debug("request refused what=%s %s: %s", request.method, request.path, failure)
             response = make_error_response(failure)
+        connection.parse_upload()  # which nobody has read
         if not response.prepared:
             for name, value in self._headers.items():
                 response.headers[name] = value

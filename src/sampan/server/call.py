@@ -20,6 +20,7 @@ from sampan.registry import keychain
 from sampan.registry.keychain import Credentials
 from sampan.server.connection import ClientConnection
 from sampan.server.errors import BodyTooLarge
+from sampan.server.inlet import SocketInlet
 from sampan.wire import codec, filters
 from sampan.wire.filters import Filters
 from sampan.wire.versions import ApiVersion
@@ -153,7 +154,7 @@ class EngineCall:
 
     def chunks(self) -> AsyncIterator[bytes]:
         """Return the raw body as it comes."""
-        return self.request.content.iter_any()
+        return SocketInlet(self.request.content, self.connection)
 
     # --- answers ----------------------------------------------------------------------------
 

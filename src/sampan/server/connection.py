@@ -86,7 +86,7 @@ class ClientConnection(web.RequestHandler):
         self.hangups = hangups
         self.gone: asyncio.Future[None] = loop.create_future()
         self._gate = UpgradeGate()
-        self.is_outlet_full = False  # a thread waits to write: outlet.py
+        self._is_awaited = False  # by a thread: inlet.py, outlet.py
         self._stalled_s = 0.0
         self._unsent_bytes = 0
         self._saw_eof = False
@@ -149,11 +149,12 @@ class ClientConnection(web.RequestHandler):
 
     def check_progress(self, passed_s: float, limit_s: float) -> None:
         """Add `passed_s` to the time that the client has stalled; disconnect it at `limit_s`."""
+        self.parse_upload()  # else we can't tell whether it has ended
         before, self._unsent_bytes = self._unsent_bytes, self._socket.get_write_buffer_size()
         request = self._current_request
         owes_body = request is not None and not request.content.is_eof()
         if self._unsent_bytes != before or not (
-            self._unsent_bytes or self.is_outlet_full or (owes_body and self._socket.is_reading())
+            self._unsent_bytes or self._is_awaited or (owes_body and self._socket.is_reading())
         ):
             self.note_progress()
             return
@@ -162,6 +163,31 @@ class ClientConnection(web.RequestHandler):
             what = f"{request.method} {request.path}" if request else "finished"
             log.warning(fields("stalled client disconnected", request=what, after_s=limit_s))
             self._socket.abort()
+
+    def wait_in_thread(self, poll: "select.poll", limit_ms: int | None = None) -> dict[int, int]:
+        """Block until the client is ready; the time counts as its stall."""
+        self._is_awaited = True
+        ready = dict(poll.poll(limit_ms))
+        self._is_awaited = False
+        self.note_progress()
+        return ready
+
+    @property
+    def is_holding_upload(self) -> bool:
+        """True if `lend_upload` is possible."""
+        return self._gate.uploading and not (self.ssl_context or self._socket.is_closing())
+
+    def lend_upload(self) -> tuple[socket.socket, bytes]:
+        """Stop reading until `parse_upload`; return a duplicate of the socket and what has come."""
+        duplicate = self._socket.get_extra_info("socket").dup()
+        self._socket.pause_reading()
+        return duplicate, self._gate.release()
+
+    def parse_upload(self, rest: bytes = b"") -> None:
+        """Give the parser an upload that is still held, or the `rest` of a lent one."""
+        if (rest or self._gate.uploading) and self.transport is not None:
+            self.transport.resume_reading()
+            super().data_received(rest or self._gate.release())
 
     async def flush(self) -> None:
         """Wait until the kernel has taken all that was written. Raises ConnectionError."""
@@ -191,6 +217,7 @@ class ClientConnection(web.RequestHandler):
         return cast("socket.socket", self._socket.get_extra_info("socket").dup())
 
     def eof_received(self) -> bool | None:  # type: ignore[override]  # aiohttp says None
+        self.parse_upload()
         if self.upgrading:
             self._saw_eof = True
             return True

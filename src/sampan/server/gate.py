@@ -7,6 +7,7 @@ So each request's head is held until it is complete. If it asks for an upgrade, 
 
     head --complete, no upgrade--> passing --next request--> head
     head --complete, upgrade-----> body --Content-Length bytes--> kept
+    head --complete, an archive in chunks--> upload (kept, for inlet.py) --release--> passing
 
 gRPC clients may speak HTTP/2 from the first byte on (`direct`). The parser then gets a made-up
 `POST /grpc`, and all that they sent is kept.
@@ -25,6 +26,11 @@ _UPGRADE = re.compile(
 )
 _LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*(\d+)[ \t]*\r\n", re.IGNORECASE)
 _CHUNKED = re.compile(rb"\r\ntransfer-encoding:", re.IGNORECASE)
+_UPLOAD = re.compile(
+    rb"(?:POST|PUT) [^ ?]*/(?:archive|build|import|images/load|images/create)[ ?]"
+    rb".*\r\ntransfer-encoding: chunked\r\n",
+    re.IGNORECASE | re.DOTALL,
+)
 _END = b"\r\n\r\n"
 _HTTP2 = b"PRI * HTTP/2.0\r\n\r\n"
 _GRPC = b"POST /grpc HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
@@ -35,6 +41,7 @@ class _State(Enum):
     PASSING = auto()
     BODY = auto()
     KEPT = auto()
+    UPLOAD = auto()
 
 
 class UpgradeGate:
@@ -52,6 +59,16 @@ class UpgradeGate:
         """True once an upgrade request was seen: only its body still reaches the parser."""
         return self._state in {_State.BODY, _State.KEPT}
 
+    @property
+    def uploading(self) -> bool:
+        """True while the chunks of an archive are kept from the parser."""
+        return self._state is _State.UPLOAD
+
+    def release(self) -> bytes:
+        """Return what was kept of an upload, and let the rest pass."""
+        kept, self.kept, self._state = self.kept, bytearray(), _State.PASSING
+        return bytes(kept)
+
     def next_request(self) -> None:
         """Expect the head of a new request, now that the last one is answered."""
         if self._state is _State.PASSING:
@@ -66,6 +83,9 @@ class UpgradeGate:
                 return data
             case _State.HEAD:
                 return self._feed_head(data)
+            case _State.UPLOAD:
+                self.kept += data
+                return b""
             case _:
                 return self._feed_body(data)
 
@@ -85,6 +105,9 @@ class UpgradeGate:
             return _GRPC
         head = held[: end + 2] if end >= 0 else b""
         cut = end + len(_END)
+        if _UPLOAD.match(head):
+            self._state = _State.UPLOAD
+            return held[:cut] + self.feed(held[cut:])
         if not _UPGRADE.search(head) or _CHUNKED.search(head):
             self._state = _State.PASSING
             return held

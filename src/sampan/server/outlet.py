@@ -51,10 +51,7 @@ class SocketOutlet:
     def _wait_until_writable(self) -> None:
         poll = select.poll()
         poll.register(self._socket, select.POLLOUT)
-        self._connection.is_outlet_full = True
-        poll.poll()
-        self._connection.is_outlet_full = False
-        self._connection.note_progress()
+        self._connection.wait_in_thread(poll)
 
     def interrupt(self) -> None:
         """Shut the socket down, so that a blocked `write` fails."""

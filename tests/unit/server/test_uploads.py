@@ -1,8 +1,12 @@
 """Archives that clients send in chunks, read by a thread."""
 
 import asyncio
+import random
+import zlib
 
-from sampan.errors import NotFound
+import pytest
+
+from sampan.errors import Cancelled, InvalidArgument, NotFound
 from sampan.lib.concurrency.thread_streams import stream_to_thread
 from sampan.server.routes import EngineRoute
 
@@ -10,17 +14,19 @@ LOAD = b"POST /images/load HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n
 
 
 def reading(wanted=None):
-    """Answers with how many bytes its thread has read: `wanted`, or all."""
+    """Answer with the checksum of what a thread has read: `wanted` bytes, or all."""
 
-    def count(source):
-        total = 0
-        while (wanted is None or total < wanted) and (data := source.read(100_000)):
-            total += len(data)
-        return total
+    def read(source):
+        body = b""
+        while (wanted is None or len(body) < wanted) and (data := source.read(100_000)):
+            assert len(data) <= 100_000
+            body += data
+        return zlib.crc32(body)
 
     async def handler(call):
-        chunks = call.chunks()
-        return call.reply({"read": await stream_to_thread(chunks, count)})
+        if call.flag("late"):
+            call.connection.check_progress(0, 1)  # gives the body to the parser
+        return call.reply(await stream_to_thread(call.chunks(), read))
 
     return [EngineRoute("POST", "/images/load", handler)]
 
@@ -31,13 +37,36 @@ async def answer_of(reader):
     return head.split()[1], (await reader.readexactly(int(length.split()[1]))).strip()
 
 
+@pytest.mark.parametrize("head", [LOAD, LOAD.replace(b"load", b"load?late=1")])
+async def test_chunks_may_be_cut_anywhere_and_the_connection_serves_on(serve, head):
+    reader, writer = await (await serve(reading())).send(b"")
+    dice = random.Random(1)
+    for most in (3, 20, 300_000) * 3:
+        chunks = [dice.choice([b"\r\n0", dice.randbytes(most)]) for _ in range(8)]
+        lines = (b"%x\r\n", b"00%X\r\n", b"%x;a=b\r\n")
+        wire = head + b"".join(dice.choice(lines) % len(one) + one + b"\r\n" for one in chunks)
+        wire += dice.choice([b"0\r\n\r\n", b"0\r\nTrailer: x\r\n\r\n"])
+        while wire:
+            cut = dice.randint(1, most)
+            writer.write(wire[:cut])
+            wire = wire[cut:]
+            await asyncio.sleep(0.0005)
+        assert await answer_of(reader) == (b"200", b"%d" % zlib.crc32(b"".join(chunks)))
+
+
+async def test_a_client_that_closes_its_side_behind_the_archive_gets_its_answer(serve):
+    reader, writer = await (await serve(reading())).send(LOAD + b"1\r\nx\r\n0\r\n\r\n")
+    writer.write_eof()
+    assert await answer_of(reader) == (b"200", b"%d" % zlib.crc32(b"x"))
+
+
 async def test_a_reader_that_has_enough_answers_before_the_archives_end(serve):
     client = await serve(reading(1_000_000))
     reader, writer = await client.send(LOAD + b"%x\r\n" % 10_000_000 + bytes(2_000_000))
     status, _ = await answer_of(reader)
     assert status == b"200"
     writer.write(bytes(8_000_000) + b"\r\n0\r\n\r\n" + LOAD + b"1\r\nx\r\n0\r\n\r\n")
-    assert await answer_of(reader) == (b"200", b'{"read":1}')
+    assert await answer_of(reader) == (b"200", b"%d" % zlib.crc32(b"x"))
 
 
 async def test_an_archive_that_nobody_wants_is_read_to_its_end(serve):
@@ -53,24 +82,57 @@ async def test_an_archive_that_nobody_wants_is_read_to_its_end(serve):
         assert (status, body) == (b"404", b'{"message":"no such container"}')
 
 
-async def test_a_client_that_leaves_in_the_middle_ends_the_reader(serve):
-    ended = asyncio.Event()
+@pytest.mark.parametrize(
+    ("body", "then", "failure"),
+    [
+        (b"5\r\nab", "leave", ConnectionResetError),
+        (b"5\r\nab", "cancel", Cancelled),
+        (b"5\r\nab", "stall", Cancelled),
+        (b"2\r\nabc\r\n", "", InvalidArgument),
+        (b"2\r\nab\r\n-1\r\n", "", InvalidArgument),
+        (b"2\r\nab\r\n1;" + bytes(9000), "", InvalidArgument),
+    ],
+)
+async def test_a_broken_upload_fails_its_reader(serve, body, then, failure):
+    calls, failures = asyncio.Queue(), []
 
     def read_all(source):
-        while source.read(1000):
-            pass
+        with pytest.raises(failure):
+            list(iter(lambda: source.read(1000), b""))
+        failures.append(failure)
 
     async def handler(call):
-        try:
-            await stream_to_thread(call.chunks(), read_all)
-        except ConnectionError:
-            ended.set()
-            raise
+        reading = asyncio.ensure_future(stream_to_thread(call.chunks(), read_all))
+        calls.put_nowait((call.connection, reading))
+        await asyncio.wait([reading])
+        return call.empty()
+
+    _, writer = await (await serve([EngineRoute("POST", "/images/load", handler)])).send(
+        LOAD + body
+    )
+    connection, reading = await calls.get()
+    await asyncio.sleep(0.02)
+    while not reading.done():
+        {"leave": writer.close, "cancel": reading.cancel}.get(then, list)()
+        connection.check_progress(then == "stall", limit_s=3)
+        await asyncio.wait([reading], timeout=0.01)
+    assert failures == [failure]
+
+
+async def test_a_client_that_leaves_behind_its_archive_is_noticed_while_the_thread_works(serve):
+    left = asyncio.Queue()
+
+    async def handler(call):
+        def work(source):
+            source.read(10), source.read(10)
+            return asyncio.run_coroutine_threadsafe(asyncio.wait([call.gone]), loop).result(30)
+
+        loop = asyncio.get_running_loop()
+        left.put_nowait(await stream_to_thread(call.chunks(), work))
         return call.empty()
 
     client = await serve([EngineRoute("POST", "/images/load", handler)])
-    _, writer = await client.send(LOAD + b"5\r\nab")
-    await writer.drain()
-    await asyncio.sleep(0.05)
+    _, writer = await client.send(LOAD + b"1\r\nx\r\n0\r\n\r\n")
+    await asyncio.sleep(0.02)
     writer.close()
-    await ended.wait()
+    assert await left.get()

@@ -8,8 +8,9 @@ goes away the other one gets `BrokenPipeError` (writer) or sees the failure (rea
 
 import asyncio
 import threading
-from collections import deque
+from abc import abstractmethod
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from queue import SimpleQueue
 from typing import Protocol, TypeVar
 
 from sampan.errors import Cancelled
@@ -20,7 +21,7 @@ Result = TypeVar("Result")
 CHUNK_BYTES = 256 * 1024
 OWN_PIECE_BYTES = 32 * 1024  # worth sending without a copy
 CHUNKS = 2  # on the way to the loop, at most
-HELD_BYTES = 4 << 20  # on the way to a thread, at most
+BATCH_BYTES = 2 << 20  # two of them are on the way to a thread, at most
 
 
 class BlockingSink(Protocol):
@@ -45,6 +46,22 @@ class ThreadOutlet(Protocol):
 
     def close(self) -> None:
         """Release the open outlet after the last `write`."""
+
+
+class ThreadInlet(AsyncIterator[bytes], BlockingSource):
+    """A source that a thread may be able to read without the event loop."""
+
+    @abstractmethod
+    def open(self) -> bool:
+        """Prepare for `read`; return False if the bytes must go through the loop after all."""
+
+    @abstractmethod
+    def interrupt(self) -> None:
+        """Make `read` fail with Cancelled, also while it waits."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Release the open inlet after the last `read`."""
 
 
 class _Outgoing:
@@ -135,61 +152,50 @@ async def stream_from_thread(
 
 
 class _Incoming:
-    """The thread's end of `stream_to_thread`: a file to read from, which the event loop fills."""
+    """A file for a thread to read, which a task fills from `source`."""
 
-    def __init__(self) -> None:
+    def __init__(self, source: AsyncIterator[bytes]) -> None:
         self._loop = asyncio.get_running_loop()
-        self._chunks: deque[bytes] = deque()
-        self._held_bytes = 0
-        self._ended = False
-        self._failure: BaseException | None = None
-        self._abandoned = False
-        self._changed = threading.Condition()
-        self._room = asyncio.Event()
-        self._room.set()
+        self._chunks: SimpleQueue[bytes | None] = SimpleQueue()  # None ends a batch, b"" all
+        self._rest = b""
+        self._room = asyncio.Semaphore(1)
+        self.failure: Exception | None = None
+        self.task = asyncio.create_task(self._fill(source))
 
-    async def put(self, chunk: bytes) -> bool:
-        """Add a chunk, waiting while the reader is behind; return False if the reader has gone."""
-        await self._room.wait()
-        with self._changed:
-            self._chunks.append(chunk)
-            self._held_bytes += len(chunk)
-            if self._held_bytes >= HELD_BYTES and not self._abandoned:
-                self._room.clear()
-            self._changed.notify()
-            return not self._abandoned
+    async def _fill(self, source: AsyncIterator[bytes]) -> None:
+        batch_bytes = 0
+        try:
+            async for chunk in source:
+                if chunk:
+                    self._chunks.put(chunk)
+                batch_bytes += len(chunk)
+                if batch_bytes >= BATCH_BYTES:
+                    batch_bytes = 0
+                    self._chunks.put(None)
+                    await self._room.acquire()
+        except Exception as error:  # noqa: BLE001 - raised again, for the reader and its caller
+            self.failure = error
+        finally:
+            self._chunks.put(b"")
+            if isinstance(source, AsyncGenerator):
+                await source.aclose()
 
-    def end(self, failure: BaseException | None = None) -> None:
-        """End the stream; with `failure`, the reader gets that instead of the end."""
-        with self._changed:
-            self._ended = True
-            self._failure = failure
-            self._changed.notify()
-
-    def abandon(self) -> None:
-        """Stop waiting for the reader, which has gone. Call this on the event loop."""
-        with self._changed:
-            self._abandoned = True
-        self._room.set()
+    def interrupt(self) -> None:
+        """Stop filling, and make `read` fail with Cancelled."""
+        self.failure = Cancelled("the stream was cancelled")
+        self._chunks.put(b"")
+        self.task.cancel()
 
     def read(self, size: int, /) -> bytes:
         """Return up to `size` bytes, waiting for at least one; b"" at the end of the stream."""
-        with self._changed:
-            while not self._chunks and not self._ended:
-                self._changed.wait()
-            if self._failure is not None:
-                raise self._failure
-            if not self._chunks:
-                return b""
-            chunk = self._chunks.popleft()
-            if len(chunk) > size:
-                self._chunks.appendleft(chunk[size:])
-                chunk = chunk[:size]
-            was_full = self._held_bytes >= HELD_BYTES
-            self._held_bytes -= len(chunk)
-            if was_full and self._held_bytes < HELD_BYTES:
-                self._loop.call_soon_threadsafe(self._room.set)
-        return chunk
+        while (chunk := self._rest or self._chunks.get()) is None:
+            self._loop.call_soon_threadsafe(self._room.release)
+        if not chunk:
+            self._chunks.put(chunk)  # for the next call
+        if self.failure is not None:
+            raise self.failure
+        self._rest = chunk[size:]
+        return chunk[:size]
 
 
 async def stream_to_thread(
@@ -201,46 +207,17 @@ async def stream_to_thread(
     and its failure is what is raised: a damaged archive is only how a broken stream looks. When
     cancelled, the reader gets Cancelled, and its end is awaited.
     """
-    incoming = _Incoming()
-    failures: list[Exception] = []
-
-    async def pump() -> None:
-        try:
-            async for chunk in source:
-                if chunk and not await incoming.put(chunk):
-                    break
-        except asyncio.CancelledError:
-            incoming.end(Cancelled("the stream was cancelled"))
-            raise
-        except Exception as error:  # noqa: BLE001 - raised again below, by whoever waits
-            failures.append(error)
-            incoming.end(error)
-        else:
-            incoming.end()
-        finally:
-            if isinstance(source, AsyncGenerator):
-                await source.aclose()
-
-    pumping = asyncio.create_task(pump())
-    reading = asyncio.ensure_future(run_in_own_thread(read, incoming))
+    file = source if isinstance(source, ThreadInlet) and source.open() else _Incoming(source)
+    thread = asyncio.ensure_future(run_in_own_thread(read, file))
+    if isinstance(file, ThreadInlet):  # not in the `finally`: a second cancellation cuts that short
+        thread.add_done_callback(lambda _: file.close())
     try:
-        return await asyncio.shield(reading)
-    except asyncio.CancelledError:
-        await _cancel_and_wait(pumping)
-        await asyncio.wait([reading])
-        if not reading.cancelled():
-            reading.exception()
-        raise
+        return await asyncio.shield(thread)
     except Exception:
-        if failures:
-            raise failures[0] from None
+        if isinstance(file, _Incoming) and file.failure is not None:
+            raise file.failure from None
         raise
     finally:
-        incoming.abandon()
-        await _cancel_and_wait(pumping)
-
-
-async def _cancel_and_wait(task: asyncio.Task[None]) -> None:
-    if not task.done():
-        task.cancel()
-    await asyncio.wait([task])
+        file.interrupt()
+        tasks = [file.task] if isinstance(file, _Incoming) else []
+        await asyncio.gather(thread, *tasks, return_exceptions=True)

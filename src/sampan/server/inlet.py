@@ -1,0 +1,105 @@
+"""Let the thread that unpacks an upload read it from the client's socket.
+
+    client --chunked--> socket --> SocketInlet --read--> thread
+
+The gate keeps such a body from aiohttp's parser, which would add a third to the daemon's work. The
+parser gets what the thread leaves: the last chunk's line, or all that follows a failure.
+"""
+
+import asyncio
+import os
+import re
+import select
+import socket
+
+from aiohttp import StreamReader
+
+from sampan.errors import Cancelled, InvalidArgument
+from sampan.lib.concurrency.thread_streams import CHUNK_BYTES, ThreadInlet
+from sampan.server.connection import ClientConnection
+
+_BETWEEN_CHUNKS = re.compile(rb"\r\n([0-9a-fA-F]{1,16})[ \t]*(?:;[^\r\n]*)?\r\n")
+_LONGEST_LINE_BYTES = 8 << 10
+
+
+class SocketInlet(ThreadInlet):
+    """The body of one request, for the event loop as an iterator or for a thread as a file."""
+
+    _socket: socket.socket  # set by `open`
+    _wake = -1  # an eventfd, while open
+
+    def __init__(self, content: StreamReader, connection: ClientConnection) -> None:
+        self._content = content
+        self._connection = connection
+        self._loop = asyncio.get_running_loop()
+        self._data = b"\r\n"  # so that the first chunk begins like the others
+        self._poll = select.poll()
+        self._at = 0
+        self._left = 0  # of the present chunk
+        self._has_ended = False
+
+    async def __anext__(self) -> bytes:
+        self._connection.parse_upload()
+        if chunk := await self._content.readany():
+            return chunk
+        raise StopAsyncIteration
+
+    def open(self) -> bool:
+        """Take the socket from the event loop; return False if the parser has the body."""
+        if not self._connection.is_holding_upload:
+            return False
+        self._socket, early = self._connection.lend_upload()
+        self._data += early
+        self._wake = os.eventfd(0)
+        for descriptor in (self._socket, self._wake):
+            self._poll.register(descriptor, select.POLLIN)
+        self._connection.gone.add_done_callback(lambda _: self.interrupt())
+        return True
+
+    def read(self, size: int, /) -> bytes:
+        """Return up to `size` bytes, waiting for at least one; b"" at the end of the body."""
+        pieces = []
+        while size and not self._has_ended:
+            if self._left and self._at < len(self._data):
+                piece = memoryview(self._data)[self._at : self._at + min(self._left, size)]
+                pieces.append(piece)
+                self._at += len(piece)
+                self._left -= len(piece)
+                size -= len(piece)
+            elif line := _BETWEEN_CHUNKS.match(self._data, self._at):
+                self._left = int(line[1], 16)
+                if self._left:
+                    self._at = line.end()
+                else:  # the loop must notice again when the client leaves
+                    self._has_ended = True
+                    self._loop.call_soon_threadsafe(self.close)
+            elif not self._receive(may_wait=not pieces):
+                break
+        return b"".join(pieces)
+
+    def _receive(self, *, may_wait: bool) -> bool:
+        """Receive more behind an incomplete line, if any; return False if nothing has come."""
+        rest = self._data[self._at :]
+        if rest.find(b"\n", 2) >= 0 or len(rest) > _LONGEST_LINE_BYTES:
+            raise InvalidArgument("malformed chunked encoding")
+        ready = self._connection.wait_in_thread(self._poll, None if may_wait else 0)
+        if self._wake in ready:
+            raise Cancelled("the stream was cancelled")
+        if ready:
+            data = self._socket.recv(CHUNK_BYTES)
+            if not data:
+                raise ConnectionResetError("client went away")
+            self._data, self._at = rest + data, 0
+        return bool(ready)
+
+    def interrupt(self) -> None:
+        if self._wake >= 0:
+            os.eventfd_write(self._wake, 1)
+
+    def close(self) -> None:
+        """Let the parser go on where the thread has stopped, in a chunk made up for that."""
+        if self._wake >= 0:
+            os.close(self._wake)
+            self._wake = -1
+            self._socket.close()
+            self._connection.parse_upload(b"%x\r\n " % (self._left + 1) + self._data[self._at :])
