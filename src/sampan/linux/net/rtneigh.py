@@ -33,7 +33,7 @@ _IFLA_LINKINFO, _INFO_DATA = 18, 2
 _VXLAN_ID, _VXLAN_LOCAL, _VXLAN_LEARNING, _VXLAN_PROXY, _VXLAN_PORT = 1, 4, 7, 11, 15
 _NDA_DST, _NDA_LLADDR = 1, 2
 _NUD_PERMANENT = 0x80
-_NTF_SELF = 0x02
+_NTF_SELF, _NTF_MASTER = 0x02, 0x04
 _IFINFO = struct.Struct("=BxHiII")
 _NDMSG = struct.Struct("=BxHiHBB")
 
@@ -93,6 +93,12 @@ def set_tunnel(index: int, mac: str, end: str) -> Request:
 def drop_tunnel(index: int, mac: str, end: str) -> Request:
     """Build the request that deletes the VXLAN forwarding entry from `mac` to the host `end`."""
     return Request(_DELNEIGH, ACK, _pack_entry(_AF_BRIDGE, index, _NTF_SELF, end, mac))
+
+
+def drop_learnt(index: int, mac: str) -> Request:
+    """Return the request that makes a bridge forget that `mac` is behind its port `index`."""
+    body = _NDMSG.pack(_AF_BRIDGE, 0, index, 0, _NTF_MASTER, 0)
+    return Request(_DELNEIGH, ACK, body + attr(_NDA_LLADDR, pack_mac(mac)))
 
 
 def _dump(netlink: Netlink, family: int, index: int) -> Iterator[tuple[str, str]]:

@@ -197,6 +197,8 @@ def sync_peers(
     drops = [
         *(rtneigh.drop_neighbour(index, address) for address in known.macs.keys() - macs),
         *(rtneigh.drop_tunnel(index, mac, known.ends[mac]) for mac in known.ends.keys() - ends),
+        # if the address comes to this node, the bridge would drop its frames for five minutes
+        *(rtneigh.drop_learnt(index, mac) for mac in known.ends.keys() - ends),
     ]
     sets = [
         # the way first: who is told the MAC may use it at once

@@ -57,6 +57,25 @@ async def test_containers_on_two_hosts_reach_each_other_both_ways(front):
         assert inside.get_link("eth0").mtu == 1450
 
 
+async def test_an_address_that_has_moved_is_reached_without_its_announcement(swarm):
+    """A busy machine loses some: the bridge hasn't yet noticed that the port is up."""
+    near, far, _ = swarm.hosts
+    state = replace(swarm.front, options={"com.docker.network.advertise_addr_nmsgs": "0"})
+    await swarm.tell(state)
+    await near.run(WEB, WEB_ADDRESS)
+    await near.run(SHELL, SHELL_ADDRESS)
+    await far.run(FAR, FAR_ADDRESS)
+    far.listen(FAR)
+    near.connect(SHELL, FAR_ADDRESS)  # the far bridge learns that the shell is behind its tunnel
+    await near.service.leave(SHELL, "front")
+    *others, shell = state.peers
+    await swarm.tell(replace(state, peers=(*others, replace(shell, vtep=far.vtep))))
+    await far.run(SHELL, SHELL_ADDRESS)
+    server = far.listen(SHELL)
+    near.connect(WEB, SHELL_ADDRESS)
+    assert far.accept(server)[1][0] == WEB_ADDRESS
+
+
 async def test_a_datagram_of_full_size_crosses_and_a_bigger_one_in_pieces(front):
     near, far, _ = front.hosts
     receiver = far.socket_in(far.path(FAR), socket.SOCK_DGRAM)
