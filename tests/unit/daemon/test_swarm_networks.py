@@ -8,17 +8,13 @@ from sampan.wire.networks import IPAMView, NetworkCreate, NetworkView
 from unit.swarm.control.conftest import Manager
 
 
-def _shown(name, scope):
-    return NetworkView(Name=name, Id=name, Scope=scope, IPAM=IPAMView(), Created="", Driver="")
-
-
 class Local:
     """What a node has: a bridge of its own, and what is left of a network of the swarm."""
 
     async def list(self, _filters):
         return [
-            _shown("own", "local"),
-            _shown("old", "swarm"),
+            NetworkView(Name=name, Id=name, Scope=scope, IPAM=IPAMView(), Created="", Driver="")
+            for name, scope in (("own", "local"), ("old", "swarm"))
         ]
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import subprocess
 import sys
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -14,43 +15,8 @@ from sampan.wire.networks import NetworkCreate
 from sampan.wire.swarm_views import SwarmStanding
 
 
-class Api:
-    refreshed = 0
-
-    async def refresh(self):
-        self.refreshed += 1
-
-    def standing(self):
-        return SwarmStanding(LocalNodeState="active")
-
-
-class Swarming:
-    """What `make` gives; `local` networks become lists of two."""
-
-    def __init__(self):
-        self.api = Api()
-        self.system = None
-        self.closed = False
-
-    async def start(self, system):
-        self.system = system
-
-    async def close(self):
-        self.closed = True
-
-    def networks(self, _local):
-        return Networks("swarm")
-
-
-class Networks:
-    def __init__(self, name):
-        self.name = name
-
-    async def list(self, _filters):
-        return [self.name]
-
-    async def create(self, _request):
-        return self.name
+def make_networks(name):
+    return Mock(list=AsyncMock(return_value=[name]), create=AsyncMock(return_value=name))
 
 
 @pytest.fixture
@@ -61,7 +27,8 @@ def made():
 @pytest.fixture
 def seat(tmp_path, made):
     def make():
-        made.append(Swarming())
+        api = AsyncMock(standing=lambda: SwarmStanding(LocalNodeState="active"))
+        made.append(AsyncMock(api=api, networks=lambda _local: make_networks("swarm")))
         return made[-1]
 
     seat = SwarmSeat(tmp_path / "state.json", Workers(1), make)
@@ -72,7 +39,7 @@ def seat(tmp_path, made):
 async def test_networks_and_info_do_without_a_swarm(seat, made):
     await seat.start()
     await seat.refresh()
-    networks = seat.networks(Networks("own"))
+    networks = seat.networks(make_networks("own"))
     assert await networks.list(Filters()) == ["own"]
     assert await networks.create(NetworkCreate(Name="a", Driver="bridge")) == "own"
     assert seat.standing().LocalNodeState == "inactive"
@@ -82,12 +49,13 @@ async def test_networks_and_info_do_without_a_swarm(seat, made):
 
 async def test_what_only_a_swarm_can_answer_takes_the_seat_once(seat, made):
     await asyncio.gather(*(SwarmRouteBackend(seat).refresh() for _ in range(3)))
-    assert (len(made), made[0].api.refreshed, made[0].system) == (1, 3, "this engine")
+    assert (len(made), made[0].api.refresh.await_count) == (1, 3)
+    made[0].start.assert_awaited_once_with("this engine")
     assert seat.standing().LocalNodeState == "active"
-    networks = seat.networks(Networks("own"))
+    networks = seat.networks(make_networks("own"))
     assert await networks.create(NetworkCreate(Name="a", Driver="overlay")) == "swarm"
     await seat.close()
-    assert made[0].closed
+    made[0].close.assert_awaited_once()
 
 
 async def test_a_member_takes_its_seat_at_the_start(seat, made, tmp_path):

@@ -5,13 +5,8 @@ import ssl
 import pytest
 import trustme
 
-from sampan.daemon.tls import (
-    ApiExposed,
-    UnusableTls,
-    check_exposure,
-    list_warnings,
-    make_server_context,
-)
+from sampan.daemon import tls
+from sampan.daemon.tls import ApiExposed, UnusableTls, check_exposure, make_server_context
 from sampan.errors import InvalidArgument
 
 
@@ -30,9 +25,8 @@ def files(tmp_path):
 )
 def test_plain_tcp_that_others_can_reach_is_refused(configured, host):
     config = configured({}, "-H", f"tcp://{host}")
-    with pytest.raises(
-        ApiExposed, match=r"without TLS: everyone .* root .*--tlsverify.*--tls=false"
-    ):
+    advice = "without TLS: everyone .* root .*--tlsverify.*--tls=false"
+    with pytest.raises(ApiExposed, match=advice):
         check_exposure(config)
 
 
@@ -74,12 +68,8 @@ def test_no_context_unless_tls_is_asked_for(configured):
 
 def test_certificates_are_looked_for_where_docker_keeps_them(configured, files, monkeypatch):
     monkeypatch.setenv("DOCKER_CERT_PATH", str(files))
-    verifying = make_server_context(configured({}, "--tlsverify"))
-    assert verifying is not None
-    assert verifying.verify_mode == ssl.CERT_REQUIRED
-    encrypting = make_server_context(configured({}, "--tls"))
-    assert encrypting is not None
-    assert encrypting.verify_mode == ssl.CERT_NONE
+    assert make_server_context(configured({}, "--tlsverify")).verify_mode == ssl.CERT_REQUIRED
+    assert make_server_context(configured({}, "--tls")).verify_mode == ssl.CERT_NONE
 
 
 def test_missing_and_garbled_files_are_named(configured, files):
@@ -95,8 +85,8 @@ def test_missing_and_garbled_files_are_named(configured, files):
 
 
 def test_unprotected_sockets_are_reported(configured):
-    (found,) = list_warnings(configured({}, "-H", "tcp://127.0.0.1:1", "-H", "unix:///x"))
+    (found,) = tls.list_warnings(configured({}, "-H", "tcp://127.0.0.1:1", "-H", "unix:///x"))
     assert "http://127.0.0.1:1 without encryption" in found
-    (found,) = list_warnings(configured({}, "-H", "tcp://127.0.0.1:1", "--tls"))
+    (found,) = tls.list_warnings(configured({}, "-H", "tcp://127.0.0.1:1", "--tls"))
     assert "https://127.0.0.1:1 without client certificates" in found
-    assert list_warnings(configured({}, "-H", "tcp://127.0.0.1:1", "--tlsverify")) == ()
+    assert tls.list_warnings(configured({}, "-H", "tcp://127.0.0.1:1", "--tlsverify")) == ()

@@ -67,7 +67,7 @@ def server(tmp_path):
     )
     found.brought = set()
     found.host = f"127.0.0.1:{found.server_port}"
-    threading.Thread(target=found.serve_forever, daemon=True).start()
+    threading.Thread(target=found.serve_forever, args=(0.01,), daemon=True).start()
     yield found
     found.shutdown()
     found.server_close()

@@ -1,4 +1,4 @@
-from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -6,89 +6,73 @@ from sampan.engine.events import EventLog
 from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, NotFound
 from sampan.lib.concurrency.workers import Workers
-from sampan.store.metadata import Database, Documents
+from sampan.store.metadata import Documents
 from sampan.volumes.store import VolumeStore
 from sampan.wire.filters import parse
 from sampan.wire.volumes import VolumeCreate
 
 
-class Users:
-    def __init__(self):
-        self.used: dict[str, list[str]] = {}
-
-    def volumes_in_use(self):
-        return self.used
-
-
-class Kit:
-    def __init__(self, root, database):
-        self.users = Users()
-        self.events = EventLog()
-        self.volumes = Volumes(
-            store=VolumeStore(documents=Documents(database, "volume"), root=root / "volumes"),
-            users=self.users,
-            events=self.events,
-            workers=Workers(),
-        )
-
-    def actions(self):
-        return [event.action for event in self.events.history(0)]
+@pytest.fixture
+def used():
+    """The containers of each volume."""
+    return {}
 
 
 @pytest.fixture
-def kit(tmp_path):
-    with closing(Database(tmp_path / "db")) as database:
-        yield Kit(tmp_path, database)
+def volumes(tmp_path, database, used):
+    store = VolumeStore(documents=Documents(database, "volume"), root=tmp_path / "volumes")
+    users = SimpleNamespace(volumes_in_use=lambda: used)
+    return Volumes(store=store, users=users, events=EventLog(), workers=Workers())
 
 
-async def test_create_is_told_once(kit):
+async def test_create_is_told_once(volumes):
     for _ in range(2):
-        view = await kit.volumes.create(VolumeCreate(Name="data", Labels={"a": "1"}))
+        view = await volumes.create(VolumeCreate(Name="data", Labels={"a": "1"}))
         assert (view.Name, view.Labels, view.Scope) == ("data", {"a": "1"}, "local")
-    assert kit.actions() == ["create"]
+    assert [event.action for event in volumes.events.history(0)] == ["create"]
 
 
-async def test_used_volumes_are_not_removed(kit):
-    await kit.volumes.create(VolumeCreate(Name="data"))
-    kit.users.used = {"data": ["c1"]}
+async def test_used_volumes_are_not_removed(volumes, used):
+    await volumes.create(VolumeCreate(Name="data"))
+    used["data"] = ["c1"]
     with pytest.raises(Conflict, match=r"remove data: volume is in use - \[c1\]"):
-        await kit.volumes.remove("data")
-    kit.users.used = {}
-    await kit.volumes.remove("data")
+        await volumes.remove("data")
+    used.clear()
+    await volumes.remove("data")
     with pytest.raises(NotFound):
-        await kit.volumes.remove("data")
-    await kit.volumes.remove("data", force=True)
+        await volumes.remove("data")
+    await volumes.remove("data", force=True)
 
 
-async def test_a_volume_stays_while_its_container_is_being_made(kit):
-    with kit.volumes.held("data"):
-        await kit.volumes.ensure("data")
+async def test_a_volume_stays_while_its_container_is_being_made(volumes):
+    with volumes.held("data"):
+        await volumes.ensure("data")
         with pytest.raises(Conflict, match="volume is in use"):
-            await kit.volumes.remove("data", force=True)
-        assert (await kit.volumes.prune(parse('{"all": ["1"]}'))).VolumesDeleted == []
-    await kit.volumes.remove("data")
+            await volumes.remove("data", force=True)
+        assert (await volumes.prune(parse('{"all": ["1"]}'))).VolumesDeleted == []
+    await volumes.remove("data")
 
 
-async def test_prune_takes_unused_anonymous_volumes_only(kit):
-    anonymous = await kit.volumes.create(VolumeCreate())
-    used = await kit.volumes.create(VolumeCreate())
-    await kit.volumes.create(VolumeCreate(Name="named"))
+async def test_prune_takes_unused_anonymous_volumes_only(volumes, used):
+    anonymous = await volumes.create(VolumeCreate())
+    busy = await volumes.create(VolumeCreate())
+    await volumes.create(VolumeCreate(Name="named"))
     share = {"type": "nfs", "device": ":/srv", "o": "addr=192.0.2.1"}
-    await kit.volumes.create(VolumeCreate(Name="share", DriverOpts=share))
-    kit.users.used = {used.Name: ["c1"]}
-    pruned = await kit.volumes.prune(parse(None))
+    await volumes.create(VolumeCreate(Name="share", DriverOpts=share))
+    used[busy.Name] = ["c1"]
+    pruned = await volumes.prune(parse(None))
     assert pruned.VolumesDeleted == [anonymous.Name]
-    pruned = await kit.volumes.prune(parse('{"all":["1"]}'))
+    pruned = await volumes.prune(parse('{"all":["1"]}'))
     assert pruned.VolumesDeleted == ["named"]
 
 
-async def test_list_filters(kit):
-    async def names(text: str) -> list[str]:
-        return [view.Name for view in (await kit.volumes.list(parse(text))).Volumes]
+async def test_list_filters(volumes, used):
+    async def names(text):
+        return [view.Name for view in (await volumes.list(parse(text))).Volumes]
 
-    await kit.volumes.create(VolumeCreate(Name="one", Labels={"k": "v"}))
-    await kit.volumes.create(VolumeCreate(Name="two"))
-    kit.users.used = {"two": ["c1"]}
+    await volumes.create(VolumeCreate(Name="one", Labels={"k": "v"}))
+    await volumes.create(VolumeCreate(Name="two"))
+    used["two"] = ["c1"]
     assert await names('{"label":["k=v"]}') == ["one"]
     assert await names('{"dangling":["true"]}') == ["one"]
     assert await names('{"dangling":["false"]}') == ["two"]

@@ -44,12 +44,8 @@ def test_a_folder_that_becomes_a_link_is_not_followed_out(trees, monkeypatch):
 
 def test_a_planted_link_is_not_written_through(trees, monkeypatch):
     source, target, outside = trees
-
-    meddle(
-        monkeypatch,
-        "folder/file",
-        lambda: (target / "folder/file").symlink_to(outside / "file"),
-    )
+    link = target / "folder/file"
+    meddle(monkeypatch, "folder/file", lambda: link.symlink_to(outside / "file"))
     copyup.copy_tree(source, target)
     assert (outside / "file").read_text() == "the host's"
     assert (target / "folder/file").read_text() == "from the image"

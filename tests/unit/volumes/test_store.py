@@ -121,21 +121,18 @@ def test_copy_up_keeps_owners_modes_links_and_fills_only_empty_volumes(store, tm
     assert not (target / "new").exists()
 
 
-def test_removal_is_not_stopped_by_depth(store):
+def test_removal_is_not_stopped_by_depth(store, monkeypatch):
     volume, _ = store.create("deep")
-    os.chdir(volume.mountpoint)
-    try:
-        for _ in range(3000):
-            os.mkdir("d")  # noqa: PTH102 - beyond the longest path
-            os.chdir("d")
-    finally:
-        os.chdir("/")
+    monkeypatch.chdir(volume.mountpoint)
+    for _ in range(1100):  # beyond the longest path and the limit of recursion
+        Path("deep").mkdir()
+        os.chdir("deep")
     store.remove("deep")
     assert not volume.mountpoint.parent.exists()
 
 
 def test_only_what_a_missing_container_left_is_swept(store, tmp_path):
-    def made(name: str | None = None, owner: str = "") -> str:
+    def made(name=None, owner=""):
         return store.create(name, owner=owner)[0].name
 
     half, living, shared = made(owner="gone"), made(owner="here"), made(owner="gone")
@@ -221,7 +218,7 @@ def test_a_share_stays_mounted_until_its_last_user_has_gone(store, mounted):
 def test_a_server_that_does_not_answer_holds_up_no_other_volume(store, monkeypatch):
     asked, answers = Event(), Event()
 
-    def mount(*_: object) -> None:
+    def mount(*_):
         asked.set()
         answers.wait()
 

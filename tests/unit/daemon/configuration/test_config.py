@@ -1,5 +1,6 @@
 """Flags, daemon.json, and what they may not say."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -59,14 +60,6 @@ def test_file_has_dockerds_keys(configured):
     assert config.max_concurrent_downloads == 5
 
 
-def test_unknown_keys_are_refused_by_name(configured):
-    with pytest.raises(InvalidArgument) as caught:
-        configured({"foo": 1, "bar": 2})
-    assert caught.value.message.endswith(
-        "the following directives don't match any configuration option: bar, foo"
-    )
-
-
 def test_a_setting_in_both_flag_and_file_is_refused_with_both_values(configured):
     with pytest.raises(InvalidArgument) as caught:
         configured({"hosts": ["unix:///x"], "debug": True}, "-D", "-H", "unix:///y")
@@ -87,6 +80,7 @@ def test_an_address_without_a_scheme_is_tcp(configured):
     [
         ("{", "unable to configure the Docker daemon with file"),
         ({"bridge": "br*"}, "invalid bridge name: br*"),
+        ({"foo": 1, "bar": 2}, "directives don't match any configuration option: bar, foo"),
         ({"bip": 5}, "bip must be of type text"),
         ({"hosts": "unix:///x"}, "hosts must be of type list"),
         ({"runtimes": {"x": {}}}, "runtimes must be"),
@@ -113,17 +107,13 @@ def test_an_address_without_a_scheme_is_tcp(configured):
         ('{"debug": true,\n}', "a comma after the last item: line"),
         ('{"dns": ["1.1.1.1", ]}', "a comma after the last item: line 1"),
         ('{\n  # "graph": "/x"\n}', "JSON has no comments: line 2 column 3"),
-        (
-            {"log-opts": {"a": "b", "x-verify": True}},
-            'log-opts: x-verify must be text, not true: write "true"',
-        ),
+        ({"log-opts": {"a": "b", "x": True}}, 'log-opts: x must be text, not true: write "true"'),
         ({"default-network-opts": {"bridge": {"mtu": 9}}}, 'mtu must be text, not 9: write "9"'),
     ],
 )
 def test_bad_values_are_refused(configured, content, text):
-    with pytest.raises(InvalidArgument) as caught:
+    with pytest.raises(InvalidArgument, match=re.escape(text)):
         configured(content)
-    assert text in caught.value.message
 
 
 @pytest.mark.parametrize(
@@ -131,6 +121,7 @@ def test_bad_values_are_refused(configured, content, text):
     [
         (["--nosuch"], "unknown flag: --nosuch"),
         (["-Z"], "unknown shorthand flag: 'Z' in -Z"),
+        (["--storage-drive", "overlay2"], "do you mean --storage-driver"),
         (["extra"], "accepts no arguments"),
         (["--host"], "flag needs an argument: --host"),
         (["--debug=maybe"], "invalid argument"),

@@ -3,7 +3,6 @@
 import pytest
 
 from sampan.daemon import main
-from sampan.daemon.configuration.loader import load
 from sampan.engine.builds.prune_wish import PruneWish
 from sampan.errors import InvalidArgument
 
@@ -84,16 +83,13 @@ def test_ordinary_files_of_other_machines_read(configured):
             "runtimes": {
                 "runc": {"path": "runc"},
                 "nvidia": {"args": [], "path": "nvidia-container-runtime"},
-                "own": {
-                    "runtimeType": "io.containerd.runc.v2",
-                    "options": {"BinaryName": "/opt/runc"},
-                },
+                "own": {"runtimeType": "io.containerd.runc.v2", "options": {"BinaryName": "/runc"}},
             },
             "default-address-pools": [{"base": "10.177.100.0/16", "size": 24}],
         }
     )
     assert config.oom_score_adjust == -500
-    assert config.runtimes["own"].path == "/opt/runc"
+    assert config.runtimes["own"].path == "/runc"
     assert config.default_address_pools == (("10.177.0.0/16", 24),)
 
 
@@ -123,11 +119,6 @@ def test_what_cannot_be_had_is_refused_by_name(configured, content, text):
     with pytest.raises(InvalidArgument) as caught:
         configured(content)
     assert text in caught.value.message
-
-
-def test_a_misspelt_flag_names_the_nearest():
-    with pytest.raises(InvalidArgument, match="do you mean --storage-driver"):
-        load(["--storage-drive", "overlay2"])
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le"])

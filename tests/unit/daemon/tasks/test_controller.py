@@ -1,11 +1,11 @@
 """Which containers are a swarm's: they are removed when it no longer knows their task. And when a
 task may begin."""
 
-import asyncio
 import os
 import subprocess
 import sys
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -13,6 +13,7 @@ from sampan.daemon.tasks import controller as task_controller
 from sampan.daemon.tasks.controller import ContainerController, PlaceMissing, get_task_id
 from sampan.daemon.tasks.file_renewal import list_stale
 from sampan.daemon.tasks.payloads import Payload, PayloadFiles
+from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.swarm.agent.dependencies import Dependencies
 from sampan.swarm.model import Task, TaskAttachment
@@ -35,76 +36,41 @@ def test_an_image_can_not_pass_for_a_task():
     assert get_task_id(replace(made, name="other", asked_labels=tuple(LABELS))) == ""
 
 
-class Network:
-    """Knows the network, and says which addresses are in it."""
-
-    def __init__(self):
-        self.addresses = set()
-
-    async def get(self, network_id):
-        return network_id
-
-    async def has_place(self, network_id, address):
-        return (network_id, address) in self.addresses
-
-
-def test_a_task_waits_for_its_address_instead_of_failing():
+async def test_a_task_waits_for_its_address_instead_of_failing():
     """A stack that is deployed at once after its removal: its networks are told a moment late."""
-    network = Network()
+    network = AsyncMock(has_place=AsyncMock(return_value=False))
     place = TaskAttachment(network_id="n1", addresses=("10.0.1.5/24", "fd00::5/64"))
-    controller = ContainerController(
-        SimpleNamespace(network=network),
-        Task(id="t1", spec=TaskSpec(), networks=(place,)),
-        None,
-        Dependencies(),
-    )
+    task = Task(id="t1", spec=TaskSpec(), networks=(place,))
+    controller = ContainerController(SimpleNamespace(network=network), task, None, Dependencies())
     with pytest.raises(PlaceMissing):
-        asyncio.run(controller._check_networks())
-    network.addresses.add(("n1", "10.0.1.5"))
-    asyncio.run(controller._check_networks())
+        await controller._check_networks()
+    network.has_place.side_effect = lambda *asked: asked == ("n1", "10.0.1.5")
+    await controller._check_networks()
 
 
 class Killed(BaseException):
     """The daemon is, at that line."""
 
 
-def test_a_signal_is_sent_though_the_daemon_was_killed_before(tmp_path, monkeypatch):
-    files, sent, changed = PayloadFiles(tmp_path), [], [0]
-    monkeypatch.setattr(files, "_ensure_mounted", lambda: None)
-
-    async def run(work, *arguments):
-        return work(*arguments)
-
-    async def kill(_, name):
-        if not sent:
-            sent.append("")
-            raise Killed
-        sent.append(name)
-
-    def replace_files(_pid, _files):
-        changed.clear()
-
-    monkeypatch.setattr(task_controller, "list_stale", lambda _pid, _found: list(changed))
-    monkeypatch.setattr(task_controller, "replace_files", replace_files)
+async def test_a_signal_is_sent_though_the_daemon_was_killed_before(tmp_path, monkeypatch):
+    engine, changed = Mock(files=PayloadFiles(tmp_path), workers=Workers()), [0]
+    kill = engine.lifecycle.stopper.kill = AsyncMock(side_effect=[Killed, None])
     payload = Payload("/run/secrets/a", b"new", os.getuid(), os.getgid(), 0o400, signal="HUP")
-    engine = SimpleNamespace(
-        files=files,
-        workers=SimpleNamespace(run=run),
-        lifecycle=SimpleNamespace(stopper=SimpleNamespace(kill=kill)),
-    )
     running = SimpleNamespace(id="c1", state=SimpleNamespace(running=True, pid=1))
+    monkeypatch.setattr(engine.files, "_ensure_mounted", lambda: None)
+    monkeypatch.setattr(task_controller, "list_stale", lambda _pid, _found: list(changed))
+    monkeypatch.setattr(task_controller, "replace_files", lambda _pid, _files: changed.clear())
+    monkeypatch.setattr(ContainerController, "_find", lambda _: running)
+    monkeypatch.setattr(ContainerController, "_render_files", lambda _: [payload])
 
     def renew():
-        controller = ContainerController(engine, Task(id="t1", spec=TaskSpec()), None, None)
-        monkeypatch.setattr(ContainerController, "_find", lambda _: running)
-        monkeypatch.setattr(ContainerController, "_render_files", lambda _: [payload])
-        asyncio.run(controller.renew())
+        return ContainerController(engine, Task(id="t1", spec=TaskSpec()), None, None).renew()
 
     with pytest.raises(Killed):
-        renew()
-    renew()
-    renew()
-    assert sent == ["", "HUP"]
+        await renew()
+    await renew()
+    await renew()
+    assert [call.args for call in kill.await_args_list] == [("c1", "HUP")] * 2
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="another process's mounts need root")

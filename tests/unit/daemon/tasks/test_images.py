@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -47,16 +48,9 @@ def test_the_first_manager_that_has_it_whole_is_enough():
     assert loader.loaded == [b"half", b"whole"]
 
 
-def test_a_node_gets_the_images_of_its_own_tasks_only():
-    async def scenario():
-        store = MemoryStore()
-        await begin(store, task("t1"))
-        route = SharedImages(*[None] * 6).route_archives(store)
-
-        async def body(kind):
-            return ImageAsked(task="t1")
-
-        with pytest.raises(ObjectMissing):
-            await route.handler(SimpleNamespace(body=body, node_id="node2"))
-
-    asyncio.run(scenario())
+async def test_a_node_gets_the_images_of_its_own_tasks_only():
+    store = MemoryStore()
+    await begin(store, task("t1"))
+    call = SimpleNamespace(body=AsyncMock(return_value=ImageAsked(task="t1")), node_id="node2")
+    with pytest.raises(ObjectMissing):
+        await SharedImages(*[None] * 6).route_archives(store).handler(call)

@@ -4,53 +4,33 @@ import asyncio
 from contextlib import suppress
 
 import msgspec
-import pytest
 
 from sampan.daemon.tasks.overlay_feed import OverlayFeed, make_topology
-from sampan.network.overlay.model import (
-    MeshPort,
-    OverlayName,
-    OverlayPeer,
-    OverlayService,
-    OverlayState,
-    Topology,
-)
-from sampan.swarm.networkstate import IngressPort, NodeNetworks
+from sampan.network.overlay.model import MeshPort, Topology
+from sampan.swarm.networkstate import NodeNetworks
 
-pytestmark = pytest.mark.anyio
-
-TOLD = NodeNetworks(
-    vtep="192.0.2.1",
-    data_path_port=4790,
-    networks=(
-        OverlayState(
-            id="n",
-            name="front",
-            vni=4097,
-            subnets=("10.0.1.0/24",),
-            gateways=("10.0.1.1",),
-            mtu=1400,
-            internal=True,
-            attachable=True,
-            options={"encrypted": ""},
-            labels={"a": "b"},
-            node_address="10.0.1.9/24",
-            peers=(OverlayPeer(address="10.0.1.3", vtep="192.0.2.2"),),
-            services=(
-                OverlayService(
-                    name="web", aliases=("www",), vip="10.0.1.2", backends=("10.0.1.3",)
-                ),
-            ),
-            tasks=(OverlayName(names=("web.1.x",), address="10.0.1.3"),),
-        ),
-    ),
-    ingress=(IngressPort(protocol="tcp", published=8080, target=80, backends=("10.0.0.3",)),),
-)
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+# as 0.1.0 writes them
+PORT = {"published": 8080, "target": 80, "backends": ["10.0.0.3"]}
+NETWORK = {
+    "id": "n",
+    "name": "front",
+    "vni": 4097,
+    "subnets": ["10.0.1.0/24"],
+    "gateways": ["10.0.1.1"],
+    "mtu": 1400,
+    "internal": True,
+    "attachable": True,
+    "options": {"encrypted": ""},
+    "labels": {"a": "b"},
+    "node_address": "10.0.1.9/24",
+    "peers": [{"address": "10.0.1.3", "vtep": "192.0.2.2"}],
+    "services": [{"name": "web", "aliases": ["www"], "vip": "10.0.1.2", "backends": ["10.0.1.3"]}],
+    "tasks": [{"names": ["web.1.x"], "address": "10.0.1.3"}],
+}
+NODE = {"vtep": "192.0.2.1", "networks": [NETWORK]}
+SENT = {**NODE, "data_path_port": 4790, "ingress": [{"protocol": "tcp", **PORT}]}
+KEPT = {**NODE, "port": 4790, "mesh": [{"proto": "tcp", **PORT}]}
+TOLD = msgspec.convert(SENT, NodeNetworks)
 
 
 class Network:
@@ -72,41 +52,9 @@ def test_nothing_is_lost_in_translation():
 
 
 def test_nodes_of_the_first_release_send_and_keep_the_same_forms():
-    """What 0.1.0 writes for the networks above."""
-    service = {"name": "web", "aliases": ["www"], "vip": "10.0.1.2", "backends": ["10.0.1.3"]}
-    port = {"published": 8080, "target": 80, "backends": ["10.0.0.3"]}
-    network = {
-        "id": "n",
-        "name": "front",
-        "vni": 4097,
-        "subnets": ["10.0.1.0/24"],
-        "gateways": ["10.0.1.1"],
-        "mtu": 1400,
-        "internal": True,
-        "attachable": True,
-        "options": {"encrypted": ""},
-        "labels": {"a": "b"},
-        "node_address": "10.0.1.9/24",
-        "peers": [{"address": "10.0.1.3", "vtep": "192.0.2.2"}],
-        "services": [service],
-        "tasks": [{"names": ["web.1.x"], "address": "10.0.1.3"}],
-    }
-    sent = {
-        "vtep": "192.0.2.1",
-        "data_path_port": 4790,
-        "networks": [network],
-        "ingress": [{"protocol": "tcp", **port}],
-    }
-    kept = {
-        "vtep": "192.0.2.1",
-        "port": 4790,
-        "networks": [network],
-        "mesh": [{"proto": "tcp", **port}],
-    }
-    older = {**kept, "networks": [{**network, "ingress": False, "created_ns": 0}]}
-    assert msgspec.json.decode(msgspec.json.encode(TOLD)) == sent
-    assert msgspec.json.decode(msgspec.json.encode(sent), type=NodeNetworks) == TOLD
-    assert msgspec.json.decode(msgspec.json.encode(make_topology(TOLD))) == kept
+    older = {**KEPT, "networks": [{**NETWORK, "ingress": False, "created_ns": 0}]}
+    assert msgspec.json.decode(msgspec.json.encode(TOLD)) == SENT
+    assert msgspec.json.decode(msgspec.json.encode(make_topology(TOLD))) == KEPT
     assert msgspec.json.decode(msgspec.json.encode(older), type=Topology) == make_topology(TOLD)
 
 

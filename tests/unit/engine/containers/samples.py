@@ -1,19 +1,12 @@
 """Containers made of nothing but what a test says."""
 
-from sampan.engine.containers.record import Container, MountPoint, RunState
+from sampan.engine.containers.record import Container, RunState
 from sampan.lib.ids import ContainerId, random_id
 from sampan.oci.digest import Digest
 from sampan.wire.containers import ContainerConfig, HostSettings
 
 
-def container(
-    name: str = "box",
-    *,
-    state: RunState | None = None,
-    host: HostSettings | None = None,
-    mounts: tuple[MountPoint, ...] = (),
-    **config,
-) -> Container:
+def container(name="box", *, state=None, host=None, mounts=(), **config):
     identifier = ContainerId(random_id())
     settings = {"Image": "busybox", "Hostname": identifier[:12], "Cmd": ["sleep", "60"], **config}
     return Container(

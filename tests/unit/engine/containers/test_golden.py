@@ -8,13 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from sampan.engine.containers.record import (
-    Container,
-    Health,
-    MountPoint,
-    NetworkMembership,
-    RunState,
-)
+from sampan.engine.containers import record
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.views import parts as views
 from sampan.engine.containers.views.inspect import network_settings, state_view
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
@@ -45,28 +40,19 @@ def container_of(golden):
         config=convert(golden["Config"], ContainerConfig),
         host=convert(golden["HostConfig"], HostSettings),
         argv=(golden["Path"], *golden["Args"]),
-        state=RunState(
+        state=record.RunState(
             pid=state["Pid"],
             started_ns=gotime.parse_ns(state["StartedAt"]),
             finished_ns=gotime.parse_ns(state["FinishedAt"]),
             exit_code=state["ExitCode"],
-            health=Health() if "Health" in state else None,
+            health=record.Health() if "Health" in state else None,
         ),
         mounts=tuple(
-            MountPoint(
-                type=mount["Type"],
-                destination=mount["Destination"],
-                source=mount["Source"],
-                name=mount.get("Name", ""),
-                driver=mount.get("Driver", ""),
-                mode=mount["Mode"],
-                rw=mount["RW"],
-                propagation=mount["Propagation"],
-            )
+            record.MountPoint(**{key.lower(): value for key, value in mount.items()})
             for mount in golden["Mounts"]
         ),
         networks={
-            name: NetworkMembership(view["NetworkID"], _asked(view), _endpoint(name, view))
+            name: record.NetworkMembership(view["NetworkID"], _asked(view), _endpoint(name, view))
             for name, view in golden["NetworkSettings"]["Networks"].items()
         },
         ports=tuple(
@@ -115,22 +101,15 @@ def differences(golden, ours, path=""):
 
 
 @pytest.mark.parametrize("name", ["created", "running", "exited", "onun", "linker"])
-def test_state_config_and_mounts_are_a_real_engines(name):
+def test_state_config_mounts_and_networks_are_a_real_engines(name):
     golden = load(name)
     container = container_of(golden)
     assert differences(golden["State"], to_plain(state_view(container.state))) == []
     assert differences(golden["Config"], to_plain(container.config)) == []
     assert differences(golden["HostConfig"], to_plain(container.host)) == []
     assert differences(golden["Mounts"], to_plain(views.mount_views(container.mounts))) == []
-
-
-@pytest.mark.parametrize("name", ["created", "running", "exited", "onun", "linker"])
-def test_network_settings_are_a_real_engines(name):
-    golden = load(name)["NetworkSettings"]
-    ours = to_plain(network_settings(container_of(load(name))))
-    # ids and paths of sandboxes are our own
-    rest = [line for line in differences(golden, ours) if ".Sandbox" not in line]
-    assert rest == []
+    found = differences(golden["NetworkSettings"], to_plain(network_settings(container)))
+    assert [line for line in found if ".Sandbox" not in line] == []  # ids and paths are our own
 
 
 def test_rows_of_ps_are_a_real_engines():

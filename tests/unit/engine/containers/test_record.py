@@ -1,12 +1,5 @@
 from sampan.engine.containers import record
-from sampan.engine.containers.record import (
-    ContainerLink,
-    Health,
-    HealthResult,
-    MountPoint,
-    NetworkMembership,
-    RunState,
-)
+from sampan.engine.containers.record import Health, NetworkMembership, RunState
 from sampan.lib.dataclass import replace
 from sampan.network.model import PublishedPort, SandboxEndpoint
 from sampan.wire.containers import EndpointSettings, HostSettings, PortBinding
@@ -20,12 +13,12 @@ def full():
     return replace(
         container(host=host, Labels={"a": "b"}, Env=["X=1"]),
         state=RunState(
-            pid=7, started_ns=5, health=Health("healthy", 0, (HealthResult(1, 2, 0, "ok"),))
+            pid=7, started_ns=5, health=Health("healthy", 0, (record.HealthResult(1, 2, 0, "ok"),))
         ),
-        mounts=(MountPoint("tmpfs", "/t", options=("size=1",)),),
+        mounts=(record.MountPoint("tmpfs", "/t", options=("size=1",)),),
         networks={"bridge": NetworkMembership("n1", EndpointSettings(Aliases=["a"]), ENDPOINT)},
         ports=(PublishedPort("tcp", 80, "0.0.0.0", 8080),),
-        links=(ContainerLink(container().id, "db"),),
+        links=(record.ContainerLink(container().id, "db"),),
     )
 
 

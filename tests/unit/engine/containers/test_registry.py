@@ -1,26 +1,21 @@
 import asyncio
 from functools import partial
 from statistics import mode
+from unittest.mock import Mock
 
 import pytest
 
 from sampan.engine.containers import record
 from sampan.engine.containers.record import MountPoint
-from sampan.engine.containers.registry import (
-    AmbiguousId,
-    Busy,
-    ContainerNameTaken,
-    ContainerRegistry,
-    NoSuchContainer,
-)
+from sampan.engine.containers.registry import AmbiguousId, Busy, ContainerNameTaken, NoSuchContainer
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.store.metadata import Documents
 from unit.engine.containers.samples import container
 
 
-async def reopen(database):
-    registry = ContainerRegistry(documents=Documents(database, "container"), workers=Workers())
+async def reopen(first):
+    registry = type(first)(documents=first._documents, workers=Workers())
     await registry.load()
     return registry
 
@@ -56,30 +51,27 @@ async def test_a_name_has_one_holder_until_it_is_removed(registry):
     assert not registry.is_taken("box")
 
 
-async def test_committed_changes_survive_and_unsaved_ones_do_not(registry, database):
+async def test_committed_changes_survive_and_unsaved_ones_do_not(registry):
     one = await added(registry)
     await registry.update(one.id, partial(record.set_name, name="new"))
     await registry.update_unsaved(one.id, partial(record.set_paused, value=True))
     assert registry.get(one.id).state.paused
-    again = await reopen(database)
+    again = await reopen(registry)
     assert again.get(one.id).name == "new"
     assert not again.get(one.id).state.paused
 
 
-async def test_what_is_about_to_be_removed_is_saved_without_a_sync(registry, database, monkeypatch):
-    unsynced = []
-    put = Documents.put_unsynced
-    monkeypatch.setattr(
-        Documents, "put_unsynced", lambda *words: (unsynced.append(words[1]), put(*words))
-    )
+async def test_what_is_about_to_be_removed_is_saved_without_a_sync(registry, monkeypatch):
+    unsynced = Mock(wraps=registry._documents.put_unsynced)
+    monkeypatch.setattr(Documents, "put_unsynced", unsynced)
     one, other = await added(registry), await added(registry, "other")
     with registry.leaving(one.id):
         await registry.update(one.id, record.mark_stop_requested)
         await registry.update(other.id, record.mark_stop_requested)
     await registry.update(one.id, partial(record.set_name, name="new"))
-    again = (await reopen(database)).get(one.id)
+    again = (await reopen(registry)).get(one.id)
     assert (again.state.manually_stopped, again.name) == (True, "new")
-    assert unsynced == [one.id]
+    assert [call.args[0] for call in unsynced.call_args_list] == [one.id]
 
 
 async def test_concurrent_updates_do_not_lose_each_other(registry):
@@ -96,12 +88,12 @@ def _count(one, by):
     return replace(one, restart_count=one.restart_count + by)
 
 
-async def test_a_removed_container_can_not_be_changed(registry, database):
+async def test_a_removed_container_can_not_be_changed(registry):
     one = await added(registry)
     await registry.remove(one.id)
     with pytest.raises(NoSuchContainer):
         await registry.update(one.id, record.mark_stop_requested)
-    assert (await reopen(database)).list() == []
+    assert (await reopen(registry)).list() == []
 
 
 async def test_users_dont_wait_for_ever_behind_a_start_that_hangs(registry):

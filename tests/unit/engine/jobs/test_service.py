@@ -17,8 +17,10 @@ from sampan.errors import AlreadyExists, Conflict, Internal, InvalidArgument, No
 from sampan.lib.concurrency.clock import NANOS
 from sampan.rpc import jobs
 from sampan.rpc.jobs import JobChoice, JobSchedule, JobSpec, JobTrigger, RunChoice
-from sampan.store.metadata import Database, Documents
+from sampan.store.metadata import Documents
 from sampan.swarm.schedules import parse_schedule
+
+pytestmark = pytest.mark.anyio
 
 MINUTE = 60 * NANOS
 JOB = JobChoice("job")
@@ -123,28 +125,16 @@ class World:
 
 
 @pytest.fixture
-def documents(tmp_path):
-    database = Database(tmp_path / "db")
-    yield Documents(database, "jobs")
-    database.close()
+async def world(database):
+    world = World(Documents(database, "jobs"))
+    await world.restart()
+    yield world
+    await world.end()
 
 
-def in_world(test):
-    async def run(documents, case):
-        world = World(documents)
-        await world.restart()
-        try:
-            await test(world, *case)
-        finally:
-            await world.end()
-
-    return run if test.__code__.co_argcount > 1 else pytest.mark.parametrize("case", [()])(run)
-
-
-@pytest.mark.parametrize("case", [("forbid", [10, 40]), ("queue", [10, 20, 40])])
-@in_world
-async def test_a_fire_during_a_run_is_dropped_or_queued(world, concurrency, fires):
-    await world.add(every_ten_minutes(concurrency=concurrency))
+@pytest.mark.parametrize(("policy", "fires"), [("forbid", [10, 40]), ("queue", [10, 20, 40])])
+async def test_a_fire_during_a_run_is_dropped_or_queued(world, policy, fires):
+    await world.add(every_ten_minutes(concurrency=policy))
     for minute in (9, 10, 20, 35):
         await world.go_to(minute)
     await world.exit()
@@ -153,8 +143,7 @@ async def test_a_fire_during_a_run_is_dropped_or_queued(world, concurrency, fire
     assert await world.list_fires() == fires
 
 
-@pytest.mark.parametrize("case", [("", [10, 60]), ("skip", [60])])
-@in_world
+@pytest.mark.parametrize(("policy", "fires"), [("", [10, 60]), ("skip", [60])])
 async def test_fires_during_downtime_run_once_or_never(world, policy, fires):
     await world.add(every_ten_minutes(missed_fires=policy))
     await world.restart(55)
@@ -163,7 +152,6 @@ async def test_fires_during_downtime_run_once_or_never(world, policy, fires):
     assert await world.list_fires() == fires
 
 
-@in_world
 async def test_pausing_drops_a_queued_fire_and_resuming_makes_up_for_nothing(world):
     await world.add(every_ten_minutes(concurrency="queue"))
     await world.go_to(10)
@@ -176,14 +164,12 @@ async def test_pausing_drops_a_queued_fire_and_resuming_makes_up_for_nothing(wor
     assert (await world.jobs.inspect(JOB)).job.next_fire_at_nano == 50 * MINUTE
 
 
-@in_world
 async def test_a_rescheduled_run_replaces_the_next_fire(world):
     await world.add(every_ten_minutes())
     await world.run_once(0, reschedule=True)
     assert (await world.jobs.inspect(JOB)).job.next_fire_at_nano == 20 * MINUTE
 
 
-@in_world
 async def test_waiting_for_a_job_that_never_ran_ends_with_its_first_run(world):
     await world.add(every_ten_minutes())
     waiting = asyncio.ensure_future(world.jobs.wait(RunChoice("job", "latest")))
@@ -193,19 +179,16 @@ async def test_waiting_for_a_job_that_never_ran_ends_with_its_first_run(world):
     assert jobs.choose_exit_status((await waiting).run) == 3
 
 
-@in_world
 async def test_the_time_limit_counts_from_the_start_across_a_restart(world):
     await world.add(make_spec(timeout_seconds=600, remove_on_failure=True))
     await world.run_once()
     await world.restart(10)
     assert (await world.list_runs())[0].state == "running"
     await world.go_to(11)
-    assert [(one.state, one.container_gone) for one in await world.list_runs()] == [
-        ("timed_out", False)
-    ]
+    (run,) = await world.list_runs()
+    assert (run.state, run.container_gone) == ("timed_out", False)
 
 
-@in_world
 async def test_a_run_whose_container_never_started_fails_after_a_restart(world):
     await world.add(make_spec())
     world.start = lambda _name: asyncio.Event().wait()
@@ -214,14 +197,10 @@ async def test_a_run_whose_container_never_started_fails_after_a_restart(world):
         await world.run_once()
     await world.restart()
     (run,) = await world.list_runs()
-    assert (run.state, run.exit_code, list(world.containers)) == (
-        "failed",
-        None,
-        [run.container_id],
-    )
+    assert (run.state, run.exit_code) == ("failed", None)
+    assert list(world.containers) == [run.container_id]
 
 
-@in_world
 async def test_an_outcome_is_recorded_once_the_disk_has_room(world):
     await world.add(make_spec(remove_on_failure=True))
     await world.run_once()
@@ -233,7 +212,6 @@ async def test_an_outcome_is_recorded_once_the_disk_has_room(world):
     assert (run.state, run.exit_code.value, run.container_gone) == ("failed", 7, True)
 
 
-@in_world
 async def test_old_runs_are_deleted_with_their_containers_and_pages_say_so(world):
     await world.add(make_spec(run_history_limit=3))
     for _ in range(3):
@@ -248,9 +226,9 @@ async def test_old_runs_are_deleted_with_their_containers_and_pages_say_so(world
 
 
 @pytest.mark.parametrize(
-    "case", [("", ["succeeded", "cancelled"]), ("remove-finished", ["cancelled"]), ("remove", [])]
+    ("removal", "kept"),
+    [("", ["succeeded", "cancelled"]), ("remove-finished", ["cancelled"]), ("remove", [])],
 )
-@in_world
 async def test_removing_cancels_the_run_and_keeps_what_was_asked_for(world, removal, kept):
     job = (await world.add(make_spec())).job
     await world.run_once(0)
@@ -265,21 +243,19 @@ async def test_removing_cancels_the_run_and_keeps_what_was_asked_for(world, remo
     assert not world.containers
 
 
-@in_world
-async def test_only_so_many_removed_jobs_keep_their_runs(world):
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(store, "HISTORIES_KEPT", 2)
-        for minute in range(2, 8):
-            await world.jobs.create_and_run(jobs.NewJob("", make_spec()))
-            await world.go_to(minute)
-            assert not (await world.jobs.prune(jobs.JobPrune())).removed_job_ids
-            await world.exit()
-            assert (await world.jobs.prune(jobs.JobPrune())).removed_job_ids
+async def test_only_so_many_removed_jobs_keep_their_runs(world, monkeypatch):
+    monkeypatch.setattr(store, "HISTORIES_KEPT", 2)
+    for minute in range(2, 8):
+        await world.jobs.create_and_run(jobs.NewJob("", make_spec()))
+        await world.go_to(minute)
+        assert not (await world.jobs.prune(jobs.JobPrune())).removed_job_ids
+        await world.exit()
+        assert (await world.jobs.prune(jobs.JobPrune())).removed_job_ids
     assert len(world.containers) == len(world.documents.identifiers("run/")) == 3
 
 
 @pytest.mark.parametrize(
-    "case",
+    ("wanted", "names"),
     [
         ({"labels": ["a=1", "b"], "states": ["idle"]}, ["timed"]),
         ({"labels": ["a=2"]}, []),
@@ -287,7 +263,6 @@ async def test_only_so_many_removed_jobs_keep_their_runs(world):
         ({"paused": "false", "names": ["timed", "other"]}, ["timed"]),
     ],
 )
-@in_world
 async def test_jobs_are_filtered(world, wanted, names):
     await world.add(make_spec(labels={"a": "1"}))
     await world.add(make_spec(labels={"b": ""}, trigger=every_ten_minutes().trigger), "timed")
@@ -296,7 +271,6 @@ async def test_jobs_are_filtered(world, wanted, names):
     assert [job.name for job in found.jobs] == names
 
 
-@in_world
 async def test_creating_again_needs_a_spec_that_means_the_same(world):
     assert (await world.add(make_spec())).created
     same = JobSpec(b'{"Tty":false, "Image": "busybox"}', JobTrigger(manual=True), {}, 0)

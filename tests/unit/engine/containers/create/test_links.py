@@ -1,12 +1,7 @@
 import pytest
 
-from sampan.engine.containers.create.links import (
-    describe_link,
-    format_hosts_entry,
-    make_link_environment,
-    make_link_rules,
-    parse_link,
-)
+from sampan.engine.containers.create import links
+from sampan.engine.containers.create.links import make_link_environment, make_link_rules
 from sampan.engine.containers.record import NetworkMembership
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import replace
@@ -26,12 +21,12 @@ from unit.engine.containers.samples import container
     ],
 )
 def test_links_have_several_spellings(text, pair):
-    assert parse_link(text) == pair
+    assert links.parse_link(text) == pair
 
 
 def test_what_is_no_link_is_refused():
     with pytest.raises(InvalidArgument, match="bad format for links: a:b:c"):
-        parse_link("a:b:c")
+        links.parse_link("a:b:c")
 
 
 def test_the_whole_environment_and_a_block_per_port_are_copied():
@@ -54,12 +49,12 @@ def test_the_whole_environment_and_a_block_per_port_are_copied():
 
 def test_an_alias_that_is_the_name_prints_once():
     target = container(name="db")
-    assert format_hosts_entry(target, "db") == f"db {target.config.Hostname}"
-    assert format_hosts_entry(target, "x") == f"x {target.config.Hostname} db"
+    assert links.format_hosts_entry(target, "db") == f"db {target.config.Hostname}"
+    assert links.format_hosts_entry(target, "x") == f"x {target.config.Hostname} db"
 
 
 def test_inspect_shows_the_long_form():
-    assert describe_link(container(name="web"), container(name="db1"), "db") == "/db1:/web/db"
+    assert links.describe_link(container(name="web"), container(name="db1"), "db") == "/db1:/web/db"
 
 
 def on_bridge(one, address):

@@ -1,20 +1,11 @@
 import pytest
 
-from sampan.engine.containers.create.mounts import (
-    parse_bind,
-    parse_tmpfs_options,
-    plan_mount,
-    plan_mounts,
-)
+from sampan.engine.containers.create import mounts
+from sampan.engine.containers.create.mounts import parse_bind, plan_mount
 from sampan.engine.containers.record import MountPoint
 from sampan.errors import InvalidArgument
 from sampan.wire.codec import convert
-from sampan.wire.containers import (
-    ContainerConfig,
-    HostSettings,
-    Mount,
-    MountTmpfsOptions,
-)
+from sampan.wire.containers import ContainerConfig, HostSettings, Mount, MountTmpfsOptions
 
 
 def test_binds_and_named_and_anonymous_volumes():
@@ -53,9 +44,8 @@ FORCED = {"ReadOnlyForceRecursive": True}
 
 
 def mount(kind, **members):
-    return convert(
-        {"Type": kind, "Source": "/t", "Target": "/a", "ReadOnly": True} | members, Mount
-    )
+    usual = {"Type": kind, "Source": "/t", "Target": "/a", "ReadOnly": True}
+    return convert(usual | members, Mount)
 
 
 @pytest.mark.parametrize(
@@ -93,11 +83,11 @@ def test_tmpfs_mounts_keep_docker_s_options():
     options = MountTmpfsOptions(SizeBytes=1 << 20, Mode=0o1770)
     point = plan_mount(Mount(Type="tmpfs", Target="/t", TmpfsOptions=options)).point
     assert point.options == ("nosuid", "nodev", "noexec", "mode=1770", "size=1048576")
-    assert parse_tmpfs_options("size=2m") == ("nosuid", "nodev", "noexec", "size=2m")
+    assert mounts.parse_tmpfs_options("size=2m") == ("nosuid", "nodev", "noexec", "size=2m")
 
 
 def test_a_default_of_tmpfs_goes_when_its_opposite_is_asked_for():
-    assert parse_tmpfs_options("size=2m,exec") == ("nosuid", "nodev", "size=2m", "exec")
+    assert mounts.parse_tmpfs_options("size=2m,exec") == ("nosuid", "nodev", "size=2m", "exec")
     options = MountTmpfsOptions(Options=[["exec"]])
     point = plan_mount(Mount(Type="tmpfs", Target="/t", TmpfsOptions=options)).point
     assert point.options == ("nosuid", "nodev", "exec")
@@ -105,7 +95,7 @@ def test_a_default_of_tmpfs_goes_when_its_opposite_is_asked_for():
 
 def plan(volumes_from=(), volumes=None, **settings):
     host = HostSettings(VolumesFrom=list(volumes_from), **settings)
-    planned = plan_mounts(ContainerConfig(Volumes=volumes), host, lambda _: DONOR)
+    planned = mounts.plan_mounts(ContainerConfig(Volumes=volumes), host, lambda _: DONOR)
     return {one.point.destination: one.point for one in planned}
 
 

@@ -22,9 +22,4 @@ def test_random_names_are_an_adjective_and_a_surname():
 
 def test_a_free_name_is_found_even_when_all_are_taken():
     tried = []
-
-    def taken(name):
-        tried.append(name)
-        return True
-
-    assert random_name(taken) not in tried
+    assert random_name(lambda name: tried.append(name) or True) not in tried

@@ -1,18 +1,13 @@
 import pytest
 
-from sampan.engine.containers.create.ports import (
-    describe_bindings,
-    list_exposed,
-    list_port_requests,
-    parse_port,
-)
+from sampan.engine.containers.create import ports
 from sampan.errors import InvalidArgument
 from sampan.network.model import PortRequest, PublishedPort
 from sampan.wire.containers import ContainerConfig, HostSettings, PortBinding
 
 
 def requests(config=None, **host):
-    return list(list_port_requests(config or ContainerConfig(), HostSettings(**host)))
+    return list(ports.list_port_requests(config or ContainerConfig(), HostSettings(**host)))
 
 
 def test_bindings_become_requests():
@@ -38,11 +33,11 @@ def test_publish_all_takes_every_exposed_port_once():
 @pytest.mark.parametrize("text", ["zz", "70000", "9-1", "-1", "80/xxx", ""])
 def test_what_is_no_port_is_refused(text):
     with pytest.raises(InvalidArgument):
-        parse_port(text)
+        ports.parse_port(text)
 
 
 def test_unpublished_ports_show_as_null():
     config = ContainerConfig(ExposedPorts={"80/tcp": {}, "odd": {}})
-    declared = list_exposed(config, HostSettings(PortBindings={"90/udp": []}))
-    view = describe_bindings((PublishedPort("udp", 90, "0.0.0.0", 90),), declared)
+    declared = ports.list_exposed(config, HostSettings(PortBindings={"90/udp": []}))
+    view = ports.describe_bindings((PublishedPort("udp", 90, "0.0.0.0", 90),), declared)
     assert view == {"80/tcp": None, "90/udp": [PortBinding(HostIp="0.0.0.0", HostPort="90")]}

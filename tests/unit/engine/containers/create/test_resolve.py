@@ -1,13 +1,7 @@
 import pytest
 
 from sampan.engine.containers.create import resolve
-from sampan.engine.containers.create.resolve import (
-    Defaults,
-    complete_host,
-    merge_config,
-    read_host_settings,
-    tidy_path,
-)
+from sampan.engine.containers.create.resolve import Defaults, complete_host, merge_config
 from sampan.errors import InvalidArgument
 from sampan.oci.image_config import HealthSpec, ImageRunConfig
 from sampan.wire.containers import CreateRequest, HealthConfig, HostSettings, LogSettings
@@ -34,7 +28,7 @@ def merged(**asked):
     ("text", "path"), [("/tmp/", "/tmp"), ("//a/./b", "/a/b"), ("/", "/"), ("", "")]
 )
 def test_a_working_directory_is_tidied(text, path):
-    assert tidy_path(text) == path
+    assert resolve.tidy_path(text) == path
 
 
 def test_what_is_not_asked_comes_from_the_image():
@@ -115,6 +109,6 @@ def test_unconfined_containers_have_no_masks():
 
 
 def test_runtime_outside_of_host_config_counts_unless_there_is_one_within():
-    assert read_host_settings(CreateRequest(Runtime="runc")).Runtime == "runc"
+    assert resolve.read_host_settings(CreateRequest(Runtime="runc")).Runtime == "runc"
     both = CreateRequest(Runtime="runc", HostConfig=HostSettings(Runtime="crun"))
-    assert read_host_settings(both).Runtime == "crun"
+    assert resolve.read_host_settings(both).Runtime == "crun"

@@ -2,21 +2,16 @@ import pytest
 
 from sampan.engine.containers.create.validate import check_extra_host, check_request
 from sampan.errors import InvalidArgument
-from sampan.wire.containers import (
-    CreateRequest,
-    DeviceRequest,
-    EndpointAddressing,
-    EndpointSettings,
-    HealthConfig,
-    HostSettings,
-    NetworkingRequest,
-    PortBinding,
-    RestartSettings,
-)
+from sampan.wire.codec import convert
+from sampan.wire.containers import CreateRequest
+
+PUBLISHED = {"PortBindings": {"80/tcp": [{"HostPort": "1"}]}}
+ALWAYS = {"RestartPolicy": {"Name": "always"}}
+SHARING = {"NetworkMode": "container:x"}
 
 
 def request(*, host=None, **config):
-    return CreateRequest(Image="busybox", HostConfig=HostSettings(**(host or {})), **config)
+    return convert({"Image": "busybox", "HostConfig": host or {}, **config}, CreateRequest)
 
 
 # (members of Config, members of HostConfig, part of dockerd's message)
@@ -26,29 +21,25 @@ REFUSED = [
     ({"Env": [""]}, {}, "invalid environment variable: "),
     ({"StopSignal": "FOO"}, {}, "(?i)invalid signal: FOO"),
     ({"MacAddress": "zz"}, {}, "invalid MAC address"),
-    ({"Healthcheck": HealthConfig(Test=["CMD", "x"], Interval=5)}, {}, "Interval in Healthcheck"),
-    ({"Healthcheck": HealthConfig(Test=["CMD", "x"], Retries=-5)}, {}, "Retries in Healthcheck"),
-    ({}, {"RestartPolicy": RestartSettings(Name="zz")}, "invalid restart policy"),
-    (
-        {},
-        {"AutoRemove": True, "RestartPolicy": RestartSettings(Name="always")},
-        "can't create 'AutoRemove' container with restart policy",
-    ),
+    ({"Healthcheck": {"Test": ["CMD", "x"], "Interval": 5}}, {}, "Interval in Healthcheck"),
+    ({"Healthcheck": {"Test": ["CMD", "x"], "Retries": -5}}, {}, "Retries in Healthcheck"),
+    ({}, {"RestartPolicy": {"Name": "zz"}}, "invalid restart policy"),
+    ({}, {"AutoRemove": True, **ALWAYS}, "can't create 'AutoRemove' container with restart policy"),
     ({}, {"Isolation": "hyperv"}, 'invalid isolation "hyperv" on linux'),
     (
         {},
-        {"DeviceRequests": [DeviceRequest(Count=-1, Capabilities=[["tpu"]])]},
+        {"DeviceRequests": [{"Count": -1, "Capabilities": [["tpu"]]}]},
         r'could not select device driver "" with capabilities: \[\[tpu\]\]',
     ),
-    ({}, {"DeviceRequests": [DeviceRequest(Driver="cdi", Count=1)]}, "unexpected count"),
-    ({}, {"DeviceRequests": [DeviceRequest(Count=1, DeviceIDs=["0"])]}, "both Count and DeviceIDs"),
+    ({}, {"DeviceRequests": [{"Driver": "cdi", "Count": 1}]}, "unexpected count"),
+    ({}, {"DeviceRequests": [{"Count": 1, "DeviceIDs": ["0"]}]}, "both Count and DeviceIDs"),
     ({}, {"Umask": 0o1000}, "invalid umask"),
     ({"Hostname": "h" * 65}, {}, "too long"),
     ({}, {"ExtraHosts": ["bad"]}, 'bad format for add-host: "bad"'),
     ({}, {"ExtraHosts": ["a:zzz"]}, 'invalid IP address in add-host: "zzz"'),
-    ({}, {"PortBindings": {"zz": [PortBinding(HostPort="1")]}}, "invalid port specification"),
-    ({}, {"PortBindings": {"0/tcp": [PortBinding(HostPort="1")]}}, "invalid port specification"),
-    ({}, {"PortBindings": {"80/tcp": [PortBinding(HostPort="zz")]}}, 'specification: "zz"'),
+    ({}, {"PortBindings": {"zz": [{"HostPort": "1"}]}}, "invalid port specification"),
+    ({}, {"PortBindings": {"0/tcp": [{"HostPort": "1"}]}}, "invalid port specification"),
+    ({}, {"PortBindings": {"80/tcp": [{"HostPort": "zz"}]}}, 'specification: "zz"'),
     ({}, {"PortBindings": {"80/xxx": []}}, "invalid proto: xxx"),
     ({}, {"CgroupnsMode": "zz"}, "invalid cgroup namespace mode: zz"),
     ({}, {"OomScoreAdj": 5000}, "range for oom score adj"),
@@ -65,16 +56,8 @@ REFUSED = [
     ({"Hostname": "h"}, {"NetworkMode": "container:x"}, "hostname and the network mode"),
     ({}, {"NetworkMode": "container:x", "Dns": ["1.1.1.1"]}, "dns and the network mode"),
     ({}, {"NetworkMode": "host", "Links": ["a:b"]}, "host type network"),
-    (
-        {},
-        {"NetworkMode": "container:x", "PortBindings": {"80/tcp": [PortBinding(HostPort="1")]}},
-        "conflicting options: port publishing and the container type network mode",
-    ),
-    (
-        {"ExposedPorts": {"80/tcp": {}}},
-        {"NetworkMode": "container:x"},
-        "port exposing and the container type network mode",
-    ),
+    ({}, SHARING | PUBLISHED, "conflicting options: port publishing and the container type"),
+    ({"ExposedPorts": {"80/tcp": {}}}, SHARING, "port exposing and the container type network"),
 ]
 
 
@@ -90,25 +73,18 @@ def test_an_empty_body_is_refused():
 
 
 def test_addresses_must_be_addresses():
-    settings = EndpointSettings(IPAMConfig=EndpointAddressing(IPv4Address="zz"))
-    networking = NetworkingRequest(EndpointsConfig={"net": settings})
+    networking = {"EndpointsConfig": {"net": {"IPAMConfig": {"IPv4Address": "zz"}}}}
     with pytest.raises(InvalidArgument, match="invalid IPv4 address: zz"):
-        check_request(CreateRequest(Image="x", NetworkingConfig=networking))
+        check_request(request(NetworkingConfig=networking))
 
 
 def test_ordinary_requests_pass():
-    check_request(
-        request(
-            WorkingDir="/w",
-            Env=["A=b", "PASSED"],
-            StopSignal="SIGUSR1",
-            host={
-                "ExtraHosts": ["db:10.1.2.3", "gw=host-gateway", "six:[::1]"],
-                "PortBindings": {"80/tcp": [PortBinding(HostPort="8080-8090")]},
-                "RestartPolicy": RestartSettings(Name="on-failure", MaximumRetryCount=3),
-            },
-        )
-    )
+    host = {
+        "ExtraHosts": ["db:10.1.2.3", "gw=host-gateway", "six:[::1]"],
+        "PortBindings": {"80/tcp": [{"HostPort": "8080-8090"}]},
+        "RestartPolicy": {"Name": "on-failure", "MaximumRetryCount": 3},
+    }
+    check_request(request(WorkingDir="/w", Env=["A=b", "PASSED"], StopSignal="SIGUSR1", host=host))
 
 
 @pytest.mark.parametrize(

@@ -2,12 +2,8 @@ from itertools import product
 
 import pytest
 
-from sampan.engine.containers.io.session import (
-    DEFAULT,
-    DetachScanner,
-    InvalidDetachKeys,
-    parse_detach_keys,
-)
+from sampan.engine.containers.io import session
+from sampan.engine.containers.io.session import DEFAULT, DetachScanner, parse_detach_keys
 
 
 def test_parse_knows_control_letters_signs_and_plain_keys():
@@ -17,7 +13,7 @@ def test_parse_knows_control_letters_signs_and_plain_keys():
 
 @pytest.mark.parametrize("keys", ["", "ctrl-", "ctrl-1", "word", "ctrl-p,", "ctrl-A,a", "\u20ac"])
 def test_parse_refuses_what_no_terminal_sends(keys):
-    with pytest.raises(InvalidDetachKeys):
+    with pytest.raises(session.InvalidDetachKeys):
         parse_detach_keys(keys)
 
 

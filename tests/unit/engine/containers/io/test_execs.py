@@ -22,25 +22,20 @@ from unit.engine.containers.samples import container
 BASE = ["PATH=/bin", "HOME=/root", "A=1"]
 
 
-def test_the_execs_own_variables_win_and_new_ones_follow():
-    request = ExecCreate(Env=["A=2", "B=3"])
-    assert make_environment(BASE, [], request) == ["PATH=/bin", "HOME=/root", "A=2", "B=3"]
-
-
-def test_a_name_without_a_value_removes_the_variable():
-    assert make_environment(BASE, [], ExecCreate(Env=["A"])) == ["PATH=/bin", "HOME=/root"]
-
-
-def test_a_terminal_brings_term_unless_there_is_one():
-    assert make_environment(BASE, [], ExecCreate(Tty=True))[-1] == "TERM=xterm"
-    assert make_environment(["TERM=vt100"], [], ExecCreate(Tty=True)) == ["TERM=vt100"]
-
-
-def test_without_a_terminal_the_containers_own_term_stays_behind():
-    with_term = [*BASE, "TERM=xterm"]
-    assert make_environment(with_term, [], ExecCreate()) == BASE
-    assert make_environment(with_term, ["TERM=xterm"], ExecCreate()) == with_term
-    assert make_environment(BASE, [], ExecCreate(Env=["TERM=dumb"]))[-1] == "TERM=dumb"
+@pytest.mark.parametrize(
+    ("present", "configured", "asked", "found"),
+    [
+        (BASE, [], {"Env": ["A=2", "B=3"]}, [*BASE[:2], "A=2", "B=3"]),
+        (BASE, [], {"Env": ["A"]}, BASE[:2]),
+        ([], [], {"Tty": True}, ["TERM=xterm"]),
+        (["TERM=vt100"], [], {"Tty": True}, ["TERM=vt100"]),
+        ([*BASE, "TERM=xterm"], [], {}, BASE),  # of the container's terminal
+        (["TERM=xterm"], ["TERM=xterm"], {}, ["TERM=xterm"]),
+        ([], [], {"Env": ["TERM=dumb"]}, ["TERM=dumb"]),
+    ],
+)
+def test_the_execs_own_variables_win_and_a_terminal_brings_term(present, configured, asked, found):
+    assert make_environment(present, configured, ExecCreate(**asked)) == found
 
 
 def test_another_user_gets_its_own_home_unless_one_was_chosen():
@@ -100,15 +95,8 @@ def execs(one, task, registry, paths):
     paths.bundle(one.id).mkdir(parents=True)
     (paths.bundle(one.id) / "config.json").write_text('{"process": {}}')
     asyncio.run(registry.add(one))
-    return Execs(
-        registry=registry,
-        live=task,
-        background=Background(),
-        paths=paths,
-        facts=None,
-        events=EventLog(),
-        workers=Workers(),
-    )
+    own = {"background": Background(), "events": EventLog(), "workers": Workers()}
+    return Execs(registry=registry, live=task, paths=paths, facts=None, **own)
 
 
 async def set_state(execs, one, state):

@@ -1,4 +1,6 @@
 import asyncio
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 from sampan.engine.containers.io.session import ProcessSession, Ready, add_frame, make_unframer
 
@@ -7,11 +9,8 @@ class FakeStream:
     """Output given in advance, input remembered."""
 
     def __init__(self, *output, endless=False):
-        self.output = list(output)
-        self.endless = endless
-        self.written = b""
-        self.closed = False
-        self.half_closed = False
+        self.output, self.endless, self.written = list(output), endless, b""
+        self.closed = self.half_closed = False
 
     async def read(self, limit=65536):
         if self.output:
@@ -28,25 +27,6 @@ class FakeStream:
 
     async def aclose(self):
         self.closed = True
-
-
-class Later:
-    """A stream that comes when the container starts."""
-
-    def __init__(self):
-        self.event = asyncio.Event()
-        self.found: FakeStream | None = None
-
-    def start(self, stream):
-        self.found = stream
-        self.event.set()
-
-    async def stream(self):
-        await self.event.wait()
-        return self.found
-
-    async def cancel(self):
-        self.event.set()
 
 
 async def _all(session):
@@ -96,20 +76,19 @@ async def test_keys_mean_nothing_without_a_terminal():
 
 
 async def test_a_client_waits_for_the_start_and_loses_nothing():
-    later, stream = Later(), FakeStream(b"hello")
-    session = ProcessSession(later, tty=False, stdin=True)
+    later, stream = asyncio.Future(), FakeStream(b"hello")
+    session = ProcessSession(SimpleNamespace(stream=lambda: later), tty=False, stdin=True)
     async with asyncio.TaskGroup() as group:
         group.create_task(session.write(b"typed early"))
         await asyncio.sleep(0)
-        later.start(stream)
+        later.set_result(stream)
         assert await _all(session) == b"hello"
     assert stream.written == b"typed early"
 
 
 async def test_without_a_start_there_is_nothing_to_read():
-    later = Later()
-    later.start(None)
-    assert await ProcessSession(later, tty=False, stdin=False).read() == b""
+    never = AsyncMock(stream=AsyncMock(return_value=None))
+    assert await ProcessSession(never, tty=False, stdin=False).read() == b""
 
 
 async def test_stored_logs_come_first():

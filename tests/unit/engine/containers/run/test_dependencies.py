@@ -1,13 +1,8 @@
 """Whom a container needs running, whom it waits for, and who stops before it."""
 
 from sampan.engine.containers.record import ContainerLink, NetworkMembership, RunState
-from sampan.engine.containers.run.dependencies import (
-    find_network_owner,
-    group_to_stop,
-    list_missing_owners,
-    list_owners,
-    needs,
-)
+from sampan.engine.containers.run import dependencies
+from sampan.engine.containers.run.dependencies import find_network_owner, list_missing_owners
 from sampan.lib.dataclass import replace
 from sampan.wire.containers import EndpointSettings, HostSettings
 from unit.engine.containers.samples import container
@@ -26,11 +21,11 @@ def test_owners_of_namespaces_and_targets_of_links_are_needed():
     vpn, shm, db = container("vpn"), container("shm"), container("db")
     app = sharing("app", NetworkMode="container:vpn", IpcMode=f"container:{shm.id}")
     find = found_in(vpn, shm, db, app)
-    assert list(list_owners(app, find)) == [vpn, shm]
+    assert list(dependencies.list_owners(app, find)) == [vpn, shm]
     bridge = {"bridge": NetworkMembership("n", EndpointSettings())}
     linked = replace(container("web"), links=(ContainerLink(db.id, "mysql"),), networks=bridge)
-    assert list(list_owners(linked, find)) == [db]
-    assert list(list_owners(sharing("x", PidMode="container:nobody"), find)) == []
+    assert list(dependencies.list_owners(linked, find)) == [db]
+    assert list(dependencies.list_owners(sharing("x", PidMode="container:nobody"), find)) == []
 
 
 def test_who_runs_is_not_missing_and_each_is_missing_once():
@@ -47,8 +42,8 @@ def test_nobody_waits_in_a_ring():
     three = sharing("three", IpcMode="container:one")
     outside = sharing("outside", NetworkMode="container:one")
     find = found_in(one, two, three, outside)
-    assert needs(one, three.id, find)
-    assert not needs(one, outside.id, find)
+    assert dependencies.needs(one, three.id, find)
+    assert not dependencies.needs(one, outside.id, find)
     assert not any(list_missing_owners(member, find) for member in (one, two, three))
     assert list(list_missing_owners(outside, find)) == [one]
     own = sharing("own", NetworkMode="container:own")
@@ -67,7 +62,7 @@ def test_a_network_may_be_shared_by_several_steps():
 
 
 def names(*containers):
-    groups = group_to_stop(containers, found_in(*containers))
+    groups = dependencies.group_to_stop(containers, found_in(*containers))
     return [{one.name for one in group} for group in groups]
 
 

@@ -1,3 +1,5 @@
+from unittest.mock import AsyncMock
+
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.record import MountPoint
@@ -10,28 +12,15 @@ from sampan.volumes.store import VolumeStore
 from unit.engine.containers.samples import container
 
 
-class NoFiles:
-    async def remove(self, _identifier):
-        return
-
-
 async def test_a_volume_stays_for_a_container_that_is_just_being_made(
     tmp_path, database, registry, paths
 ):
     workers, events = Workers(), EventLog()
     store = VolumeStore(documents=Documents(database, "volume"), root=tmp_path / "volumes")
     volumes = Volumes(store=store, users=registry, events=events, workers=workers)
-    eraser = Eraser(
-        registry=registry,
-        live=LiveContainers(),
-        background=Background(),
-        hub=AttachHub(),
-        rootfs=NoFiles(),
-        volumes=volumes,
-        paths=paths,
-        events=events,
-        workers=workers,
-    )
+    parts = {"live": LiveContainers(), "background": Background(), "hub": AttachHub()}
+    parts |= {"registry": registry, "paths": paths, "events": events, "workers": workers}
+    eraser = Eraser(**parts, rootfs=AsyncMock(), volumes=volumes)
     names = [(await volumes.ensure(None, owner="first")).name for _ in range(2)]
     points = tuple(MountPoint("volume", f"/{name}", name=name, own=True) for name in names)
     first = container(mounts=points)

@@ -1,23 +1,13 @@
 import asyncio
+from unittest.mock import Mock
 
 from sampan.engine.containers.live import Background
 from sampan.engine.containers.record import Health, RunState
-from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.events import EventLog
-from sampan.lib.concurrency.workers import Workers
 from sampan.store.metadata import Documents
 from sampan.wire.containers import HealthConfig
 from unit.engine.containers.samples import container
-
-
-class FullDisk(Documents):
-    is_full = False
-
-    def put(self, key, body):
-        if self.is_full:
-            raise OSError(28, "No space left on device")
-        super().put(key, body)
 
 
 class Probes:
@@ -36,13 +26,12 @@ class Probes:
         return 0, b""
 
 
-async def test_probes_go_on_when_the_machine_is_short_of_something(database):
-    documents, background = FullDisk(database, "container"), Background()
-    registry = ContainerRegistry(documents=documents, workers=Workers())
+async def test_probes_go_on_when_the_machine_is_short_of_something(registry, monkeypatch):
+    background = Background()
     every = HealthConfig(Test=["CMD", "true"], Interval=1_000_000)
     one = container(state=RunState(pid=7, started_ns=1, health=Health()), Healthcheck=every)
     await registry.add(one)
-    documents.is_full = True
+    monkeypatch.setattr(Documents, "put", Mock(side_effect=OSError(28, "No space left on device")))
     probes, events = Probes(), EventLog()
     unused = dict.fromkeys(("live", "paths", "workers"))
     checks = HealthChecks(

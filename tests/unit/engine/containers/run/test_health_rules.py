@@ -1,28 +1,15 @@
 import pytest
 
-from sampan.engine.containers.record import (
-    HEALTH_HEALTHY,
-    HEALTH_STARTING,
-    HEALTH_UNHEALTHY,
-    Health,
-    HealthResult,
-)
-from sampan.engine.containers.run.health_rules import (
-    apply_result,
-    describe_timeout,
-    make_probe,
-    pause_before_next_ns,
-    read_output,
-)
+from sampan.engine.containers.record import Health, HealthResult
+from sampan.engine.containers.run import health_rules
+from sampan.engine.containers.run.health_rules import apply_result, make_probe, pause_before_next_ns
 from sampan.wire.containers import HealthConfig
 
 SECOND = 10**9
 
 
 def _probe(**fields):
-    probe = make_probe(HealthConfig(Test=["CMD", "true"], **fields), None)
-    assert probe is not None
-    return probe
+    return make_probe(HealthConfig(Test=["CMD", "true"], **fields), None)
 
 
 def _result(code, at_s=0):
@@ -47,26 +34,21 @@ def test_defaults_are_dockers():
 
 def test_unhealthy_after_as_many_failures_in_a_row_as_retries():
     probe, health = _probe(Retries=2), Health()
-    health = apply_result(health, _result(1), probe, started_ns=0)
-    assert (health.status, health.failing_streak) == (HEALTH_STARTING, 1)
-    health = apply_result(health, _result(1), probe, started_ns=0)
-    assert (health.status, health.failing_streak) == (HEALTH_UNHEALTHY, 2)
-    health = apply_result(health, _result(0), probe, started_ns=0)
-    assert (health.status, health.failing_streak) == (HEALTH_HEALTHY, 0)
+    for code, wanted in ((1, ("starting", 1)), (1, ("unhealthy", 2)), (0, ("healthy", 0))):
+        health = apply_result(health, _result(code), probe, started_ns=0)
+        assert (health.status, health.failing_streak) == wanted
 
 
 def test_failures_inside_the_start_period_do_not_count():
     probe = _probe(Retries=1, StartPeriod=10 * SECOND)
-    assert apply_result(Health(), _result(1, at_s=5), probe, started_ns=0).status == HEALTH_STARTING
-    assert (
-        apply_result(Health(), _result(1, at_s=11), probe, started_ns=0).status == HEALTH_UNHEALTHY
-    )
+    assert apply_result(Health(), _result(1, at_s=5), probe, started_ns=0).status == "starting"
+    assert apply_result(Health(), _result(1, at_s=11), probe, started_ns=0).status == "unhealthy"
 
 
 def test_start_interval_applies_only_while_starting():
     probe = _probe(StartPeriod=10 * SECOND, StartInterval=SECOND)
     assert pause_before_next_ns(Health(), probe, started_ns=0, now_ns=SECOND) == SECOND
-    healthy = Health(HEALTH_HEALTHY)
+    healthy = Health("healthy")
     assert pause_before_next_ns(healthy, probe, started_ns=0, now_ns=SECOND) == 30 * SECOND
 
 
@@ -84,10 +66,13 @@ def test_an_image_can_not_have_it_probed_without_a_pause():
 
 
 def test_the_beginning_of_what_a_probe_prints_is_kept():
-    assert read_output(b"x" * 4097) == "x" * 4096 + "..."
-    assert read_output(b"x" * 4096) == "x" * 4096
+    assert health_rules.read_output(b"x" * 4097) == "x" * 4096 + "..."
+    assert health_rules.read_output(b"x" * 4096) == "x" * 4096
 
 
 def test_a_timeout_says_its_limit_and_what_was_printed():
-    assert describe_timeout(50_000_000, "") == "Health check exceeded timeout (50ms)"
-    assert describe_timeout(90 * SECOND, "hm") == "Health check exceeded timeout (1m30s): hm"
+    assert health_rules.describe_timeout(50_000_000, "") == "Health check exceeded timeout (50ms)"
+    assert (
+        health_rules.describe_timeout(90 * SECOND, "hm")
+        == "Health check exceeded timeout (1m30s): hm"
+    )

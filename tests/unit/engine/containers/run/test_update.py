@@ -7,27 +7,17 @@ from sampan.wire.containers import HostSettings, Resources, RestartSettings, Thr
 from unit.engine.containers.samples import container
 
 MB = 1 << 20
+LIMITED = {"Memory": 100, "MemorySwap": 300}
+ALWAYS = RestartSettings(Name="always")
 NULL = "/dev/null"
 
 
 @pytest.mark.parametrize(
     ("before", "change", "files"),
     [
-        (
-            {"Memory": 100 * MB, "MemorySwap": 200 * MB},
-            {"MemorySwap": 300 * MB},
-            {"memory.max": str(100 * MB), "memory.swap.max": str(200 * MB)},
-        ),
-        (
-            {"Memory": 100 * MB, "MemorySwap": 300 * MB},
-            {"Memory": 200 * MB},
-            {"memory.max": str(200 * MB), "memory.swap.max": str(100 * MB)},
-        ),
-        (
-            {"Memory": 100 * MB, "MemorySwap": 300 * MB},
-            {"MemorySwap": -1},
-            {"memory.max": str(100 * MB), "memory.swap.max": "max"},
-        ),
+        (LIMITED, {"MemorySwap": 400}, {"memory.max": "100", "memory.swap.max": "300"}),
+        (LIMITED, {"Memory": 200}, {"memory.max": "200", "memory.swap.max": "100"}),
+        (LIMITED, {"MemorySwap": -1}, {"memory.max": "100", "memory.swap.max": "max"}),
         ({"CpuPeriod": 50000, "CpuQuota": 25000}, {"CpuQuota": 50000}, {"cpu.max": "50000 50000"}),
         ({"CpuPeriod": 50000, "CpuQuota": 25000}, {"CpuPeriod": 9000}, {"cpu.max": "25000 9000"}),
         ({"CpuPeriod": 50000, "CpuQuota": 25000}, {"CpuQuota": -1}, {"cpu.max": "max 50000"}),
@@ -74,11 +64,7 @@ def test_a_request_changes_what_it_names_and_nothing_that_cannot_be_changed():
         ({"NanoCpus": 5}, {"CpuPeriod": 5000}, "CPU Period cannot be updated as NanoCPUs has"),
         ({"CpuQuota": 5000}, {"NanoCpus": 5}, "Nano CPUs cannot be updated as CPU Quota has"),
         ({"Memory": 5, "MemorySwap": 9}, {"Memory": 10}, "update the memoryswap at the same time"),
-        (
-            {"AutoRemove": True},
-            {"RestartPolicy": RestartSettings(Name="always")},
-            "Restart policy cannot be updated",
-        ),
+        ({"AutoRemove": True}, {"RestartPolicy": ALWAYS}, "Restart policy cannot be updated"),
     ],
 )
 def test_contradictions_with_what_is_set_are_refused(host, request_, text):

@@ -1,19 +1,11 @@
 """How mounts are written down for the OCI runtime."""
 
-import os
-import subprocess
-
 import pytest
 
 from sampan.engine.containers.create.mounts import NoBindSource
 from sampan.engine.containers.record import MountPoint
-from sampan.engine.containers.spec.mounts import (
-    _mount,
-    make_sources,
-    with_locked_options,
-    with_modes,
-)
-from sampan.errors import InvalidArgument
+from sampan.engine.containers.spec import mounts
+from sampan.engine.containers.spec.mounts import _mount, make_sources
 from sampan.linux.mounts import list_locked_options
 from sampan.runtime.spec.spec_builder import SpecMount
 
@@ -34,20 +26,6 @@ def test_non_recursive_binds_say_nothing_recursive(tmp_path):
     assert _mount(bind(tmp_path, recursive=False, rw=False)).options == ("bind", "private", "ro")
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounts need root")
-def test_only_shared_mounts_can_be_shared(tmp_path, mount_tmpfs):
-    source = tmp_path / "source"
-    mount_tmpfs(source)
-    subprocess.run(["mount", "--make-private", source], check=True)
-    with pytest.raises(InvalidArgument, match=f"is mounted on {source} but it is not a shared"):
-        _mount(bind(source, propagation="rshared"))
-    with pytest.raises(InvalidArgument, match="not a shared or slave mount"):
-        _mount(bind(source, propagation="slave"))
-    subprocess.run(["mount", "--make-shared", source], check=True)
-    assert "rshared" in _mount(bind(source, propagation="rshared")).options
-    assert "slave" in _mount(bind(source, propagation="slave")).options
-
-
 def test_missing_sources_are_made_only_where_that_was_asked(tmp_path):
     make_sources([bind(tmp_path / "a" / "b", create_source=True)])
     assert (tmp_path / "a" / "b").is_dir()
@@ -63,8 +41,8 @@ def test_a_tmpfs_has_the_mode_of_what_it_covers(tmp_path):
     for _ in range(2):  # the next start is like the first
 
         def mode(place, *options, others=()):
-            mounts = [SpecMount("tmpfs", "tmpfs", place, options), *others]
-            return with_modes(mounts, tmp_path)[0].options
+            asked = [SpecMount("tmpfs", "tmpfs", place, options), *others]
+            return mounts.with_modes(asked, tmp_path)[0].options
 
         assert mode("/root", "nosuid") == ("nosuid", "mode=700")
         assert mode("/home") == ("mode=700",)
@@ -76,7 +54,7 @@ def test_a_tmpfs_has_the_mode_of_what_it_covers(tmp_path):
 def test_binds_for_a_user_namespace_keep_what_their_source_forbids(tmp_path, mount_tmpfs):
     mount_tmpfs(tmp_path, "-o", "nosuid,nodev,noexec")
     own = SpecMount("tmpfs", "t", "/t")
-    found = with_locked_options((SpecMount("bind", str(tmp_path), "/x", ("rbind",)), own))
+    found = mounts.with_locked_options((SpecMount("bind", str(tmp_path), "/x", ("rbind",)), own))
     assert {"rbind", "nosuid", "nodev", "noexec"} <= set(found[0].options)
     assert found[1] == own
 

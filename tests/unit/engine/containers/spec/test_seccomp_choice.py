@@ -9,12 +9,8 @@ from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.seccomp import KEPT_PROFILES, SeccompPrograms
 from sampan.wire.containers import HostSettings
 
-OWN = json.dumps(
-    {
-        "defaultAction": "SCMP_ACT_ALLOW",
-        "syscalls": [{"names": ["mkdir"], "action": "SCMP_ACT_ERRNO"}],
-    }
-)
+RULE = {"names": ["mkdir"], "action": "SCMP_ACT_ERRNO"}
+OWN = json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [RULE]})
 
 
 @pytest.mark.parametrize(

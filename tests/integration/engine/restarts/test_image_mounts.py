@@ -1,0 +1,51 @@
+"""`--mount type=image`: another image's files inside a container."""
+
+from operator import itemgetter
+
+import pytest
+
+from tarballs import make_tar, symlink
+
+
+@pytest.fixture(autouse=True)
+def given(engine):
+    files = dict.fromkeys(("etc/greeting", "deep/er/file"), b"hello\n")
+    engine.docker("import", "-", "given", stdin=make_tar(files, [symlink("out", "/etc")]))
+    yield
+    engine.docker("rmi", "-f", "given", check=False)
+
+
+def test_its_files_are_there_and_cannot_be_written(engine):
+    mount = "type=image,source=given,target=/x"
+    assert engine.run_script("cat /x/etc/greeting", "--mount", mount).stdout == "hello\n"
+    refused = engine.run_script("echo > /x/etc/greeting", "--mount", mount, check=False)
+    assert "Read-only file system" in refused.stderr
+    below = f"{mount},image-subpath=deep/er"
+    assert engine.run_script("ls /x", "--mount", below).stdout == "file\n"
+    outside = engine.run_script("ls /x", "--mount", f"{mount},image-subpath=out", check=False)
+    assert "it leads outside" in outside.stderr
+    missing = engine.run_script("ls", "--mount", f"{mount},image-subpath=nosuch", check=False)
+    assert "cannot access path" in missing.stderr
+    given = ("--mount", "type=image,source=nosuch,target=/x")
+    unknown = engine.docker("create", "--pull=never", *given, "busybox", check=False)
+    assert "No such image: nosuch:latest" in unknown.stderr
+    assert not list((engine.home / "exec" / "images").iterdir())
+
+
+def test_the_image_stays_while_a_container_has_it(engine):
+    engine.start_idle("cc", "--mount", "type=image,source=given,target=/x")
+    (one,) = engine.inspect("cc")["Mounts"]
+    assert itemgetter("Type", "Name", "Destination", "RW")(one) == ("image", "given", "/x", False)
+    assert engine.docker("volume", "ls", "-q").stdout == ""
+    refused = engine.docker("rmi", "given", check=False)
+    assert "conflict" in refused.stderr
+    engine.restart()
+    engine.docker("stop", "-t", "0", "cc")
+    engine.docker("rmi", "-f", "given")
+    engine.docker("image", "prune", "-f")
+    engine.docker("start", "cc")
+    assert engine.docker("exec", "cc", "cat", "/x/etc/greeting").stdout == "hello\n"
+    engine.docker("rm", "-f", "cc")
+    engine.docker("image", "prune", "-f")
+    layers = {path.name for path in (engine.home / "data" / "snapshots").iterdir()} - {"empty"}
+    assert len(layers) == 1, "busybox's"
