@@ -1,110 +1,94 @@
-"""Networks through the docker CLI and a whole engine: what users type, and what they read."""
+"""Networks through the docker CLI and a whole engine: what users type, and what they read.
+
+Engines that run side by side share the machine's routes and rules, so no two tests have one subnet.
+"""
 
 import json
 import time
-import urllib.request
 from pathlib import Path
 
 import pytest
 
-from integration.harness import BUSYBOX
+from integration.harness import BUSYBOX, eventually, read_page
 
 pytestmark = pytest.mark.usefixtures("no_networks_left")
+PREFIX = "com.docker.network"
 
 
-def run(engine, *arguments):
-    return engine.docker("run", "--rm", *arguments).stdout
+def run(engine, network, script, *options):
+    return engine.run_script(script, "--network", network, *options).stdout
 
 
-def serve(engine, name, *options):
-    script = "echo served > index.html; httpd -f -p [::]:80"
-    engine.docker("run", "-d", "--name", name, *options, BUSYBOX, "sh", "-c", script)
-    wait = "for n in 1 2 3 4 5 6 7 8 9; do wget -qO- http://127.0.0.1/ && exit; sleep 0.1; done"
-    assert engine.docker("exec", name, "sh", "-c", wait).stdout == "served\n"
+def create(engine, name, *options):
+    engine.docker("network", "create", *options, name)
 
 
-def fetched(url):
-    with urllib.request.urlopen(url, timeout=5) as answer:
-        return answer.read()
+def serve(engine, *options):
+    script = "echo served > index.html; httpd -p [::]:80; echo ready; exec sleep 600"
+    engine.docker("run", "-d", "--name", "web", *options, BUSYBOX, "sh", "-c", script)
+    eventually(lambda: b"ready" in engine.request("GET", "/containers/web/logs?stdout=1")[1])
 
 
 def test_ports_on_ipv6(engine):
-    engine.docker("network", "create", "--ipv6", "--subnet", "fd00:214::/64", "six")
-    serve(engine, "web", "--network", "six", "-p", "80")
+    create(engine, "six", "--ipv6", "--subnet", "fd00:214::/64")
+    serve(engine, "--network", "six", "-p", "80")
     ports = engine.docker("port", "web").stdout.split("\n")
     number = ports[0].rpartition(":")[2]
     assert ports == [f"80/tcp -> 0.0.0.0:{number}", f"80/tcp -> [::]:{number}", ""]
     assert f"[::]:{number}->80/tcp" in engine.sampan("ps", "--format", "{{.Ports}}").stdout
     for host in ("127.0.0.1", "[::1]", "[fd00:214::1]"):
-        assert fetched(f"http://{host}:{number}/") == b"served\n"
-    form = "{{.NetworkSettings.Networks.six.GlobalIPv6Address}}"
-    assert engine.docker("inspect", "-f", form, "web").stdout == "fd00:214::2\n"
-    asked = run(engine, "--network", "six", BUSYBOX, "nslookup", "-type=aaaa", "web")
-    assert "fd00:214::2" in asked
-    assert run(engine, "--network", "six", BUSYBOX, "wget", "-qO-", "http://[fd00:214::2]/")
+        assert read_page(f"{host}:{number}") == "served\n"
+    endpoint = engine.inspect("web")["NetworkSettings"]["Networks"]["six"]
+    assert endpoint["GlobalIPv6Address"] == "fd00:214::2"
+    said = run(engine, "six", "nslookup -type=aaaa web && wget -qO- http://[fd00:214::2]/")
+    assert "fd00:214::2" in said
+    assert said.endswith("served\n")
     info = json.loads(engine.docker("network", "inspect", "six").stdout)[0]
     assert info["EnableIPv6"] is True
     assert info["IPAM"]["Config"][1] == {"Subnet": "fd00:214::/64", "Gateway": "fd00:214::1"}
 
 
 def test_port_on_the_hosts_own_ipv6_loopback(engine):
-    serve(engine, "web", "-p", "[::1]::80")
+    serve(engine, "-p", "[::1]::80")
     address = engine.docker("port", "web", "80").stdout.strip()
-    assert address.startswith("[::1]:")
-    assert fetched(f"http://{address}/") == b"served\n"
+    assert (address[:6], read_page(address)) == ("[::1]:", "served\n")
 
 
-def test_search_domains_and_reverse_names(engine):
-    engine.docker("network", "create", "net")
-    serve(engine, "web", "--network", "net", "--network-alias", "web.corp.test")
-    options = ("--network", "net", "--dns-search", "corp.test", BUSYBOX)
-    assert run(engine, *options, "wget", "-qO-", "http://web/") == "served\n"
-    address = engine.docker(
-        "inspect", "-f", "{{.NetworkSettings.Networks.net.IPAddress}}", "web"
-    ).stdout.strip()
-    assert "web.net" in run(engine, "--network", "net", BUSYBOX, "nslookup", address)
+def test_search_domains_reverse_names_and_the_hosts_name(engine):
+    create(engine, "net", "--subnet", "10.217.1.0/24")
+    serve(engine, "--network", "net", "--network-alias", "web.corp.test")
+    assert run(engine, "net", "wget -qO- http://web/", "--dns-search", "corp.test") == "served\n"
+    said = run(engine, "net", "nslookup 10.217.1.2 && nslookup host.docker.internal")
+    assert "web.net" in said
+    assert "10.217.1.1" in said
 
 
-def test_the_host_has_a_name(engine):
-    gateway = engine.docker(
-        "network", "inspect", "-f", "{{(index .IPAM.Config 0).Gateway}}", "bridge"
-    ).stdout.strip()
-    hosts = run(
-        engine, "--add-host", "host.docker.internal:host-gateway", BUSYBOX, "cat", "/etc/hosts"
-    )
-    assert f"{gateway}\thost.docker.internal\n" in hosts
-    engine.docker("network", "create", "--subnet", "10.217.0.0/24", "net")
-    found = run(engine, "--network", "net", BUSYBOX, "nslookup", "host.docker.internal")
-    assert "10.217.0.1" in found
+def test_the_host_gets_a_name_in_the_default_network(engine):
+    gateway = engine.call("GET", "/networks/bridge")["IPAM"]["Config"][0]["Gateway"]
+    hosts = run(engine, "bridge", "cat /etc/hosts", "--add-host", "up.test:host-gateway")
+    assert f"{gateway}\tup.test\n" in hosts
 
 
 def test_host_network_has_the_hosts_resolv_conf(engine):
-    text = run(engine, "--network", "host", BUSYBOX, "cat", "/etc/resolv.conf")
-    assert text == Path("/etc/resolv.conf").read_text()
-    asked = run(engine, "--network", "host", "--dns", "9.8.7.6", BUSYBOX, "cat", "/etc/resolv.conf")
-    assert "nameserver 9.8.7.6\n" in asked
+    assert run(engine, "host", "cat /etc/resolv.conf") == Path("/etc/resolv.conf").read_text()
+    assert "nameserver 9.8.7.6\n" in run(engine, "host", "cat /etc/resolv.conf", "--dns", "9.8.7.6")
 
 
 def test_options_of_the_bridge_driver(engine):
-    prefix = "com.docker.network"
     name = f"sv{engine.tag}x"
-    engine.docker(
-        *("network", "create", "--subnet", "10.217.0.0/24"),
-        *("-o", f"{prefix}.bridge.name={name}", "-o", f"{prefix}.driver.mtu=1300"),
-        *("-o", f"{prefix}.container_iface_prefix=lan"),
-        *("-o", f"{prefix}.bridge.host_binding_ipv4=127.0.0.1", "net"),
-    )
+    options = f"bridge.name={name} driver.mtu=1300 container_iface_prefix=lan"
+    options += " bridge.host_binding_ipv4=127.0.0.1"
+    create(engine, "net", *(f"--opt={PREFIX}.{option}" for option in options.split()))
     assert Path(f"/sys/class/net/{name}/mtu").read_text() == "1300\n"
-    shown = run(engine, "--network", "net", BUSYBOX, "ip", "link", "show", "lan0")
-    assert "mtu 1300" in shown
-    serve(engine, "web", "--network", "net", "-p", "80")
+    engine.start_idle("web", "--network", "net", "-p", "80")
+    assert "mtu 1300" in engine.docker("exec", "web", "ip", "link", "show", "lan0").stdout
     assert engine.docker("port", "web", "80").stdout.startswith("127.0.0.1:")
 
 
 def test_macvlan_alone(engine):
-    engine.docker("network", "create", "-d", "macvlan", "--subnet", "10.217.0.0/24", "mv")
-    serve(engine, "web", "--network", "mv")
-    assert run(engine, "--network", "mv", BUSYBOX, "wget", "-qO-", "http://web/") == "served\n"
+    create(engine, "mv", "-d", "macvlan", "--subnet", "10.217.2.0/24")
+    serve(engine, "--network", "mv")
+    assert run(engine, "mv", "wget -qO- http://web/") == "served\n"
     options = ("--filter", "type=network", "--filter", "event=connect", "--since", "1m")
     shown = engine.docker(
         "events", *options, "--until", f"{time.time():.9f}", "--format", "{{.Actor.Attributes}}"
@@ -112,24 +96,57 @@ def test_macvlan_alone(engine):
     assert "type:macvlan" in shown.stdout
 
 
-@pytest.mark.parametrize(
-    ("arguments", "said"),
-    [
-        (("--subnet", "10.217.0.0/16"), "Pool overlaps with other one on this address space"),
-        (
-            ("--subnet", "10.218.0.0/24", "--gateway", "10.219.0.1"),
-            "no matching subnet for gateway",
-        ),
-        (
-            ("-o", "com.docker.network.driver.mtu=x"),
-            "failed to parse com.docker.network.driver.mtu",
-        ),
-        (("-d", "ipvlan", "-o", "ipvlan_mode=l9"), "requested ipvlan mode 'l9' is not valid"),
-        (("-d", "macvlan", "-o", "parent=lo"), "loopback interface is not a valid macvlan parent"),
-    ],
-)
-def test_refusals(engine, arguments, said):
-    engine.docker("network", "create", "--subnet", "10.217.0.0/24", "net")
-    refused = engine.docker("network", "create", *arguments, "other", check=False)
-    assert refused.returncode == 1
-    assert said in refused.stderr
+def test_refusals(engine):
+    create(engine, "net", "--subnet", "10.220.0.0/24")
+    for arguments, said in (
+        ("--subnet 10.220.0.0/16", "Pool overlaps with other one on this address space"),
+        ("--subnet 10.218.0.0/24 --gateway 10.219.0.1", "no matching subnet for gateway"),
+        (f"-o {PREFIX}.driver.mtu=x", f"failed to parse {PREFIX}.driver.mtu"),
+        ("-d ipvlan -o ipvlan_mode=l9", "requested ipvlan mode 'l9' is not valid"),
+        ("-d macvlan -o parent=lo", "loopback interface is not a valid macvlan parent"),
+    ):
+        refused = engine.docker("network", "create", *arguments.split(), "other", check=False)
+        assert refused.returncode == 1
+        assert said in refused.stderr
+
+
+def test_settings_and_link_local_addresses_of_an_interface(engine):
+    create(engine, "net")
+    setting = f"name=net,driver-opt={PREFIX}.endpoint.sysctls=net.ipv4.conf.IFNAME"
+    network = f"{setting}.log_martians=1,link-local-ip=169.254.7.7"
+    said = run(engine, network, "cat /proc/sys/net/ipv4/conf/eth0/log_martians; ip addr show eth0")
+    assert said.startswith("1\n")
+    assert "169.254.7.7/16" in said
+    for wrong, said in (("nosuch=1", "is not a sysctl file"), ("forwarding=x", "unable to write")):
+        refused = engine.run_script("true", "--network", f"{setting}.{wrong}", check=False)
+        assert said in refused.stderr
+
+
+def test_a_link_of_two_containers_needs_no_address_of_the_host(engine):
+    option = f"{PREFIX}.bridge.inhibit_ipv4=true"
+    create(engine, "pair", "--internal", "--subnet", "10.217.3.0/31", "-o", option)
+    engine.start_idle("one", "--network", "pair")
+    assert "1 packets received" in run(engine, "pair", "ping -c1 one")
+
+
+def test_a_network_made_from_a_configuration(engine):
+    create(engine, "base", "--config-only", "--subnet", "10.217.4.0/24")
+    create(engine, "net", "--config-from", "base")
+    assert "10.217.4.2/24" in run(engine, "net", "ip addr")
+    refused = engine.docker("network", "rm", "base", check=False)
+    assert 'configuration network "base" is in use' in refused.stderr
+    engine.docker("network", "rm", "net", "base")
+
+
+def test_ipv6_switched_off_in_the_container(engine):
+    create(engine, "six", "--ipv6", "--subnet", "fd00:217::/64")
+    off = "net.ipv6.conf.all.disable_ipv6=1"
+    assert ":" not in run(engine, "six", "cat /etc/hosts", "--sysctl", off)
+
+
+def test_neighbours_are_told_of_an_address_unless_that_is_switched_off(engine):
+    create(engine, "told")
+    create(engine, "untold", "-o", f"{PREFIX}.advertise_addr_nmsgs=0")
+    chosen = f"name=told,driver-opt={PREFIX}.endpoint.sysctls=net.ipv4.conf.IFNAME.arp_notify=0"
+    script = "cat /proc/sys/net/ipv4/conf/eth0/arp_notify"
+    assert [run(engine, one, script) for one in ("told", "untold", chosen)] == ["1\n", "0\n", "0\n"]

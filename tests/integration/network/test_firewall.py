@@ -2,10 +2,10 @@
 
 import pytest
 
-from sampan.linux import namespaces
+from integration.network.arena import change_rules, list_rules
 from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nfchains import list_tables
-from sampan.linux.net.nft import Nft, RulesetRefused
+from sampan.linux.net.nft import RulesetRefused
 from sampan.linux.net.nftwin import NftTwin
 from sampan.linux.net.rtmessages import NetlinkError
 from sampan.network.ports.firewall import Firewall
@@ -16,8 +16,7 @@ TABLE = "sampan_firewall"
 
 @pytest.fixture
 def nft():
-    """The test runs in a namespace of its own."""
-    with namespaces.enter_new_netns(), NftTwin() as made:
+    with NftTwin() as made:
         yield made
 
 
@@ -33,15 +32,22 @@ def port(number, address="172.30.0.2"):
 
 
 def published():
-    with Nft() as nft:
-        (found,) = nft.list(f"map ip {TABLE} ports")
-    pairs = found["map"].get("elem", [])
-    return {key["concat"][1]: value["concat"][0] for key, value in pairs}
+    (found,) = list_rules(f"map ip {TABLE} ports")
+    return {key["concat"][1]: value["concat"][0] for key, value in found["map"].get("elem", [])}
 
 
-def change(commands):
-    with Nft() as nft:
-        nft.run(commands)
+def own_bridges():
+    return list_rules(f"set ip {TABLE} bridges")[0]["set"].get("elem", [])
+
+
+def list_families():
+    return {family for family, name in list_tables() if name == TABLE}
+
+
+def record_runs(nft, monkeypatch):
+    ran, run = [], nft.run
+    monkeypatch.setattr(nft, "run", lambda commands: (ran.append(commands), run(commands)))
+    return ran
 
 
 @pytest.mark.parametrize(
@@ -50,7 +56,7 @@ def change(commands):
 def test_a_change_after_others_changed_them(nft, others):
     firewall = make(nft)
     firewall.add_ports([port(1), port(2)])
-    change(others)
+    change_rules(others)
     firewall.remove_ports([port(1)])
     assert published() == {2: "172.30.0.2"}
 
@@ -70,14 +76,6 @@ def test_what_the_kernel_refused_is_done_by_the_next_change(nft, monkeypatch):
     assert set(published()) == {2, 3}
 
 
-def test_the_last_ipv6_bridge_takes_its_table_along_after_a_flush(nft):
-    firewall = make(nft)
-    firewall.add_bridge(BridgeRules("six", "172.31.0.0/16", "fd00:31::/64"))
-    change(f"delete table ip {TABLE}")
-    firewall.remove_bridge("six")
-    assert {family for family, name in list_tables() if name == TABLE} == {"ip"}
-
-
 def test_a_later_daemon_keeps_what_is_there_until_it_knows_all(nft):
     make(nft).add_ports([port(1), port(2)])
     with NftTwin() as fresh:
@@ -89,7 +87,7 @@ def test_a_later_daemon_keeps_what_is_there_until_it_knows_all(nft):
 
 
 def test_a_table_of_another_version_works_on_until_then(nft):
-    change(
+    change_rules(
         f"add table ip {TABLE}\n"
         f"add map ip {TABLE} ports {{ type inet_proto . inet_service : ipv4_addr . inet_service; }}"
         f"\nadd element ip {TABLE} ports {{ tcp . 1 : 172.30.0.2 . 80 }}"
@@ -103,9 +101,7 @@ def test_a_table_of_another_version_works_on_until_then(nft):
 
 def test_many_bridges_are_one_transaction(nft, monkeypatch):
     firewall = make(nft)
-    ran = []
-    run = nft.run
-    monkeypatch.setattr(nft, "run", lambda commands: (ran.append(commands), run(commands)))
+    ran = record_runs(nft, monkeypatch)
     bridges = [BridgeRules(f"br{number}", f"10.0.{number}.0/24") for number in range(50)]
     firewall.add_bridges(bridges)
     for bridge in bridges:
@@ -128,9 +124,7 @@ def test_ports_of_an_earlier_daemon_are_written_once(nft, monkeypatch):
     make(nft).add_ports([port(1), port(2)])
     with NftTwin() as fresh:
         later = make(fresh)
-        ran = []
-        run = fresh.run
-        monkeypatch.setattr(fresh, "run", lambda commands: (ran.append(commands), run(commands)))
+        ran = record_runs(fresh, monkeypatch)
         later.restore_ports([port(1)])
         later.restore_ports([port(3)])
         assert ran == []
@@ -144,16 +138,13 @@ def test_restored_ports_are_published_if_the_rules_were_gone(nft):
     assert set(published()) == {1}
 
 
-def own_bridges():
-    with Nft() as nft:
-        (found,) = nft.list(f"set ip {TABLE} bridges")
-    return found["set"].get("elem", [])
-
-
-def test_many_bridges_bring_the_table_of_ipv6(nft):
+@pytest.mark.parametrize("is_flushed", [False, True])
+def test_the_table_of_ipv6_comes_and_goes_with_its_bridges(nft, is_flushed):
     firewall = make(nft)
     six = BridgeRules("six", "172.31.0.0/16", "fd00:31::/64")
     firewall.add_bridges([BridgeRules("four", "172.29.0.0/16"), six])
-    assert {family for family, name in list_tables() if name == TABLE} == {"ip", "ip6"}
+    assert list_families() == {"ip", "ip6"}
+    if is_flushed:
+        change_rules(f"delete table ip {TABLE}")
     firewall.remove_bridge("six")
-    assert {family for family, name in list_tables() if name == TABLE} == {"ip"}
+    assert list_families() == {"ip"}

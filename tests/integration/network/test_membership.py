@@ -1,8 +1,5 @@
 """Which networks a container is in, whichever way it came there."""
 
-import json
-from contextlib import closing
-
 import pytest
 
 from integration.harness import BUSYBOX
@@ -10,38 +7,23 @@ from integration.harness import BUSYBOX
 pytestmark = pytest.mark.usefixtures("no_networks_left")
 
 
-def create(engine, name, *networks, mode="", version="1.51"):
-    """As programs do that say no more than the networks."""
-    body = {
-        "Image": BUSYBOX,
-        "Cmd": ["sleep", "60"],
-        "HostConfig": {"NetworkMode": mode},
-        "NetworkingConfig": {"EndpointsConfig": {name: {} for name in networks}},
-    }
-    with closing(engine.http()) as connection:
-        connection.request(
-            "POST",
-            f"/v{version}/containers/create?name={name}",
-            json.dumps(body),
-            {"Content-Type": "application/json"},
-        )
-        answer = connection.getresponse()
-        assert answer.status == 201, answer.read()
-    engine.docker("start", name)
-
-
 def networks_of(engine, name):
-    form = "{{range $name, $_ := .NetworkSettings.Networks}}{{$name}} {{end}}"
-    return engine.docker("inspect", "-f", form, name).stdout.split()
+    return engine.inspect(name)["NetworkSettings"]["Networks"]
 
 
-@pytest.mark.parametrize("mode", ["", "default", "bridge"])
-def test_networks_that_are_given_are_all_there_is(engine, mode):
+def test_networks_that_are_given_are_all_there_is(engine):
+    """Some programs say no more than the networks."""
     engine.docker("network", "create", "net")
-    create(engine, "alone", "net", mode=mode, version="1.41")
-    assert networks_of(engine, "alone") == ["net"]
-    interfaces = engine.docker("exec", "alone", "ls", "/sys/class/net").stdout.split()
-    assert interfaces == ["eth0", "lo"]
+    for mode in ("", "default", "bridge"):
+        body = {
+            "Image": BUSYBOX,
+            "Cmd": ["ls", "/sys/class/net"],
+            "HostConfig": {"NetworkMode": mode},
+            "NetworkingConfig": {"EndpointsConfig": {"net": {}}},
+        }
+        made = engine.call("POST", "/v1.41/containers/create", body)["Id"]
+        assert engine.docker("start", "-a", made).stdout.split() == ["eth0", "lo"]
+        assert list(networks_of(engine, made)) == ["net"]
 
 
 def test_a_stopped_container_leaves_a_network_that_is_gone(engine):
@@ -52,7 +34,7 @@ def test_a_stopped_container_leaves_a_network_that_is_gone(engine):
     engine.docker("network", "disconnect", "gone", "box")
     engine.docker("network", "connect", "bridge", "box")
     engine.docker("start", "box")
-    assert networks_of(engine, "box") == ["bridge"]
+    assert list(networks_of(engine, "box")) == ["bridge"]
 
 
 def test_a_container_cannot_share_its_own_network(engine):
@@ -76,16 +58,14 @@ def test_the_words_that_tools_look_for(engine):
 def test_leaving_goes_on_when_no_other_network_can_take_over(engine):
     for name in ("out", "dead"):
         engine.docker("network", "create", name)
-    first, second = ("--network", "name=out,gw-priority=1"), ("--network", "dead")
-    options = ("--cap-add", "NET_ADMIN", *first, *second)
-    engine.docker("run", "-d", "--name", "box", *options, BUSYBOX, "sleep", "60")
-    form = "{{.NetworkSettings.Networks.dead.IPAddress}}"
-    address = engine.docker("inspect", "-f", form, "box").stdout.strip()
+    networks = ("--network", "name=out,gw-priority=1", "--network", "dead")
+    engine.start_idle("box", "--cap-add", "NET_ADMIN", *networks)
+    address = networks_of(engine, "box")["dead"]["IPAddress"]
     script = f"ip link set $(ip -o addr | grep {address}/ | cut -d' ' -f2) down"
     engine.docker("exec", "box", "sh", "-c", script)
     engine.docker("network", "disconnect", "out", "box")
     engine.docker("network", "connect", "out", "box")
-    assert networks_of(engine, "box") == ["dead", "out"]
+    assert sorted(networks_of(engine, "box")) == ["dead", "out"]
 
 
 @pytest.mark.parametrize("network", ["host", "none"])
@@ -99,9 +79,7 @@ def test_old_clients_find_the_short_id_among_the_aliases(engine):
     engine.docker("network", "create", "net")
     created = engine.docker("create", "--network", "net", "--network-alias", "www", BUSYBOX, "true")
     identifier = created.stdout.strip()
-    with closing(engine.http()) as connection:
-        for version, aliases in (("1.44", ["www", identifier[:12]]), ("1.45", ["www"])):
-            connection.request("GET", f"/v{version}/containers/{identifier}/json")
-            found = json.loads(connection.getresponse().read())
-            assert found["NetworkSettings"]["Networks"]["net"]["Aliases"] == aliases
-            assert "ImageManifestDescriptor" not in found
+    for version, aliases in (("1.44", ["www", identifier[:12]]), ("1.45", ["www"])):
+        found = engine.call("GET", f"/v{version}/containers/{identifier}/json")
+        assert found["NetworkSettings"]["Networks"]["net"]["Aliases"] == aliases
+        assert "ImageManifestDescriptor" not in found

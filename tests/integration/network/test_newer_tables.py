@@ -4,14 +4,10 @@ import struct
 
 import pytest
 
-from integration.network.test_foreign_chains import JUMPS, tool
-from integration.network.test_resolver import A, B, ask, member, parse
-from integration.network.test_service import published
-from sampan.linux import namespaces
+from integration.network.arena import run_tool
 from sampan.linux.net import nfchains
 from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.rtmessages import CREATE, attr, pack_text
-from sampan.network.model import EndpointRequest, NetworkSpec, PortRequest
 
 pytestmark = pytest.mark.anyio
 
@@ -30,30 +26,23 @@ def add_unreadable_set():
     nf.commit([nfchains.add_table("ip", "foreign"), made])
 
 
-def remove_it():
-    """The arena looks round with libnftables."""
-    nf.commit([nfchains.delete_table("ip", "foreign")])
-
-
 async def test_networks_and_ports_work_beside_them(arena, outside):
     add_unreadable_set()
-    tool("-P", "FORWARD", "DROP")
-    await arena.service.create(NetworkSpec("n"))
-    endpoint, (port,) = await published(arena, A, PortRequest("tcp", 80))
-    server = arena.listen(arena.sandbox(A), 80)
-    arena.reaches(outside.path, (outside.router, port.host_port), server)
-    await arena.restart((A, endpoint, [port]), sees_rules=True)
-    arena.reaches(outside.path, (outside.router, port.host_port), server)
-    assert tool("-S", "FORWARD")[1] == JUMPS[0]
-    remove_it()
+    run_tool("-P", "FORWARD", "DROP")
+    await arena.create()
+    box = await arena.run_published()
+    outside.reaches(box, outside.router, box.port)
+    await arena.restart(box, sees_rules=True)
+    outside.reaches(box, outside.router, box.port)
+    assert run_tool("-S", "FORWARD")[1] == "-A FORWARD -j DOCKER-USER"
+    nf.commit([nfchains.delete_table("ip", "foreign")])  # the arena looks round with libnftables
 
 
 async def test_names_resolve_in_a_container_that_has_them(arena):
-    network = await arena.service.create(NetworkSpec("net"))
-    await arena.service.create_sandbox(A, sees_rules=True)
-    with namespaces.enter_netns_at(arena.sandbox(A)):
+    web = await arena.run(await arena.create(), "web")
+    box = await arena.make_box(sees_rules=True)
+    with box.enter():
         add_unreadable_set()
-    web = await member(arena, B, "web", network)
-    asking = await arena.service.join(A, "asking", EndpointRequest(network.id))
-    await arena.restart((A, asking, ()), (B, web, ()), sees_rules=True)
-    assert parse(await ask(arena, A, "web")) == (0, {web.ipv4})
+    await box.join("n")
+    await arena.restart(box, web, sees_rules=True)
+    assert await box.resolve("web") == {web.ipv4}

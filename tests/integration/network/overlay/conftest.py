@@ -2,16 +2,7 @@
 
 import pytest
 
-from integration.network.overlay.hosts import (
-    FAR,
-    FAR_ADDRESS,
-    SHELL,
-    SHELL_ADDRESS,
-    WEB,
-    WEB_ADDRESS,
-    Host,
-    Swarm,
-)
+from integration.network.overlay.hosts import FAR, SHELL, WEB, Swarm
 from integration.swarm.lab import Wires
 
 
@@ -19,14 +10,12 @@ from integration.swarm.lab import Wires
 async def swarm(tmp_path):
     wires = Wires(tmp_path, 3)
     wires.start()
-    hosts = [Host(wires, number, tmp_path) for number in range(3)]
     try:
-        for host in hosts:
-            await host.service.start()
-        made = Swarm(hosts)
-        made.wires = wires
+        made = Swarm(wires, tmp_path)
+        for host in made.hosts:
+            await host.start()
         yield made
-        for host in hosts:
+        for host in made.hosts:
             await host.close()
     finally:
         wires.close()
@@ -34,10 +23,8 @@ async def swarm(tmp_path):
 
 @pytest.fixture
 async def front(swarm):
-    """`web` on two hosts, and a shell beside the first."""
+    """Return the containers of `web` on two hosts, and a shell beside the first."""
     await swarm.tell(swarm.front)
     near, far, _ = swarm.hosts
-    await near.run(WEB, WEB_ADDRESS)
-    await near.run(SHELL, SHELL_ADDRESS)
-    await far.run(FAR, FAR_ADDRESS)
-    return swarm
+    places = ((near, WEB), (far, FAR), (near, SHELL))
+    return [await host.run("front", ipv4=address) for host, address in places]

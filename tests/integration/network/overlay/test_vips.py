@@ -1,21 +1,14 @@
 """Virtual addresses of services, in a sandbox without a network."""
 
-import socket
-from ipaddress import IPv4Interface, IPv6Interface
-
 import pytest
 from msgspec.structs import replace
 
+from integration.network.arena import list_rules
 from integration.network.test_newer_tables import add_unreadable_set
-from sampan.linux import namespaces
-from sampan.linux.net import rtroutes
 from sampan.linux.net.conntrack import forget_udp_address
-from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.nfchains import list_tables
 from sampan.linux.net.nfmessages import commit
-from sampan.linux.net.nft import Nft
 from sampan.linux.net.rtmessages import NetlinkError
-from sampan.network.bridge.sandbox import LOOPBACK_INDEX, create_sandbox
 from sampan.network.overlay import vips
 from sampan.network.overlay.model import OverlayService
 from sampan.network.overlay.vip_rules import make_changes, make_removal, make_whole_table
@@ -30,35 +23,27 @@ OTHERS = [OverlayService(f"s{n}", (), f"10.0.2.{n}", ("10.0.3.1", "10.0.3.2")) f
 
 
 @pytest.fixture
-def sandbox(tmp_path):
-    """The test runs in it; 10.0.1.0/24 is its own."""
-    path = tmp_path / "sandbox"
-    create_sandbox(path)
-    with namespaces.enter_netns_at(path):
-        with Netlink() as netlink:
-            netlink.execute(rtroutes.add_address(LOOPBACK_INDEX, IPv4Interface("10.0.1.1/24")))
-        yield path
-    namespaces.remove_netns(path)
+def sandbox(host):
+    """Return the path of the namespace in which the test runs; 10.0.1.0/24 is its own."""
+    host.add_addresses("lo", "10.0.1.1/24")
+    return host.path
 
 
 @pytest.fixture
-def reached(sandbox):
-    """The address at which a connection to one arrives."""
-    with socket.create_server(("0.0.0.0", 80)) as server:
+def reached(host, sandbox):
+    """Return a function that says at which address a connection to an address arrives."""
+    host.serve()
 
-        def connect(address):
-            with socket.create_connection((address, 80), timeout=5):
-                arrived, _ = server.accept()
-                with arrived:
-                    return arrived.getsockname()[0]
+    def connect(address):
+        assert host.connect(address).getpeername()[0] == address
+        return host.accept()[0].getsockname()[0].removeprefix("::ffff:")
 
-        yield connect
+    return connect
 
 
 def listed():
-    """The table without what the kernel counts."""
-    with Nft() as nft:
-        found = nft.list(f"table ip sampan_vip_{VNI:x}")
+    """Return the table without what the kernel counts."""
+    found = list_rules(f"table ip sampan_vip_{VNI:x}")
     for entry in found:
         for thing in entry.values():
             thing.pop("handle")
@@ -77,30 +62,18 @@ def test_connections_take_turns(reached):
     assert reached("10.0.1.2") == "10.0.1.2"
 
 
-def test_ipv6_addresses_take_turns_beside_ipv4(sandbox):
+def test_ipv6_addresses_take_turns_beside_ipv4(host, reached):
     six = OverlayService("web", (), "10.0.1.2", ("10.0.1.3",), "fd00::2", ("fd00::3", "fd00::4"))
     idle = OverlayService("idle", (), "10.0.1.9", (), "fd00::9")
-
-    def reached(address):
-        with socket.create_connection((address, 80), timeout=5) as client:
-            arrived, _ = server.accept()
-            with arrived:
-                return client.getpeername()[0], arrived.getsockname()[0]
-
-    with Netlink() as netlink:
-        for number in (1, 3, 4):
-            entry = IPv6Interface(f"fd00::{number}/64")
-            netlink.execute(rtroutes.add_address(LOOPBACK_INDEX, entry))
-    with socket.create_server(("::", 80), family=socket.AF_INET6) as server:
-        commit(make_whole_table(VNI, [six, idle], six=True))
-        found = [reached("fd00::2") for _ in range(3)]
-        assert found == [("fd00::2", f"fd00::{last}") for last in (3, 4, 3)]
-        with pytest.raises(ConnectionRefusedError):
-            reached("fd00::9")
-        fewer = replace(six, backends6=("fd00::4",))
-        commit(make_changes(VNI, [six, idle], [fewer, idle], six=True))
-        assert reached("fd00::2")[1] == "fd00::4"
-        forget_udp_address("fd00::2")
+    host.add_addresses("lo", "fd00::1/64", "fd00::3/64", "fd00::4/64")
+    commit(make_whole_table(VNI, [six, idle], six=True))
+    assert [reached("fd00::2") for _ in range(3)] == ["fd00::3", "fd00::4", "fd00::3"]
+    with pytest.raises(ConnectionRefusedError):
+        reached("fd00::9")
+    fewer = replace(six, backends6=("fd00::4",))
+    commit(make_changes(VNI, [six, idle], [fewer, idle], six=True))
+    assert reached("fd00::2") == "fd00::4"
+    forget_udp_address("fd00::2")
     commit(make_removal(VNI, six=True))
     assert list_tables() == set()
 
