@@ -1,6 +1,6 @@
 """The default bridge: sandboxes, addresses, published ports, against the running kernel."""
 
-from ipaddress import ip_address, ip_network
+from ipaddress import ip_address, ip_interface, ip_network
 
 import pytest
 
@@ -14,7 +14,7 @@ from integration.network.arena import (
 )
 from sampan.errors import Denied, NotFound
 from sampan.linux import mounts
-from sampan.linux.net import rtmessages, rtroutes
+from sampan.linux.net import rtroutes
 from sampan.linux.sysctl import write_sysctl
 from sampan.network.model import PortRequest
 from sampan.network.ports.portmap import HostPortsExhausted, PortAllocated, PortTaken
@@ -74,9 +74,9 @@ async def test_container_never_reaches_the_hosts_loopback(arena):
     with box.netlink() as inside:  # send 127.0.0.1 to the gateway, as NET_ADMIN allows
         write_sysctl("net/ipv4/conf/eth0/route_localnet", "1")
         index = inside.get_link("eth0").index
-        inside.execute(rtmessages.set_up(1, up=False))
+        inside.execute(rtroutes.delete_address(1, ip_interface("127.0.0.1/8")))
         inside.execute(rtroutes.add_route(ip_network(LOOPBACK), index, ip_address(box.gateway)))
-    assert box.knock(arena, LOOPBACK) != "open"
+    assert box.knock(arena, LOOPBACK) == "dropped"
 
 
 async def test_udp_is_published_and_old_flows_are_forgotten(arena):
