@@ -11,13 +11,6 @@ from sampan.linux import beneath, libc, mounts
 
 
 @pytest.fixture
-def arena(tmp_path):
-    yield tmp_path
-    mounts.unmount_below(tmp_path)
-    assert mounts.list_mounts_below(tmp_path) == []
-
-
-@pytest.fixture
 def root(tmp_path):
     made = tmp_path / "root"
     (made / "etc").mkdir(parents=True)
@@ -36,14 +29,15 @@ def test_links_never_leave_the_root(root, path):
     assert beneath.resolve_beneath(root, path) == root / "etc/passwd"
 
 
-def test_link_loops_end(root):
-    for call in (
-        lambda: beneath.open_beneath(root, "loop", os.O_RDONLY),
-        lambda: beneath.resolve_beneath(root, "loop"),
-    ):
-        with pytest.raises(OSError) as failure:
-            call()
-        assert failure.value.errno == errno.ELOOP
+@pytest.mark.parametrize(
+    ("path", "number"),
+    [("loop", errno.ELOOP), ("etc/passwd\0/x", errno.ENOENT), ("etc\0x", errno.ENOENT)],
+)
+def test_link_loops_end_and_names_end_at_no_nul(root, path, number):
+    with pytest.raises(OSError, match=f"Errno {number}]"):
+        beneath.open_beneath(root, path, os.O_RDONLY)
+    with pytest.raises(OSError, match=f"Errno {number}]"):
+        beneath.resolve_beneath(root, path)
 
 
 def test_directories_are_made_where_links_point(root):
@@ -112,12 +106,3 @@ def test_only_regular_files_are_opened_for_reading(root):
             beneath.open_regular_beneath(root, name)
     with os.fdopen(beneath.open_regular_beneath(root, "absolute")) as found:
         assert found.read() == (root / "etc/passwd").read_text()
-
-
-def test_names_end_at_no_nul(root):
-    for call in (
-        lambda: beneath.open_beneath(root, "etc/passwd\0/x", os.O_RDONLY),
-        lambda: beneath.resolve_beneath(root, "etc\0x"),
-    ):
-        with pytest.raises(FileNotFoundError):
-            call()

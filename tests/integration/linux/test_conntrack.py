@@ -3,41 +3,30 @@
 import socket
 import struct
 from ipaddress import ip_address
+from itertools import product
 from pathlib import Path
 
 import pytest
 
-from sampan.linux import namespaces
 from sampan.linux.net import conntrack
 from sampan.linux.net.conntrack import forget_udp_address, forget_udp_ports
 from sampan.linux.net.nft import Nft
-from sampan.network.bridge import sandbox
 
 MANY = range(7000, 7040)
 
 
-@pytest.fixture
-def flows(tmp_path):
-    """Makes flows to ports of 127.0.0.1 and ::1; tells those that the kernel knows."""
-    path = tmp_path / "ns"
-    sandbox.create_sandbox(path)
-    with namespaces.enter_netns_at(path), Nft() as nft:
-        for family in ("ip", "ip6"):
-            nft.run(
-                f"table {family} t {{ chain c {{ type filter hook output priority 0;"
-                " ct state new accept\n }\n}\n"
-            )
+@pytest.fixture(autouse=True)
+def _tracked(inside):
+    chain = "chain c { type filter hook output priority 0; ct state new accept; }"
+    with Nft() as nft:
+        nft.run(f"table inet t {{ {chain}\n}}")
 
-        def make(ports, *addresses):
-            for address in addresses:
-                kind = socket.AF_INET6 if ":" in address else socket.AF_INET
-                for port in ports:
-                    with socket.socket(kind, socket.SOCK_DGRAM) as client:
-                        client.sendto(b"x", (address, port))
-            return known()
 
-        yield make
-    namespaces.remove_netns(path)
+def make_flows(ports, *addresses):
+    for address, port in product(addresses, ports):
+        family = socket.AF_INET6 if ":" in address else socket.AF_INET
+        with socket.socket(family, socket.SOCK_DGRAM) as client:
+            client.sendto(b"x", (address, port))
 
 
 def known():
@@ -59,10 +48,12 @@ def without_filters(monkeypatch):
 
 
 @pytest.mark.parametrize("filters", [True, False])
-def test_flows_of_some_ports_are_forgotten(flows, monkeypatch, filters):
+def test_flows_of_some_ports_or_to_an_address_are_forgotten(monkeypatch, filters):
     if not filters:
         without_filters(monkeypatch)
-    flows(range(7000, 7004), "127.0.0.1", "::1")
+    make_flows([53], "127.0.0.2")
+    make_flows(range(7000, 7004), "127.0.0.1", "::1")
+    forget_udp_address("127.0.0.2")
     forget_udp_ports({7001, 7002})
     forget_udp_ports([7003], socket.AF_INET6)
     left = {("127.0.0.1", port) for port in (7000, 7003)} | {("::1", p) for p in (7000, 7001, 7002)}
@@ -71,19 +62,10 @@ def test_flows_of_some_ports_are_forgotten(flows, monkeypatch, filters):
     assert known() == left
 
 
-def test_many_ports_share_one_dump(flows, monkeypatch):
+def test_many_ports_share_one_dump(monkeypatch):
     asked = []
     real = conntrack._dump
     monkeypatch.setattr(conntrack, "_dump", lambda *what: asked.append(1) or real(*what))
-    flows([*MANY, 53], "127.0.0.1")
+    make_flows([*MANY, 53], "127.0.0.1")
     forget_udp_ports(MANY)
     assert (known(), asked) == ({("127.0.0.1", 53)}, [1])
-
-
-@pytest.mark.parametrize("filters", [True, False])
-def test_flows_to_an_address_are_forgotten(flows, monkeypatch, filters):
-    if not filters:
-        without_filters(monkeypatch)
-    flows([53], "127.0.0.1", "127.0.0.2", "::1")
-    forget_udp_address("127.0.0.2")
-    assert known() == {("127.0.0.1", 53), ("::1", 53)}

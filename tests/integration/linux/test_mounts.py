@@ -1,20 +1,21 @@
 """Mounts against the running kernel (needs root)."""
 
-import errno
 import os
 from pathlib import Path
 
 import pytest
 
 from sampan.linux import mounts
+from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import KernelMount
 
+TMPFS = KernelMount("tmpfs", "tmpfs")
 
-@pytest.fixture
-def arena(tmp_path):
-    yield tmp_path
-    mounts.unmount_below(tmp_path)
-    assert mounts.list_mounts_below(tmp_path) == []
+
+def mount_tmpfs(target, *options):
+    target.mkdir(parents=True, exist_ok=True)
+    mounts.mount_all([KernelMount("tmpfs", "tmpfs", options)], target)
+    return target
 
 
 def layer(folder, name, content):
@@ -53,26 +54,19 @@ def test_overlay_by_relative_names_keeps_the_callers_working_directory(arena):
 
 
 def test_a_failed_mount_leaves_none_of_its_predecessors(arena):
-    target = arena / "t"
-    target.mkdir()
-    with pytest.raises(OSError) as failure:
-        mounts.mount_all(
-            [KernelMount("tmpfs", "tmpfs"), KernelMount("bind", str(arena / "missing"))], target
-        )
-    assert failure.value.errno == errno.ENOENT
-    assert mounts.list_mounts_below(target) == []
+    with pytest.raises(FileNotFoundError):
+        mounts.mount_all([TMPFS, KernelMount("bind", str(arena / "missing"))], arena)
+    assert mounts.list_mounts_below(arena) == []
 
 
 def test_readonly_bind_covers_submounts(arena):
     source, target = arena / "source", arena / "target"
-    (source / "sub").mkdir(parents=True)
+    mount_tmpfs(source / "sub")
     target.mkdir()
-    mounts.mount_all([KernelMount("tmpfs", "tmpfs")], source / "sub")
     mounts.bind(source, target, readonly=True)
     for folder in (target, target / "sub"):
-        with pytest.raises(OSError) as failure:
+        with pytest.raises(OSError, match="Read-only"):
             (folder / "file").write_text("")
-        assert failure.value.errno == errno.EROFS
     (source / "sub/file").write_text("the source stays writable")
 
 
@@ -87,17 +81,28 @@ def test_bind_of_a_file_and_idempotent_unmount(arena):
 
 
 def test_tmpfs_options_are_split_into_flags_and_data(arena):
-    target = arena / "t"
-    target.mkdir()
-    mounts.mount_all(
-        [KernelMount("tmpfs", "tmpfs", ("nosuid", "size=1m", "mode=700", "rprivate"))], target
-    )
+    target = mount_tmpfs(arena / "t", "nosuid", "size=1m", "mode=700", "rprivate")
     assert target.stat().st_mode & 0o777 == 0o700
     assert os.statvfs(target).f_flag & os.ST_NOSUID
 
 
-def test_mount_points_with_blanks_are_found(arena):
-    target = arena / "with blank"
-    target.mkdir()
-    mounts.mount_all([KernelMount("tmpfs", "tmpfs")], target)
+def test_mount_points_are_found_with_blanks_and_through_links_but_not_from_neighbours(arena):
+    target = mount_tmpfs(arena / "with blank")
     assert mounts.list_mounts_below(arena) == [str(target)]
+    (arena / "link").symlink_to(target)
+    (arena / "with blank too").mkdir()
+    assert find_mount(arena / "link").point == str(target)
+    assert find_mount(arena / "with blank too").point != str(target)
+
+
+def test_the_propagation_of_the_uppermost_mount_above_a_path_is_known(arena):
+    def describe(path):
+        found = find_mount(path / "deep/er")
+        return Path(found.point), found.shared, found.slave
+
+    shared = mount_tmpfs(arena / "shared", "shared")
+    assert describe(shared) == (shared, True, False)
+    (arena / "slave").mkdir()
+    mounts.bind(shared, arena / "slave", propagation="rslave")
+    assert describe(arena / "slave") == (arena / "slave", False, True)
+    assert describe(mount_tmpfs(shared, "private")) == (shared, False, False)

@@ -8,7 +8,7 @@ from ipaddress import IPv4Interface, ip_address, ip_network
 
 import pytest
 
-from sampan.linux import mounts, namespaces
+from sampan.linux import namespaces
 from sampan.linux.net import rtmessages, rtroutes
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.nft import Nft, RulesetRefused
@@ -16,27 +16,12 @@ from sampan.linux.net.nfwatch import RulesetChange, RulesetWatch
 from sampan.linux.net.rtmessages import NetlinkError
 
 
-@pytest.fixture
-def inside(tmp_path):
-    """The test runs in a namespace of its own."""
-    path = tmp_path / "ns"
-    namespaces.create_netns(path, lambda: None)
-    with namespaces.enter_netns_at(path):
-        yield path
-    namespaces.remove_netns(path)
-    assert mounts.list_mounts_below(tmp_path) == []
-
-
 def test_bridge_with_address_and_route(inside):
     with Netlink() as netlink:
         netlink.execute(rtmessages.create_bridge("b0", mac="02:42:00:00:00:01", mtu=1400))
         link = netlink.get_link("b0")
-        assert (link.kind, link.up, link.mac, link.mtu) == (
-            "bridge",
-            True,
-            "02:42:00:00:00:01",
-            1400,
-        )
+        assert (link.kind, link.up) == ("bridge", True)
+        assert (link.mac, link.mtu) == ("02:42:00:00:00:01", 1400)
         address = IPv4Interface("10.0.0.1/24")
         netlink.execute(
             rtroutes.add_address(link.index, address),
@@ -88,18 +73,11 @@ def test_refusals_carry_errno_and_later_requests_still_work(inside):
 
 
 def test_namespace_is_left_even_after_a_failure(inside):
-    with Netlink() as netlink:
-        netlink.execute(rtmessages.create_bridge("mark"))
     other = inside.parent / "other"
-
-    def failing():
-        raise ValueError
-
-    with pytest.raises(ValueError):
-        namespaces.create_netns(other, failing)
+    with pytest.raises(ZeroDivisionError):
+        namespaces.create_netns(other, lambda: 1 / 0)
     assert not other.exists()
-    with Netlink() as netlink:
-        assert netlink.find_link("mark")
+    assert inside.samefile("/proc/thread-self/ns/net")
 
 
 def test_is_netns_tells_mounts_from_files(inside, tmp_path):
@@ -160,11 +138,8 @@ def test_watch_knows_its_owner_in_a_container_too():
             stranger.join()
             print(sorted(own), sorted(watch.drain().tables))
     """
-    inside = ("unshare", "--pid", "--net", "--mount-proc", "--fork")
-    done = subprocess.run(
-        [*inside, sys.executable, "-c", script], capture_output=True, text=True, check=True
-    )
-    assert done.stdout == "[] ['mine']\n"
+    command = ["unshare", "--pid", "--net", "--mount-proc", "--fork", sys.executable, "-c", script]
+    assert subprocess.check_output(command, text=True) == "[] ['mine']\n"
 
 
 def _in_namespace(path, commands):

@@ -1,17 +1,19 @@
 """A task service of its own for each test, with busybox as root file system."""
 
 import asyncio
+import os
 import secrets
 import shutil
 import signal
 import subprocess
-import time
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 import pytest
 
 from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
+from integration.harness import eventually
 from sampan.linux.cgroups import CgroupLayout, mount_missing
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.seccomp import load_default_profile, resolve
@@ -42,11 +44,7 @@ def rootfs(tmp_path_factory):
     for name in ("bin", "proc", "sys", "dev", "etc", "tmp", "root"):
         (root / name).mkdir()
     shutil.copy(BUSYBOX, root / "bin/busybox")
-    subprocess.run([BUSYBOX, "--install", "-s", root / "bin"], check=True)
-    for link in (root / "bin").iterdir():
-        if link.is_symlink():
-            link.unlink()
-            link.symlink_to("busybox")
+    subprocess.run([root / "bin/busybox", "--install", root / "bin"], check=True)  # hard links
     (root / "etc/passwd").write_text("root:x:0:0:root:/root:/bin/sh\nme:x:1000:1000::/:/bin/sh\n")
     (root / "etc/text").write_text("not a program\n")
     return root
@@ -61,7 +59,7 @@ class Bench:
         self.group = f"/sampan-test-{secrets.token_hex(4)}"
         self._rootfs = rootfs
         self._facts = HostLimits.detect(layout)
-        self._specs: list[ContainerTaskSpec] = []
+        self._specs = []
         self.service = TaskService(root, layout=layout)
 
     async def create(self, *args, **options):
@@ -78,6 +76,12 @@ class Bench:
         stream = await attach(task)
         await task.launch()
         return task, stream
+
+    async def play(self, script, **settings):
+        """Return the output and the exit code of a shell script in a container."""
+        task, stream = await self.attend("sh", "-c", script, host=HostSettings(**settings))
+        data = b"".join(part for _, part in Demultiplexer().feed(await rest_of(stream)))
+        return data.decode(), (await finish(task)).code
 
     async def restart(self, *tasks):
         """Let go of the tasks, and replace the service as a new daemon would."""
@@ -129,7 +133,6 @@ class Bench:
         )
 
     def log(self, spec):
-        assert spec.log is not None
         return [msgspec.json.decode(row) for row in spec.log.path.read_bytes().splitlines()]
 
     async def sweep(self):
@@ -145,19 +148,13 @@ def bench(tmp_path, rootfs, layout):
     yield made
     asyncio.run(made.sweep())
     layout.remove(made.group)
-    for _ in range(100):  # monitors end by themselves, a moment after their task is deleted
-        left = [link for link in Path("/proc").glob("[0-9]*/cwd") if _is_below(link, tmp_path)]
-        if not left:
-            break
-        time.sleep(0.02)
-    assert not left, f"processes left behind: {left}"
+    # monitors end by themselves, a moment after their task is deleted
+    eventually(lambda: not any(_is_below(link, tmp_path) for link in Path("/proc").glob("*/cwd")))
 
 
 def _is_below(link, folder):
-    try:
-        return str(link.readlink()).startswith(str(folder))
-    except OSError:
-        return False
+    with suppress(OSError):
+        return link.readlink().is_relative_to(folder)
 
 
 async def attach(task):
@@ -182,6 +179,13 @@ async def rest_of(stream):
     return bytes(found)
 
 
+async def converse(task, text):
+    """Attach to a task, write to it, and return all that it prints until it ends."""
+    stream = await attach(task)
+    await stream.write(text)
+    return output(await rest_of(stream))
+
+
 async def finish(task):
     status = await asyncio.wait_for(task.wait(), 60)
     await task.delete()
@@ -193,9 +197,9 @@ async def kill(task):
     assert (await finish(task)).code == 137
 
 
-def parent_of(pid):
-    rows = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return next(int(row.split()[1]) for row in rows if row.startswith("PPid:"))
+def signal_monitor(task, number):
+    parent = Path(f"/proc/{task.pid}/stat").read_text().rpartition(")")[2].split()[1]
+    os.kill(int(parent), number)
 
 
 def children_of(pid):

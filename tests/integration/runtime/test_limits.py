@@ -1,20 +1,15 @@
 """Limits, statistics and devices of running containers, in the cgroup version of the machine."""
 
+import re
 from pathlib import Path
 
-from integration.runtime.conftest import finish, kill, rest_of
+from integration.runtime.conftest import kill
 from sampan.linux.cgroup_stats import read_stats
 from sampan.linux.cgroups import CgroupLimits, find_own_procs_file
 from sampan.runtime.cgroup_warmup import rejoin
 from sampan.wire.containers import HostSettings, Ulimit
-from sampan.wire.stdcopy import Demultiplexer
 
-
-async def play(bench, script, host=None):
-    """Return the output and status of a shell script in a container."""
-    task, stream = await bench.attend("sh", "-c", script, host=host)
-    data = b"".join(part for _, part in Demultiplexer().feed(await rest_of(stream)))
-    return data.decode(), (await finish(task)).code
+STATUS = Path("/proc/self/status").read_text()
 
 
 async def test_statistics_and_update_of_a_living_group(bench):
@@ -35,46 +30,48 @@ async def test_statistics_and_update_of_a_living_group(bench):
 
 
 async def test_process_limit_stops_forks(bench):
-    script = "for i in 1 2 3 4 5 6; do sleep 1 & done; wait"
-    text, code = await play(bench, script, HostSettings(PidsLimit=4))
-    assert "fork" in text
-    assert code == 2
+    text, code = await bench.play("for i in 1 2 3 4 5 6; do sleep 1 & done; wait", PidsLimit=4)
+    assert ("fork" in text, code) == (True, 2)
 
 
-async def test_ulimits_are_set(bench):
-    host = HostSettings(Ulimits=[Ulimit(Name="nofile", Soft=123, Hard=456)])
-    assert await play(bench, "ulimit -Sn; ulimit -Hn", host) == ("123\n456\n", 0)
+async def test_ulimits_and_no_new_privileges_are_set(bench):
+    script = "ulimit -Sn; ulimit -Hn; grep NoNewPrivs /proc/self/status"
+    limit = Ulimit(Name="nofile", Soft=123, Hard=456)
+    found = await bench.play(script, Ulimits=[limit], SecurityOpt=["no-new-privileges"])
+    assert found == ("123\n456\nNoNewPrivs:\t1\n", 0)
 
 
 async def test_default_devices_work_and_others_are_denied(bench):
-    script = (
+    text, code = await bench.play(
         "head -c 4 /dev/urandom | wc -c; echo x > /dev/null; echo x > /dev/full; "
         "mknod /dev/disk b 254 0 && head -c 1 /dev/disk"
     )
-    text, code = await play(bench, script)
     assert "4" in text.split()  # two streams have no order
     assert "No space left" in text
     assert "Operation not permitted" in text
     assert code == 1
 
 
-async def test_no_new_privileges_and_unconfined_roots(bench):
-    host = HostSettings(SecurityOpt=["no-new-privileges"])
-    text, _ = await play(bench, "grep NoNewPrivs /proc/self/status", host)
-    assert text.split()[-1] == "1"
-
-
 async def test_a_read_only_root_with_masked_paths(bench):
-    text, _ = await play(
-        bench, "touch /x; cat /proc/timer_list | wc -c", HostSettings(ReadonlyRootfs=True)
-    )
+    text, _ = await bench.play("touch /x; cat /proc/timer_list | wc -c", ReadonlyRootfs=True)
     assert "Read-only file system" in text
     assert "0" in text.splitlines()
+
+
+async def test_default_confinement_is_dockers(bench):
+    text, _ = await bench.play("grep -E 'CapEff|CapInh|Seccomp:' /proc/self/status")
+    assert text.split() == ["CapInh:", "0" * 16, "CapEff:", "00000000a80425fb", "Seccomp:", "2"]
+
+
+async def test_privileged_gets_what_the_daemon_has(bench):
+    mine = re.search(r"CapPrm:\s*(\w+)", STATUS)[1]
+    script = "grep -E 'CapEff|Seccomp:' /proc/self/status; test -w /proc/sys/kernel/hostname"
+    found = await bench.play(script, Privileged=True)
+    assert found == (f"CapEff:\t{mine}\nSeccomp:\t0\n", 0)
 
 
 def test_rejoining_the_own_group_changes_nothing(layout):
     before = Path("/proc/self/cgroup").read_text()
     procs_file = find_own_procs_file(layout)
-    assert procs_file is not None
     rejoin(procs_file)
     assert Path("/proc/self/cgroup").read_text() == before

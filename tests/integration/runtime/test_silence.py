@@ -4,27 +4,20 @@ import asyncio
 import os
 import signal
 import socket
-from pathlib import Path
+import subprocess
+from contextlib import suppress
 
 import pytest
 
 from integration.containers.waiting import eventually
-from integration.runtime.conftest import (
-    attach,
-    children_of,
-    finish,
-    kill,
-    output,
-    parent_of,
-    rest_of,
-)
+from integration.runtime.conftest import attach, children_of, converse, finish, kill, signal_monitor
+from programs import write_script
 from sampan.errors import Unavailable
 from sampan.runtime import task as task_module
 from sampan.runtime import tasks as tasks_module
 from sampan.runtime.monitor import control
 from sampan.runtime.monitor.client import connect
 from sampan.runtime.monitor.control import MonitorRefused
-from sampan.runtime.task import ContainerTask
 
 NAP = f"1000.{os.getpid()}"  # by which its sleepers are known
 
@@ -41,10 +34,8 @@ def _impatient(monkeypatch):
 async def test_requests_that_make_no_sense_are_refused_and_harm_nobody(bench):
     task = await bench.launch("cat", open_stdin=True, terminal=True)
     for arguments in ({"rows": "many"}, {"rows": 70000, "columns": -1}, {}):
-        try:
+        with suppress(MonitorRefused):
             await task.control.call("resize", **arguments)
-        except MonitorRefused:
-            continue
     for line in (b"nonsense\n", b"[]\n", b'{"op":"exec"}\n', b'{"op":"control"}\nnonsense\n'):
         sock = await connect(task.spec.state_dir)
         await asyncio.get_running_loop().sock_sendall(sock, line)
@@ -69,53 +60,41 @@ async def test_a_lost_conversation_is_taken_up_again(bench):
 
 
 async def test_a_silent_monitor_is_taken_over_when_it_answers_again(bench):
-    task = await bench.create("sh", "-c", "read x; echo $x; exit 4", open_stdin=True)
-    pid = await task.launch()
-    await bench.restart(task)
-    os.kill(parent_of(pid), signal.SIGSTOP)
-    task = await bench.adopt(task.spec)
-    assert isinstance(task, ContainerTask)
-    assert task.pid == pid
+    before = await bench.launch("sh", "-c", "read x; echo $x; exit 4", open_stdin=True)
+    await bench.restart(before)
+    signal_monitor(before, signal.SIGSTOP)
+    task = await bench.adopt(before.spec)
+    assert task.pid == before.pid
     with pytest.raises(Unavailable, match="doesn't answer"):
         await task.pause()
-    os.kill(parent_of(pid), signal.SIGCONT)
+    signal_monitor(task, signal.SIGCONT)
     await task.resize(1, 1)
-    stream = await attach(task)
-    await stream.write(b"two\n")
-    assert output(await rest_of(stream)) == b"two\n"
+    assert await converse(task, b"two\n") == b"two\n"
     assert (await finish(task)).code == 4
 
 
 async def test_a_pause_that_was_reported_as_failed_does_not_come_late(bench, monkeypatch):
     monkeypatch.setattr(control, "RUNTIME_S", 0.2)
-    task = await bench.create("sh", "-c", "read x; exit 6", open_stdin=True)
-    monitor = parent_of(await task.launch())
-    os.kill(monitor, signal.SIGSTOP)
+    task = await bench.launch("sh", "-c", "read x; exit 6", open_stdin=True)
+    signal_monitor(task, signal.SIGSTOP)
     with pytest.raises(Unavailable, match="doesn't answer"):
         await task.pause()
-    os.kill(monitor, signal.SIGCONT)
-    stream = await attach(task)
-    await stream.write(b"\n")
-    await rest_of(stream)
+    signal_monitor(task, signal.SIGCONT)
+    await converse(task, b"\n")
     assert (await finish(task)).code == 6
 
 
 async def test_a_container_can_be_killed_whose_monitor_never_answers(bench):
-    task = await bench.create("sleep", "60")
-    monitor = parent_of(await task.launch())
-    os.kill(monitor, signal.SIGSTOP)
+    task = await bench.launch("sleep", "60")
+    signal_monitor(task, signal.SIGSTOP)
     await kill(task)
 
 
 @pytest.fixture
 def hanging(tmp_path):
     """An OCI runtime whose `create` never ends."""
-    path = tmp_path / "crun-hangs"
-    path.write_text(
-        f'#!/bin/sh\ncase "$*" in *" create "*) exec sleep {NAP};; esac\nexec crun "$@"\n'
-    )
-    path.chmod(0o755)
-    return str(path)
+    script = f'case "$*" in *" create "*) exec sleep {NAP};; esac\nexec crun "$@"'
+    return str(write_script(tmp_path / "crun-hangs", script))
 
 
 async def test_a_start_that_hangs_fails_and_leaves_no_process(bench, hanging, monkeypatch):
@@ -144,9 +123,7 @@ async def test_what_the_runtime_cant_end_is_waited_for_once(bench, tmp_path, mon
     for name, limit_s in (("DELETE_PATIENCE_S", 0.3), ("LEAST_DELETE_PATIENCE_S", 0.05)):
         monkeypatch.setattr(tasks_module, name, limit_s)
     await bench.restart()
-    path = tmp_path / "crun-stuck"
-    path.write_text(f"#!/bin/sh\nexec sleep {NAP}\n")
-    path.chmod(0o755)
+    path = write_script(tmp_path / "crun-stuck", f"exec sleep {NAP}")
     specs = [bench.spec("true", runtime_path=str(path)) for _ in range(5)]
     async with asyncio.timeout(60):
         for spec in specs:
@@ -158,15 +135,4 @@ async def test_what_the_runtime_cant_end_is_waited_for_once(bench, tmp_path, mon
 
 
 def _sleepers():
-    return [
-        path
-        for path in Path("/proc").glob("[0-9]*/cmdline")
-        if _read(path) == f"sleep\0{NAP}\0".encode()
-    ]
-
-
-def _read(path):
-    try:
-        return path.read_bytes()
-    except OSError:
-        return b""
+    return f"sleep {NAP}" in subprocess.check_output(["ps", "-eo", "args"], text=True).splitlines()

@@ -5,32 +5,18 @@ import os
 import signal
 
 from integration.containers.waiting import eventually
-from integration.runtime.conftest import (
-    attach,
-    children_of,
-    finish,
-    kill,
-    output,
-    parent_of,
-    rest_of,
-)
+from integration.runtime.conftest import children_of, converse, finish, kill, signal_monitor
 from sampan.lib.dataclass import replace
 from sampan.linux import scopes
-from sampan.runtime.task import ContainerTask
-from sampan.runtime.task_spec import ExitStatus
 
 
 async def test_a_container_outlives_its_daemon_and_is_adopted(bench):
-    task = await bench.create("sh", "-c", "echo one; read x; echo $x; exit 9", open_stdin=True)
-    pid = await task.launch()
-    await eventually(lambda: bench.log(task.spec))
-    await bench.restart(task)
-    task = await bench.adopt(task.spec)
-    assert isinstance(task, ContainerTask)
-    assert task.pid == pid
-    stream = await attach(task)
-    await stream.write(b"two\n")
-    assert output(await rest_of(stream)) == b"two\n"
+    before = await bench.launch("sh", "-c", "echo one; read x; echo $x; exit 9", open_stdin=True)
+    await eventually(lambda: bench.log(before.spec))
+    await bench.restart(before)
+    task = await bench.adopt(before.spec)
+    assert task.pid == before.pid
+    assert await converse(task, b"two\n") == b"two\n"
     assert (await finish(task)).code == 9
     assert [row["log"] for row in bench.log(task.spec)] == ["one\n", "two\n"]
 
@@ -49,19 +35,15 @@ async def test_an_exit_without_a_daemon_is_found_later(bench):
     task = await bench.launch("sh", "-c", "sleep 0.3; echo end; exit 5")
     await bench.restart(task)
     await eventually((task.spec.state_dir / "exit.json").exists)
-    status = await bench.adopt(task.spec)
-    assert isinstance(status, ExitStatus)
-    assert status.code == 5
+    assert (await bench.adopt(task.spec)).code == 5
     await bench.service.discard(task.spec)
     assert await bench.adopt(task.spec) is None
     assert [row["log"] for row in bench.log(task.spec)] == ["end\n"]
 
 
 async def test_a_killed_monitor_ends_its_container_with_137(bench):
-    task = await bench.create("sleep", "60")
-    pid = await task.launch()
-    monitor = parent_of(pid)
-    os.kill(monitor, signal.SIGKILL)
+    task = await bench.launch("sleep", "60")
+    signal_monitor(task, signal.SIGKILL)
     status = await asyncio.wait_for(task.wait(), 60)
     assert status.code == 137
     assert await bench.adopt(task.spec) == status
@@ -70,13 +52,10 @@ async def test_a_killed_monitor_ends_its_container_with_137(bench):
 
 
 async def test_a_monitor_killed_while_no_daemon_ran_is_buried_at_adoption(bench):
-    task = await bench.create("sleep", "60")
-    pid = await task.launch()
+    task = await bench.launch("sleep", "60")
     await bench.restart(task)
-    os.kill(parent_of(pid), signal.SIGKILL)
-    status = await bench.adopt(task.spec)
-    assert isinstance(status, ExitStatus)
-    assert status.code == 137
+    signal_monitor(task, signal.SIGKILL)
+    assert (await bench.adopt(task.spec)).code == 137
 
 
 async def test_a_killed_zygote_harms_nobody_and_is_replaced(bench):
@@ -106,8 +85,7 @@ async def test_a_stopped_zygote_is_replaced(bench, monkeypatch):
 
 async def test_a_daemon_that_dies_before_launch_leaves_no_monitor(bench):
     task = await bench.create("true")
-    monitors = children_of(bench.service.zygote_pid)
-    assert monitors
+    assert children_of(bench.service.zygote_pid)
     await task.detach()
     await eventually(lambda: not children_of(bench.service.zygote_pid))
     assert await bench.adopt(task.spec) is None

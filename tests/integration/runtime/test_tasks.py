@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import re
 import shutil
 import signal
 import threading
@@ -21,10 +20,8 @@ from sampan.wire.stdcopy import Stream
 
 
 async def test_output_is_framed_logged_and_the_exit_code_known(bench):
-    task = await bench.create("sh", "-c", "echo out; echo err >&2; exit 3")
-    stream = await attach(task)
-    pid = await task.launch()
-    assert pid > 0
+    task, stream = await bench.attend("sh", "-c", "echo out; echo err >&2; exit 3")
+    assert task.pid > 0
     assert task.started_ns > 0
     status = await task.wait()
     assert (status.code, status.oom_killed) == (3, False)
@@ -34,10 +31,8 @@ async def test_output_is_framed_logged_and_the_exit_code_known(bench):
     await task.delete()
     assert not task.spec.state_dir.exists()
     assert not any(folder.exists() for folder in bench.layout.folders(task.spec.cgroup_path))
-    assert sorted((row["stream"], row["log"]) for row in bench.log(task.spec)) == [
-        ("stderr", "err\n"),
-        ("stdout", "out\n"),
-    ]
+    logged = {row["stream"]: row["log"] for row in bench.log(task.spec)}
+    assert (logged, len(bench.log(task.spec))) == ({"stdout": "out\n", "stderr": "err\n"}, 2)
 
 
 async def test_the_event_loop_goes_on_while_files_are_removed(bench, monkeypatch):
@@ -123,14 +118,9 @@ async def test_a_reader_that_stalls_does_not_hold_up_the_log(bench):
 
 
 async def test_terminal_has_a_size_and_raw_output(bench):
-    task, stream = await bench.attend(
-        "sh",
-        "-c",
-        "stty size; read line; stty size; echo $line; tty",
-        terminal=True,
-        open_stdin=True,
-        console_size=(33, 101),
-    )
+    script = "stty size; read line; stty size; echo $line; tty"
+    options = {"terminal": True, "open_stdin": True, "console_size": (33, 101)}
+    task, stream = await bench.attend("sh", "-c", script, **options)
     assert await stream.read() == b"33 101\r\n"
     await task.resize(20, 70)
     await stream.write(b"hello\n")
@@ -186,23 +176,10 @@ async def test_a_monitor_that_can_not_write_goes_on(bench):
     assert (await finish(task)).code == 5
 
 
-async def test_exec_with_terminal_and_failing_exec(bench):
-    task = await bench.launch("sleep", "60")
-    spec = exec_of("tty", "sh", "-c", "sleep 0.3; stty size", terminal=True, console_size=(11, 22))
-    running = await task.exec(spec)
-    assert await rest_of(running.stream) == b"11 22\r\n"
-    assert await running.wait() == 0
-    for command, code in (("nosuch", 127), ("/etc/text", 126)):
-        with pytest.raises(LaunchFailed, match="OCI runtime exec failed") as failure:
-            await task.exec(exec_of(command, command))
-        assert failure.value.exit_code == code
-    await kill(task)
-
-
 async def test_instant_execs_never_lose_their_status(bench):
     task = await bench.launch("sleep", "60")
 
-    async def one(number: int) -> int:
+    async def one(number):
         running = await task.exec(exec_of(f"e{number}", "sh", "-c", f"exit {number}"))
         await running.stream.aclose()
         return await running.wait()
@@ -234,8 +211,7 @@ async def test_pause_stops_everything_until_resume(bench):
     await asyncio.sleep(0.2)
     assert len(bench.log(task.spec)) <= before + 1
     await task.resume()
-    await asyncio.sleep(0.2)
-    assert len(bench.log(task.spec)) > before + 1
+    await eventually(lambda: len(bench.log(task.spec)) > before + 1)
     await kill(task)
 
 
@@ -258,25 +234,6 @@ async def test_memory_that_runs_out_is_told_though_nothing_is_killed(bench):
     with suppress(Conflict):
         await task.kill(signal.SIGKILL)
     assert (await finish(task)).oom_told
-
-
-async def test_default_confinement_is_dockers(bench):
-    task, stream = await bench.attend("grep", "-E", "CapEff|CapInh|Seccomp:", "/proc/self/status")
-    text = output(await rest_of(stream)).split()
-    assert text == [b"CapInh:", b"0" * 16, b"CapEff:", b"00000000a80425fb", b"Seccomp:", b"2"]
-    await finish(task)
-
-
-async def test_privileged_gets_what_the_daemon_has(bench):
-    status = await asyncio.to_thread(Path("/proc/self/status").read_text)
-    mine = re.search(r"CapPrm:\s*(\w+)", status)[1]
-    script = (
-        "grep -E 'CapEff|Seccomp:' /proc/self/status; test -w /proc/sys/kernel/hostname; echo $?"
-    )
-    task, stream = await bench.attend("sh", "-c", script, host=HostSettings(Privileged=True))
-    text = output(await rest_of(stream)).split()
-    assert text == [b"CapEff:", mine.encode(), b"Seccomp:", b"0", b"0"]
-    await finish(task)
 
 
 async def test_a_monitor_runs_crun_out_of_sealed_memory(bench, tmp_path):

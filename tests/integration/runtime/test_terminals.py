@@ -31,9 +31,9 @@ async def test_execs_begin_with_the_size_asked_for(bench):
 
     async def one(number):
         running = await task.exec(of(f"e{number}", "stty", "size", console_size=(33, 101)))
-        return await rest_of(running.stream)
+        return await rest_of(running.stream), await running.wait()
 
-    assert await asyncio.gather(*map(one, range(16))) == [b"33 101\r\n"] * 16
+    assert await asyncio.gather(*map(one, range(16))) == [(b"33 101\r\n", 0)] * 16
     await kill(task)
 
 
@@ -47,17 +47,15 @@ async def test_an_execs_terminal_belongs_to_its_user(bench):
     await kill(task)
 
 
-@pytest.mark.parametrize(
-    ("command", "code", "text"),
-    [
-        ("nosuch", 127, 'exec: "nosuch": executable file not found in $PATH: unknown'),
-        ("/etc/text", 126, 'exec: "/etc/text": permission denied: unknown'),
-    ],
-)
-async def test_an_exec_that_cannot_run_says_why(bench, command, code, text):
+async def test_an_exec_that_cannot_run_says_why_with_and_without_a_terminal(bench):
     task = await bench.launch("sleep", "60")
-    with pytest.raises(LaunchFailed) as failure:
-        await task.exec(of("e", command))
-    assert failure.value.exit_code == code
-    assert failure.value.message.endswith(text)
+    for terminal in (True, False):
+        for command, code, text in (
+            ("nosuch", 127, "executable file not found in $PATH"),
+            ("/etc/text", 126, "permission denied"),
+        ):
+            with pytest.raises(LaunchFailed, match="OCI runtime exec failed") as failure:
+                await task.exec(exec_of("e", command, terminal=terminal))
+            assert failure.value.exit_code == code
+            assert failure.value.message.endswith(f'exec: "{command}": {text}: unknown')
     await kill(task)

@@ -8,33 +8,30 @@ import sys
 from pathlib import Path
 
 from integration.harness import SAMPAN
+from programs import write_script
 
 TRACE = re.compile(r"trial[0-9]|sampan_trial|sampan-setup-")
 
 
-def look(*words, **environment):
-    done = subprocess.run(
-        [SAMPAN, "setup", "--format", "json", *words],
-        env={**os.environ, **environment},
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=60,
-    )
+def run(*words, **environment):
+    environment = os.environ | environment
+    return subprocess.run(words, env=environment, capture_output=True, text=True, check=False)
+
+
+def look(**environment):
+    done = run(SAMPAN, "setup", "--format", "json", **environment)
     assert not done.stderr
-    return done.returncode, {
-        each["Name"]: each for each in map(json.loads, done.stdout.splitlines())
-    }
+    return done.returncode, {row["Name"]: row for row in map(json.loads, done.stdout.splitlines())}
 
 
 def traces():
     """Links, rules, mounts, cgroups and folders that carry a trial's names."""
-    rules = subprocess.run(["nft", "list", "tables"], capture_output=True, text=True, check=True)
+    rules = subprocess.check_output(["nft", "list", "tables"], text=True)
     places = (Path("/sys/class/net"), Path("/sys/fs/cgroup"), Path("/var/lib"))
     found = [path.name for place in places for path in place.iterdir()]
     found += [path.name for path in Path("/sys/fs/cgroup").glob("*/*") if path.is_dir()]
     found += Path("/proc/self/mountinfo").read_text().splitlines()
-    return [each for each in (*found, *rules.stdout.splitlines()) if TRACE.search(each)]
+    return [each for each in (*found, *rules.splitlines()) if TRACE.search(each)]
 
 
 def test_everything_an_engine_needs_is_tried_and_nothing_stays():
@@ -51,11 +48,9 @@ def test_everything_an_engine_needs_is_tried_and_nothing_stays():
 
 def test_the_runtime_sees_the_control_groups_that_are_mounted(tmp_path):
     """crun 1.21 looks for its own by /proc/self/cgroup, which another namespace shifts."""
-    runtime = tmp_path / "runtime"
-    runtime.write_text('#!/bin/sh\nreadlink /proc/self/ns/cgroup >"$0.saw"\n')
-    runtime.chmod(0o755)
-    trial = [sys.executable, "-m", "sampan.setup.trial", str(tmp_path), str(runtime)]
-    done = subprocess.run(trial, capture_output=True, check=True, timeout=60)
+    runtime = write_script(tmp_path / "runtime", 'readlink /proc/self/ns/cgroup >"$0.saw"')
+    done = run(sys.executable, "-m", "sampan.setup.trial", tmp_path, runtime)
+    assert done.returncode == 0
     assert json.loads(done.stdout)["namespaces"] == ""
     saw = (tmp_path / "runtime.saw").read_text().strip()
     assert saw == str(Path("/proc/self/ns/cgroup").readlink())
@@ -75,33 +70,18 @@ def test_a_disk_that_can_not_carry_layers_is_refused(tmp_path):
         (tmp_path / name).mkdir()
     options = f"lowerdir={tmp_path}/lower,upperdir={tmp_path}/upper,workdir={tmp_path}/work"
     script = 'mount -t overlay overlay -o "$1" "$2" && exec "$3" setup --data-root "$2/data"'
-    done = subprocess.run(
-        ["unshare", "-m", "sh", "-c", script, "sh", options, tmp_path / "merged", SAMPAN],
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=60,
-    )
+    done = run("unshare", "-m", "sh", "-c", script, "sh", options, tmp_path / "merged", SAMPAN)
     assert done.returncode == 1
     assert "No engine runs here without: data root." in done.stdout
-    assert re.search(
-        r"^missing +data root .*overlay: mount: Invalid argument", done.stdout, re.MULTILINE
-    )
+    assert re.search(r"\nmissing +data root .*overlay: mount: Invalid argument", done.stdout)
 
 
 def test_a_daemon_that_can_not_start_says_what_to_install(tmp_path):
     home = tmp_path
     words = ("--data-root", home / "data", "--exec-root", home / "exec", "--pidfile", home / "pid")
-    done = subprocess.run(
-        [SAMPAN, "daemon", *words, "-H", f"unix://{home}/s.sock", "--bridge", "none"],
-        env={"PATH": str(home)},
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=30,
-    )
+    words += ("-H", f"unix://{home}/s.sock", "--bridge", "none")
+    done = run(SAMPAN, "daemon", *words, PATH=str(home))
     assert done.returncode == 1
-    assert re.search(
-        r"start failed reason='no OCI runtime found' hint='install it: .*crun'", done.stderr
-    )
+    said = r"start failed reason='no OCI runtime found' hint='install it: .*crun'"
+    assert re.search(said, done.stderr)
     assert not (home / "s.sock").exists()

@@ -12,11 +12,10 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from integration.harness import PATIENCE, ROOT, SAMPAN, Engine
+from integration.harness import ROOT, SAMPAN, Engine, eventually
 from sampan.linux.cgroups import CgroupLayout
 
 ADDRESS = "198.51.100.2"
@@ -41,14 +40,6 @@ seccomp.seccomp_rule_add(rules, 0x50000 | 38, seccomp.seccomp_syscall_resolve_na
 assert seccomp.seccomp_load(rules) == 0
 os.execvp(sys.argv[1], sys.argv[1:])
 """
-
-
-def wait_for(condition, what):
-    deadline = time.monotonic() + 20 * PATIENCE
-    while not (found := condition()):
-        assert time.monotonic() < deadline, f"no {what}"
-        time.sleep(0.02)
-    return found
 
 
 class Machine(Engine):
@@ -131,7 +122,7 @@ class Machine(Engine):
                 layout.remove(self.home.name)
                 return True
 
-        wait_for(is_removed, "removal of the control groups")
+        eventually(is_removed)
 
     def _join_groups(self, leaf="leaf"):
         """Return the words that run a command in the delegated groups."""

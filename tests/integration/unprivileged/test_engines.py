@@ -12,11 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from integration.harness import BUSYBOX
-from integration.unprivileged.machines import ADDRESS, FIRST_ID, UID, Account, Lxc, wait_for
+from integration.harness import BUSYBOX, eventually
+from integration.unprivileged.machines import ADDRESS, FIRST_ID, UID, Account, Lxc
 from sampan.network.bridge.sandbox import open_socket
-
-pytestmark = pytest.mark.timeout(120)
 
 WEB = (BUSYBOX, "httpd", "-f", "-h", "/etc")
 
@@ -47,7 +45,7 @@ def serving(machine, address):
     """Run a web server on the machine itself."""
     with subprocess.Popen(machine.command("busybox", *WEB[1:], "-p", address)) as server:
         try:
-            wait_for(lambda: is_served(machine, address), "web server")
+            eventually(lambda: is_served(machine, address))
             yield
         finally:
             server.kill()
@@ -112,7 +110,7 @@ def test_volumes_have_subordinate_owners_and_come_back_from_the_trash(machine):
 def test_names_and_ports_work_and_outlast_a_killed_daemon(machine):
     machine.sampan("network", "create", "net")
     machine.sampan("run", "-d", "--name=web", "--network=net", "-p", "8080:80", *WEB)
-    wait_for(lambda: is_served(machine, "127.0.0.1:8080"), "page")
+    eventually(lambda: is_served(machine, "127.0.0.1:8080"))
     machine.stop(signal.SIGKILL)
     assert is_served(machine, f"{ADDRESS}:8080")
     machine.start()
@@ -173,14 +171,10 @@ def test_the_account_has_cdi_devices_of_its_own(rootless):
 
 
 def test_a_backup_of_subordinate_files_is_restored(rootless):
-    run(
-        rootless, "-v", "saved:/v", script="echo kept > /v/file; chown 7 /v/file; chmod 600 /v/file"
-    )
+    run(rootless, "-v", "saved:/v", script="cd /v; echo kept > f; chown 7 f; chmod 600 f")
     rootless.sampan("backup", "--to", rootless.home / "backups")
     rootless.sampan("restore", "--as", "restored", "saved")
-    assert (
-        run(rootless, "-v", "restored:/v", script="cat /v/file; stat -c%u /v/file") == "kept\n7\n"
-    )
+    assert run(rootless, "-v", "restored:/v", script="cat /v/f; stat -c%u /v/f") == "kept\n7\n"
 
 
 def test_containers_reach_the_host_but_not_its_loopback(rootless):
@@ -201,9 +195,7 @@ def test_a_rolling_update_hands_the_port_over(rootless):
     (rootless.home / "compose.yaml").write_text(json.dumps({"services": {"web": service}}))
     for page, options in (("old", ()), ("new", ("--rolling",))):
         rootless.run("sampan", "compose", "-p", "rolled", "up", "-d", *options, PAGE=page)
-        assert (
-            rootless.run("busybox", "wget", "-qO-", "http://127.0.0.1:8004").stdout.strip() == page
-        )
+        assert rootless.run("busybox", "wget", "-qO-", "127.0.0.1:8004").stdout == f"{page}\n"
 
 
 def test_udp_is_carried_both_ways(rootless):
@@ -225,7 +217,7 @@ def test_udp_is_carried_both_ways(rootless):
 def test_a_killed_keeper_is_replaced_with_its_ports(rootless):
     rootless.sampan("run", "-d", "--name=kept", "-p", "127.0.0.1:8003:80", *WEB)
     rootless.run("kill", "-9", *find_processes(rootless, "rootless.keeper"))
-    wait_for(lambda: is_served(rootless, "127.0.0.1:8003"), "page")
+    eventually(lambda: is_served(rootless, "127.0.0.1:8003"))
     assert not is_served(rootless, f"{ADDRESS}:8003")
     assert "no control groups" in rootless.sampan("pause", "kept", check=False).stderr
 
@@ -244,7 +236,7 @@ def test_slirp4netns_and_a_delegated_group_work_and_nothing_stays():
         assert "frozen 1" in events.read_text()
         account.remove_containers()
         account.stop()
-        wait_for(lambda: not find_processes(account, "netns-engine"), "end of the keeper")
+        eventually(lambda: not find_processes(account, "netns-engine"))
 
 
 def test_setup_checks_the_account_and_adds_a_context(rootless):

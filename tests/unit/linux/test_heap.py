@@ -1,6 +1,5 @@
 """Memory goes back after work, and only then."""
 
-import asyncio
 import ctypes
 import subprocess
 import sys
@@ -11,23 +10,17 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.linux.heap import Heap, find_trim
 
 
-def test_memory_is_given_back_once_after_work():
-    async def work() -> None:
-        trims, spent = [], [1.0]
-        heap = Heap(lambda: trims.append(spent[0]), Workers(1), lambda: spent[0])
+async def test_memory_is_given_back_once_after_work():
+    trims, spent = [], [1.0]
+    heap = Heap(lambda: trims.append(spent[0]), Workers(1), lambda: spent[0])
+    for work_s in (0, 0.1, 5):
+        spent[0] += work_s
         await heap.tidy()
-        spent[0] += 0.1
-        await heap.tidy()
-        assert trims == [1.0]
-        spent[0] += 5
-        await heap.tidy()
-        assert trims == [1.0, 6.1]
-
-    asyncio.run(work())
+    assert trims == [1.0, 6.1]
 
 
-def test_a_c_library_without_it_is_left_alone():
-    asyncio.run(Heap(None, Workers(1), lambda: 9.0).tidy())
+async def test_a_c_library_without_it_is_left_alone():
+    await Heap(None, Workers(1), lambda: 9.0).tidy()
 
 
 def test_this_machine_s_c_library_takes_the_call():
@@ -52,7 +45,7 @@ for thread in threads: thread.join()
 ctypes.CDLL(None).malloc_stats()
 """
 
-    def count_heaps(*arguments: str) -> int:
+    def count_heaps(*arguments):
         words = [sys.executable, "-c", program, *arguments]
         done = subprocess.run(words, check=True, capture_output=True, text=True)
         return done.stderr.count("Arena ")

@@ -133,7 +133,7 @@ def make_certificate(folder):
     """`key` and `cert`, for localhost."""
     subprocess.run(
         [
-            *("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2"),
+            *("openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-days", "2"),
             *("-keyout", folder / "key", "-out", folder / "cert", "-subj", "/CN=localhost"),
             *("-addext", "subjectAltName=DNS:localhost"),
         ],

@@ -2,16 +2,14 @@
 
 import asyncio
 import json
-import os
-import signal
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 
+from integration.harness import eventually
 from programs import program
 from sampan.logs.journal import JournalFailed, JournalReader, NoJournal, parse_entry
 from sampan.logs.journald import JournaldDestination
@@ -64,11 +62,8 @@ def stub(tmp_path):
     """A journalctl that notes what it was asked and says what it is told."""
 
     def make(body):
-        program = tmp_path / "journalctl"
-        text = f"#!{sys.executable}\nimport sys, time\nopen({str(tmp_path / 'asked')!r}, 'a')"
-        program.write_text(f"{text}.write(' '.join(sys.argv[1:]) + '\\n')\n{body}\n")
-        program.chmod(0o755)
-        return JournalReader([str(program)])
+        note = f"open({str(tmp_path / 'asked')!r}, 'a').write(' '.join(sys.argv[1:]) + '\\n')"
+        return JournalReader([sys.executable, "-c", f"import sys, time\n{note}\n{body}"])
 
     return make
 
@@ -78,17 +73,11 @@ async def read(journal, **options):
 
 
 def test_it_is_asked_for_no_more_than_is_wanted(stub, tmp_path):
-    lines = b"".join(entry(number) for number in range(1200))
-    journal = stub(f"sys.stdout.buffer.write({lines!r})")
+    journal = stub(f"sys.stdout.buffer.write({entry()!r} * 1200)")
     found = asyncio.run(read(journal, tail=5, since_ns=1_500_000_000, until_ns=9_000_000_000))
     assert len(found) == 1200
-    asked = (tmp_path / "asked").read_text().split()
-    assert asked[-4:] == [
-        "--lines=5",
-        "--since=@1.500000",
-        "--until=@9.000000",
-        f"CONTAINER_ID_FULL={ID}",
-    ]
+    asked = f" --lines=5 --since=@1.500000 --until=@9.000000 CONTAINER_ID_FULL={ID}\n"
+    assert (tmp_path / "asked").read_text().endswith(asked)
 
 
 def test_what_journalctl_complains_of_is_told(stub):
@@ -98,7 +87,7 @@ def test_what_journalctl_complains_of_is_told(stub):
         JournalReader(["/nonexistent/journalctl"]).check()
 
 
-def test_following_ends_with_the_container_and_misses_nothing(stub):
+async def test_following_ends_with_the_container_and_misses_nothing(stub):
     first, last = entry(1), entry(2)
     journal = stub(
         "if '--sync' in sys.argv: sys.exit()\n"
@@ -106,70 +95,45 @@ def test_following_ends_with_the_container_and_misses_nothing(stub):
         " time.sleep(60)\n"
         f"if '--after-cursor=s=1;i=1' in sys.argv: sys.stdout.buffer.write({last!r})"
     )
-
-    async def follow():
-        stop = asyncio.get_running_loop().create_future()
-        found = []
-        async for batch in journal.read(ID, stop=stop):
-            found += [one.line for one in batch]
-            if not stop.done():
-                stop.set_result(None)
-        return found
-
-    assert asyncio.run(follow()) == [b"line 1\n", b"line 2\n"]
-
-
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounts need root")
-def test_a_real_journal_gives_back_what_the_driver_sent(tmp_path):
-    """A journal daemon of the test's own, in a mount namespace where nobody else's is in reach."""
-    script = (
-        "mount -t tmpfs t /run && mkdir -p /run/systemd/journal /run/log/journal && "
-        f"exec {program('systemd-journald')}"
-    )
-    machine_id = tmp_path / "machine-id"
-    machine_id.write_text("0" * 31 + "1\n")
-    keep = f"mount --bind {machine_id} /etc/machine-id; mount -t tmpfs t /var/log; {script}"
-    with (tmp_path / "said").open("wb") as said:
-        daemon = subprocess.Popen(
-            ["unshare", "-m", "--propagation", "private", "sh", "-c", keep],
-            stdout=said,
-            stderr=said,
-        )
-    root = f"/proc/{daemon.pid}/root"
-    try:
-        address = Path(f"{root}/run/systemd/journal/socket")
-        deadline = time.monotonic() + 60
-        while not address.exists():
-            assert daemon.poll() is None, (tmp_path / "said").read_text()
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
-        journal = JournaldDestination({"fields": {"CONTAINER_ID_FULL": ID, "COM_X": "1"}}, print)
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-            sender.connect(str(address))
-            for stream, piece in (
-                ("stdout", b"one\n"),
-                ("stderr", b"two \xff\n"),
-                ("stdout", b"half "),
-                ("stdout", b"whole\n"),
-            ):
-                line = QueuedLine(stream, 0, "", 0, piece.endswith(b"\n"), piece.rstrip(b"\n"))
-                sender.send(journal.encode(line)[0])
-        reader = JournalReader(["nsenter", "-m", f"-t{daemon.pid}", "journalctl"])
-
-        async def follow():
-            stop = asyncio.get_running_loop().create_future()
+    stop, found = asyncio.get_running_loop().create_future(), []
+    async for batch in journal.read(ID, stop=stop):
+        found += [one.line for one in batch]
+        if not stop.done():
             stop.set_result(None)
-            return [one async for batch in reader.read(ID, stop=stop) for one in batch]
+    assert found == [b"line 1\n", b"line 2\n"]
 
-        found = asyncio.run(follow())
-        assert [(one.stream, one.line, one.attrs) for one in found] == [
-            ("stdout", b"one\n", {"COM_X": "1"}),
-            ("stderr", b"two \xff\n", {"COM_X": "1"}),
-            ("stdout", b"half ", {"COM_X": "1"}),
-            ("stdout", b"whole\n", {"COM_X": "1"}),
-        ]
-        assert asyncio.run(read(reader, tail=1)) == [b"whole\n"]
-        assert asyncio.run(read(reader, since_ns=found[-1].time_ns)) == [b"whole\n"]
-    finally:
-        daemon.send_signal(signal.SIGKILL)
-        daemon.wait()
+
+@pytest.fixture
+def journald(tmp_path):
+    """Start a journal daemon in a mount namespace where no other is in reach; return its pid."""
+    (tmp_path / "id").write_text("0" * 31 + "1\n")
+    script = f"""
+        mount --bind {tmp_path}/id /etc/machine-id; mount -t tmpfs t /var/log
+        mount -t tmpfs t /run && mkdir -p /run/systemd/journal /run/log/journal &&
+        echo && exec {program("systemd-journald")}"""
+    with subprocess.Popen(["unshare", "-m", "sh", "-c", script], stdout=subprocess.PIPE) as daemon:
+        try:
+            assert daemon.stdout.readline()
+            eventually(Path(f"/proc/{daemon.pid}/root/run/systemd/journal/socket").exists)
+            yield daemon.pid
+        finally:
+            daemon.kill()
+
+
+async def test_a_real_journal_gives_back_what_the_driver_sent(journald):
+    pieces = [("stdout", b"one\n"), ("stderr", b"two \xff\n")]
+    pieces += [("stdout", b"half "), ("stdout", b"whole\n")]
+    journal = JournaldDestination({"fields": {"CONTAINER_ID_FULL": ID, "COM_X": "1"}}, print)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+        sender.connect(f"/proc/{journald}/root/run/systemd/journal/socket")
+        for stream, piece in pieces:
+            line = QueuedLine(stream, 0, "", 0, piece.endswith(b"\n"), piece.rstrip(b"\n"))
+            sender.send(journal.encode(line)[0])
+    reader = JournalReader(["nsenter", "-m", f"-t{journald}", "journalctl"])
+    stop = asyncio.get_running_loop().create_future()
+    stop.set_result(None)
+    found = [one async for batch in reader.read(ID, stop=stop) for one in batch]
+    assert [(one.stream, one.line) for one in found] == pieces
+    assert all(one.attrs == {"COM_X": "1"} for one in found)
+    assert await read(reader, tail=1) == [b"whole\n"]
+    assert await read(reader, since_ns=found[-1].time_ns) == [b"whole\n"]

@@ -65,17 +65,14 @@ def test_entries_have_a_priority_and_values_with_newlines_are_counted(journal):
 def test_pieces_of_a_long_line_say_so(journal):
     running, receiver = journal(CONTAINER_NAME="box")
     running.write(b"x" * 40_000 + b"\nshort\n")
-    first, second, last, short = map(entry, receive(receiver, 4))
-    assert first["CONTAINER_PARTIAL_MESSAGE"] == second["CONTAINER_PARTIAL_MESSAGE"] == "true"
-    assert "CONTAINER_PARTIAL_MESSAGE" not in last
-    assert len({piece["CONTAINER_PARTIAL_ID"] for piece in (first, second, last)}) == 1
-    assert [p["CONTAINER_PARTIAL_ORDINAL"] for p in (first, second, last)] == ["1", "2", "3"]
-    assert [p["CONTAINER_PARTIAL_LAST"] for p in (first, second, last)] == [
-        "false",
-        "false",
-        "true",
-    ]
-    assert sum(len(piece["MESSAGE"]) for piece in (first, second, last)) == 40_000
+    *pieces, short = map(entry, receive(receiver, 4))
+
+    def read(name):
+        return [piece.get(f"CONTAINER_PARTIAL_{name}") for piece in pieces]
+
+    assert (read("MESSAGE"), read("LAST")) == (["true", "true", None], ["false", "false", "true"])
+    assert (read("ID"), read("ORDINAL")) == ([pieces[0]["CONTAINER_PARTIAL_ID"]] * 3, list("123"))
+    assert sum(len(piece["MESSAGE"]) for piece in pieces) == 40_000
     assert set(short) == {"CONTAINER_NAME", "PRIORITY", "MESSAGE"}
 
 

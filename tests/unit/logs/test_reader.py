@@ -1,6 +1,7 @@
 import asyncio
 import gzip
 import os
+from functools import partial
 
 import pytest
 
@@ -10,6 +11,10 @@ from sampan.logs.handover import Handover
 from sampan.logs.reader import follow
 from sampan.runtime.monitor import rotation
 from sampan.runtime.monitor.logfile import LogFile
+
+BASE_NS = 10**18
+MANY_FILES = {"max_size_bytes": 2000, "max_files": 100}
+ROTATIONS = [{}, MANY_FILES, {**MANY_FILES, "compress": True}]
 
 
 @pytest.fixture
@@ -33,34 +38,28 @@ def write(path, count, *, start=0, **options):
     log.close()
 
 
-@pytest.mark.parametrize("options", [{}, {"max_size_bytes": 3000, "max_files": 100}])
-@pytest.mark.parametrize("tail", [None, 0, 1, 7, 200, 5000])
+def write_timed(path, count, step_ns):
+    with path.open("w") as out:
+        for number in range(count):
+            stream, time = ("stdout", "stderr")[number % 2], format_ns(BASE_NS + number * step_ns)
+            out.write(f'{{"log":"{number}\\n","stream":"{stream}","time":"{time}"}}\n')
+
+
+@pytest.mark.parametrize("options", ROTATIONS)
+@pytest.mark.parametrize("tail", [None, 0, 1, 7, 150, 290, 5000])
 def test_tail_reads_the_last_records_of_all_files(path, options, tail):
     write(path, 300, **options)
-    expected = list(range(300)) if tail is None else list(range(300))[max(0, 300 - tail) :]
-    assert numbers(read(path, tail=tail)) == (expected if tail != 0 else [])
-
-
-@pytest.mark.parametrize("tail", [None, 5, 150, 290])
-def test_compressed_files_are_read(path, tail):
-    write(path, 300, max_size_bytes=3000, max_files=100, compress=True)
-    assert list(path.parent.glob("*.gz"))
-    assert numbers(read(path, tail=tail)) == list(range(300))[-(tail or 300) :]
+    assert any(path.parent.glob("*.gz")) == ("compress" in options)
+    first = 0 if tail is None else max(0, 300 - tail)
+    assert numbers(read(path, tail=tail)) == list(range(first, 300))
 
 
 def test_streams_and_times_select(path):
-    path.write_text(
-        "".join(
-            f'{{"log":"{n}\\n","stream":"std{"err" if n % 2 else "out"}",'
-            f'"time":"{format_ns(1_700_000_000_000_000_000 + n)}"}}\n'
-            for n in range(10)
-        )
-    )
-    base = 1_700_000_000_000_000_000
+    write_timed(path, 10, 1)
     assert numbers(read(path, stderr=False)) == [0, 2, 4, 6, 8]
     assert numbers(read(path, stdout=False, tail=3)) == [7, 9]
-    assert numbers(read(path, since_ns=base + 7)) == [7, 8, 9]
-    assert numbers(read(path, since_ns=base + 3, until_ns=base + 5)) == [3, 4, 5]
+    assert numbers(read(path, since_ns=BASE_NS + 7)) == [7, 8, 9]
+    assert numbers(read(path, since_ns=BASE_NS + 3, until_ns=BASE_NS + 5)) == [3, 4, 5]
 
 
 def test_torn_and_foreign_lines_are_skipped(path):
@@ -111,14 +110,7 @@ def gather(path, writer=lambda: asyncio.sleep(0), **options):
     return asyncio.run(main())
 
 
-@pytest.mark.parametrize(
-    "rotation",
-    [
-        {},
-        {"max_size_bytes": 2000, "max_files": 100},
-        {"max_size_bytes": 2000, "max_files": 100, "compress": True},
-    ],
-)
+@pytest.mark.parametrize("rotation", ROTATIONS)
 @pytest.mark.parametrize(("tail", "first"), [(None, 0), (0, 40), (4, 36)])
 def test_follow_goes_on_without_loss_or_doubling(path, rotation, tail, first):
     write(path, 40, **rotation)
@@ -177,19 +169,13 @@ def test_a_follower_slower_than_the_rotation_misses_nothing(path, max_files, com
     assert not list(path.parent.glob("*.follower-*"))
 
 
-def test_what_a_killed_follower_kept_is_removed_at_the_next_rotation(path):
-    folder = path.with_name(f"{path.name}.follower-dead")
-    folder.mkdir()
-    (folder / "1").write_bytes(b"old")
-    write(path, 100, max_size_bytes=1000, max_files=2)
-    assert not folder.exists()
-
-
-def test_what_a_killed_follower_kept_is_removed_by_the_next_follower(path):
+@pytest.mark.parametrize("sweep", [gather, partial(write, count=100, **MANY_FILES)])
+def test_what_a_killed_follower_kept_goes_with_the_next_follower_or_rotation(path, sweep):
     write(path, 3)
     folder = path.with_name(f"{path.name}.follower-dead")
     folder.mkdir()
-    gather(path)
+    (folder / "1").write_bytes(b"old")
+    sweep(path)
     assert not folder.exists()
 
 
@@ -216,20 +202,6 @@ def bytes_read(monkeypatch):
     return sizes
 
 
-def big_log(path):
-    log = LogFile(str(path))
-    for start in range(0, 200_000, 1000):
-        log.write("stdout", b"".join(b"%d\n" % n for n in range(start, start + 1000)))
-    log.close()
-    assert path.stat().st_size > 10_000_000
-
-
-def test_tail_does_not_read_the_whole_file(path, bytes_read):
-    big_log(path)
-    assert numbers(read(path, tail=10)) == list(range(199_990, 200_000))
-    assert sum(bytes_read) < 200_000
-
-
 def test_tail_leaves_rotated_files_alone(path, bytes_read):
     write(path, 20_000, max_size_bytes=300_000, max_files=20)
     bytes_read.clear()
@@ -237,26 +209,20 @@ def test_tail_leaves_rotated_files_alone(path, bytes_read):
     assert sum(bytes_read) < 500_000
 
 
-def test_since_does_not_read_the_whole_file(path, bytes_read):
-    path.write_text(
-        "".join(
-            f'{{"log":"{n}\\n","stream":"stdout","time":"{format_ns(10**18 + n * 1000)}"}}\n'
-            for n in range(100_000)
-        )
-    )
-    assert numbers(read(path, since_ns=10**18 + 99_990_000)) == list(range(99_990, 100_000))
-    assert sum(bytes_read) < 1_500_000
+def test_tail_and_since_do_not_read_the_whole_file(path, bytes_read):
+    write_timed(path, 100_000, 1000)
+    assert numbers(read(path, tail=10)) == list(range(99_990, 100_000))
+    assert sum(bytes_read) < 200_000
     bytes_read.clear()
-    assert len(read(path, since_ns=10**18 + 50_000_500, until_ns=10**18 + 50_100_000)) == 100
+    assert numbers(read(path, since_ns=BASE_NS + 99_990_000)) == list(range(99_990, 100_000))
+    assert sum(bytes_read) < 1_500_000
+    assert len(read(path, since_ns=BASE_NS + 50_000_500, until_ns=BASE_NS + 50_100_000)) == 100
 
 
 @pytest.mark.parametrize("compress", [False, True])
 @pytest.mark.parametrize("first", [0, 1, 150, 299, 300])
 def test_since_begins_in_the_right_file(path, first, compress):
-    log = LogFile(str(path), max_size_bytes=3000, max_files=100, compress=compress)
-    for number in range(300):
-        log.write("stdout", b"%d\n" % number)
-    log.close()
+    write(path, 300, **MANY_FILES, compress=compress)
     times = [record.time_ns for record in read(path)]
     since = times[first] if first < 300 else times[-1] + 1
     assert numbers(read(path, since_ns=since)) == list(range(first, 300))

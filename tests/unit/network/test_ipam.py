@@ -28,9 +28,13 @@ def pool(subnet="10.0.0.0/29", **facts):
     return SubnetAllocator(ip_network(subnet), **facts)
 
 
+def allocate(addresses, count, owner=""):
+    return [str(addresses.allocate(owner)) for _ in range(count)]
+
+
 def test_addresses_count_up_and_leave_out_network_and_broadcast():
     addresses = pool()
-    assert [str(addresses.allocate()) for _ in range(6)] == [f"10.0.0.{n}" for n in range(1, 7)]
+    assert allocate(addresses, 6) == [f"10.0.0.{n}" for n in range(1, 7)]
     with pytest.raises(PoolExhausted, match="no available IPv4 addresses"):
         addresses.allocate()
 
@@ -60,13 +64,6 @@ def test_container_gets_its_last_address_again_whatever_others_did():
     assert addresses.allocate("app") == third + 1
 
 
-def test_address_outside_the_range_is_not_given_again():
-    addresses = pool("10.0.0.0/24", ip_range=ip_network("10.0.0.64/30"))
-    addresses.claim(ip_address("10.0.0.9"))
-    addresses.release(ip_address("10.0.0.9"), "app")
-    assert str(addresses.allocate("app")) == "10.0.0.64"
-
-
 def test_resting_addresses_are_used_when_nothing_else_is_left():
     clock = Clock()
     addresses = pool(clock=clock)
@@ -88,23 +85,22 @@ def test_claim_takes_a_resting_address_at_once_but_not_a_used_one():
         addresses.claim(ip_address("10.0.0.7"))
 
 
-def test_range_narrows_allocation_not_claims():
+def test_range_narrows_allocation_not_claims_and_what_lies_outside_is_not_given_again():
     addresses = pool("10.0.0.0/24", ip_range=ip_network("10.0.0.64/30"))
     addresses.claim(ip_address("10.0.0.9"))
-    assert [str(addresses.allocate()) for _ in range(4)] == [f"10.0.0.{n}" for n in range(64, 68)]
+    addresses.release(ip_address("10.0.0.9"), "app")
+    assert allocate(addresses, 4, "app") == [f"10.0.0.{n}" for n in range(64, 68)]
     with pytest.raises(PoolExhausted):
         addresses.allocate()
 
 
 def test_point_to_point_subnets_use_both_addresses():
-    addresses = pool("10.0.0.0/31")
-    assert [str(addresses.allocate()) for _ in range(2)] == ["10.0.0.0", "10.0.0.1"]
+    assert allocate(pool("10.0.0.0/31"), 2) == ["10.0.0.0", "10.0.0.1"]
 
 
 def test_ipv6_has_no_broadcast_address():
     addresses = pool("fd00::/64", ip_range=ip_network("fd00::ffff:ffff:ffff:fffe/127"))
-    given = [str(addresses.allocate()) for _ in range(2)]
-    assert given == ["fd00::ffff:ffff:ffff:fffe", "fd00::ffff:ffff:ffff:ffff"]
+    assert allocate(addresses, 2) == ["fd00::ffff:ffff:ffff:fffe", "fd00::ffff:ffff:ffff:ffff"]
     with pytest.raises(AddressInUse):
         pool("fd00::/64").claim(ip_address("fd00::"))
 
@@ -120,33 +116,26 @@ def test_default_gateway_is_first_of_range_or_subnet():
     assert str(find_first_address(subnet, ip_network("10.1.5.0/24"))) == "10.1.5.0"
 
 
-@pytest.mark.parametrize(
-    ("asked", "reason"),
-    [
-        (Pool("10.0.0.1/24"), "invalid subnet 10.0.0.1/24: it should be 10.0.0.0/24"),
-        (Pool("10.0.0.0"), "invalid subnet 10.0.0.0: invalid CIDR block notation"),
-        (Pool("nosense/24"), "invalid subnet nosense/24: invalid CIDR block notation"),
-        (
-            Pool("10.0.0.0/24", "10.0.1.1"),
-            "invalid gateway 10.0.1.1: parent subnet 10.0.0.0/24 doesn't contain this address",
-        ),
-        (
-            Pool("10.0.0.0/24", ip_range="10.0.0.0/16"),
-            "invalid ip-range 10.0.0.0/16: CIDR block is bigger than its parent subnet 10.0.0.0/24",
-        ),
-        (
-            Pool("10.0.0.0/24", aux={"a": "fe80::1"}),
-            "invalid auxiliary address a: parent subnet is an IPv4 block",
-        ),
-        (Pool(gateway="10.0.0.1"), "invalid subnet : invalid CIDR block notation"),
-        (
-            Pool("10.0.0.0/24", ip_range="10.0.1.0/25"),
-            "invalid ip-range 10.0.1.0/25: parent subnet 10.0.0.0/24 doesn't contain ip-range",
-        ),
-    ],
-)
+NET = "10.0.0.0/24"
+WRONG_POOLS = {
+    "subnet 10.0.0.1/24: it should be 10.0.0.0/24": Pool("10.0.0.1/24"),
+    "subnet 10.0.0.0: invalid CIDR block notation": Pool("10.0.0.0"),
+    "subnet nosense/24: invalid CIDR block notation": Pool("nosense/24"),
+    "subnet : invalid CIDR block notation": Pool(gateway="10.0.0.1"),
+    f"gateway 10.0.1.1: parent subnet {NET} doesn't contain this address": Pool(NET, "10.0.1.1"),
+    "auxiliary address a: parent subnet is an IPv4 block": Pool(NET, aux={"a": "fe80::1"}),
+    f"ip-range 10.0.0.0/16: CIDR block is bigger than its parent subnet {NET}": Pool(
+        NET, ip_range="10.0.0.0/16"
+    ),
+    f"ip-range 10.0.1.0/25: parent subnet {NET} doesn't contain ip-range": Pool(
+        NET, ip_range="10.0.1.0/25"
+    ),
+}
+
+
+@pytest.mark.parametrize(("reason", "asked"), WRONG_POOLS.items())
 def test_wrong_pools_are_told_in_dockers_words(asked, reason):
-    assert check_pool(asked, ipv6=True) == [reason]
+    assert check_pool(asked, ipv6=True) == [f"invalid {reason}"]
 
 
 @pytest.mark.parametrize(

@@ -23,41 +23,36 @@ from sampan.network.model import (
 )
 from sampan.network.options import check_options
 
+UNPARSED = "failed to parse {option} value: {value}"
+
 
 @pytest.mark.parametrize(
     ("option", "value", "said"),
     [
-        (
-            OPTION_MTU,
-            "abc",
-            f'failed to parse {OPTION_MTU} value: abc (strconv.Atoi: parsing "abc"',
+        (OPTION_MTU, "abc", f'{UNPARSED} (strconv.Atoi: parsing "abc"'),
+        *((OPTION_MTU, mtu, "invalid MTU number: {value}") for mtu in ("-1", "67", "65536")),
+        (OPTION_ICC, "maybe", f"{UNPARSED} (strconv.ParseBool"),
+        (OPTION_MASQUERADE, "", f"{UNPARSED} (strconv.ParseBool"),
+        (OPTION_INHIBIT_IPV4, "x", f"{UNPARSED} (strconv.ParseBool"),
+        (OPTION_SOURCES[0], "x", f"{UNPARSED} (nil ip)"),
+        (OPTION_SOURCES[1], "10.0.0.1", UNPARSED),
+        (OPTION_SOURCES[1], "fe80::1%a b", UNPARSED),
+        (OPTION_TRUSTED_INTERFACES, "eth0:e*", "invalid interface name in {option}"),
+        (OPTION_GATEWAY_MODES[0], "x", f"{UNPARSED} (unknown"),
+        (OPTION_ADVERTISE[0], "x", 'value for option {option} "x" must be'),
+        (OPTION_HOST_IP, "nope", f"{UNPARSED} (nil ip)"),
+        *(
+            (OPTION_BRIDGE_NAME, name, "invalid bridge name")  # in rules it means one interface
+            for name in ("with blanks", 'x","lo', "a\\b", "br*", "br+", "..", "a\x01b")
         ),
-        (OPTION_MTU, "-1", "invalid MTU number: -1"),
-        (OPTION_MTU, "67", "invalid MTU number: 67"),
-        (OPTION_MTU, "65536", "invalid MTU number: 65536"),
-        (OPTION_ICC, "maybe", f"failed to parse {OPTION_ICC} value: maybe (strconv.ParseBool"),
-        (OPTION_MASQUERADE, "", f"failed to parse {OPTION_MASQUERADE} value:  (strconv.ParseBool"),
-        (OPTION_INHIBIT_IPV4, "x", f"failed to parse {OPTION_INHIBIT_IPV4} value: x (strconv.Pars"),
-        (OPTION_SOURCES[0], "x", f"failed to parse {OPTION_SOURCES[0]} value: x (nil ip)"),
-        (OPTION_SOURCES[1], "10.0.0.1", f"failed to parse {OPTION_SOURCES[1]} value: 10.0.0.1"),
-        (OPTION_SOURCES[1], "fe80::1%a b", f"failed to parse {OPTION_SOURCES[1]} value: fe80::1%a"),
-        (
-            OPTION_TRUSTED_INTERFACES,
-            "eth0:e*",
-            f"invalid interface name in {OPTION_TRUSTED_INTERFACES}",
-        ),
-        (OPTION_GATEWAY_MODES[0], "x", f"failed to parse {OPTION_GATEWAY_MODES[0]} value: x (unk"),
-        (OPTION_ADVERTISE[0], "x", f'value for option {OPTION_ADVERTISE[0]} "x" must be'),
-        (OPTION_HOST_IP, "nope", f"failed to parse {OPTION_HOST_IP} value: nope (nil ip)"),
-        (OPTION_BRIDGE_NAME, "a name with blanks", "invalid bridge name"),
         (OPTION_IFACE_PREFIX, "much-too-long", "invalid container interface prefix"),
-        (OPTION_DEFAULT, "true", f"label {OPTION_DEFAULT} is for internally created"),
+        (OPTION_DEFAULT, "true", "label {option} is for internally created"),
     ],
 )
 def test_wrong_values_are_told_in_dockers_words(option, value, said):
     with pytest.raises(InvalidArgument) as failure:
         check_options(NetworkSpec("n", options={option: value}))
-    assert failure.value.message.startswith(said)
+    assert failure.value.message.startswith(said.format(option=option, value=value))
 
 
 def test_what_a_driver_does_not_know_is_ignored():
@@ -101,9 +96,3 @@ def test_parent_and_mode_of_macvlan():
     for options in ({OPTION_PARENT: "lo"}, {OPTION_MACVLAN_MODE: "odd"}, {OPTION_PARENT: "a b"}):
         with pytest.raises(InvalidArgument):
             check_options(NetworkSpec("n", driver="macvlan", options=options))
-
-
-@pytest.mark.parametrize("name", ['x","lo', "a\\b", "br*", "br+", "..", "a\x01b"])
-def test_bridge_names_mean_one_interface_in_rules(name):
-    with pytest.raises(InvalidArgument):
-        check_options(NetworkSpec("n", options={OPTION_BRIDGE_NAME: name}))

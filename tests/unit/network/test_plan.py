@@ -159,18 +159,11 @@ def test_each_ip_version_goes_its_own_best_way():
     four = SandboxEndpoint("1", "n1", "a", interface="eth0", gateway="10.0.0.1")
     six = SandboxEndpoint("2", "n2", "b", interface="eth1", gateway6="fd00::1")
     assert list_default_routes([six, four]) == {4: ("eth0", "10.0.0.1"), 6: ("eth1", "fd00::1")}
-    both = SandboxEndpoint(
-        "3", "n3", "c", interface="eth2", gateway="10.0.2.1", gateway6="fd00:2::1"
-    )
-    assert list_default_routes([four, six, both]) == {
-        4: ("eth2", "10.0.2.1"),
-        6: ("eth2", "fd00:2::1"),
-    }
+    both = replace(six, network_name="c", interface="eth2", gateway="10.0.2.1")
+    by_both = {4: ("eth2", "10.0.2.1"), 6: ("eth2", "fd00::1")}
+    assert list_default_routes([four, six, both]) == by_both
     first = replace(four, gw_priority=1)
-    assert list_default_routes([first, six, both]) == {
-        4: ("eth0", "10.0.0.1"),
-        6: ("eth2", "fd00:2::1"),
-    }
+    assert list_default_routes([first, six, both]) == by_both | {4: ("eth0", "10.0.0.1")}
     routed = SandboxEndpoint("4", "n4", "d", interface="eth3", ipv4="10.0.3.2", direct=True)
     assert list_default_routes([routed]) == {4: ("eth3", "0.0.0.0")}
 
@@ -195,11 +188,8 @@ def test_the_host_can_stay_out_of_a_bridge_network():
     pools = (Pool("10.0.0.0/31"),)
     inhibited = {OPTION_INHIBIT_IPV4: "true"}
     alone = plan(internal=True, pools=pools, options=inhibited)
-    assert (alone.pools, alone.is_host_unaddressed(4), alone.is_host_unaddressed(6)) == (
-        pools,
-        True,
-        False,
-    )
+    assert alone.pools == pools
+    assert (alone.is_host_unaddressed(4), alone.is_host_unaddressed(6)) == (True, False)
     routed = plan(pools=(Pool("10.0.0.0/24"),), options=inhibited)
     assert (routed.pools[0].gateway, list_gateway_addresses(routed)) == ("10.0.0.1", [])
     isolated = plan(internal=True, pools=pools, options={OPTION_GATEWAY_MODES[0]: "isolated"})

@@ -6,12 +6,10 @@ from sampan.runtime.placeholders import create_placeholders, find_placeholders
 def _tree(root, *names):
     root.mkdir()
     for name in names:
-        path = root / name
-        if name.endswith("/"):
-            path.mkdir(parents=True, exist_ok=True)
-        else:
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.touch()
+        folder, _, file = name.rpartition("/")
+        (root / folder).mkdir(parents=True, exist_ok=True)
+        if file:
+            (root / name).touch()
     return root
 
 

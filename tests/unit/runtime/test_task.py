@@ -14,15 +14,12 @@ class Hanging:
         raise subprocess.TimeoutExpired("crun", 20)
 
 
-def test_who_waits_learns_of_the_end_though_the_runtime_hangs(tmp_path):
-    async def scenario(pid):
-        spec = ContainerTaskSpec(id="c1", bundle=tmp_path, state_dir=tmp_path)
-        task = ContainerTask(spec, Hanging(), workers=Workers(), warmth=GroupWarmth(None))
-        task.take_over({"pid": pid, "started_ns": 1})
-        task.control.connection_lost(None)  # there's no monitor any more
-        assert (await asyncio.wait_for(task.wait(), 10)).code == 137
-        await task.detach()
-
-    with subprocess.Popen(["sleep", "60"]) as process:
-        asyncio.run(scenario(process.pid))
-        assert process.wait() == -9
+async def test_who_waits_learns_of_the_end_though_the_runtime_hangs(tmp_path):
+    process = await asyncio.create_subprocess_exec("sleep", "60")
+    spec = ContainerTaskSpec(id="c1", bundle=tmp_path, state_dir=tmp_path)
+    task = ContainerTask(spec, Hanging(), workers=Workers(), warmth=GroupWarmth(None))
+    task.take_over({"pid": process.pid, "started_ns": 1})
+    task.control.connection_lost(None)  # there's no monitor any more
+    assert (await task.wait()).code == 137
+    await task.detach()
+    assert await process.wait() == -9

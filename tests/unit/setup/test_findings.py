@@ -1,5 +1,3 @@
-import pytest
-
 from sampan.lib import needs
 from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_needs
 
@@ -8,26 +6,12 @@ def finding(status, need=None):
     return Finding(name="x", status=status, found="", why="", need=need)
 
 
-@pytest.mark.parametrize(
-    ("statuses", "expected"),
-    [
-        ((FindingStatus.OK, FindingStatus.OPTIONAL), True),
-        ((FindingStatus.OK, FindingStatus.MISSING), False),
-        ((FindingStatus.OK, FindingStatus.UNKNOWN), False),
-    ],
-)
-def test_an_engine_runs_where_nothing_needed_lacks(statuses, expected):
-    assert can_engine_run([finding(status) for status in statuses]) is expected
+def test_an_engine_runs_where_nothing_needed_lacks():
+    fine = [one for one in FindingStatus if can_engine_run([finding("ok"), finding(one)])]
+    assert fine == ["ok", "optional"]
 
 
 def test_needs_are_those_of_the_statuses_asked_for():
-    findings = [
-        finding(FindingStatus.MISSING, needs.RUNTIME),
-        finding(FindingStatus.OPTIONAL, needs.GIT),
-        finding(FindingStatus.MISSING),
-    ]
-    assert list_needs(findings, FindingStatus.MISSING) == [needs.RUNTIME]
-    assert list_needs(findings, FindingStatus.MISSING, FindingStatus.OPTIONAL) == [
-        needs.RUNTIME,
-        needs.GIT,
-    ]
+    findings = [finding("missing", needs.RUNTIME), finding("optional", needs.GIT)]
+    assert list_needs([*findings, finding("missing")], "missing") == [needs.RUNTIME]
+    assert list_needs(findings, "missing", "optional") == [needs.RUNTIME, needs.GIT]

@@ -1,6 +1,7 @@
 import gzip
 
-from sampan.setup.findings import FindingStatus
+import pytest
+
 from sampan.setup.kernel import Feature, check_feature, read_configuration
 
 VETH = Feature("veth", "veth", "interfaces", ("VETH",))
@@ -8,33 +9,29 @@ IPVLAN = Feature("ipvlan", "ipvlan", "LANs", ("IPVLAN",), required=False)
 CALLS = Feature("mounts", "mount calls", "binds", ())
 
 
-def test_a_trial_counts_for_more_than_the_configuration():
+@pytest.mark.parametrize(
+    ("feature", "answers", "options", "status"),
+    [
+        (VETH, {}, {"VETH": "m"}, "ok"),
+        (VETH, {}, {"BRIDGE": "y"}, "missing"),
+        (IPVLAN, {}, {"BRIDGE": "y"}, "optional"),
+        (VETH, {}, {}, "unknown"),
+        (IPVLAN, {}, {}, "optional"),
+        (CALLS, {}, {}, "ok"),  # without an option it goes by the kernel's version
+        (CALLS, {"mounts": "not allowed"}, {}, "missing"),
+    ],
+)
+def test_without_a_trial_the_configuration_answers(feature, answers, options, status):
+    assert check_feature(feature, answers, options).status == status
+
+
+def test_a_trial_counts_for_more_than_the_configuration_which_names_the_remedy():
     found = check_feature(VETH, {"veth": ""}, {})
-    assert (found.status, found.found, found.remedy) == (FindingStatus.OK, "works", "")
+    assert (found.status, found.found, found.remedy) == ("ok", "works", "")
     found = check_feature(VETH, {"veth": "Operation not permitted"}, {"VETH": "y"})
-    assert (found.status, found.found) == (FindingStatus.MISSING, "Operation not permitted")
-
-
-def test_what_lacks_names_the_kernels_options():
+    assert (found.status, found.found) == ("missing", "Operation not permitted")
     found = check_feature(IPVLAN, {"ipvlan": "Unknown device type"}, {"VETH": "y"})
-    assert found.status is FindingStatus.OPTIONAL
-    assert found.remedy == "a kernel with CONFIG_IPVLAN"
-
-
-def test_without_a_trial_the_configuration_answers():
-    assert check_feature(VETH, {}, {"VETH": "m"}).status is FindingStatus.OK
-    assert check_feature(VETH, {}, {"BRIDGE": "y"}).status is FindingStatus.MISSING
-    assert check_feature(IPVLAN, {}, {"BRIDGE": "y"}).status is FindingStatus.OPTIONAL
-
-
-def test_without_either_it_is_unknown():
-    assert check_feature(VETH, {}, {}).status is FindingStatus.UNKNOWN
-    assert check_feature(IPVLAN, {}, {}).status is FindingStatus.OPTIONAL
-
-
-def test_calls_without_an_option_go_by_the_kernels_version():
-    assert check_feature(CALLS, {}, {}).status is FindingStatus.OK
-    assert check_feature(CALLS, {"mounts": "not allowed"}, {}).status is FindingStatus.MISSING
+    assert (found.status, found.remedy) == ("optional", "a kernel with CONFIG_IPVLAN")
 
 
 def test_the_configuration_is_read_from_proc_or_boot(tmp_path):

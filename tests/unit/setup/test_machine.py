@@ -1,5 +1,5 @@
 from pathlib import Path
-from typing import NamedTuple
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,20 +11,13 @@ FIRST = "         0          0 4294967295\n"
 ALL_CAPABILITIES = "CapPrm:\t000001ffffffffff\nCapBnd:\t000001ffffffffff\n"
 
 
-class Usage(NamedTuple):
-    free: int
-
-
-@pytest.mark.parametrize(
-    ("release", "status"),
-    [
-        ("5.10.0-9-amd64", FindingStatus.MISSING),
-        ("5.12.1", FindingStatus.OK),
-        ("6.1.0-rc2+", FindingStatus.OK),
-    ],
-)
-def test_the_kernel_must_be_young_enough(release, status):
-    assert machine._check_kernel_version(release).status is status
+def test_the_kernel_must_be_young_enough():
+    releases = ("5.10.0-9-amd64", "5.12.1", "6.1.0-rc2+")
+    assert [machine._check_kernel_version(one).status for one in releases] == [
+        "missing",
+        "ok",
+        "ok",
+    ]
 
 
 def test_root_in_a_bare_container_is_not_enough(monkeypatch):
@@ -47,7 +40,7 @@ def test_root_in_a_bare_container_is_not_enough(monkeypatch):
     ],
 )
 def test_the_disk_needs_overlay_and_room(tmp_path, monkeypatch, free, answers, status):
-    monkeypatch.setattr(machine.shutil, "disk_usage", lambda path: Usage(free))
+    monkeypatch.setattr(machine.shutil, "disk_usage", lambda path: SimpleNamespace(free=free))
     found = machine.check_disk(tmp_path / "not/yet", "ext4", answers)
     assert found.status is status
     assert "ext4" in found.found

@@ -1,5 +1,6 @@
 import pytest
 
+from programs import write_script
 from sampan.errors import Internal
 from sampan.setup import service
 from sampan.setup.service import OPENRC, SYSTEMD, NoInit
@@ -71,9 +72,7 @@ def test_in_an_image_the_program_tells(tmp_path, monkeypatch):
 
 
 def test_a_name_in_path_is_kept_as_it_is(tmp_path, monkeypatch):
-    (tmp_path / "real").mkdir()
-    (tmp_path / "real/sampan").write_text("#!/bin/sh\n")
-    (tmp_path / "real/sampan").chmod(0o755)
+    write_script(tmp_path / "real/sampan")
     (tmp_path / "sampan").symlink_to(tmp_path / "real/sampan")  # as pipx makes it
     monkeypatch.setenv("PATH", str(tmp_path))
     assert service.find_own_command("sampan", "/python") == [str(tmp_path / "sampan")]

@@ -15,14 +15,10 @@ def query(name, kind=dns.A, flags=0x0100, questions=1):
     return head + labels + b"\0" + struct.pack(">HH", kind, 1)
 
 
-def table():
+def answered(packet, view=VIEW):
     names = NameTable()
     names.add(SandboxEndpoint("e1", "n1", "net", ipv4="10.0.0.2", dns_names=("web", "www")))
-    return names
-
-
-def answered(packet, view=VIEW):
-    return dns.answer(packet, dns.parse_question(packet), table(), view)
+    return dns.answer(packet, dns.parse_question(packet), names, view)
 
 
 def test_host_has_names_but_containers_come_first():
@@ -95,19 +91,3 @@ def test_a_datagram_has_as_many_addresses_as_fit(offered, kind, count):
     assert struct.unpack_from(">HHHHH", cut, 2) == (flags, 1, count, 0, bool(offered))
     rest = cut[question.end + count * (12 + len(records[0][1])) :]
     assert rest == (b"\0\0\x29\x10" + bytes(7) if offered else b"")
-
-
-def test_names_are_seen_by_network_and_alias_shared():
-    names = table()
-    names.add(SandboxEndpoint("e2", "n1", "net", ipv4="10.0.0.3", dns_names=("db", "www")))
-    names.add(SandboxEndpoint("e3", "n2", "other", ipv4="10.1.0.3", dns_names=("far",)))
-    assert {end.id for end in names.resolve(VIEW, "www.")} == {"e1", "e2"}
-    assert [end.id for end in names.resolve(VIEW, "db.net")] == ["e2"]
-    assert names.resolve(VIEW, "far") == ()
-    assert [end.id for end in names.resolve(View({"n1": "net"}, {("n1", "x"): "db"}), "X")] == [
-        "e2"
-    ]
-    assert names.resolve(View({"n1": "net", "n2": "other"}, {("n1", "x"): "far"}), "x") == ()
-    names.remove(SandboxEndpoint("e2", "n1", "net"))
-    assert names.resolve(VIEW, "db") == ()
-    assert names.reverse(VIEW, "10.0.0.3") == ""

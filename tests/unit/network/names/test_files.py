@@ -4,6 +4,7 @@ from sampan.network.names.files import (
     render_hosts,
     render_resolv_conf,
 )
+from sampan.network.names.host_resolver import read_host_resolv_conf
 
 
 def test_hosts_has_the_fixed_lines_then_extra_then_own():
@@ -41,9 +42,8 @@ def test_resolv_conf_takes_over_what_the_host_says():
 
 
 def test_loopback_servers_are_left_out_and_replaced_if_none_is_left():
-    assert list_reachable_nameservers("nameserver 127.0.0.53\nnameserver 10.0.0.1\n") == [
-        "10.0.0.1"
-    ]
+    both = "nameserver 127.0.0.53\nnameserver 10.0.0.1\n"
+    assert list_reachable_nameservers(both) == ["10.0.0.1"]
     assert render_resolv_conf("nameserver ::1\n") == "nameserver 8.8.8.8\nnameserver 8.8.4.4\n"
 
 
@@ -62,3 +62,9 @@ def test_embedded_server_is_the_only_one():
     text = render_resolv_conf("nameserver 10.0.0.53\n", servers=["9.8.7.6"], embedded=True)
     assert text == "nameserver 127.0.0.11\noptions ndots:0\n"
     assert render_resolv_conf("options ndots:2\n", embedded=True).endswith("options ndots:2\n")
+
+
+def test_the_hosts_file_is_read_as_it_is_and_a_missing_one_is_empty(tmp_path):
+    assert read_host_resolv_conf(tmp_path / "resolv.conf") == ""
+    (tmp_path / "resolv.conf").write_text("nameserver 10.0.0.1\n")
+    assert read_host_resolv_conf(tmp_path / "resolv.conf") == "nameserver 10.0.0.1\n"

@@ -18,14 +18,11 @@ from simulation.virtual import run
 
 
 def topology():
-    """Node a (this one), b and c; a task of `web` on each."""
-    ends = {"a": "192.0.2.1", "b": "192.0.2.2", "c": "192.0.2.3"}
-    own = [
-        OverlayPeer(f"10.0.0.{number}", end, node=True)
-        for number, end in enumerate(ends.values(), 2)
-    ]
-    ingress = [OverlayPeer(f"10.0.0.1{number}", end) for number, end in enumerate(ends.values(), 2)]
-    tasks = [OverlayPeer(f"10.0.1.{number}", end) for number, end in enumerate(ends.values(), 2)]
+    """Return three nodes, this one first, with a task of `web` on each."""
+    ends = dict(enumerate(("192.0.2.1", "192.0.2.2", "192.0.2.3"), 2))
+    own = [OverlayPeer(f"10.0.0.{number}", end, node=True) for number, end in ends.items()]
+    ingress = [OverlayPeer(f"10.0.0.1{number}", end) for number, end in ends.items()]
+    tasks = [OverlayPeer(f"10.0.1.{number}", end) for number, end in ends.items()]
     backends = tuple(peer.address for peer in tasks)
     app = OverlayState(
         id="app",
@@ -37,7 +34,7 @@ def topology():
     )
     mesh = OverlayState(id="ing", name="ingress", vni=4096, ingress=True, peers=(*ingress, *own))
     port = MeshPort("tcp", 8080, 80, tuple(peer.address for peer in ingress))
-    return Topology(vtep=ends["a"], networks=(app, mesh), mesh=(port,))
+    return Topology(vtep=ends[2], networks=(app, mesh), mesh=(port,))
 
 
 def test_nothing_leads_to_a_silent_node_that_can_still_be_asked():
@@ -51,64 +48,43 @@ def test_nothing_leads_to_a_silent_node_that_can_still_be_asked():
     assert exclude_nodes(whole, frozenset()) is whole
 
 
-def test_one_lost_answer_is_no_silence_and_the_first_answer_ends_it():
+@pytest.mark.parametrize(
+    ("rounds", "is_silent"),
+    [
+        (("+" + "-" * (MISSED - 1)) * 2, False),
+        ("+" + "-" * MISSED, True),
+        ("+" + "-" * MISSED + "+", False),
+        # never heard: it may just have joined, or was lost before this daemon started
+        ("-" * (MISSED + MORE - 1), False),
+        ("-" * (MISSED + MORE), True),
+    ],
+)
+def test_silence_is_many_lost_answers_in_a_row(rounds, is_silent):
     silence = Silence()
-    silence.note(["b"], {"b"})
-    for _ in range(MISSED - 1):
-        silence.note(["b"], set())
-    silence.note(["b"], {"b"})
-    for _ in range(MISSED - 1):
-        silence.note(["b"], set())
-    assert not silence.silent
-    silence.note(["b"], set())
-    assert silence.silent == {"b"}
-    silence.note(["b"], {"b"})
-    assert not silence.silent
-
-
-def test_a_node_that_was_never_heard_has_more_time():
-    """It may just have joined; or it was lost before this daemon started."""
-    silence = Silence()
-    for _ in range(MISSED + MORE - 1):
-        silence.note(["b"], set())
-    assert not silence.silent
-    silence.note(["b"], set())
-    assert silence.silent == {"b"}
-
-
-def test_a_node_that_left_the_swarm_is_forgotten():
-    silence = Silence()
-    silence.note(["b"], {"b"})
-    for _ in range(MISSED):
-        silence.note(["b"], set())
-    silence.keep([])
+    for answer in rounds:
+        silence.note(["b"], {"b"} if answer == "+" else set())
+    assert silence.silent == ({"b"} if is_silent else set())
+    silence.keep([])  # it has left the swarm
     assert not silence.silent
 
 
 def test_a_large_swarm_is_asked_in_turns():
     nodes = {f"end{number}": f"10.0.{number // 250}.{number % 250}" for number in range(150)}
-    watch = NodeWatch(nodes=lambda: nodes, inside=_nowhere, tell=_nowhere)
+    watch = NodeWatch(nodes=lambda: nodes, inside=None, tell=None)
     turns = [watch._choose_next(nodes) for _ in range(3)]
     assert max(map(len, turns)) < len(nodes)
     assert {**turns[0], **turns[1], **turns[2]} == nodes
 
 
-async def _nowhere(*_):
-    await asyncio.sleep(0)
-
-
 def test_a_question_has_a_right_checksum():
     message = make_echo_request(bytes(range(16)))
     words = [int.from_bytes(message[at : at + 2], "big") for at in range(0, len(message), 2)]
-    total = sum(words)
-    while total >> 16:
-        total = (total & 0xFFFF) + (total >> 16)
-    assert total == 0xFFFF
+    assert sum(words) % 0xFFFF == 0  # the sum in ones' complement has all bits set
 
 
 def test_who_can_not_be_asked_any_more_is_not_silent():
     """A manager of an older version doesn't say whom to ask; or this node may not ask at all."""
-    heard: list[frozenset[str]] = []
+    heard = []
     nodes = {"b": "192.0.2.2"}
 
     async def refused(_act):
@@ -117,7 +93,7 @@ def test_who_can_not_be_asked_any_more_is_not_silent():
     async def tell(silent):
         heard.append(silent)
 
-    async def scenario(watch: NodeWatch) -> None:
+    async def scenario(watch):
         for _ in range(MISSED + MORE):
             watch._silence.note(nodes, set())
         with pytest.raises(TimeoutError):

@@ -4,11 +4,8 @@ from sampan.errors import Unsupported
 from sampan.network.model import PortRequest
 from sampan.network.ports.publisher import PortTarget, choose_host_addresses
 
-BOTH, FOUR, SIX = (
-    PortTarget("10.0.0.2", "fd00::2"),
-    PortTarget("10.0.0.2"),
-    PortTarget("", "fd00::2"),
-)
+BOTH = PortTarget("10.0.0.2", "fd00::2")
+FOUR, SIX = PortTarget(ipv4=BOTH.ipv4), PortTarget(ipv6=BOTH.ipv6)
 
 
 @pytest.mark.parametrize(

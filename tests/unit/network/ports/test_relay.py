@@ -11,8 +11,6 @@ from sampan.network.ports.relay import Relay
 from sampan.network.ports.relay_udp import UdpRelay
 from sampan.network.slots import SocketSlots
 
-pytestmark = pytest.mark.anyio
-
 MANY = b"0123456789abcdef" * (1 << 18)
 
 

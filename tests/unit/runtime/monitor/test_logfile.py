@@ -12,7 +12,14 @@ from sampan.runtime.monitor.logfile import LogFile
 
 
 def rows(path):
-    return [json.loads(row) for row in path.read_bytes().splitlines()]
+    data = gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes()
+    return [json.loads(row) for row in data.splitlines()]
+
+
+def read_numbers(path):
+    """Return the numbers in all files of a log, the oldest first."""
+    files = sorted(path.parent.iterdir(), key=lambda one: int(f"{one.name}.0".split(".")[2]))
+    return [int(row["log"]) for file in reversed(files) for row in rows(file)]
 
 
 def texts(path):
@@ -58,8 +65,7 @@ def test_text_comes_back_as_it_was(path, text):
 
 
 def test_invalid_utf8_is_replaced(path):
-    log = LogFile(str(path))
-    log.write("stdout", b"a\xffb\n")
+    write_log(path, b"a\xffb\n")
     assert texts(path) == "a\ufffdb\n"
 
 
@@ -93,62 +99,41 @@ def test_long_lines_are_cut_and_only_the_last_piece_has_a_newline(path, size, st
 
 
 def test_cutting_spares_characters(path):
-    log = LogFile(str(path))
-    text = "ä".encode() * LINE_BYTES + b"\n"
-    log.write("stdout", b"a" + text)
-    assert texts(path).encode() == b"a" + text
+    text = "a" + "ä" * LINE_BYTES + "\n"
+    write_log(path, text.encode())
+    assert texts(path) == text
 
 
-def test_rotation_keeps_so_many_files_and_loses_only_the_oldest(path):
-    write_log(path, *(b"%04d\n" % n for n in range(200)), max_size_bytes=2000, max_files=3)
-    files = names(path)
-    assert files == ["x.log", "x.log.1", "x.log.2"]
-    found = [int(row["log"]) for name in reversed(files) for row in rows(path.parent / name)]
+@pytest.mark.parametrize("files", [["x.log"], ["x.log", "x.log.1", "x.log.2"]])
+def test_rotation_keeps_so_many_files_and_loses_only_the_oldest(path, files):
+    write_log(path, *numbers(200), max_size_bytes=2000, max_files=len(files))
+    assert names(path) == files
+    found = read_numbers(path)
     assert found == list(range(found[0], 200))
-    assert all((path.parent / name).stat().st_size < 2200 for name in files)
+    assert all(file.stat().st_size < 2200 for file in path.parent.iterdir())
 
 
 def test_a_single_read_may_fill_several_files(path):
-    log = LogFile(str(path), max_size_bytes=1000, max_files=50)
-    log.write("stdout", b"".join(b"%04d\n" % number for number in range(200)))
-    files = sorted(path.parent.iterdir(), key=lambda p: -int(p.suffix[1:]) if p != path else 1)
-    assert [int(row["log"]) for name in files for row in rows(name)] == list(range(200))
-
-
-def test_one_file_alone_is_begun_anew(path):
-    log = LogFile(str(path), max_size_bytes=500)
-    for number in range(100):
-        log.write("stdout", b"%d\n" % number)
-    assert names(path) == ["x.log"]
-    assert path.stat().st_size < 700
-    assert rows(path)[-1]["log"] == "99\n"
+    write_log(path, b"".join(numbers(200)), max_size_bytes=1000, max_files=50)
+    assert read_numbers(path) == list(range(200))
 
 
 def test_rotated_files_are_compressed(path):
     log = LogFile(str(path), max_size_bytes=1000, max_files=3, compress=True)
-    for number in range(100):
-        log.write("stdout", b"%d\n" % number)
+    for line in numbers(100):
+        log.write("stdout", line)
         log._rotation.settle()
     log.close()
     assert names(path) == ["x.log", "x.log.1.gz", "x.log.2.gz"]
-    found = [
-        int(json.loads(row)["log"])
-        for name in ("x.log.2.gz", "x.log.1.gz")
-        for row in gzip.decompress((path.parent / name).read_bytes()).splitlines()
-    ]
-    assert found == list(range(found[0], found[0] + len(found)))
+    found = read_numbers(path)
+    assert found == list(range(found[0], 100))
 
 
 def test_rotating_faster_than_compressing_loses_nothing_and_catches_up(path, monkeypatch):
     monkeypatch.setattr(rotation, "CLOSE_S", 20)  # a busy machine compresses slowly
     write_log(path, *numbers(200), max_size_bytes=1000, max_files=30, compress=True)
-    assert not [name for name in names(path) if name.endswith(".part")]
-    files = [path, *(path.with_name(f"x.log.{n}.gz") for n in range(1, len(names(path))))]
-    text = b"".join(
-        gzip.decompress(file.read_bytes()) if file.suffix == ".gz" else file.read_bytes()
-        for file in reversed(files)
-    )
-    assert [int(json.loads(row)["log"]) for row in text.splitlines()] == list(range(200))
+    assert all(name.endswith(".gz") for name in names(path)[1:])
+    assert read_numbers(path) == list(range(200))
 
 
 def test_a_compressor_that_takes_too_long_is_given_up_at_the_end(path, monkeypatch):

@@ -66,37 +66,19 @@ def test_a_control_group_in_use_is_left_to_crun_with_its_state(quick, state, tmp
     assert (state / "status").exists()
 
 
-@pytest.fixture
-def scope(tmp_path):
-    """A container in a scope, with the folder of its group."""
-    (tmp_path / "cgroup").mkdir()
-    (tmp_path / "cgroup/cgroup.controllers").touch()
-    argv = ["/usr/bin/crun", "--systemd-cgroup", "--root", str(tmp_path / "state")]
-    group = "/system.slice/docker-one.scope"
-    return QuickRuntime(argv, group, str(tmp_path / "cgroup")), tmp_path / f"cgroup{group}"
-
-
-def test_an_empty_scope_is_left_to_systemd(scope, state):
-    quick, folder = scope
-    folder.mkdir(parents=True)
-    (folder / "cgroup.events").write_text("populated 0\nfrozen 0\n")
-    assert quick.delete("one")
-    assert folder.exists()
-    assert not state.exists()
-
-
-def test_a_scope_that_has_gone_already_is_no_reason_to_call_crun(scope, state):
-    quick, _ = scope
-    assert quick.delete("one")
-    assert not state.exists()
-
-
-def test_a_scope_with_processes_is_left_to_crun_with_its_state(scope, state):
-    quick, folder = scope
-    folder.mkdir(parents=True)
-    (folder / "cgroup.events").write_text("populated 1\nfrozen 0\n")
-    assert not quick.delete("one")
-    assert (state / "status").exists()
+@pytest.mark.parametrize(("populated", "is_deleted"), [(0, True), (None, True), (1, False)])
+def test_a_scope_is_left_to_systemd_unless_it_has_processes(tmp_path, state, populated, is_deleted):
+    root, group = tmp_path / "cgroup", "/system.slice/docker-one.scope"
+    root.mkdir()
+    (root / "cgroup.controllers").touch()
+    events = tmp_path / f"cgroup{group}/cgroup.events"
+    if populated is not None:  # else it has gone already
+        events.parent.mkdir(parents=True)
+        events.write_text(f"populated {populated}\nfrozen 0\n")
+    argv = ["/usr/bin/crun", "--systemd-cgroup", "--root", str(state.parent)]
+    assert QuickRuntime(argv, group, str(root)).delete("one") == is_deleted
+    assert state.exists() == (state / "status").exists() != is_deleted
+    assert events.exists() == (populated is not None)
 
 
 @pytest.mark.parametrize("words", [["/usr/bin/runc"], ["/usr/bin/crun", "--debug"]])

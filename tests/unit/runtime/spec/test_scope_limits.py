@@ -2,8 +2,9 @@ import pytest
 
 from programs import write_script
 from sampan.errors import Internal
-from sampan.linux.cgroups import CgroupLimits
+from sampan.linux.cgroups import CgroupLimits, DeviceLimit
 from sampan.runtime.spec.scope_limits import tell_systemd
+from sampan.runtime.spec.scope_properties import INFINITY, annotate, list_properties
 
 SCOPE = "/system.slice/docker-1f.scope"
 CHANGE = CgroupLimits(pids=20, cpuset_cpus="8")
@@ -29,3 +30,26 @@ def test_a_refusal_is_passed_on(busctl):
     write_script(busctl, "echo No such unit >&2; exit 1")
     with pytest.raises(Internal, match="systemd: No such unit"):
         tell_systemd(SCOPE, CHANGE)
+
+
+def test_systemd_has_names_and_units_of_its_own():
+    def convert(**limits):
+        return list_properties(CgroupLimits(**limits))
+
+    memory = convert(memory_bytes=64 << 20, memory_swap_bytes=-1)
+    assert memory == {"MemoryMax": 64 << 20, "MemorySwapMax": INFINITY}
+    cpu = convert(cpu_quota_us=12345, cpu_period_us=50000, cpu_shares=1024)
+    assert cpu == {"CPUQuotaPerSecUSec": 250000, "CPUQuotaPeriodUSec": 50000, "CPUWeight": 100}
+    assert convert(cpu_quota_us=-1) == {"CPUQuotaPerSecUSec": INFINITY, "CPUQuotaPeriodUSec": 10**5}
+    assert convert(cpuset_cpus="0-2,9") == {"AllowedCPUs": b"\x07\x02"}
+    assert convert(devices=(DeviceLimit("rbps", 8, 0, 5),)) == {}
+
+
+def test_a_start_tells_all_limits_and_that_there_is_none():
+    memory = {"limit": 64 << 20, "swap": 128 << 20}
+    assert annotate({"memory": memory, "cpu": {"cpus": "0"}, "pids": {"limit": 5}}) == {
+        "org.systemd.property.MemoryMax": f"uint64 {64 << 20}",
+        "org.systemd.property.MemorySwapMax": f"uint64 {64 << 20}",
+        "org.systemd.property.TasksMax": "uint64 5",
+    }
+    assert annotate({}) == {"org.systemd.property.TasksMax": f"uint64 {INFINITY}"}

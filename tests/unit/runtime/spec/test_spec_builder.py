@@ -1,5 +1,3 @@
-from typing import Any
-
 import pytest
 
 from sampan.linux.idmap import IdMap, IdRange
@@ -10,21 +8,17 @@ from sampan.wire.containers import HostSettings, Ulimit
 
 
 def spec(host=None, **changes):
-    fields: dict[str, Any] = {
-        "host": host or HostSettings(),
-        "args": ("true",),
-        "env": ("A=b",),
-        "rootfs": "/rootfs",
-        "facts": HostLimits(),
-        "cgroup_path": "/sampan/x",
-        "hostname": "box",
-        **changes,
-    }
-    return build_spec(SpecInput(**fields))
+    fields = {"args": ("true",), "env": ("A=b",), "rootfs": "/rootfs", "hostname": "box"}
+    fields |= {"host": host or HostSettings(), "facts": HostLimits(), "cgroup_path": "/sampan/x"}
+    return build_spec(SpecInput(**fields | changes))
 
 
 def destinations(found):
     return [mount["destination"] for mount in found["mounts"]]
+
+
+def mount_at(place, found):
+    return next((mount for mount in found["mounts"] if mount["destination"] == place), {})
 
 
 def test_the_plain_container_has_dockers_defaults():
@@ -60,13 +54,11 @@ def test_a_mount_of_dev_drops_the_defaults_below():
     ("path", "expected"), [("", "shm"), ("/shared", "/shared"), ("none", None)]
 )
 def test_shared_memory_is_own_shared_or_missing(path, expected):
-    found = {m["destination"]: m["source"] for m in spec(shm_path=path)["mounts"]}
-    assert found.get("/dev/shm") == expected
+    assert mount_at("/dev/shm", spec(shm_path=path)).get("source") == expected
 
 
 def test_shm_size_is_the_mounts():
-    shm = next(m for m in spec(HostSettings(ShmSize=8 << 20))["mounts"] if m["source"] == "shm")
-    assert "size=8388608" in shm["options"]
+    assert "size=8388608" in mount_at("/dev/shm", spec(HostSettings(ShmSize=8 << 20)))["options"]
 
 
 def test_privileged_masks_nothing_and_may_use_every_device():
@@ -75,8 +67,6 @@ def test_privileged_masks_nothing_and_may_use_every_device():
     assert found["linux"]["readonlyPaths"] == []
     assert "seccomp" not in found["linux"]
     assert found["linux"]["resources"]["devices"] == [{"allow": True, "access": "rwm"}]
-    sys = next(m for m in found["mounts"] if m["destination"] == "/sys")
-    assert "ro" not in sys["options"]
 
 
 @pytest.mark.parametrize(
@@ -89,10 +79,9 @@ def test_privileged_masks_nothing_and_may_use_every_device():
     ],
 )
 def test_cgroups_are_writable_if_asked_for_or_privileged(privileged, options, writable):
-    found = spec(HostSettings(Privileged=privileged, SecurityOpt=options))["mounts"]
-    options_of = {mount["destination"]: mount["options"] for mount in found}
-    assert ("ro" not in options_of["/sys/fs/cgroup"]) is writable
-    assert ("ro" not in options_of["/sys"]) is privileged
+    found = spec(HostSettings(Privileged=privileged, SecurityOpt=options))
+    assert ("ro" not in mount_at("/sys/fs/cgroup", found)["options"]) is writable
+    assert ("ro" not in mount_at("/sys", found)["options"]) is privileged
 
 
 def test_host_namespaces_are_left_out_and_paths_joined():
@@ -115,19 +104,15 @@ def test_devices_limits_that_the_kernel_lacks_are_left_out():
 
 
 def test_the_hosts_message_queues_need_no_mount_of_the_hosts():
-    found = spec(namespaces=SpecNamespaces(ipc="host"))["mounts"]
-    assert next(m for m in found if m["destination"] == "/dev/mqueue")["type"] == "mqueue"
+    assert mount_at("/dev/mqueue", spec(namespaces=SpecNamespaces(ipc="host")))["type"] == "mqueue"
 
 
-def test_init_is_left_out_where_it_would_not_be_the_first_process():
-    found = spec(init_path="/usr/bin/tini-static", namespaces=SpecNamespaces(pid="host"))
-    assert found["process"]["args"] == ["true"]
-
-
-def test_init_goes_in_front_of_the_command():
+def test_init_goes_in_front_of_the_command_where_it_is_the_first_process():
     found = spec(init_path="/usr/bin/tini-static")
     assert found["process"]["args"] == ["/sbin/docker-init", "--", "true"]
     assert found["mounts"][-1]["source"] == "/usr/bin/tini-static"
+    found = spec(init_path="/usr/bin/tini-static", namespaces=SpecNamespaces(pid="host"))
+    assert found["process"]["args"] == ["true"]
 
 
 def test_devices_are_made_and_allowed():
