@@ -17,7 +17,7 @@ from acceptance.client import Client
 from acceptance.public import Public
 from acceptance.summary import Summary
 from acceptance.table import CLIENTS
-from integration.harness import running_engine
+from integration.harness import Engine
 from turns import IS_FULL_RUN, has_turn
 
 HERE = Path(__file__).parent
@@ -77,7 +77,9 @@ def _available_bytes():
 
 
 def _machine(public):
-    with running_engine(*public.options(), busybox=False, folder=_quick_folder()) as engine:
+    engine = Engine(*public.options(), folder=_quick_folder())
+    engine.may_fork = False
+    with engine.running(busybox=False):
         yield engine
 
 

@@ -1,8 +1,8 @@
 """A private daemon in a temporary directory, driven by real clients, and what it leaves behind.
 
-The daemon is the installed program (`sampan daemon`), the clients are the real docker CLI and our
-own. Every name that the daemon makes derives from its data root, so engines of several test
-sessions never meet.
+The daemon is the installed program (`sampan daemon`) or a fork of it, the clients are the real
+docker CLI and our own. Every name that the daemon makes derives from its data root, so engines of
+several test sessions never meet.
 """
 
 import http.client
@@ -13,21 +13,22 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 import tarfile
 import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlencode
 
+from integration.forks import SAMPAN, Fork, launch
 from integration.leftovers import bridges_of, remains, tag_of
 from programs import program
 
 ROOT = Path(__file__).parents[2]
-SAMPAN = Path(sys.executable).parent / "sampan"
 BUSYBOX = "busybox:latest"
 # All limits are for a real processor. An emulated one gets more: scripts/stock-debian sets this.
 PATIENCE = int(os.environ.get("SAMPAN_TEST_PATIENCE", "1"))
@@ -59,6 +60,7 @@ def read_page(address: str) -> str:
     return eventually(read)
 
 
+@cache
 def busybox_rootfs() -> bytes:
     """A root file system made of Debian's busybox-static, as a tar."""
     binary = next(path for path in map(Path, ("/bin/busybox", "/usr/bin/busybox")) if path.exists())
@@ -91,12 +93,13 @@ def busybox_rootfs() -> bytes:
 
 class UnixConnection(http.client.HTTPConnection):
     def __init__(self, path: Path) -> None:
-        super().__init__("localhost", timeout=60)
+        super().__init__("localhost", timeout=60 * PATIENCE)
         self._path = path
 
     def connect(self) -> None:
         self.sock = socket.socket(socket.AF_UNIX)
         self.sock.connect(str(self._path))
+        self.sock.settimeout(self.timeout)
 
 
 class Engine:
@@ -106,6 +109,7 @@ class Engine:
     """
 
     program = SAMPAN  # of the daemon
+    may_fork = True  # or else each daemon is a program of its own from the first line (forks.py)
 
     def __init__(self, *options: str, folder: Path | None = None) -> None:
         self.home = Path(tempfile.mkdtemp(prefix="sampan-test-", dir=folder))
@@ -113,7 +117,7 @@ class Engine:
         self.socket = self.home / "s.sock"
         self.host = f"unix://{self.socket}"
         self.options = options
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: subprocess.Popen[bytes] | Fork | None = None
         self.has_run = False
         self.bridges: set[str] = set()  # of user-defined networks, ever
         self.children: set[int] = set()  # of the daemons, ever
@@ -121,23 +125,17 @@ class Engine:
 
     def start(self) -> None:
         """Start the daemon and wait until it answers. A first start that fails leaves nothing."""
-        with self.log.open("ab") as out:
-            self.process = subprocess.Popen(
-                [
-                    *(self.program, "daemon", "--data-root", self.home / "data"),
-                    *("--exec-root", self.home / "exec", "--pidfile", self.home / "pid"),
-                    *("-H", self.host, "--log-level", "debug", *self.options),
-                ],
-                stdout=out,
-                stderr=out,
-            )
+        words = [self.program, "daemon", "--data-root", self.home / "data"]
+        words += ["--exec-root", self.home / "exec", "--pidfile", self.home / "pid"]
+        words += ["-H", self.host, "--log-level", "debug", *self.options]
+        self.process = launch(words, self.log, may_fork=self.may_fork)
         deadline = time.monotonic() + _DAEMON_S
         try:
             while not self._answers():
                 ended = self.process.poll() is not None
                 assert not ended, f"the daemon ended:\n{self.log.read_text()[-3000:]}"
                 assert time.monotonic() < deadline, "the daemon does not answer"
-                time.sleep(0.05)
+                time.sleep(0.02)
         except BaseException:
             if not self.has_run:
                 self.process.terminate()
@@ -325,7 +323,9 @@ class Engine:
         }
 
     def import_busybox(self) -> None:
-        self.docker("import", "--change", 'CMD ["sh"]', "-", BUSYBOX, stdin=busybox_rootfs())
+        query = urlencode({"fromSrc": "-", "repo": BUSYBOX, "changes": 'CMD ["sh"]'})
+        status, said = self.request("POST", f"/images/create?{query}", busybox_rootfs())
+        assert (status, b"error" in said) == (200, False), said
 
 
 @contextmanager

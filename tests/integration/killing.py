@@ -20,7 +20,7 @@ def wait_until(holds: Callable[[], object], what: str, limit_s: float = 60) -> N
 
 def check_whole(engine: Engine) -> None:
     """Nothing half, nothing leaked; the kernel and the end of containers may take a moment."""
-    engine.docker("image", "prune", "-f")
+    engine.call("POST", "/images/prune")
     deadline = time.monotonic() + 60 * PATIENCE
     while (found := flaws(engine)) and time.monotonic() < deadline:
         time.sleep(0.1)

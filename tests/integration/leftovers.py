@@ -49,16 +49,17 @@ def _mounts(home: Path) -> Iterator[str]:
 
 
 def _processes(home: Path, tag: str, children: set[int]) -> Iterator[str]:
-    """Daemon and clients by their command line, monitors by open files, containers by cgroup."""
+    """Find programs by command line, monitors and forks by open files, containers by cgroup."""
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
             try:
                 name = (entry / "comm").read_text().strip()
                 command = (entry / "cmdline").read_bytes().decode(errors="replace")
+                is_unnamed = name.startswith("sampan-") or "forks.py" in command
                 ours = not _has_ended(entry) and (
                     str(home) in command
                     or f"/sampan-{tag}" in (entry / "cgroup").read_text()
-                    or (name.startswith("sampan-") and _holds_files_below(entry, home))
+                    or (is_unnamed and _holds_files_below(entry, home))
                     or (name == "sampan-zygote" and int(entry.name) in children)
                 )
             except OSError:  # it has ended meanwhile

@@ -49,7 +49,7 @@ class ScriptedRegistry:
         self._server.daemon_threads = True
         self._server.registry = self  # type: ignore[attr-defined]
         self.host = f"127.0.0.1:{self._server.server_port}"
-        self._thread = threading.Thread(target=self._server.serve_forever, daemon=True)
+        self._thread = threading.Thread(target=self._server.serve_forever, args=[0.02], daemon=True)
 
     def __enter__(self) -> Self:
         self._thread.start()

@@ -4,7 +4,7 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from integration.harness import Engine
@@ -21,12 +21,12 @@ class SmallDisk:
         self._ballast = root / "ballast"
 
     def leave(self, size_bytes: int) -> None:
-        with self._ballast.open("ab", buffering=0) as out:
+        with self._ballast.open("ab", buffering=0) as out, suppress(OSError):  # full already
             while (excess := self._free() - size_bytes) > 0:
                 out.write(bytes(min(excess, MIB)))
 
     def make_room(self) -> None:
-        self._ballast.unlink()
+        self._ballast.unlink(missing_ok=True)
 
     def _free(self) -> int:
         facts = os.statvfs(self._root)

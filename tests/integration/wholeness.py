@@ -34,7 +34,7 @@ def flaws(engine: Engine, *, garbage: bool = False) -> list[str]:
         }
         names = [*_query(rows, "image_refs", "image"), *_query(rows, "image_digests", "image")]
         tops = {top for (top,) in _query(rows, "image_members", "top")}
-    running = set(engine.docker("ps", "-q", "--no-trunc").stdout.split())
+    running = {found["Id"] for found in engine.call("GET", "/containers/json")}
     return [
         *(f"name of no image {image}" for (image,) in names if image not in images),
         *_content(engine, images, tops, garbage=garbage),

@@ -1,0 +1,118 @@
+"""Start daemons and hubs quickly: most of a start is imports, which a fork of a loaded one saves.
+
+As a program, this module loads a daemon's or a hub's modules and answers each line of its input:
+a command by the pid of a fork that runs it, a pid by that fork's exit status. A fork has the
+caller's environment and folder, but the namespaces and limits that the first caller had.
+"""
+
+import atexit
+import gc
+import importlib
+import io
+import json
+import os
+import select
+import signal
+import subprocess
+import sys
+import threading
+from contextlib import nullcontext, suppress
+from functools import cache
+from pathlib import Path
+
+SAMPAN = Path(sys.executable).with_name("sampan")
+_MODULES = {
+    "daemon": ("sampan.daemon.main", "sampan.daemon.wiring", "sampan.daemon.late_parts"),
+    "hub": ("sampan.hub.main", "sampan.hub.wiring"),
+}
+_started = set()
+_asking = threading.Lock()
+
+
+def launch(words, log, *, may_fork=True):
+    """Start `sampan daemon` or `sampan hub`, with its output appended to the file `log`.
+
+    The first of each kind is the real program, and so are all that a script starts to measure them.
+    """
+    words = [str(word) for word in words]
+    is_plain = words[0] == str(SAMPAN) and "PYTEST_CURRENT_TEST" in os.environ
+    if may_fork and is_plain and words[1] in _started:
+        return Fork(words, log)
+    _started.add(words[1])
+    with log.open("ab") as out:
+        return subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=out, stderr=out)
+
+
+class Fork:
+    """A forked program, with the methods of a `Popen`."""
+
+    def __init__(self, args, log):
+        self.args, self.returncode = args, None
+        self.pid = self._ask([args, str(log), str(Path.cwd()), dict(os.environ)])
+
+    def _ask(self, request):
+        with _asking:
+            parent = _start_parent(self.args[1])
+            print(json.dumps(request), file=parent.stdin, flush=True)
+            return int(parent.stdout.readline())
+
+    def wait(self, timeout=None):
+        if self.returncode is None:  # until its parent is asked, the pid stays the fork's
+            with io.FileIO(os.pidfd_open(self.pid)) as process, select.epoll() as ends:
+                ends.register(process, select.EPOLLIN)
+                if not ends.poll(timeout):
+                    raise subprocess.TimeoutExpired(self.args, timeout)
+            self.returncode = self._ask(self.pid)
+        return self.returncode
+
+    def poll(self):
+        with suppress(subprocess.TimeoutExpired):
+            return self.wait(0)
+        return None
+
+    def send_signal(self, number):
+        if self.returncode is None:
+            os.kill(self.pid, number)
+
+    def terminate(self):
+        self.send_signal(signal.SIGTERM)
+
+    def kill(self):
+        self.send_signal(signal.SIGKILL)
+
+
+@cache
+def _start_parent(kind):
+    words = [sys.executable, "-P", __file__, kind]
+    parent = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    atexit.register(parent.communicate)
+    return parent
+
+
+def _become(words, log, folder, environment):
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    with Path(os.devnull).open() as nothing, Path(log).open("ab") as out:
+        for number, file in enumerate((nothing, out, out)):
+            os.dup2(file.fileno(), number)
+    os.chdir(folder)
+    os.environ.clear()
+    os.environ.update(environment)
+    sys.argv = words
+    sys.exit(entry())
+
+
+if __name__ == "__main__":
+    from sampan.cli.main import entry
+    from sampan.lib.tls import skip_roots
+
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # interrupted tests still end their forks
+    with skip_roots() if sys.argv[1] == "daemon" else nullcontext():  # as the program loads them
+        for name in _MODULES[sys.argv[1]]:
+            importlib.import_module(name)
+    gc.freeze()
+    for request in map(json.loads, sys.stdin):
+        if isinstance(request, int):
+            answer = os.waitstatus_to_exitcode(os.waitpid(request, 0)[1])
+        elif not (answer := os.fork()):
+            _become(*request)
+        os.write(1, b"%d\n" % answer)
