@@ -66,6 +66,7 @@ def installed(tmp_path_factory):
 def engine(installed):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(harness, "SAMPAN", installed.program)
+        patch.setattr(harness.Engine, "program", installed.program)
         with harness.running_engine() as engine:
             yield engine
 
