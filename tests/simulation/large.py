@@ -1,15 +1,15 @@
 """Many tasks over many nodes: what they cost in time, memory and steps."""
 
+import asyncio
 import resource
 import time
 from dataclasses import dataclass
 
-from sampan.swarm.model import Node
 from sampan.swarm.reconciler import Reconciler
 from sampan.swarm.scheduler.scheduler import Scheduler
-from sampan.swarm.states import NodeState
-from sampan.wire.services import UpdatePolicy
-from simulation.swarm import Swarm, spec
+from sampan.swarm.states import NodeState, TaskState
+from simulation.swarm import Swarm
+from simulation.virtual import until
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,82 +27,54 @@ class Phase:
     spread: tuple[int, int]
 
 
-class Measured:
-    def __init__(self, swarm: Swarm) -> None:
-        self._swarm = swarm
-        self.phases: list[Phase] = []
-        self._began()
-
-    def _began(self) -> None:
-        self._wall, self._virtual, self._steps = (
-            time.process_time(),
-            self._swarm.now_s,
-            self.steps(),
-        )
-
-    def steps(self) -> int:
-        parts = self._swarm.parts
-        planned = sum(part.planned for part in parts if isinstance(part, Reconciler))
-        return planned + sum(part.checks for part in parts if isinstance(part, Scheduler))
-
-    def done(self, name: str) -> None:
-        tables = self._swarm.tables
-        loads = [
-            sum(
-                task.desired_state <= task.desired_state.RUNNING
-                for task in tables.tasks_on(node.id)
-            )
-            for node in tables.all(Node)
-            if node.status.state == NodeState.READY
-        ]
-        peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024
-        self.phases.append(
-            Phase(
-                name,
-                time.process_time() - self._wall,
-                self._swarm.now_s - self._virtual,
-                self.steps() - self._steps,
-                peak_mb,
-                (min(loads), max(loads)),
-            )
-        )
-        self._began()
+def _read_meters(swarm):
+    planned = sum(part.planned for part in swarm.parts if isinstance(part, Reconciler))
+    checks = sum(part.checks for part in swarm.parts if isinstance(part, Scheduler))
+    return time.process_time(), asyncio.get_running_loop().time(), planned + checks
 
 
 async def large(nodes: int, tasks: int, services: int = 1) -> list[Phase]:
-    """Create, lose a tenth of the nodes, update all, scale down to a tenth, remove."""
+    phases = []
     async with Swarm(lawful=False).running() as swarm:
-        ids = await swarm.add_nodes(nodes)
-        await swarm.pass_s(1)
-        measured = Measured(swarm)
-        each = tasks // services
-        made = [await swarm.create(_spec(number, each)) for number in range(services)]
-        await swarm.until(lambda: _running(swarm, made) == each * services, 600)
-        measured.done("create")
-        for node_id in ids[: nodes // 10]:
-            await swarm.node_state(node_id, NodeState.DOWN)
-        await swarm.pass_s(1)
-        await swarm.until(lambda: _running(swarm, made) == each * services, 600)
-        measured.done("lose a tenth of the nodes")
-        for number, service_id in enumerate(made):
-            await swarm.update(service_id, _spec(number, each, "new"))
-        await swarm.until(lambda: all(swarm.status(each) == "completed" for each in made), 6000)
-        measured.done("update all, 100 at a time")
-        for service_id in made:
-            await swarm.scale(service_id, each // 10)
-        await swarm.until(lambda: _running(swarm, made) == each // 10 * services, 600)
-        measured.done("scale down to a tenth")
-        for service_id in made:
-            await swarm.remove(service_id)
-        await swarm.pass_s(5)
-        measured.done("remove")
-    return measured.phases
+        await swarm.add_nodes(nodes)
+        await asyncio.sleep(1)
+        before = _read_meters(swarm)
+        async for name in _play(swarm, tasks // services, services):
+            spent = [now - then for now, then in zip(_read_meters(swarm), before, strict=True)]
+            loads = [
+                sum(task.desired_state <= TaskState.RUNNING for task in swarm.tables.tasks_on(each))
+                for each in set(swarm.nodes) - swarm.agents.silent
+            ]
+            peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024
+            phases.append(Phase(name, *spent, peak_mb, (min(loads), max(loads))))
+            before = _read_meters(swarm)
+    return phases
 
 
-def _running(swarm: Swarm, services: list[str]) -> int:
-    nodes = swarm.agents.silent
-    return sum(t.node_id not in nodes for each in services for t in swarm.running_tasks(each))
+async def _play(swarm, replicas, services):
+    """Go through the phases, and yield the name of each at its end."""
+    parts = {"replicas": replicas, "UpdateConfig": {"Parallelism": 100}}
+    made = [await swarm.create(name=f"service-{number}", **parts) for number in range(services)]
 
+    def count_running():
+        return sum(t.node_id not in swarm.agents.silent for each in made for t in each.running)
 
-def _spec(number: int, replicas: int, image: str = "old"):
-    return spec(f"service-{number}", replicas, image, UpdateConfig=UpdatePolicy(Parallelism=100))
+    await until(lambda: count_running() == replicas * services, 600)
+    yield "create"
+    for node_id in swarm.nodes[: len(swarm.nodes) // 10]:
+        await swarm.node_state(node_id, NodeState.DOWN)
+    await asyncio.sleep(1)
+    await until(lambda: count_running() == replicas * services, 600)
+    yield "lose a tenth of the nodes"
+    for each in made:
+        await each.update(image="new")
+    await until(lambda: all(each.status == "completed" for each in made), 6000)
+    yield "update all, 100 at a time"
+    for each in made:
+        await each.update(replicas=replicas // 10)
+    await until(lambda: count_running() == replicas // 10 * services, 600)
+    yield "scale down to a tenth"
+    for each in made:
+        await each.remove()
+    await asyncio.sleep(5)
+    yield "remove"

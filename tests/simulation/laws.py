@@ -1,6 +1,6 @@
 """The laws of tasks, checked at every commit."""
 
-from sampan.swarm.model import Node, Task
+from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import Order, get_rollout
 from sampan.swarm.states import DESIRED, NodeState, TaskState
 from sampan.swarm.store.interface import StoreAction, StoreCommit
@@ -50,7 +50,7 @@ def _changes(old: Task, new: Task) -> list[str]:
 def _slot(tables: Tables, tasks: list[Task], lost: set[str]) -> list[str]:
     if not tasks:
         return []
-    spec = next((t for t in tables._by_id["service"].values() if t.id == tasks[0].service_id), None)
+    spec = tables.find(Service, tasks[0].service_id)
     starts_first = spec is not None and Order.START_FIRST in {
         get_rollout(spec.spec.UpdateConfig).order,
         get_rollout(spec.spec.RollbackConfig).order,

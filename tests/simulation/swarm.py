@@ -1,10 +1,10 @@
 """A swarm in virtual time: the leader's components, a store in memory, agents of all nodes."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections import Counter
 from contextlib import asynccontextmanager
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.swarm.allocator.subnets import make_ingress_network
@@ -17,79 +17,35 @@ from sampan.swarm.model import (
     NodePlugin,
     NodeStatus,
     Service,
-    Task,
     generate_id,
 )
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.interface import Create, Remove, Update
-from sampan.wire.containers import Mount, MountVolumeOptions, VolumeDriverConfig
-from sampan.wire.services import (
-    EndpointChoice,
-    PortConfig,
-    ReplicatedMode,
-    ResourceAmounts,
-    ServiceContainer,
-    ServiceMode,
-    ServiceSpec,
-    TaskSpec,
-)
+from sampan.swarm.store.interface import Create, Remove
+from sampan.wire.services import ResourceAmounts
 from sampan.wire.swarm import NodeSpec, OrchestrationConfig, SwarmSpec
-from simulation.agents import Agents
+from simulation.agents import Agents, Behaviour
 from simulation.laws import breaches
+from simulation.objects import change, spec
 from simulation.store import MemoryStore
-from simulation.virtual import NANOS, VirtualClock
-
-replace = msgspec.structs.replace
-
-
-def spec(
-    name: str = "web", replicas: int = 1, image: str = "nginx", **parts: object
-) -> ServiceSpec:
-    """`parts` are members of the spec; those of the task template in `template`."""
-    template = parts.pop("template", {})
-    ports = parts.pop("ports", ())
-    if ports:
-        parts["EndpointSpec"] = EndpointChoice(Ports=list(ports))
-    parts.setdefault("Mode", ServiceMode(Replicated=ReplicatedMode(Replicas=replicas)))
-    return ServiceSpec(
-        Name=name,
-        TaskTemplate=TaskSpec(ContainerSpec=ServiceContainer(Image=image), **template),
-        **parts,
-    )
-
-
-def with_moving_volume(made: ServiceSpec, mode: str = "yes") -> ServiceSpec:
-    driver = VolumeDriverConfig(Options={"move": mode})
-    mount = Mount(
-        Source="data-{{.Task.Slot}}",
-        Target="/data",
-        VolumeOptions=MountVolumeOptions(DriverConfig=driver),
-    )
-    task = made.TaskTemplate
-    container = replace(task.ContainerSpec, Mounts=[mount])
-    return replace(made, TaskTemplate=replace(task, ContainerSpec=container))
-
-
-def ingress_port(target: int, published: int = 0) -> PortConfig:
-    return PortConfig(Protocol="tcp", TargetPort=target, PublishedPort=published)
+from simulation.virtual import NANOS, VirtualClock, until
 
 
 class Swarm:
     """`lawful` False: without the laws checked at each commit (large simulations)."""
 
-    def __init__(self, *, lawful: bool = True) -> None:
+    def __init__(self, *, lawful=True):
         self.clock = VirtualClock()
         self.store = MemoryStore(self.clock.now_ns)
         self.tables = self.store.tables
         self.agents = Agents(self.store, self.clock)
-        self.breaches: list[str] = []
+        self.breaches = []
+        self.nodes = []  # their ids
         self.parts = make_components(self.store, self.clock)
         self._lawful = lawful
-        self._leader: asyncio.Task | None = None
-        self._group: asyncio.TaskGroup | None = None
+        self._leader = self._group = None
 
     @asynccontextmanager
-    async def running(self) -> AsyncIterator["Swarm"]:
+    async def running(self):
         await self.store.apply(
             Create(Cluster(id=generate_id(), spec=SwarmSpec(Name="default"))),
             Create(make_ingress_network()),
@@ -104,142 +60,147 @@ class Swarm:
             yield self
         assert self.breaches == []
 
-    async def _lead(self) -> None:
+    async def _lead(self):
         self._leader = asyncio.current_task()
         async with asyncio.TaskGroup() as group:
             for part in self.parts:
                 group.create_task(part.run())
 
-    async def _watch_laws(self) -> None:
-        lost: set[str] = set()
+    async def _watch_laws(self):
+        lost = set()
         with self.store.watch() as commits:
             async for commit in commits:
                 self.breaches += breaches(self.tables, commit, lost)
 
-    async def new_leader(self) -> None:
+    async def new_leader(self):
         """The old one is gone at once, and with it all that it remembered."""
         self.end_leader()
         self.parts = make_components(self.store, self.clock)
         self._group.create_task(self._lead())
         await asyncio.sleep(0.01)
 
-    def end_leader(self) -> None:
-        assert self._leader is not None
+    def end_leader(self):
         self._leader.cancel()
 
-    # --- nodes -----------------------------------------------------------------------------
+    def behave(self, **how):
+        """Let the containers of all tasks fare alike."""
+        self.agents.behave = lambda _: Behaviour(**how)
 
-    async def add_nodes(self, count: int, **labels: str) -> list[str]:
-        nodes = [self._node(labels) for _ in range(count)]
-        await self.store.apply(*map(Create, nodes))
-        return [node.id for node in nodes]
-
-    def _node(self, labels: dict[str, str]) -> Node:
-        return Node(
-            id=generate_id(),
-            spec=NodeSpec(Role="worker", Availability="active", Labels=labels),
-            status=NodeStatus(state=NodeState.READY, addr="192.0.2.1"),
-            description=NodeDescription(
-                hostname=f"node-{self.tables.count(Node)}",
-                os="linux",
-                architecture="x86_64",
-                resources=ResourceAmounts(NanoCPUs=8 * NANOS, MemoryBytes=16 << 30),
-                plugins=(NodePlugin(type="Network", name="overlay"),),
-            ),
-        )
-
-    async def change_node(self, node_id: str, **spec: object) -> None:
-        node = self.tables.find(Node, node_id)
-        await self.store.apply(Update(replace(node, spec=replace(node.spec, **spec))))
-
-    async def node_state(self, node_id: str, state: NodeState) -> None:
-        (self.agents.silent.add if state == NodeState.DOWN else self.agents.silent.discard)(node_id)
-        node = self.tables.find(Node, node_id)
-        status = NodeStatus(state=state, addr="192.0.2.1", since_ns=self.clock.now_ns())
-        await self.store.apply(Update(replace(node, status=status)))
-
-    async def remove_node(self, node_id: str) -> None:
-        await self.store.apply(Remove(self.tables.find(Node, node_id)))
-
-    # --- services, as the API writes them -----------------------------------------------------
-
-    async def create(self, spec: ServiceSpec) -> str:
-        service = Service(id=generate_id(), spec=spec, spec_version=1)
-        await self.store.apply(Create(service))
-        return service.id
-
-    async def start(self, spec: ServiceSpec, count: int) -> str:
-        """Create the service, and wait until so many of its tasks run."""
-        service_id = await self.create(spec)
-        await self.until_running(service_id, count)
-        return service_id
-
-    async def keep_history(self, limit: int) -> None:
+    async def keep_history(self, limit):
         cluster, config = self.tables.cluster, OrchestrationConfig(TaskHistoryRetentionLimit=limit)
-        await self.store.apply(
-            Update(replace(cluster, spec=replace(cluster.spec, Orchestration=config)))
-        )
+        await change(self.store, cluster, spec=replace(cluster.spec, Orchestration=config))
 
-    async def update(self, service_id: str, spec: ServiceSpec) -> None:
-        old = self.service(service_id)
-        job = old.job
-        if spec.Mode.ReplicatedJob or spec.Mode.GlobalJob:
-            job = JobStatus(iteration=(job.iteration if job else 0) + 1)
-        await self.store.apply(
-            Update(
-                replace(
-                    old,
-                    spec=spec,
-                    spec_version=max(old.spec_version, old.previous_spec_version) + 1,
-                    previous_spec=old.spec,
-                    previous_spec_version=old.spec_version,
-                    update_status=None,
-                    job=job,
-                )
+    async def add_nodes(self, count, **labels):
+        description = NodeDescription(
+            os="linux",
+            architecture="x86_64",
+            resources=ResourceAmounts(NanoCPUs=8 * NANOS, MemoryBytes=16 << 30),
+            plugins=(NodePlugin(type="Network", name="overlay"),),
+        )
+        nodes = [
+            Node(
+                id=generate_id(),
+                spec=NodeSpec(Role="worker", Availability="active", Labels=labels),
+                status=NodeStatus(state=NodeState.READY, addr="192.0.2.1"),
+                description=replace(description, hostname=f"node-{len(self.nodes) + number}"),
             )
-        )
+            for number in range(count)
+        ]
+        await self.store.apply(*map(Create, nodes))
+        self.nodes += (added := [node.id for node in nodes])
+        return added
 
-    async def scale(self, service_id: str, replicas: int) -> None:
-        mode = ServiceMode(Replicated=ReplicatedMode(Replicas=replicas))
-        await self.update(service_id, replace(self.service(service_id).spec, Mode=mode))
+    def node(self, node_id):
+        return self.tables.find(Node, node_id)
 
-    async def remove(self, service_id: str) -> None:
-        await self.store.apply(Remove(self.service(service_id)))
+    async def change_node(self, node_id, **parts):
+        node = self.node(node_id)
+        await change(self.store, node, spec=replace(node.spec, **parts))
 
-    # --- looking -------------------------------------------------------------------------------
+    async def node_state(self, node_id, state):
+        (self.agents.silent.add if state == NodeState.DOWN else self.agents.silent.discard)(node_id)
+        status = NodeStatus(state=state, addr="192.0.2.1", since_ns=self.clock.now_ns())
+        await change(self.store, self.node(node_id), status=status)
 
-    def service(self, service_id: str) -> Service:
-        return self.tables.find(Service, service_id)
+    async def create(self, nodes=0, **parts):
+        """Add so many nodes, and a service whose `parts` are those of `objects.spec`."""
+        await self.add_nodes(nodes)
+        made = Service(id=generate_id(), spec=spec(**parts), spec_version=1)
+        await self.store.apply(Create(made))
+        return Deployed(self.store, made.id, parts)
 
-    def tasks(self, service_id: str, state: TaskState | None = None) -> list[Task]:
-        tasks = sorted(self.tables.tasks_of(service_id), key=lambda t: (t.slot, t.created_ns, t.id))
-        return [task for task in tasks if state is None or task.status.state == state]
+    async def start(self, nodes=0, running=0, **parts):
+        """Create a service, and wait until all its replicas run, or as many as `running`."""
+        made = await self.create(nodes, **parts)
+        await made.until_running(running or parts.get("replicas", 1))
+        return made
 
-    def running_tasks(self, service_id: str) -> list[Task]:
-        """Those that run and shall go on to."""
-        found = self.tasks(service_id, TaskState.RUNNING)
-        return [task for task in found if task.desired_state <= TaskState.COMPLETE]
 
-    def wanted_tasks(self, service_id: str) -> list[Task]:
-        return [task for task in self.tasks(service_id) if task.desired_state <= TaskState.COMPLETE]
+class Deployed:
+    """A service, changed as the API does it. Waits return the seconds that they took."""
 
-    def status(self, service_id: str) -> str:
-        return self.service(service_id).update_state
+    def __init__(self, store, identifier, parts):
+        self._store, self.id, self._parts = store, identifier, parts
 
     @property
-    def now_s(self) -> float:
-        return asyncio.get_running_loop().time()
+    def record(self):
+        return self._store.tables.find(Service, self.id)
 
-    async def pass_s(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
+    @property
+    def status(self):
+        return self.record.update_state
 
-    async def until(self, holds: Callable[[], bool], within_s: float = 60) -> float:
-        """The virtual seconds that it took."""
-        began = self.now_s
-        while not holds():
-            assert self.now_s - began < within_s, "it never came true"
-            await asyncio.sleep(0.05)
-        return self.now_s - began
+    def tasks(self, state=None):
+        tasks = self._store.tables.tasks_of(self.id)
+        chosen = (task for task in tasks if state in {None, task.status.state})
+        return sorted(chosen, key=lambda task: (task.slot, task.created_ns, task.id))
 
-    async def until_running(self, service_id: str, count: int, within_s: float = 60) -> float:
-        return await self.until(lambda: len(self.running_tasks(service_id)) == count, within_s)
+    @property
+    def wanted(self):
+        return [task for task in self.tasks() if task.desired_state <= TaskState.COMPLETE]
+
+    @property
+    def running(self):
+        """The tasks that run and shall go on."""
+        return [task for task in self.wanted if task.status.state == TaskState.RUNNING]
+
+    @property
+    def loads(self):
+        return Counter(task.node_id for task in self.running)
+
+    @property
+    def images(self):
+        return Counter(task.spec.ContainerSpec.Image for task in self.running)
+
+    async def update(self, **parts):
+        """Change some parts of the spec, and keep the others."""
+        self._parts |= parts
+        old, new = self.record, spec(**self._parts)
+        is_job = new.Mode.ReplicatedJob or new.Mode.GlobalJob
+        await change(
+            self._store,
+            old,
+            spec=new,
+            spec_version=max(old.spec_version, old.previous_spec_version) + 1,
+            previous_spec=old.spec,
+            previous_spec_version=old.spec_version,
+            update_status=None,
+            job=JobStatus(iteration=(old.job.iteration if old.job else 0) + 1) if is_job else None,
+        )
+
+    async def roll(self, **parts):
+        await self.update(**parts)
+        return await self.until_status("completed", 100)
+
+    async def scale(self, replicas):
+        await self.update(replicas=replicas)
+        return await self.until_running(replicas)
+
+    async def remove(self):
+        await self._store.apply(Remove(self.record))
+
+    async def until_running(self, count):
+        return await until(lambda: len(self.running) == count)
+
+    async def until_status(self, status, within_s=60):
+        return await until(lambda: self.status == status, within_s)

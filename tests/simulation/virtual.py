@@ -2,10 +2,6 @@
 
 import asyncio
 import selectors
-from collections.abc import Coroutine
-from typing import Any, TypeVar
-
-Result = TypeVar("Result")
 
 NANOS = 1_000_000_000
 START_NS = 1_800_000_000 * NANOS
@@ -14,7 +10,7 @@ START_NS = 1_800_000_000 * NANOS
 class _Selector(selectors.DefaultSelector):
     loop: "VirtualLoop"
 
-    def select(self, timeout: float | None = None) -> list[Any]:
+    def select(self, timeout: float | None = None) -> list:
         ready = super().select(0)
         if not ready:
             if timeout is None:
@@ -47,7 +43,17 @@ class VirtualClock:
         await self.sleep(moment_ns - self.now_ns())
 
 
-def run(coroutine: Coroutine[Any, Any, Result]) -> Result:
+async def until(holds, within_s=60):
+    """Wait until a condition holds, and return the seconds that it took by the loop's time."""
+    now_s = asyncio.get_running_loop().time
+    began_s = now_s()
+    while not holds():
+        assert now_s() - began_s < within_s, "it never came true"
+        await asyncio.sleep(0.05)
+    return now_s() - began_s
+
+
+def run(coroutine):
     """Run to its end in virtual time."""
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         return runner.run(coroutine)

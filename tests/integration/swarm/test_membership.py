@@ -183,9 +183,10 @@ async def test_nodes_that_speak_ipv6(nodes):
 
 async def test_a_port_that_is_taken_is_said_at_once(nodes):
     one = nodes.new("one")
+    why = f"^listen tcp {nodes.address('one')}: bind: address already in use$"
     with (
         socket.create_server(("127.0.0.1", nodes.ports["one"])),
-        pytest.raises(Internal, match="bind: address already in use"),
+        pytest.raises(Internal, match=why),
     ):
         await nodes.init("one")
     assert one.standing().LocalNodeState == "inactive"

@@ -22,12 +22,8 @@ def swarm():
 
 
 @pytest.fixture
-def world():
-    return _open_world()
-
-
 @asynccontextmanager
-async def _open_world():
+async def world():
     world = World()
     try:
         async with asyncio.timeout(4000):

@@ -1,8 +1,5 @@
 import base64
 import random
-import socket
-import ssl
-import threading
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -63,45 +60,6 @@ def test_what_the_api_shows_of_the_root(root):
     subject, key = ca.describe_root(root.certificate)
     assert base64.b64decode(subject).endswith(b"swarm-ca")
     assert key.startswith("MFkwEwYHKoZIzj0CAQ")
-
-
-def contexts(tmp_path, root, server, client):
-    made = []
-    for name, pair, purpose in (
-        ("server", server, ssl.PROTOCOL_TLS_SERVER),
-        ("client", client, ssl.PROTOCOL_TLS_CLIENT),
-    ):
-        (tmp_path / f"{name}.crt").write_bytes(pair.certificate)
-        (tmp_path / f"{name}.key").write_bytes(pair.key)
-        context = ssl.SSLContext(purpose)
-        context.load_verify_locations(cadata=root.certificate.decode())
-        context.load_cert_chain(tmp_path / f"{name}.crt", tmp_path / f"{name}.key")
-        context.verify_mode = ssl.CERT_REQUIRED
-        made.append(context)
-    return made
-
-
-def test_two_members_trust_each_other(tmp_path, root):
-    server, client = member(root, addresses=("10.1.2.3",)), member(root)
-    at_server, at_client = contexts(tmp_path, root, server, client)
-    listener = socket.create_server(("127.0.0.1", 0))
-    seen = []
-
-    def serve():
-        with at_server.wrap_socket(listener.accept()[0], server_side=True) as connection:
-            seen.append(connection.getpeercert()["subject"])
-            connection.sendall(b"hello")
-
-    thread = threading.Thread(target=serve)
-    thread.start()
-    with (
-        socket.create_connection(listener.getsockname()) as plain,
-        at_client.wrap_socket(plain, server_hostname="swarm-manager") as connection,
-    ):
-        assert connection.recv(5) == b"hello"
-    thread.join()
-    listener.close()
-    assert seen[0][-1] == (("commonName", "n0de"),)
 
 
 def test_what_another_ca_signed_is_compared_with_what_was_asked_for():

@@ -4,52 +4,40 @@ import pytest
 
 from sampan.errors import Denied, NotFound
 from sampan.swarm.image_sources import ImageAsked, ImageSources, check_private, find_sources
-from sampan.swarm.model import Node, NodeStatus, Service, Task, TaskStatus
+from sampan.swarm.model import Service
 from sampan.swarm.states import NodeState, TaskState
-from sampan.wire.services import ServiceContainer, TaskSpec
-from sampan.wire.swarm import NodeSpec
+from simulation.objects import node, spec, task
 from simulation.store import MemoryStore
-from simulation.swarm import spec
 
 FIXED = f"app:1@sha256:{'0' * 64}"
 
 
-class Tables:
+class Store(MemoryStore):
     def __init__(self):
-        self.store = MemoryStore()
-        self.tables = self.store.tables
+        super().__init__()
         for number in range(1, 5):
             self.node(f"n{number}")
         self.service("s")
 
     def node(self, name, state=NodeState.READY, addr="192.0.2.1:7946"):
-        status = NodeStatus(state=state)
-        self.tables.put(Node(id=name, spec=NodeSpec(), status=status, exchange_addr=addr))
+        self.tables.put(node(name, state, exchange_addr=addr))
 
     def service(self, name, auth=""):
         self.tables.put(Service(id=name, spec=spec(name, image=FIXED), registry_auth=auth))
 
-    def task(self, node, state, *, service="s", image=FIXED, version=1, name=""):
-        made = Task(
-            id=name or f"{service}-{node}",
-            spec=TaskSpec(ContainerSpec=ServiceContainer(Image=image)),
-            spec_version=version,
-            service_id=service,
-            slot=1,
-            node_id=node,
-            status=TaskStatus(state=state),
-        )
-        self.tables.put(made)
+    def task(self, at, state, *, service="s", image=FIXED, version=1):
+        where = {"service_id": service, "spec_version": version, "node_id": at}
+        self.tables.put(made := task(f"{service}-{at}", state, image=image, **where))
         return made
 
-    def sources(self, task):
-        found = find_sources(self.tables, task)
+    def sources(self, asking):
+        found = find_sources(self.tables, asking)
         return {source.node for source in found.nodes}, found.soon
 
 
 @pytest.fixture
 def swarm():
-    return Tables()
+    return Store()
 
 
 def test_the_first_goes_to_the_registry_and_the_others_wait_for_it(swarm):
@@ -81,10 +69,10 @@ def test_a_tag_counts_for_one_version_of_one_service(swarm):
     swarm.task("n1", TaskState.RUNNING, image="app:1")
     swarm.service("other")
     swarm.task("n2", TaskState.RUNNING, image="app:1", service="other", version=2)
-    task = swarm.task("n3", TaskState.PREPARING, image="app:1", version=2)
-    assert swarm.sources(task) == (set(), False)
+    new = swarm.task("n3", TaskState.PREPARING, image="app:1", version=2)
+    assert swarm.sources(new) == (set(), False)
     swarm.task("n4", TaskState.RUNNING, image="app:1", version=2)
-    assert swarm.sources(task) == ({"n4"}, False)
+    assert swarm.sources(new) == ({"n4"}, False)
 
 
 def test_a_private_image_goes_to_who_has_its_credentials(swarm):
@@ -94,7 +82,7 @@ def test_a_private_image_goes_to_who_has_its_credentials(swarm):
     assert swarm.sources(swarm.task("n2", TaskState.PREPARING)) == (set(), False)
     same = swarm.task("n3", TaskState.PREPARING, service="same")
     assert swarm.sources(same) == ({"n1"}, False)
-    sources = ImageSources(swarm.store)
+    sources = ImageSources(swarm)
     assert sources.get_allowed_image("n1", ImageAsked(task=same.id, node="n3")) == FIXED
     with pytest.raises(Denied):
         sources.get_allowed_image("n1", ImageAsked(task="s-n2", node="n2"))

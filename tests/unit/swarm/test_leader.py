@@ -5,11 +5,10 @@ import pytest
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.etcd.members import EtcdStatus, LastManager
 from sampan.swarm.leader import STOP_S, STUCK_NS, Leadership, Routine
-from sampan.swarm.model import Network, generate_id
-from sampan.swarm.reconciler import Reconciler
-from sampan.swarm.store.interface import Create, NoQuorum, Update
-from simulation.store import MemoryStore
-from simulation.virtual import NANOS, VirtualClock
+from sampan.swarm.model import Network
+from sampan.swarm.store.interface import Create, NoQuorum
+from simulation.virtual import NANOS
+from unit.swarm.test_reconciler import Labelled, Store, create_networks
 
 
 class _Roster:
@@ -68,45 +67,20 @@ async def _refuse():
     raise LastManager
 
 
-class _Store(MemoryStore):
-    is_cut_off = False
-
-    async def apply(self, *changes):
-        if self.is_cut_off:
-            raise NoQuorum
-        return await super().apply(*changes)
-
-
-class _Labelled(Reconciler[str]):
-    """Every network shall have a label."""
-
-    def seed(self):
-        return [network.id for network in self.tables.all(Network)]
-
-    def keys(self, event):
-        return [event.item.id]
-
-    def plan(self, key):
-        network = self.tables.find(Network, key)
-        if network is not None and not network.labels:
-            yield [Update(Network(id=key, name="n", labels={"a": ""}, version=network.version))]
-
-
 async def test_a_leader_that_can_write_nothing_gives_up_its_lead():
-    roster, store = _Roster(), _Store(VirtualClock().now_ns)
-    handed = []
+    roster, store, handed = _Roster(), Store(), []
 
     async def hand_over():
         handed.append(asyncio.get_running_loop().time())
         roster.leader = "other"
 
-    leadership = Leadership(roster, lambda: [_Labelled(store, VirtualClock())], hand_over)
+    leadership = Leadership(roster, lambda: [Labelled(store)], hand_over)
     task = asyncio.create_task(leadership.run())
-    await store.apply(Create(Network(id=generate_id(), name="n")))
+    await create_networks(store, 1)
     await asyncio.sleep(2 * STUCK_NS / NANOS)
     assert not handed
-    store.is_cut_off = True
-    await MemoryStore.apply(store, Create(Network(id=generate_id(), name="m")))
+    await store.apply(Create(Network(id="m", name="m")))
+    store.refusals = [NoQuorum()] * 1000
     await asyncio.sleep(2 * STUCK_NS / NANOS)
     assert len(handed) == 1
     await cancel_all([task])

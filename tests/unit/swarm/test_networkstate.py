@@ -1,94 +1,68 @@
 """States of overlay networks: derived from the tables, kept up by commits."""
 
-import msgspec
 import pytest
 
 from sampan.network.overlay.model import OverlayName, OverlayPeer
 from sampan.swarm.model import (
     Network,
-    Node,
-    NodeStatus,
+    NodeDescription,
     Service,
     ServiceEndpoint,
-    Task,
-    TaskAttachment,
     TaskStatus,
     VirtualIP,
 )
 from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.networkstate import IngressPort
+from sampan.swarm.scheduler.filters import EncryptionFilter
+from sampan.swarm.scheduler.nodeset import NodeInfo
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.interface import Create, Remove, Update
-from sampan.wire.services import NetworkAttachmentConfig, PortConfig, ServiceSpec, TaskSpec
-from sampan.wire.swarm import NodeSpec
-from simulation.store import MemoryStore
-
-
-def node(name, *, state=NodeState.READY):
-    number = int(name[1:])
-    return Node(
-        id=name,
-        spec=NodeSpec(),
-        status=NodeStatus(state=state),
-        data_path_addr=f"192.0.2.{number}",
-        attachments=(TaskAttachment(network_id="ingress", addresses=(f"10.0.0.{number}/24",)),),
-    )
-
-
-def network(name, vni):
-    return Network(
-        id=name, name=name, vni=vni, subnets=(f"10.0.{vni}.0/24",), ingress=name == "ingress"
-    )
-
-
-def service(name, *, mode="vip", ports=()):
-    vips = (
-        VirtualIP(network_id="front", addr="10.0.1.2/24"),
-        VirtualIP(network_id="ingress", addr="10.0.0.2/24"),
-    )
-    asked = NetworkAttachmentConfig(Target="front", Aliases=["www"])
-    return Service(
-        id=f"id-{name}",
-        spec=ServiceSpec(Name=name, TaskTemplate=TaskSpec(Networks=[asked])),
-        endpoint=ServiceEndpoint(mode=mode, ports=ports, virtual_ips=vips if mode == "vip" else ()),
-    )
-
-
-def task(number, where, *, state=TaskState.RUNNING, desired=TaskState.RUNNING, service_name="web"):
-    return Task(
-        id=f"t{number}",
-        spec=TaskSpec(),
-        service_id=f"id-{service_name}",
-        service_name=service_name,
-        slot=number,
-        node_id=where,
-        status=TaskStatus(state=state),
-        desired_state=desired,
-        networks=(
-            TaskAttachment(network_id="front", addresses=(f"10.0.1.{number + 10}/24",)),
-            TaskAttachment(network_id="ingress", addresses=(f"10.0.0.{number + 10}/24",)),
-        ),
-    )
-
-
-async def swarm(*items):
-    store = MemoryStore()
-    await store.apply(
-        *(Create(item) for item in (network("front", 1), network("ingress", 0x1000), *items))
-    )
-    return store
-
+from sampan.swarm.store.interface import Create, Remove
+from sampan.wire.services import PortConfig
+from simulation import objects
+from simulation.objects import change, make_store, place, spec
 
 PORT = PortConfig(Protocol="tcp", TargetPort=80, PublishedPort=8080, PublishMode="ingress")
+SUBNETS = {"front": "10.0.1", "ingress": "10.0.0"}
 
 
-def front(states):
-    return next(state for state in states if state.name == "front")
+def node(number, state=NodeState.READY, **parts):
+    own = (place("ingress", f"10.0.0.{number}/24"),)
+    return objects.node(
+        f"n{number}", state, data_path_addr=f"192.0.2.{number}", attachments=own, **parts
+    )
+
+
+def service(name="web", mode="vip"):
+    vips = tuple(VirtualIP(network_id=one, addr=f"{net}.2/24") for one, net in SUBNETS.items())
+    endpoint = ServiceEndpoint(mode=mode, ports=(PORT,), virtual_ips=vips if mode == "vip" else ())
+    asked = spec(name, Networks=[{"Target": "front", "Aliases": ["www"]}])
+    return Service(id=name, spec=asked, endpoint=endpoint)
+
+
+def task(number, state=TaskState.RUNNING, desired=TaskState.RUNNING):
+    """Return the task of `web` on the node with the same number."""
+    own = tuple(place(one, f"{net}.1{number}/24") for one, net in SUBNETS.items())
+    where = {"service_id": "web", "slot": number, "node_id": f"n{number}", "networks": own}
+    return objects.task(f"t{number}", state, desired, **where)
+
+
+def plain(*places):
+    return objects.task("p1", TaskState.RUNNING, service_id="", node_id="n1", networks=places)
+
+
+async def swarm(*items, **options):
+    front = Network(id="front", name="front", vni=1, options=options)
+    store = await make_store(front, Network(id="ingress", name="mesh", vni=2, ingress=True), *items)
+    return store, NetworkStates(store.tables)
+
+
+async def tell_first(*items, **options):
+    """Return what the first node is told of the network `front`."""
+    return (await swarm(*items, **options))[1].of("n1")[0]
 
 
 async def test_a_service_on_two_nodes():
-    store = await swarm(node("n1"), node("n2"), service("web"), task(1, "n1"), task(2, "n2"))
-    found = front(NetworkStates(store.tables).of("n1"))
+    found = await tell_first(node(1), node(2), service(), task(1), task(2))
     assert found.peers == (
         OverlayPeer(address="10.0.1.11", vtep="192.0.2.1"),
         OverlayPeer(address="10.0.1.12", vtep="192.0.2.2"),
@@ -100,13 +74,12 @@ async def test_a_service_on_two_nodes():
 
 
 async def test_a_node_without_a_task_has_ingress_alone():
-    web = service("web", ports=(PORT,))
-    store = await swarm(node("n1"), node("n2"), web, task(1, "n1"))
-    (mesh,) = NetworkStates(store.tables).of("n2")
+    _, states = await swarm(node(1), node(2), service(), task(1))
+    (mesh,) = states.of("n2")
     assert mesh.ingress
     assert mesh.node_address == "10.0.0.2/24"
     assert {peer.address for peer in mesh.peers} == {"10.0.0.11", "10.0.0.1", "10.0.0.2"}
-    assert NetworkStates(store.tables).ingress() == (
+    assert states.ingress() == (
         IngressPort(protocol="tcp", published=8080, target=80, backends=("10.0.0.11",)),
     )
 
@@ -124,106 +97,66 @@ async def test_a_node_without_a_task_has_ingress_alone():
     ],
 )
 async def test_who_is_reachable_and_who_is_led_to(state, desired, is_peer, is_backend):
-    tasks = task(1, "n1"), task(2, "n2", state=state, desired=desired)
-    store = await swarm(node("n1"), node("n2"), service("web"), *tasks)
-    found = front(NetworkStates(store.tables).of("n1"))
+    found = await tell_first(node(1), node(2), service(), task(1), task(2, state, desired))
     assert ("10.0.1.12" in {peer.address for peer in found.peers}) == is_peer
     assert ("10.0.1.12" in found.services[0].backends) == is_backend
 
 
 async def test_tasks_of_a_node_that_is_down_are_not_led_to():
-    nodes = node("n1"), node("n2", state=NodeState.DOWN)
-    store = await swarm(*nodes, service("web"), task(1, "n1"), task(2, "n2"))
-    assert front(NetworkStates(store.tables).of("n1")).services[0].backends == ("10.0.1.11",)
+    found = await tell_first(node(1), node(2, NodeState.DOWN), service(), task(1), task(2))
+    assert found.services[0].backends == ("10.0.1.11",)
 
 
-async def test_dns_round_robin_has_no_virtual_address():
-    store = await swarm(node("n1"), service("web", mode="dnsrr"), task(1, "n1"))
-    (web,) = front(NetworkStates(store.tables).of("n1")).services
-    assert (web.vip, web.backends) == ("", ("10.0.1.11",))
-
-
-async def test_a_service_without_tasks_keeps_its_name():
-    store = await swarm(node("n1"), service("web"), service("db"), task(1, "n1", service_name="db"))
-    names = {state.name: state for state in front(NetworkStates(store.tables).of("n1")).services}
-    assert names["web"].backends == ()
-    assert names["web"].vip == "10.0.1.2"
+async def test_round_robin_has_no_virtual_address_and_a_service_without_tasks_keeps_its_name():
+    found = await tell_first(node(1), service(mode="dnsrr"), service("db"), task(1))
+    shown = [(each.name, each.vip, each.backends) for each in found.services]
+    assert shown == [("db", "10.0.1.2", ()), ("web", "", ("10.0.1.11",))]
 
 
 async def test_a_plain_container_is_called_what_it_was_attached_with():
-    place = TaskAttachment(
-        network_id="front", addresses=("10.0.1.30/24",), aliases=("shell", "0123456789ab")
-    )
-    plain = Task(
-        id="p1",
-        spec=TaskSpec(),
-        node_id="n1",
-        status=TaskStatus(state=TaskState.RUNNING),
-        networks=(place,),
-    )
-    store = await swarm(node("n1"), plain)
-    found = front(NetworkStates(store.tables).of("n1"))
-    assert found.tasks == (OverlayName(names=("shell", "0123456789ab"), address="10.0.1.30"),)
-    assert found.services == ()
+    names = ("shell", "0123456789ab")
+    found = await tell_first(node(1), plain(place("front", "10.0.1.30/24", aliases=names)))
+    assert (found.tasks, found.services) == ((OverlayName(names=names, address="10.0.1.30"),), ())
+
+
+async def test_nodes_need_keys_for_an_encrypted_network_and_get_those_of_the_others_in_it():
+    nodes = [node(n, description=NodeDescription(encryption_key=f"key{n}")) for n in (1, 2, 3)]
+    store, states = await swarm(*nodes, task(1), task(2), encrypted="")
+    assert states.of("n1")[0].keys == {"192.0.2.1": "key1", "192.0.2.2": "key2"}
+    fits = EncryptionFilter.of(task(1), store.tables)
+    assert [fits.check(NodeInfo(each)) for each in (nodes[0], node(4))] == [True, False]
+    assert EncryptionFilter.of(plain(), store.tables) is None
 
 
 async def test_following_commits_gives_what_starting_afresh_gives():
-    store = await swarm(node("n1"), node("n2"), service("web", ports=(PORT,)))
-    states = NetworkStates(store.tables)
+    store, states = await swarm(node(1), node(2), service())
     with store.watch() as commits:
-        steps = [
-            lambda: Create(task(1, "n1", state=TaskState.ASSIGNED)),
-            lambda: Create(task(2, "n2")),
-            lambda: Update(_changed(store, task(1, "n1"))),
-            lambda: Update(_changed(store, node("n2", state=NodeState.DOWN))),
-            lambda: Update(_changed(store, node("n2"))),
-            lambda: Update(_changed(store, task(2, "n2", desired=TaskState.SHUTDOWN))),
-            lambda: Update(_changed(store, task(2, "n2", state=TaskState.SHUTDOWN))),
-            lambda: Remove(_changed(store, task(2, "n2", state=TaskState.SHUTDOWN))),
-            lambda: Remove(_changed(store, service("web"))),
-        ]
-        for step in steps:
-            await store.apply(step())
+        for step in (
+            lambda: store.apply(Create(task(1, TaskState.ASSIGNED))),
+            lambda: store.apply(Create(task(2))),
+            lambda: change(store, task(1), status=task(1).status),
+            lambda: change(store, node(2), status=node(2, NodeState.DOWN).status),
+            lambda: change(store, node(2), status=node(2).status),
+            lambda: change(store, task(2), desired_state=TaskState.SHUTDOWN),
+            lambda: change(store, task(2), status=TaskStatus(state=TaskState.SHUTDOWN)),
+            lambda: store.apply(Remove(store.tables.tasks_on("n2")[0])),
+            lambda: store.apply(Remove(store.tables.find(Service, "web"))),
+        ):
+            await step()
             states.follow(await anext(commits))
-            for name in ("n1", "n2"):
-                assert states.of(name) == NetworkStates(store.tables).of(name)
-            assert states.ingress() == NetworkStates(store.tables).ingress()
+            afresh = NetworkStates(store.tables)
+            assert (states.of("n1"), states.of("n2")) == (afresh.of("n1"), afresh.of("n2"))
+            assert states.ingress() == afresh.ingress()
 
 
-def _changed(store, item):
-    found = store.tables.find(type(item), item.id)
-    return msgspec.structs.replace(item, version=found.version)
-
-
-async def test_what_states_do_not_show_changes_nothing():
-    store = await swarm(node("n1"), service("web"), task(1, "n1"))
-    states = NetworkStates(store.tables)
-    before = states.of("n1")
-    with store.watch() as commits:
-        noted = msgspec.structs.replace(
-            _changed(store, task(1, "n1")),
-            status=TaskStatus(state=TaskState.RUNNING, message="still there"),
-        )
-        await store.apply(Update(noted))
-        assert states.follow(await anext(commits)) == frozenset()
-    assert all(one is other for one, other in zip(before, states.of("n1"), strict=True))
-
-
-async def test_a_change_touches_its_own_networks_only():
+async def test_a_change_touches_its_own_networks_only_and_none_if_states_do_not_show_it():
     """Ten thousand tasks in other networks are not looked at: none of their states is made anew."""
-    store = await swarm(node("n1"), service("web"), task(1, "n1"))
-    await store.apply(Create(network("back", 2)))
-    lone = Task(
-        id="b1",
-        spec=TaskSpec(),
-        node_id="n1",
-        status=TaskStatus(state=TaskState.RUNNING),
-        networks=(TaskAttachment(network_id="back", addresses=("10.0.2.3/24",)),),
-    )
-    states = NetworkStates(store.tables)
-    kept = front(states.of("n1"))
+    store, states = await swarm(node(1), service(), task(1), Network(id="rear", name="rear", vni=3))
+    front, ingress = states.of("n1")
     with store.watch() as commits:
-        await store.apply(Create(lone))
-        assert states.follow(await anext(commits)) == {"back"}
-    assert front(states.of("n1")) is kept
-    assert {state.name for state in states.of("n1")} == {"front", "back", "ingress"}
+        await change(store, task(1), status=TaskStatus(state=TaskState.RUNNING, message="still"))
+        assert states.follow(await anext(commits)) == frozenset()
+        await store.apply(Create(plain(place("rear", "10.0.2.3/24"))))
+        assert states.follow(await anext(commits)) == {"rear"}
+    *kept, rear = states.of("n1")
+    assert (kept[0] is front, kept[1] is ingress, rear.name) == (True, True, "rear")

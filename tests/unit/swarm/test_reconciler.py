@@ -1,19 +1,16 @@
 import asyncio
 
-from sampan.swarm.model import Network, generate_id
+from msgspec.structs import replace
+
+from sampan.swarm.concurrency import cancel_all
+from sampan.swarm.model import Network
 from sampan.swarm.reconciler import BATCH, Reconciler
-from sampan.swarm.store.interface import (
-    Create,
-    NoQuorum,
-    OutOfDate,
-    StoreAction,
-    Update,
-)
+from sampan.swarm.store.interface import Create, NoQuorum, OutOfDate, StoreAction, Update
 from simulation.store import MemoryStore
 from simulation.virtual import VirtualClock
 
 
-class _Labelled(Reconciler[str]):
+class Labelled(Reconciler[str]):
     """Every network shall have the label `seen`."""
 
     broken: str = ""
@@ -34,23 +31,18 @@ class _Labelled(Reconciler[str]):
             return []
         if network.name == self.broken:
             raise ValueError(self.broken)
-        labels = {"seen": ""}
-        return [
-            [Update(Network(id=key, name=network.name, labels=labels, version=network.version))]
-        ]
+        return [[Update(replace(network, labels={"seen": ""}))]]
 
     def refused(self, group):
         self.given_back += [change.item.name for change in group]
 
 
-class _Store(MemoryStore):
+class Store(MemoryStore):
     """Counts its transactions; refuses some."""
 
     def __init__(self):
         super().__init__(VirtualClock().now_ns)
-        self.sizes: list[int] = []
-        self.refusals: list[Exception] = []
-        self.stale: set[str] = set()
+        self.sizes, self.refusals, self.stale = [], [], set()
 
     async def apply(self, *changes):
         if self.refusals:
@@ -63,50 +55,46 @@ class _Store(MemoryStore):
         return await super().apply(*changes)
 
 
-def _networks(count):
-    return [Create(Network(id=generate_id(), name=f"n{number}")) for number in range(count)]
+async def create_networks(store, count):
+    await store.apply(*(Create(Network(id=f"n{n}", name=f"n{n}")) for n in range(count)))
+    return store
 
 
 async def _settled(store, part, seconds):
     """How many networks were labelled after so long."""
     task = asyncio.create_task(part.run())
     await asyncio.sleep(seconds)
-    task.cancel()
-    await asyncio.gather(task, return_exceptions=True)
+    await cancel_all([task])
     return sum("seen" in network.labels for network in store.tables.all(Network))
 
 
 async def test_many_keys_share_transactions_and_none_is_too_large():
-    store = _Store()
-    await store.apply(*_networks(2 * BATCH + 10))
-    assert await _settled(store, _Labelled(store), 0.1) == 2 * BATCH + 10
+    store = await create_networks(Store(), 2 * BATCH + 10)
+    assert await _settled(store, Labelled(store), 0.1) == 2 * BATCH + 10
     assert store.sizes[1:] == [BATCH, BATCH, 10]
 
 
 async def test_one_lost_race_costs_the_others_nothing():
-    store = _Store()
-    await store.apply(*_networks(5))
+    store = await create_networks(Store(), 5)
     store.stale.add("n3")
-    part = _Labelled(store)
+    part = Labelled(store)
     assert await _settled(store, part, 0.01) == 4
     assert part.given_back == ["n3"]
     assert await _settled(store, part, 0.1) == 5
 
 
 async def test_without_quorum_it_tries_again_each_second():
-    store = _Store()
-    await store.apply(*_networks(2))
+    store = await create_networks(Store(), 2)
     store.refusals = [NoQuorum(), NoQuorum()]
-    part = _Labelled(store)
+    part = Labelled(store)
     assert await _settled(store, part, 1.9) == 0
     store.refusals = [NoQuorum()]
     assert await _settled(store, part, 1.1) == 2
 
 
 async def test_one_object_that_cannot_be_planned_stops_no_other():
-    store = _Store()
-    await store.apply(*_networks(3))
-    part = _Labelled(store)
+    store = await create_networks(Store(), 3)
+    part = Labelled(store)
     part.broken = "n1"
     assert await _settled(store, part, 1) == 2
     part.broken = ""

@@ -1,24 +1,13 @@
-"""What a node answers when it can't listen, or can't get to whom it shall join: no word of
-Python's."""
+"""What a node answers when it can't get to whom it shall join: no word of Python's."""
 
 import socket
 
 import pytest
 
-from sampan.errors import Internal, InvalidArgument
+from sampan.errors import InvalidArgument
 from sampan.swarm.membership import addresses
-from sampan.swarm.membership.addresses import NodeAddresses
-from sampan.swarm.node.records import open_listener, resolve_addresses
+from sampan.swarm.node.records import resolve_addresses
 from sampan.wire.swarm_views import JoinRequest
-
-
-def test_a_port_in_use():
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        port = taken.getsockname()[1]
-        with pytest.raises(Internal) as refused:
-            open_listener(NodeAddresses("127.0.0.1", port, "", ""))
-    text = f"listen tcp 127.0.0.1:{port}: bind: address already in use"
-    assert refused.value.message == text
 
 
 @pytest.mark.parametrize(

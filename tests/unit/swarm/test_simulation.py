@@ -1,7 +1,6 @@
 """The large simulation, reduced: its steps grow as its size does."""
 
 from simulation.large import large
-from simulation.swarm import Swarm, spec
 from simulation.virtual import run
 
 
@@ -20,14 +19,3 @@ def test_no_step_is_quadratic_in_services():
     many = run(large(nodes=40, tasks=800, services=40))
     for one, other in zip(few, many, strict=True):
         assert other.steps <= 4.6 * one.steps, one.name
-
-
-def test_one_to_fifty_over_three_nodes_takes_a_moment():
-    async def play(count: int) -> float:
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(3)
-            service_id = await swarm.start(spec(replicas=1), 1)
-            await swarm.scale(service_id, count)
-            return await swarm.until_running(service_id, count)
-
-    assert run(play(50)) == run(play(200)) < 1  # virtual: agents take half a second for each

@@ -2,34 +2,30 @@
 
 import asyncio
 import errno
+from collections import Counter
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
-from msgspec.structs import replace
-
 from sampan.errors import NotFound, Unavailable
 from sampan.swarm.agent.agent import Agent
-from sampan.swarm.agent.executor import NotYet, ObservedTask, TaskExited
+from sampan.swarm.agent.executor import ObservedTask, TaskExited
 from sampan.swarm.agent.link import LocalLink
-from sampan.swarm.agent.task_records import TaskRecord
 from sampan.swarm.agent.worker import Worker
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
 from sampan.swarm.dispatcher.logs import LogBroker
 from sampan.swarm.dispatcher.routes import REPORT
-from sampan.swarm.messages import TaskLogLine
-from sampan.swarm.model import Cluster, ContainerStatus, Node, NodeDescription, Task, TaskStatus
+from sampan.swarm.model import Cluster, ContainerStatus, Node, NodeDescription, Task
 from sampan.swarm.states import TaskState
-from sampan.swarm.store.interface import Create, OutOfDate, Update
-from sampan.wire.services import ServiceContainer, TaskSpec
-from sampan.wire.swarm import NodeSpec, SwarmSpec
+from sampan.swarm.store.interface import Create
+from sampan.wire.swarm import SwarmSpec
+from simulation.objects import change, node, task
 from simulation.store import MemoryStore
-from simulation.virtual import VirtualClock
+from simulation.virtual import VirtualClock, until
 
 
 @dataclass
 class Container:
-    starts: int = 0
     running: bool = False
     exit_code: int = 0
     changed: asyncio.Event = field(default_factory=asyncio.Event)
@@ -43,22 +39,16 @@ class Machine:
     """What survives the agent: containers and files. An Executor too."""
 
     def __init__(self) -> None:
-        self.containers: dict[str, Container] = {}
-        self.documents: dict[str, TaskRecord] = {}
-        self.missing_images: set[str] = set()
+        self.containers, self.documents, self.log = {}, {}, {}  # by task id
+        self.starts = Counter()
+        self.failures = {}  # of preparing, by image
         self.disk_full = False
-        self.not_yet: set[str] = set()
-        self.ended: dict[str, int] = {}  # removed ones: how often they had been started
-        self.networks_seen: list[object] = []
-        self.node: Node | None = None
-        self.log: dict[str, list[TaskLogLine]] = {}
+        self.networks_seen, self.networks_take_s = None, 0
 
-    # --- records ----------------------------------------------------------------------------
-
-    async def load(self) -> list[TaskRecord]:
+    async def load(self):
         return list(self.documents.values())
 
-    async def save(self, record: TaskRecord) -> None:
+    async def save(self, record) -> None:
         await asyncio.sleep(0.001)
         if self.disk_full:
             raise OSError(errno.ENOSPC, "no room")
@@ -68,19 +58,17 @@ class Machine:
         await asyncio.sleep(0.001)
         self.documents.pop(task_id, None)
 
-    # --- executor ---------------------------------------------------------------------------
-
     async def describe(self) -> NodeDescription:
         return NodeDescription(hostname="fake")
 
-    async def configure(self, node: Node) -> None:
-        self.node = node
+    async def configure(self, node: Node) -> None: ...
 
     async def networks(self, networks) -> None:
-        self.networks_seen.append(networks)
+        await asyncio.sleep(self.networks_take_s)
+        self.networks_seen = networks
 
     def controller(self, task: Task, dependencies) -> "FakeController":
-        return FakeController(self, task, dependencies)
+        return FakeController(self, task)
 
     async def sweep(self, keep: frozenset[str]) -> None:
         for each in self.containers.keys() - keep:
@@ -96,17 +84,13 @@ class Machine:
             await asyncio.sleep(3600)
 
     def remove(self, task_id: str) -> None:
-        container = self.containers.pop(task_id, None)
-        if container is not None:
-            self.ended[task_id] = self.ended.get(task_id, 0) + container.starts
-            container.end(137)
+        self.containers.pop(task_id, Container()).end(137)
 
 
+@dataclass
 class FakeController:
-    def __init__(self, machine: Machine, task: Task, dependencies) -> None:
-        self.machine = machine
-        self.task = task
-        self.dependencies = dependencies
+    machine: Machine
+    task: Task
 
     def _get(self) -> Container:
         found = self.machine.containers.get(self.task.id)
@@ -116,32 +100,25 @@ class FakeController:
 
     async def prepare(self) -> None:
         await asyncio.sleep(0.5)
-        image = self.task.spec.ContainerSpec.Image
-        if image in self.machine.missing_images:
-            raise NotFound(f"No such image: {image}")
-        if image in self.machine.not_yet:
-            raise NotYet("network x isn't on this node yet")
+        if failure := self.machine.failures.get(self.task.spec.ContainerSpec.Image):
+            raise failure
         self.machine.containers.setdefault(self.task.id, Container())
 
     async def start(self) -> None:
         container = self._get()
         await asyncio.sleep(0.2)
-        if not container.starts:
-            container.starts += 1
+        if not container.running and not container.changed.is_set():
+            self.machine.starts[self.task.id] += 1
             container.running = True
 
     async def wait(self) -> None:
         container = self._get()
-        while container.running:
-            await container.changed.wait()
-            container.changed.clear()
-        if self.task.id not in self.machine.containers:
-            self._get()
+        await container.changed.wait()
+        self._get()  # it may have been removed
         if container.exit_code:
             raise TaskExited(container.exit_code)
 
-    async def renew(self) -> None:
-        return
+    async def renew(self) -> None: ...
 
     async def shutdown(self) -> None:
         container = self.machine.containers.get(self.task.id)
@@ -153,8 +130,7 @@ class FakeController:
         self.machine.remove(self.task.id)
 
     async def observe(self) -> ObservedTask:
-        container = self.machine.containers.get(self.task.id)
-        if container is None:
+        if self.task.id not in self.machine.containers:
             return ObservedTask()
         return ObservedTask(ContainerStatus(container_id=f"c-{self.task.id}"))
 
@@ -188,8 +164,7 @@ class CutLink:
 
 
 class Net:
-    def __init__(self) -> None:
-        self.cut = False
+    cut = False
 
     async def pass_through(self) -> None:
         await asyncio.sleep(0.001)
@@ -213,10 +188,6 @@ class Manager:
 
     def link(self, node_id: str, net: Net) -> CutLink:
         return CutLink(LocalLink(self.dispatcher, self.broker, node_id, "10.0.0.9"), net)
-
-    async def stop(self) -> None:
-        await self.dispatcher.close()
-        await self.die()
 
     async def die(self) -> None:
         for session in list(self.dispatcher._sessions.values()):
@@ -269,63 +240,37 @@ class World:
         links = [manager.link("node1", self.net) for manager in self.managers]
         self.agent = RunningAgent(self.machine, links)
 
+    async def begin(self, *items) -> None:
+        await begin(self.store, *items)
+        self.start()
+
     async def run(self, *task_ids: str) -> None:
         """Create the tasks, start the agent, and wait until they run."""
-        await begin(self.store, *map(task, task_ids))
-        self.start()
-        await until(lambda: all(self.state(each) == TaskState.RUNNING for each in task_ids))
+        await self.begin(*map(task, task_ids))
+        for each in task_ids:
+            await self.until(each, TaskState.RUNNING)
+
+    async def until(self, task_id: str, state: TaskState, within_s: float = 30):
+        """Wait until the store has the task in this state, and return its status."""
+        await until(lambda: self.task(task_id).status.state == state, within_s)
+        return self.task(task_id).status
+
+    async def wish(self, task_id: str, desired: TaskState) -> None:
+        """Do what an orchestrator does."""
+        there = self.task(task_id)
+        await change(self.store, there, desired_state=max(desired, there.desired_state))
+
+    def task(self, task_id: str) -> Task:
+        return self.store.tables.find(Task, task_id)
 
     def state(self, task_id: str) -> TaskState:
-        return status(self.store, task_id).state
+        return self.task(task_id).status.state
 
     @property
     def node(self) -> Node:
         return self.store.tables.find(Node, "node1")
 
 
-def cluster() -> Cluster:
-    return Cluster(id="cluster1", spec=SwarmSpec(Name="default"))
-
-
-def node(identifier: str = "node1") -> Node:
-    return Node(id=identifier, spec=NodeSpec(Role="worker", Availability="active"))
-
-
-def task(identifier: str, *, desired=TaskState.RUNNING, image="busybox", **container) -> Task:
-    return Task(
-        id=identifier,
-        spec=TaskSpec(ContainerSpec=ServiceContainer(Image=image, **container)),
-        service_id="service1",
-        service_name="web",
-        slot=1,
-        node_id="node1",
-        status=TaskStatus(state=TaskState.ASSIGNED, message="scheduler assigned task to node"),
-        desired_state=desired,
-    )
-
-
 async def begin(store, *items) -> None:
-    await store.apply(*map(Create, (cluster(), node(), *items)))
-
-
-async def wish(store, task_id: str, desired: TaskState) -> None:
-    """What an orchestrator does."""
-    while True:
-        present = store.tables.find(Task, task_id)
-        if present is None or present.desired_state >= desired:
-            return
-        try:
-            await store.apply(Update(replace(present, desired_state=desired)))
-        except OutOfDate:
-            continue
-        return
-
-
-def status(store, task_id: str) -> TaskStatus:
-    return store.tables.find(Task, task_id).status
-
-
-async def until(condition, limit_s: float = 300) -> None:
-    async with asyncio.timeout(limit_s):
-        while not condition():  # noqa: ASYNC110 - of anything, in virtual time
-            await asyncio.sleep(0.05)
+    cluster = Cluster(id="cluster1", spec=SwarmSpec(Name="default"))
+    await store.apply(*map(Create, (cluster, node(), *items)))

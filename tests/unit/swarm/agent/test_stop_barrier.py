@@ -4,61 +4,35 @@ import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
-from msgspec.structs import replace
 
-from sampan.swarm.model import Network, TaskAttachment
+from sampan.swarm.model import Network
 from sampan.swarm.states import TaskState
-from unit.swarm.agent.fake_node import (
-    Machine,
-    Manager,
-    Net,
-    RunningAgent,
-    begin,
-    node,
-    task,
-    until,
-    wish,
-)
-
-PLACE = TaskAttachment(network_id="front", addresses=("10.0.1.5/24",))
+from simulation.objects import node, place, task
+from simulation.virtual import until
+from unit.swarm.agent.fake_node import Machine, Manager, Net, RunningAgent
 
 
-class SlowMachine(Machine):
-    """Bringing networks about takes it a while."""
-
-    slow_s = 0.0
-
-    async def networks(self, networks):
-        await asyncio.sleep(self.slow_s)
-        await super().networks(networks)
-
-    @property
-    def leads_on(self):
-        """To the first node's task."""
-        return any(name.address == "10.0.1.5" for name in self.networks_seen[-1].networks[0].tasks)
-
-
-def here(identifier, node_id, address):
-    place = replace(PLACE, addresses=(address,))
-    return replace(task(identifier), node_id=node_id, networks=(place,))
+def leads_to_first(machine):
+    return any(name.address == "10.0.1.1" for name in machine.networks_seen.networks[0].tasks)
 
 
 @asynccontextmanager
 async def stopping(world, slow_s):
     """Tell the first node's task to stop, while the second node is slow; yield that machine."""
     network = Network(id="front", name="front", driver="overlay", vni=4097)
-    other = replace(node("node2"), data_path_addr="192.0.2.2")
-    tasks = [here("t1", "node1", "10.0.1.5/24"), here("t2", "node2", "10.0.1.6/24")]
-    await begin(world.store, other, network, *tasks)
+    tasks = [
+        task(f"t{n}", node_id=f"node{n}", networks=(place("front", f"10.0.1.{n}/24"),))
+        for n in "12"
+    ]
+    await world.begin(node("node2", data_path_addr="192.0.2.2"), network, *tasks)
     for one in world.managers:
         one.others = [each.dispatcher.settling for each in world.managers if each is not one]
-    world.start()
-    far = SlowMachine()
+    far = Machine()
     agent = RunningAgent(far, [world.managers[-1].link("node2", Net())])
     await until(lambda: world.state("t1") == world.state("t2") == TaskState.RUNNING)
-    await until(lambda: far.leads_on)
-    far.slow_s = slow_s
-    await wish(world.store, "t1", TaskState.SHUTDOWN)
+    await until(lambda: leads_to_first(far))
+    far.networks_take_s = slow_s
+    await world.wish("t1", TaskState.SHUTDOWN)
     yield far
     await agent.kill()
 
@@ -67,7 +41,7 @@ async def stopping(world, slow_s):
 async def test_a_task_ends_when_the_slowest_node_has_stopped_sending_to_it(world, more):
     world.managers += [Manager(world.store) for _ in range(more)]
     async with stopping(world, 2) as far:
-        while far.leads_on:
+        while leads_to_first(far):
             assert world.machine.containers["t1"].running
             await asyncio.sleep(0.05)
         await until(lambda: not world.machine.containers["t1"].running, 1)

@@ -4,7 +4,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.agent.task_records import TaskRecord, TaskRecords
 from sampan.swarm.model import TaskStatus
 from sampan.swarm.states import TaskState
-from unit.swarm.agent.fake_node import task
+from simulation.objects import task
 
 
 def test_records_are_for_root_alone_and_come_back_until_they_are_forgotten(tmp_path):

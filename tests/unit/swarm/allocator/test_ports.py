@@ -1,7 +1,11 @@
 from sampan.swarm.allocator.ports import FIRST_DYNAMIC, LAST_DYNAMIC, Ports
 from sampan.swarm.model import Service, ServiceEndpoint
 from sampan.wire.services import PortConfig
-from simulation.swarm import ingress_port, spec
+from simulation.objects import spec
+
+
+def ingress_port(target, published=0):
+    return PortConfig(Protocol="tcp", TargetPort=target, PublishedPort=published)
 
 
 def _service(name, *ports, given=()):

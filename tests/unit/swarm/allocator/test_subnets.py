@@ -7,23 +7,18 @@ from sampan.wire.networks import IPAMConfig, IPAMView
 from sampan.wire.swarm import NodeSpec, SwarmSpec
 
 
-def _asking(subnet, gateway=""):
-    config = IPAMConfig(Subnet=subnet, Gateway=gateway)
+def _asking(subnet, **parts):
+    config = IPAMConfig(Subnet=subnet, **parts)
     return Network(id="asked", name="asked", ipam=IPAMView(Config=[config]))
-
-
-def _has(subnet, vni=4096):
-    return Network(id=subnet, name=subnet, subnets=(subnet,), gateways=("",), vni=vni)
 
 
 def test_pools_and_sizes_of_the_cluster_are_used_in_order():
     cluster = Cluster(
         id="c", spec=SwarmSpec(), address_pools=("172.20.0.0/25", "172.30.0.0/24"), subnet_size=26
     )
-    others: list[Network] = []
-    for number in range(6):
-        made = allocate_network(Network(id=str(number), name=str(number)), others, cluster)
-        others.append(made)
+    others = []
+    for name in "123456":
+        others.append(allocate_network(Network(id=name, name=name), others, cluster))
     assert [each.subnets[0] for each in others] == [
         "172.20.0.0/26",
         "172.20.0.64/26",
@@ -47,39 +42,29 @@ def test_new_networks_have_room_for_4000_and_none_holds_a_nodes_own_address():
 
 
 def test_a_subnet_that_was_asked_for_is_taken_or_refused():
-    made = allocate_network(_asking("10.5.0.0/16", "10.5.0.9"), [_has("10.0.0.0/24")], None)
+    others = [Network(id="o", name="o", subnets=("10.0.0.0/24",), gateways=("",), vni=4096)]
+    made = allocate_network(_asking("10.5.0.0/16", Gateway="10.5.0.9"), others, None)
     assert (made.subnets, made.gateways) == (("10.5.0.0/16",), ("10.5.0.9",))
     with pytest.raises(SubnetOverlaps):
-        allocate_network(_asking("10.0.0.128/25"), [_has("10.0.0.0/24")], None)
+        allocate_network(_asking("10.0.0.128/25"), others, None)
 
 
 def test_addresses_go_round_before_one_is_given_again():
     network = Network(id="n", name="n", subnets=("10.0.0.0/29",), gateways=("10.0.0.1",), vni=4096)
     addresses = AddressPools()
     addresses.put_network(network)
-    assert [addresses.give(f"o{n}", network) for n in range(3)] == [
-        "10.0.0.2/29",
-        "10.0.0.3/29",
-        "10.0.0.4/29",
-    ]
-    assert addresses.release("o0") == ["n"]
-    assert [addresses.give(f"p{n}", network) for n in range(3)] == [
-        "10.0.0.5/29",
-        "10.0.0.6/29",
-        "10.0.0.2/29",
-    ]
+    assert [addresses.give(owner, network) for owner in "abc"] == [f"10.0.0.{n}/29" for n in "234"]
+    assert addresses.release("a") == ["n"]
+    assert [addresses.give(owner, network) for owner in "def"] == [f"10.0.0.{n}/29" for n in "562"]
     with pytest.raises(AddressesExhausted):
         addresses.give("q", network)
     assert not addresses.hold("other", "n", "10.0.0.3/29")
-    assert addresses.hold("o1", "n", "10.0.0.3/29")
+    assert addresses.hold("b", "n", "10.0.0.3/29")
 
 
 def test_addresses_come_from_the_range_that_was_asked_for():
-    ipam = IPAMView(Config=[IPAMConfig(Subnet="10.5.0.0/24", IPRange="10.5.0.252/30")])
-    network, addresses = (
-        allocate_network(Network(id="n", name="n", ipam=ipam), [], None),
-        AddressPools(),
-    )
+    network = allocate_network(_asking("10.5.0.0/24", IPRange="10.5.0.252/30"), [], None)
+    addresses = AddressPools()
     addresses.put_network(network)
     given = [addresses.give(owner, network) for owner in "abc"]
     assert given == ["10.5.0.252/24", "10.5.0.253/24", "10.5.0.254/24"]

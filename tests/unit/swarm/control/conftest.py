@@ -3,41 +3,36 @@
 import asyncio
 import itertools
 import json
+import re
 
 import pytest
 
+from sampan.errors import SampanError
 from sampan.lib.go.gotime import NANOS
 from sampan.swarm.control.control import make_control
-from sampan.swarm.model import Cluster, Network, Node
+from sampan.swarm.model import Cluster, Network, Service
 from sampan.swarm.store.interface import Create
 from sampan.wire import codec
-from sampan.wire.services import PortConfig, ServiceContainer, ServiceSpec, TaskSpec
-from sampan.wire.swarm import NodeSpec, SwarmSpec
+from sampan.wire.filters import Filters
+from sampan.wire.swarm import SwarmSpec
+from simulation.objects import spec
 from simulation.store import MemoryStore
 
+INVALID = "rpc error: code = InvalidArgument desc = "
+PRECONDITION = "rpc error: code = FailedPrecondition desc = "
 
-class Managers:
+
+class Parts:
+    """Stands for the other managers, the swarm's settings and the logs of tasks."""
+
     def __init__(self):
-        self.found = {}
+        self.states, self.updates, self.lines, self.failure = {}, [], [], None
 
     def manager_states(self):
-        return self.found
+        return self.states
 
-
-class Settings:
-    def __init__(self):
-        self.asked = []
-
-    async def update(self, spec, version, rotations):
-        self.asked.append((spec, version, rotations))
-
-
-class Silent:
-    """Logs with nothing in them, or with what a test puts there."""
-
-    def __init__(self):
-        self.lines = []
-        self.failure = None
+    async def update(self, *asked):
+        self.updates.append(asked)
 
     async def read(self, tasks, options, *, later=None):
         yield self.lines
@@ -46,54 +41,46 @@ class Silent:
 
 
 class Manager:
-    def __init__(self):
-        ticks = itertools.count(NANOS, NANOS)
-        self.store = MemoryStore(lambda: next(ticks))
-        self.managers, self.settings, self.logs = Managers(), Settings(), Silent()
-        self.control = make_control(
-            self.store,
-            self.managers,
-            self.settings,
-            self.logs,
-            random_name=lambda: "brisk_cook",
-        )
+    do = staticmethod(asyncio.run)
 
-    def do(self, work):
-        return asyncio.run(work)
+    def __init__(self):
+        self.store = MemoryStore(itertools.count(NANOS, NANOS).__next__)
+        self.parts = parts = Parts()
+        self.control = make_control(self.store, parts, parts, parts, random_name=lambda: "a_cook")
+        self.put(Cluster(id="c", spec=SwarmSpec(Name="default")))
 
     def put(self, *items):
-        self.do(self.store.apply(*(Create(item) for item in items)))
-
-    def node(self, name, role="worker", **more):
-        self.put(Node(id=name, spec=NodeSpec(Role=role, Availability="active"), role=role, **more))
+        self.do(self.store.apply(*map(Create, items)))
 
     def network(self, name, **more):
         self.put(Network(id=f"{name}id", name=name, **more))
 
-    def service(self, **members):
-        return self.do(self.control.services.create(spec(**members))).ID
+    def service(self, **parts):
+        return self.do(self.control.services.create(spec(**{"Mode": {}, **parts}))).ID
 
+    def update(self, version=None, rollback="", registry_auth="", **parts):
+        wanted, more = spec(**parts), {"rollback": rollback, "registry_auth": registry_auth}
+        return self.do(
+            self.control.services.update("web", version or self.web.version, wanted, **more)
+        )
 
-def spec(name="web", **members):
-    container = ServiceContainer(Image="busybox:latest")
-    return ServiceSpec(
-        **{"Name": name, "TaskTemplate": TaskSpec(ContainerSpec=container), **members}
-    )
+    @property
+    def web(self):
+        return self.store.tables.find_named(Service, "web")
 
 
 @pytest.fixture
 def manager():
-    made = Manager()
-    made.put(Cluster(id="c", spec=SwarmSpec(Name="default")))
-    return made
+    return Manager()
 
 
-def tcp(target=80, published=8001, **more):
-    return PortConfig(TargetPort=target, PublishedPort=published, **more)
+def refused(message, kind=SampanError):
+    """Expect a failure with exactly this message."""
+    return pytest.raises(kind, match=f"^{re.escape(message)}$")
 
 
-def task(**container):
-    return {"TaskTemplate": TaskSpec(ContainerSpec=ServiceContainer(Image="busybox", **container))}
+def where(**filters):
+    return Filters({key.replace("_", "-"): (value,) for key, value in filters.items()})
 
 
 def shown(value):

@@ -1,69 +1,132 @@
-"""Secrets and configs."""
+"""Secrets and configs: their limits, new content, and the way back."""
 
 import base64
 
 import pytest
 
 from sampan.errors import AlreadyExists, InvalidArgument, SampanError
+from sampan.swarm.control.editions import ON_UPDATE, ContentReaction, ContentUpdate, replace_content
+from sampan.swarm.model import Secret, Service
 from sampan.wire.swarm import ConfigSpec, SecretSpec
-from unit.swarm.control.conftest import shown
+from unit.swarm.control.conftest import INVALID, refused, shown
 
-RPC = "rpc error: code = InvalidArgument desc = "
-
-
-def data(size):
-    return base64.b64encode(b"x" * size).decode()
+NAMES = "only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be"
+SIZE = f"{INVALID}secret data must be larger than 0 and less than 512000 bytes"
 
 
-def test_a_secret_never_shows_its_data(manager):
-    manager.do(manager.control.secrets.create(SecretSpec(Name="s", Data=data(5))))
-    view = shown(manager.control.secrets.inspect("s"))
-    assert view["Spec"] == {"Name": "s", "Labels": {}}
-    manager.do(manager.control.configs.create(ConfigSpec(Name="c", Data=data(5))))
-    assert shown(manager.control.configs.inspect("c"))["Spec"]["Data"] == data(5)
+def data(text):
+    return base64.b64encode(text.encode()).decode()
+
+
+@pytest.fixture
+def secrets(manager):
+    manager.do(manager.control.secrets.create(SecretSpec(Name="s", Data=data("one"))))
+    return manager.control.secrets
+
+
+@pytest.fixture
+def configs(manager):
+    manager.do(manager.control.configs.create(ConfigSpec(Name="c", Data=data("one"))))
+    return manager.control.configs
+
+
+def change(manager, text, content="new", then=""):
+    """Update the secret, and return what it holds afterwards."""
+    secrets, spec = manager.control.secrets, SecretSpec(Name="s", Data=data(text))
+    version = secrets.inspect("s").Version.Index
+    manager.do(secrets.update("s", version, spec, ContentUpdate(content=content, reaction=then)))
+    return manager.store.tables.find_named(Secret, "s").spec.Data
+
+
+def test_a_secret_never_shows_its_data(secrets, configs):
+    assert shown(secrets.inspect("s"))["Spec"] == {"Name": "s", "Labels": {}}
+    assert shown(configs.inspect("c"))["Spec"]["Data"] == data("one")
 
 
 @pytest.mark.parametrize(
     ("spec", "text"),
     [
-        (SecretSpec(Data=data(1)), RPC + "name must be provided"),
-        (
-            SecretSpec(Name="bad name", Data=data(1)),
-            RPC + "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end "
-            "character must be [a-zA-Z0-9]",
-        ),
-        (
-            SecretSpec(Name="s"),
-            RPC + "secret data must be larger than 0 and less than 512000 bytes",
-        ),
-        (
-            SecretSpec(Name="s", Data=data(512000)),
-            RPC + "secret data must be larger than 0 and less than 512000 bytes",
-        ),
+        (SecretSpec(Data=data("x")), f"{INVALID}name must be provided"),
+        (SecretSpec(Name="a b", Data=data("x")), f"{INVALID}invalid name, {NAMES} [a-zA-Z0-9]"),
+        (SecretSpec(Name="s"), SIZE),
+        (SecretSpec(Name="s", Data=data("x" * 512000)), SIZE),
         (SecretSpec(Name="s", Data="!!!"), "illegal base64 data at input byte 0"),
     ],
 )
 def test_secrets_have_names_and_limits(manager, spec, text):
-    with pytest.raises(InvalidArgument) as caught:
+    with refused(text, InvalidArgument):
         manager.do(manager.control.secrets.create(spec))
-    assert caught.value.message == text
 
 
-def test_the_largest_payloads_are_taken(manager):
-    manager.do(manager.control.secrets.create(SecretSpec(Name="s", Data=data(511999))))
-    manager.do(manager.control.configs.create(ConfigSpec(Name="c", Data=data(1023999))))
+def test_the_largest_payloads_are_taken_and_a_name_once(manager, secrets, configs):
+    manager.do(secrets.create(SecretSpec(Name="large", Data=data("x" * 511999))))
+    manager.do(configs.create(ConfigSpec(Name="large", Data=data("x" * 1023999))))
     with pytest.raises(AlreadyExists, match="code = AlreadyExists desc = config c already exists"):
-        manager.do(manager.control.configs.create(ConfigSpec(Name="c", Data=data(1))))
+        manager.do(configs.create(ConfigSpec(Name="c", Data=data("x"))))
 
 
-def test_only_labels_of_a_config_change(manager):
-    configs = manager.control.configs
-    manager.do(configs.create(ConfigSpec(Name="c", Data=data(1))))
-    version = configs.inspect("c").Version.Index
-    for wrong in (ConfigSpec(Name="d"), ConfigSpec(Name="c", Data=data(2)), ConfigSpec()):
+def test_only_labels_of_a_config_change_unless_a_label_allows_more(manager, configs):
+    version, labels = configs.inspect("c").Version.Index, {ON_UPDATE: "HUP"}
+    for wrong in (ConfigSpec(Name="d"), ConfigSpec(Name="c", Data=data("two")), ConfigSpec()):
         with pytest.raises(InvalidArgument, match="only updates to Labels are allowed"):
             manager.do(configs.update("c", version, wrong))
-    manager.do(configs.update("c", version, ConfigSpec(Name="c", Labels={"x": "y"})))
-    assert shown(configs.inspect("c"))["Spec"]["Labels"] == {"x": "y"}
+    manager.do(configs.update("c", version, ConfigSpec(Name="c", Labels=labels)))
+    assert configs.inspect("c").Spec.Labels == labels
     with pytest.raises(SampanError, match="update out of sequence"):
         manager.do(configs.update("c", version, ConfigSpec(Name="c")))
+    new = ConfigSpec(Name="c", Data=data("two"), Labels=labels)
+    manager.do(configs.update("c", configs.inspect("c").Version.Index, new))
+    assert configs.inspect("c").Spec == new
+
+
+def test_content_changes_and_comes_back(manager, secrets):
+    assert secrets.inspect("s").Editions is None
+    change(manager, "two")
+    change(manager, "two")  # the same again is no edition
+    assert [each.Number for each in secrets.inspect("s").Editions] == [2, 1]
+    assert [change(manager, "", "previous") for _ in range(2)] == [data("one"), data("two")]
+    assert secrets.inspect("s").Spec.Data == ""
+
+
+def test_there_may_be_nothing_to_go_back_to(manager, secrets):
+    with pytest.raises(InvalidArgument, match="secret s has no earlier content"):
+        change(manager, "", "previous")
+    with pytest.raises(InvalidArgument, match="content is new or previous"):
+        change(manager, "", "next")
+    with pytest.raises(InvalidArgument, match="neither a signal nor restart"):
+        change(manager, "two", then="SIGFOO")
+    assert manager.store.tables.find_named(Secret, "s").spec.Data == data("one")
+
+
+def test_content_is_judged_before_the_version(manager, secrets):
+    """`stack deploy --dry-run` learns by it whether a secret's content changed."""
+    for text, why in (("two", "only updates to Labels"), ("one", "out of sequence")):
+        with pytest.raises(SampanError, match=why):
+            manager.do(secrets.update("s", 0, SecretSpec(Name="s", Data=data(text))))
+
+
+def test_services_that_use_them_are_rolled_over_and_keep_them(manager, secrets, configs):
+    secret = {"SecretID": secrets.inspect("s").ID, "SecretName": "s", "File": {"Name": "s"}}
+    config = {"ConfigID": configs.inspect("c").ID, "ConfigName": "c", "File": {"Name": "/c"}}
+    manager.service(Secrets=[secret], Configs=[config])
+    manager.service(name="other")
+    change(manager, "two", then="restart")
+    services = manager.store.tables.all(Service)
+    assert {s.spec.Name: s.spec.TaskTemplate.ForceUpdate for s in services} == {
+        "web": 1,
+        "other": 0,
+    }
+    for noun, files in (("secret", secrets), ("config", configs)):
+        why = f"{INVALID}{noun} '{noun[0]}' is in use by the following service: web"
+        with refused(why, InvalidArgument):
+            manager.do(files.remove(noun[0]))
+    manager.do(manager.control.services.remove("web"))
+    manager.do(secrets.remove("s"))
+    manager.do(configs.remove("c"))
+
+
+def test_a_record_stays_small_enough_for_the_store():
+    secret = Secret(id="s", spec=SecretSpec(Name="s", Data="a"))
+    for number in range(9):
+        secret = replace_content(secret, str(number) * 400_000, number, ContentReaction())
+    assert [each.number for each in secret.earlier] == [9, 8]

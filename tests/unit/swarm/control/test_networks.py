@@ -1,30 +1,25 @@
 """Networks of the swarm: made, refused, removed, shown with who is in them."""
 
+import msgspec
 import pytest
 
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound, Unsupported
 from sampan.swarm.control.networks import VNI_OPTION, view_network
-from sampan.swarm.model import Service, ServiceEndpoint, Task, TaskAttachment, TaskStatus, VirtualIP
+from sampan.swarm.model import Service, ServiceEndpoint, VirtualIP
 from sampan.swarm.states import TaskState
-from sampan.wire.networks import (
-    IPAMConfig,
-    IPAMView,
-    NetworkConfigReference,
-    NetworkContainer,
-    NetworkCreate,
-)
-from sampan.wire.services import NetworkAttachmentConfig, PortConfig, TaskSpec
-from unit.swarm.control.conftest import shown, spec
-
-PRECONDITION = "rpc error: code = FailedPrecondition desc = "
+from sampan.wire.networks import NetworkContainer, NetworkCreate
+from sampan.wire.services import PortConfig
+from simulation.objects import node, place, spec, task
+from unit.swarm.control.conftest import PRECONDITION, refused, shown
 
 
 def create_network(manager, name="ov", **more):
-    return manager.do(manager.control.networks.create(NetworkCreate(Name=name, **more)))
+    asked = msgspec.convert({"Name": name, "Driver": "overlay", **more}, NetworkCreate)
+    return manager.do(manager.control.networks.create(asked))
 
 
 def test_a_swarm_network_is_shown_as_dockerd_shows_it(manager):
-    create_network(manager, Driver="overlay", Attachable=True, Labels={"q": "r"})
+    create_network(manager, Attachable=True, Labels={"q": "r"})
     view_ = shown(view_network(manager.control.networks.find("ov")))
     assert view_["Scope"] == "swarm"
     assert view_["IPAM"] == {"Driver": "default", "Options": None, "Config": []}
@@ -38,37 +33,22 @@ def test_a_network_s_nodes_and_services_as_docker_shows_them(manager):
     manager.network("app", subnets=("10.0.1.0/24",), gateways=("10.0.1.1",))
     places = {"meshid": "10.0.0", "appid": "10.0.1"}
     for number in (1, 2):
-        at = TaskAttachment(network_id="meshid", addresses=(f"10.0.0.{number}/24",))
-        address = f"192.0.2.{number}"
-        manager.node(f"node{number}", data_path_addr=address, attachments=(at,))
+        at = place("meshid", f"10.0.0.{number}/24")
+        manager.put(node(f"node{number}", data_path_addr=f"192.0.2.{number}", attachments=(at,)))
     for name, mode in (("web", "vip"), ("turns", "dnsrr")):
         vips = tuple(VirtualIP(network_id=one, addr=f"{net}.9/24") for one, net in places.items())
         endpoint = ServiceEndpoint(mode=mode, ports=(port,), virtual_ips=vips)
         manager.put(Service(id=name, spec=spec(name), endpoint=endpoint))
     states = {"web": TaskState.RUNNING, "turns": TaskState.RUNNING, "over": TaskState.FAILED}
     for number, (name, state) in enumerate(states.items(), start=5):
-        manager.put(
-            Task(
-                id=f"t{number}",
-                spec=TaskSpec(),
-                service_id=name,
-                service_name=name,
-                slot=1,
-                node_id="node1",
-                status=TaskStatus(state=state),
-                networks=tuple(
-                    TaskAttachment(network_id=one, addresses=(f"{net}.{number}/24",))
-                    for one, net in places.items()
-                ),
-            )
-        )
+        own = tuple(place(one, f"{net}.{number}/24") for one, net in places.items())
+        manager.put(task(f"t{number}", state, service_id=name, service_name=name, networks=own))
     networks = manager.control.networks
 
     def detailed(name, *, verbose=True, containers=None):
         network = networks.find(name)
-        return shown(
-            networks.add_details(view_network(network, containers), network, verbose=verbose)
-        )
+        view = view_network(network, containers)
+        return shown(networks.add_details(view, network, verbose=verbose))
 
     assert detailed("app")["Peers"] == [{"Name": "node1", "IP": "192.0.2.1"}]
     assert detailed("mesh")["Peers"][1] == {"Name": "node2", "IP": "192.0.2.2"}
@@ -89,48 +69,39 @@ def test_a_network_s_nodes_and_services_as_docker_shows_them(manager):
     assert "Services" not in detailed("app", verbose=False)
 
 
-def test_networks_that_cant_be(manager):
-    create_network(manager, "in", Ingress=True)
-    with pytest.raises(AlreadyExists, match=r"ingress network \(.*\) is already present"):
-        create_network(manager, "in2", Ingress=True)
-    with pytest.raises(AlreadyExists, match="network with name in already exists"):
-        create_network(manager, "in")
-    with pytest.raises(Unsupported, match="need WireGuard in the nodes' kernels, and none has it"):
-        create_network(manager, "e", Driver="overlay", Options={"encrypted": ""})
-    with pytest.raises(InvalidArgument, match="name must be valid as a DNS name component"):
-        create_network(manager, "a b")
-    manager.network("old", subnets=("10.0.9.0/24",), vni=4097)
-    wanted = IPAMView(Config=[IPAMConfig(Subnet="10.0.8.0/22")])
-    with pytest.raises(InvalidArgument, match="Pool overlaps with other one on this address space"):
-        create_network(manager, "new", IPAM=wanted)
-    for part, why in (("x", "invalid range x"), ("10.6.0.0/25", "does not contain range")):
-        wanted = IPAMView(Config=[IPAMConfig(Subnet="10.5.0.0/24", IPRange=part)])
-        with pytest.raises(InvalidArgument, match=why):
-            create_network(manager, "new", IPAM=wanted)
+def subnet(text, part=""):
+    return {"IPAM": {"Config": [{"Subnet": text, "IPRange": part}]}}
 
 
 @pytest.mark.parametrize(
-    ("asked", "said"),
+    ("asked", "kind", "why"),
     [
-        ({"EnableIPv4": False}, "IPv4 cannot be disabled in a Swarm scoped network"),
-        ({"Options": {VNI_OPTION: "5000"}}, "the swarm gives its networks their ids itself"),
-        ({"ConfigFrom": NetworkConfigReference(Network="c")}, "from a configuration network"),
+        ({"Ingress": True}, AlreadyExists, r"ingress network \(.*\) is already present"),
+        ({"name": "old"}, AlreadyExists, "network with name old already exists"),
+        ({"name": "a b"}, InvalidArgument, "name must be valid as a DNS name component"),
+        ({"Options": {"encrypted": ""}}, Unsupported, "WireGuard in the nodes' kernels, and none"),
+        (subnet("10.0.8.0/22"), InvalidArgument, "Pool overlaps with other one on this address"),
+        (subnet("10.5.0.0/24", "x"), InvalidArgument, "invalid range x"),
+        (subnet("10.5.0.0/24", "10.6.0.0/25"), InvalidArgument, "does not contain range"),
+        ({"EnableIPv4": False}, InvalidArgument, "IPv4 cannot be disabled in a Swarm scoped"),
+        ({"Options": {VNI_OPTION: "5000"}}, Unsupported, "gives its networks their ids itself"),
+        ({"ConfigFrom": {"Network": "c"}}, Unsupported, "from a configuration network"),
     ],
 )
-def test_nothing_is_taken_and_then_left_out(manager, asked, said):
-    with pytest.raises((InvalidArgument, Unsupported), match=said):
-        create_network(manager, "e", Driver="overlay", **asked)
+def test_networks_that_cant_be(manager, asked, kind, why):
+    create_network(manager, "in", Driver="", Ingress=True)
+    manager.network("old", subnets=("10.0.9.0/24",), vni=4097)
+    with pytest.raises(kind, match=why):
+        create_network(manager, **asked)
 
 
 def test_a_network_in_use_stays(manager):
-    identifier = create_network(manager)
-    service = manager.service(Networks=[NetworkAttachmentConfig(Target="ov")])
-    networks = manager.control.networks
-    with pytest.raises(InvalidArgument) as caught:
-        manager.do(networks.remove(networks.find("ov")))
-    assert caught.value.message == (
-        f"{PRECONDITION}network {identifier} is in use by service {service}"
+    identifier, networks = create_network(manager), manager.control.networks
+    why = (
+        f"network {identifier} is in use by service {manager.service(Networks=[{'Target': 'ov'}])}"
     )
+    with refused(PRECONDITION + why, InvalidArgument):
+        manager.do(networks.remove(networks.find("ov")))
     manager.do(manager.control.services.remove("web"))
     manager.do(networks.remove(networks.find("ov")))
     with pytest.raises(NotFound, match="network ov not found"):

@@ -9,65 +9,52 @@ from sampan.errors import InvalidArgument, SampanError
 from sampan.swarm.control.nodes import ManagerState
 from sampan.swarm.model import Manager, Node, NodeDescription, NodeStatus
 from sampan.swarm.states import NodeState
-from sampan.swarm.store.interface import update_node
-from sampan.wire.filters import Filters
+from sampan.swarm.store.interface import Update, update_node
 from sampan.wire.swarm import NodeSpec
-from unit.swarm.control.conftest import shown
-
-PRECONDITION = "rpc error: code = FailedPrecondition desc = "
+from simulation.objects import node
+from unit.swarm.control.conftest import PRECONDITION, refused, shown, where
 
 
 def test_a_node_is_shown_as_dockerd_shows_it(manager):
-    description = NodeDescription(hostname="vm", os="linux", architecture="x86_64")
-    manager.node(
-        "n1",
-        "manager",
-        description=description,
-        status=NodeStatus(state=NodeState.READY, addr="127.0.0.1"),
-        manager=Manager(addr="127.0.0.1:2377"),
-    )
-    manager.managers.found = {"n1": ManagerState(leads=True, is_reachable=True)}
+    parts = {"description": NodeDescription(hostname="vm"), "manager": Manager(addr="[::1]:2377")}
+    status = NodeStatus(state=NodeState.READY, addr="127.0.0.1")
+    manager.put(node("n1", role="manager", status=status, **parts), node("n2"))
+    manager.parts.states = {"n1": ManagerState(leads=True, is_reachable=True)}
     view = shown(manager.control.nodes.inspect("vm"))
     assert view["Spec"] == {"Labels": {}, "Role": "manager", "Availability": "active"}
     assert view["Status"] == {"State": "ready", "Addr": "127.0.0.1"}
     assert view["ManagerStatus"] == {
         "Leader": True,
         "Reachability": "reachable",
-        "Addr": "127.0.0.1:2377",
+        "Addr": "[::1]:2377",
     }
-    manager.node("n2")
     assert "ManagerStatus" not in shown(manager.control.nodes.inspect("n2"))
 
 
-def change(manager, name, **members):
-    version = manager.store.tables.find(Node, name).version
+def change(manager, name, version=0, **members):
+    version = version or manager.store.tables.find(Node, name).version
     given = {"Role": "worker", "Availability": "active", **members}
     manager.do(manager.control.nodes.update(name, version, NodeSpec(**given)))
 
 
 def test_the_last_manager_stays_one(manager):
-    manager.node("n1", "manager")
-    with pytest.raises(InvalidArgument) as caught:
+    manager.put(node("n1", role="manager"))
+    why = f"{PRECONDITION}attempting to demote the last manager of the swarm"
+    with refused(why, InvalidArgument):
         change(manager, "n1")
-    text = "attempting to demote the last manager of the swarm"
-    assert caught.value.message == PRECONDITION + text
 
 
 def test_a_demotion_may_not_lose_the_quorum(manager):
     for name in ("n1", "n2", "n3"):
-        manager.node(name, "manager")
-    manager.managers.found = {
-        "n1": ManagerState(leads=True, is_reachable=True),
-        "n2": ManagerState(leads=False, is_reachable=True),
-        "n3": ManagerState(leads=False, is_reachable=False),
-    }
+        manager.put(node(name, role="manager"))
+        manager.parts.states[name] = ManagerState(leads=name == "n1", is_reachable=name != "n3")
     with pytest.raises(InvalidArgument, match="loss of quorum"):
         change(manager, "n2")
     change(manager, "n3")
 
 
 def test_nodes_take_only_known_words(manager):
-    manager.node("n1")
+    manager.put(node("n1"))
     with pytest.raises(InvalidArgument, match='invalid Role: "xx"'):
         change(manager, "n1", Role="xx")
     with pytest.raises(InvalidArgument, match='invalid Availability: "xx"'):
@@ -77,9 +64,8 @@ def test_nodes_take_only_known_words(manager):
 
 
 def test_a_node_leaves_the_list_when_it_is_gone_or_forced(manager):
-    manager.node("n1", "manager", manager=Manager(addr="x"))
-    manager.node("n2", status=NodeStatus(state=NodeState.READY))
-    manager.node("n3", status=NodeStatus(state=NodeState.DOWN))
+    manager.put(node("n1", role="manager", manager=Manager(addr="x")))
+    manager.put(node("n2", NodeState.READY), node("n3", NodeState.DOWN))
     nodes = manager.control.nodes
     with pytest.raises(InvalidArgument, match="must be demoted to worker before removal"):
         manager.do(nodes.remove("n1", force=True))
@@ -87,7 +73,7 @@ def test_a_node_leaves_the_list_when_it_is_gone_or_forced(manager):
         manager.do(nodes.remove("n2"))
     manager.do(nodes.remove("n2", force=True))
     manager.do(nodes.remove("n3"))
-    assert [each.ID for each in nodes.list(Filters())] == ["n1"]
+    assert [each.ID for each in nodes.list(where())] == ["n1"]
 
 
 def test_the_removal_of_a_node_waits_for_its_demotion(manager):
@@ -96,7 +82,7 @@ def test_the_removal_of_a_node_waits_for_its_demotion(manager):
     async def both():
         removal = asyncio.create_task(manager.control.nodes.remove("n1", force=True))
         await asyncio.sleep(0)
-        await update_node(manager.store, "n1", lambda node: replace(node, role="worker"))
+        await update_node(manager.store, "n1", lambda one: replace(one, role="worker"))
         await removal
 
     manager.do(both())
@@ -105,4 +91,13 @@ def test_the_removal_of_a_node_waits_for_its_demotion(manager):
 
 def test_wrong_values_of_node_filters_are_told(manager):
     with pytest.raises(SampanError, match="Invalid role filter: 'x'"):
-        manager.control.nodes.list(Filters({"role": ("x",)}))
+        manager.control.nodes.list(where(role="x"))
+
+
+def test_a_nodes_state_makes_no_client_stale(manager):
+    manager.put(node("n1"))
+    seen = manager.store.tables.find(Node, "n1")
+    manager.do(manager.store.apply(Update(seen)))  # as the dispatcher does
+    change(manager, "n1", seen.version, Availability="drain")
+    with pytest.raises(SampanError, match="update out of sequence"):
+        change(manager, "n1", seen.version, Availability="drain")

@@ -3,36 +3,24 @@
 import pytest
 
 from sampan.errors import NotFound, SampanError
-from sampan.swarm.model import ContainerStatus, Network, Service, Task, TaskAttachment, TaskStatus
+from sampan.swarm.model import ContainerStatus, Network, TaskStatus
 from sampan.swarm.states import TaskState
 from sampan.wire.filters import Filters
-from sampan.wire.services import ServiceContainer, TaskSpec
-from unit.swarm.control.conftest import shown
-
-
-def make_task(manager, name="t1", **more):
-    manager.put(Task(**{"id": name, "spec": TaskSpec(ContainerSpec=ServiceContainer()), **more}))
+from sampan.wire.services import TaskSpec
+from simulation.objects import node, place, task
+from unit.swarm.control.conftest import shown, where
 
 
 def test_a_task_is_shown_as_dockerd_shows_it(manager):
+    addresses = {"subnets": ("10.0.3.0/24",), "gateways": ("10.0.3.1",)}
     manager.put(
-        Network(id="net", name="ov", attachable=True, vni=4100, subnets=("10.0.3.0/24",),
-                gateways=("10.0.3.1",), labels={"q": "r"})
-    )  # fmt: skip
-    make_task(
-        manager,
-        spec=TaskSpec(ContainerSpec=ServiceContainer(Image="b"), Runtime="container"),
-        service_id="s",
-        slot=1,
-        node_id="n",
-        status=TaskStatus(
-            state=TaskState.RUNNING,
-            timestamp_ns=1_500_000_000,
-            message="started",
-            container=ContainerStatus(container_id="c", pid=7),
-        ),
-        networks=(TaskAttachment(network_id="net", addresses=("10.0.3.4/24",)),),
+        Network(id="net", name="ov", attachable=True, vni=4100, labels={"q": "r"}, **addresses)
     )
+    container = ContainerStatus(container_id="c", pid=7)
+    status = TaskStatus(
+        state=TaskState.RUNNING, timestamp_ns=1_500_000_000, message="started", container=container
+    )
+    manager.put(task(Runtime="container", status=status, networks=(place("net", "10.0.3.4/24"),)))
     created = {"CreatedAt": "1970-01-01T00:00:02Z", "UpdatedAt": "1970-01-01T00:00:02Z"}
     assert shown(manager.control.tasks.inspect("t1")) == {
         "ID": "t1",
@@ -40,10 +28,10 @@ def test_a_task_is_shown_as_dockerd_shows_it(manager):
         "CreatedAt": "1970-01-01T00:00:03Z",
         "UpdatedAt": "1970-01-01T00:00:03Z",
         "Labels": {},
-        "Spec": {"ContainerSpec": {"Image": "b"}, "ForceUpdate": 0},
-        "ServiceID": "s",
+        "Spec": {"ContainerSpec": {"Image": "busybox"}, "ForceUpdate": 0},
+        "ServiceID": "service1",
         "Slot": 1,
-        "NodeID": "n",
+        "NodeID": "node1",
         "Status": {
             "Timestamp": "1970-01-01T00:00:01.5Z",
             "State": "running",
@@ -81,24 +69,25 @@ def test_a_task_is_shown_as_dockerd_shows_it(manager):
 
 
 def test_the_hidden_filter_keeps_tasks_of_the_present_spec(manager):
-    service = manager.service()
-    held = manager.store.tables.find(Service, service)
-    make_task(manager, "old", service_id=service, spec_version=held.spec_version - 1)
-    make_task(manager, "new", service_id=service, spec_version=held.spec_version)
-    make_task(manager, "same", service_id=service, spec_version=0, spec=held.spec.TaskTemplate)
+    service, held = manager.service(), manager.web
+    manager.put(
+        task("old", service_id=service, spec_version=held.spec_version - 1),
+        task("new", service_id=service, spec_version=held.spec_version),
+        task("same", service_id=service, spec_version=0, spec=held.spec.TaskTemplate),
+    )
     wanted = Filters({"service": (service,), "_up-to-date": ("true",)})
     assert [each.ID for each in manager.control.tasks.list(wanted)] == ["new", "same"]
 
 
 def test_tasks_are_chosen_by_node_service_label_and_wish(manager):
-    manager.node("n1")
-    make_task(manager, "t1", node_id="n1", desired_state=TaskState.SHUTDOWN)
-    make_task(manager, "t2", service_labels={"a": "b"}, service_name="web", slot=2)
+    manager.put(node("n1"), task("t1", desired=TaskState.SHUTDOWN, node_id="n1"))
+    manager.put(task("t2", service_labels={"a": "b"}, slot=2))
+    manager.put(task("plain", spec=TaskSpec(Runtime="attachment")))
 
     def ids(**filters):
-        values = {key.replace("_", "-"): (value,) for key, value in filters.items()}
-        return [each.ID for each in manager.control.tasks.list(Filters(values))]
+        return [each.ID for each in manager.control.tasks.list(where(**filters))]
 
+    assert ids() == ["t1", "t2"]  # not plain containers in networks
     assert ids(node="n1") == ["t1"]
     assert ids(label="a=b") == ["t2"]
     assert ids(desired_state="shutdown") == ["t1"]
@@ -107,8 +96,3 @@ def test_tasks_are_chosen_by_node_service_label_and_wish(manager):
         ids(desired_state="nope")
     with pytest.raises(NotFound, match="service nope not found"):
         ids(service="nope")
-
-
-def test_plain_containers_on_networks_arent_listed(manager):
-    manager.put(Task(id="a", spec=TaskSpec(Runtime="attachment")))
-    assert not manager.control.tasks.list(Filters())

@@ -1,71 +1,37 @@
 import asyncio
 from contextlib import aclosing
 from typing import get_args
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
-from msgspec.structs import replace
 
 from sampan.errors import NotFound, Unavailable
+from sampan.swarm import messages
 from sampan.swarm.dispatcher.assignments import Assignments
 from sampan.swarm.dispatcher.liveness import Liveness
 from sampan.swarm.dispatcher.logs import IncompleteLogs, TaskLogs
-from sampan.swarm.dispatcher.report_writer import ReportWriter
 from sampan.swarm.dispatcher.sessions import NodeSession
-from sampan.swarm.messages import (
-    DOWN,
-    Assigned,
-    Barrier,
-    Down,
-    Hello,
-    ManagerAddresses,
-    Myself,
-    TaskLogLine,
-    TaskLogOptions,
-    TaskReport,
-)
+from sampan.swarm.messages import Assigned, Barrier, Hello, TaskLogLine, TaskLogOptions, TaskReport
 from sampan.swarm.model import Node, NodeDescription, NodeStatus, Task, TaskStatus
 from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.interface import Create, OutOfDate, Remove, Update
-from simulation.store import MemoryStore
-from simulation.virtual import NANOS, VirtualClock
-from unit.swarm.agent.fake_node import begin, node, status, task, until, wish
-
-
-def new_store():
-    return MemoryStore(VirtualClock().now_ns)
+from sampan.swarm.store.interface import Create, OutOfDate, Remove
+from simulation.objects import change, make_store, node, task
+from simulation.virtual import NANOS, VirtualClock, until
+from unit.swarm.agent.fake_node import begin
 
 
 def report(task_id, state, at_ns=1, message=""):
-    return TaskReport(
-        task_id=task_id, status=TaskStatus(state=state, timestamp_ns=at_ns, message=message)
-    )
-
-
-# --- barriers -------------------------------------------------------------------------------------
+    status = TaskStatus(state=state, timestamp_ns=at_ns, message=message)
+    return TaskReport(task_id=task_id, status=status)
 
 
 async def test_a_barrier_is_never_ahead_of_the_news_that_it_was_asked_for():
-    class Told:
-        def take_all(self):
-            return Assigned(revision=1, complete=True)
-
-        def take_changes(self):
-            return Assigned(revision=2)
-
-    session = NodeSession(
-        identifier="s",
-        node_id="node1",
-        since_ns=0,
-        period_ns=NANOS,
-        assignments=Told(),
-        clock=VirtualClock(),
-        barriers=True,
-    )
-    async with aclosing(
-        session.stream(Myself(node=node()), ManagerAddresses(addresses=()))
-    ) as stream:
+    told = Mock(take_all=lambda: Assigned(revision=1), take_changes=lambda: Assigned(revision=2))
+    parts = {"identifier": "s", "node_id": "node1", "since_ns": 0, "period_ns": NANOS}
+    session = NodeSession(**parts, assignments=told, clock=VirtualClock(), barriers=True)
+    async with aclosing(session.stream(None, None)) as stream:
         for _ in range(4):
             await anext(stream)
         session.outdated()
@@ -79,73 +45,41 @@ async def test_a_barrier_is_never_ahead_of_the_news_that_it_was_asked_for():
         assert await anext(stream) == Barrier(number=second)
 
 
-# --- assignments ----------------------------------------------------------------------------------
-
-
 async def test_a_node_hears_of_its_own_tasks_and_only_of_changes():
-    store = new_store()
-    pending = replace(task("t3"), status=TaskStatus(state=TaskState.PENDING))
-    await begin(store, task("t1"), replace(task("t2"), node_id="node2"), pending)
+    store = await make_store(task(), task("t2", node_id="node2"), task("t3", TaskState.PENDING))
     told = Assignments("node1", store.tables, NetworkStates(store.tables))
     first = told.take_all()
-    assert first.complete
-    assert [each.id for each in first.tasks] == ["t1"]
+    assert (first.complete, [each.id for each in first.tasks]) == (True, ["t1"])
+    assert messages.DOWN.decode(msgspec.json.encode(first)) == first
     assert told.take_changes() is None
-    await wish(store, "t1", TaskState.SHUTDOWN)
-    changes = told.take_changes()
-    assert [each.desired_state for each in changes.tasks] == [TaskState.SHUTDOWN]
-    own = store.tables.find(Task, "t1")
-    assert own is not None
-    await store.apply(Update(replace(own, status=TaskStatus(state=TaskState.RUNNING))))
+    await change(store, task(), desired_state=TaskState.SHUTDOWN)
+    assert [each.desired_state for each in told.take_changes().tasks] == [TaskState.SHUTDOWN]
+    await change(store, task(), status=TaskStatus(state=TaskState.RUNNING))
     assert told.take_changes() is None
     await store.apply(Remove(store.tables.find(Task, "t1")))
-    changes = told.take_changes()
-    assert changes.removed_tasks == ("t1",)
-
-
-def test_messages_survive_the_wire():
-    message = Assigned(revision=3, complete=True, tasks=(task("t1", Env=["A=1"]),))
-    assert DOWN.decode(msgspec.json.encode(message)) == message
+    assert told.take_changes().removed_tasks == ("t1",)
 
 
 def test_messages_keep_the_kinds_that_released_nodes_know():
-    kinds = " ".join(each.__struct_config__.tag for each in get_args(Down))
+    kinds = " ".join(each.__struct_config__.tag for each in get_args(messages.Down))
     assert kinds == "welcome myself managers assigned logswanted logsunwanted alive barrier goodbye"
 
 
-# --- reports --------------------------------------------------------------------------------------
-
-
-class Unlucky(MemoryStore):
-    """Loses the first races."""
-
-    def __init__(self, losses):
-        super().__init__(VirtualClock().now_ns)
-        self.losses = losses
-        self.transactions = 0
-
-    async def apply(self, *changes):
-        self.transactions += bool(changes)
-        if self.losses and all(isinstance(one, Update) for one in changes):
-            self.losses -= 1
-            raise OutOfDate
-        return await super().apply(*changes)
-
-
 @pytest.mark.parametrize("losses", [0, 1, 5])
-async def test_reports_are_written_together_and_again_after_a_lost_race(losses):
-    store = Unlucky(0)
-    await begin(store, *[task(f"t{number}") for number in range(50)])
-    store.losses, store.transactions = losses, 0
-    writer = ReportWriter(store, VirtualClock())
-    running = asyncio.ensure_future(writer.run())
-    calls = [
-        writer.write("node1", [report(f"t{number}", TaskState.RUNNING)]) for number in range(50)
-    ]
-    await asyncio.gather(*calls)
-    running.cancel()
-    assert all(one.status.state == TaskState.RUNNING for one in store.tables.all(Task))
-    assert losses or store.transactions == 1
+async def test_reports_are_written_together_and_again_after_a_lost_race(world, losses):
+    names, apply, tries = [f"t{number}" for number in range(50)], world.store.apply, []
+    await begin(world.store, *map(task, names))
+
+    async def lose_at_first(*changes):
+        tries.append(changes)
+        if len(tries) <= losses:
+            raise OutOfDate
+        return await apply(*changes)
+
+    world.store.apply, writer = lose_at_first, world.managers[0].dispatcher._reports
+    await asyncio.gather(*(writer.write("node1", [report(n, TaskState.RUNNING)]) for n in names))
+    assert set(map(world.state, names)) == {TaskState.RUNNING}
+    assert losses or len(tries) == 1
 
 
 @pytest.mark.parametrize(
@@ -159,18 +93,11 @@ async def test_reports_are_written_together_and_again_after_a_lost_race(losses):
     ],
     ids=["a step back", "another node's", "removed", "older", "a manager's"],
 )
-async def test_what_is_no_news_is_dropped(node_id, sent):
-    store = new_store()
+async def test_what_is_no_news_is_dropped(world, node_id, sent):
     running = TaskStatus(state=TaskState.RUNNING, timestamp_ns=5)
-    await begin(store, replace(task("t1"), status=running))
-    writer = ReportWriter(store, VirtualClock())
-    work = asyncio.ensure_future(writer.run())
-    await writer.write(node_id, [sent])
-    work.cancel()
-    assert status(store, "t1") == running
-
-
-# --- sessions -------------------------------------------------------------------------------------
+    await begin(world.store, task(status=running))
+    await world.managers[0].dispatcher._reports.write(node_id, [sent])
+    assert world.task("t1").status == running
 
 
 async def test_a_stranger_and_an_old_session_are_refused(world):
@@ -199,40 +126,25 @@ async def test_a_manager_whose_replica_is_behind_waits_before_it_says_what_to_ru
     await store.apply(Create(task("t1")), Create(task("t2")))
     await store.apply(Create(task("t3")))
     await first
-    messages = [await anext(stream) for _ in range(3)]
-    assert len(messages[-1].tasks) == 3
+    *_, assigned = [await anext(stream) for _ in range(3)]
+    assert len(assigned.tasks) == 3
     await stream.aclose()
 
 
-class Claims:
-    def __init__(self, claims):
-        self.now = claims
-
-    async def claims(self):
-        if self.now is None:
-            await asyncio.sleep(3600)
-        return self.now
-
-
 async def test_the_leader_declares_down_what_nobody_has_in_session():
-    store, clock = new_store(), VirtualClock()
+    clock = VirtualClock()
     ready = NodeStatus(state=NodeState.READY, since_ns=clock.now_ns())
-    await begin(store, *[replace(node(f"n{number}"), status=ready) for number in range(3)])
-    here = Claims({"n0": ready.since_ns, "n1": ready.since_ns - 1})
-    work = asyncio.ensure_future(Liveness(store, clock, lambda: [here, Claims(None)]).run())
+    store = await make_store(*(node(f"n{number}", status=ready) for number in range(3)))
+    here = Mock(claims=AsyncMock(return_value={"n0": ready.since_ns, "n1": ready.since_ns - 1}))
+    silent = Mock(claims=asyncio.Event().wait)
+    work = asyncio.ensure_future(Liveness(store, clock, lambda: [here, silent]).run())
 
-    def state(node_id: str) -> NodeState:
-        found = store.tables.find(Node, node_id)
-        return found.status.state
+    def list_down():
+        return [each.id for each in store.tables.all(Node) if each.status.state == NodeState.DOWN]
 
-    await asyncio.sleep(14)
-    assert state("n1") == state("n2") == NodeState.READY
-    await until(lambda: state("n1") == state("n2") == NodeState.DOWN, 30)
-    assert state("n0") == NodeState.READY
+    assert 14 < await until(list_down) < 44
+    assert list_down() == ["n1", "n2"]
     work.cancel()
-
-
-# --- logs -----------------------------------------------------------------------------------------
 
 
 def line(task_id, text):
@@ -244,32 +156,15 @@ def read_logs(world, *others, follow=False):
     return logs.read(world.store.tables.all(Task), TaskLogOptions(follow=follow), later=bool)
 
 
-async def test_logs_come_from_the_node_and_end(world):
-    await world.run("t1", "t2")
-    world.machine.log = {
-        "t1": [line("t1", f"{number}\n") for number in range(3000)],
-        "t2": [line("t2", "x")],
-    }
-    found = [one async for batch in read_logs(world) for one in batch]
-    own = [one.data for one in found if one.task_id == "t1"]
-    assert own == [one.data for one in world.machine.log["t1"]]
-    assert len(found) == 3001
-
-
-async def test_an_old_task_whose_container_was_pruned_has_no_log_and_spoils_no_others(world):
-    await world.run("t1", "t2")
-    world.machine.log = {"t1": None, "t2": [line("t2", "x")]}
-    found = [one async for batch in read_logs(world) for one in batch]
-    assert [one.data for one in found] == [b"x"]
-
-
-async def test_a_long_log_takes_few_round_trips_and_no_pauses(world):
-    await world.run("t1")
-    world.machine.log = {"t1": [line("t1", f"{number}\n") for number in range(30_000)]}
-    begun_ns = world.managers[0].dispatcher._clock.now_ns()
-    batches = [batch async for batch in read_logs(world)]
-    assert sum(map(len, batches)) == 30_000
-    assert world.managers[0].dispatcher._clock.now_ns() - begun_ns < NANOS // 10
+async def test_logs_come_from_the_node_in_order_with_few_round_trips_and_no_pauses(world):
+    await world.run("t1", "t2", "pruned")
+    many = [line("t1", f"{number}\n") for number in range(30_000)]
+    world.machine.log = {"t1": many, "t2": [line("t2", "x")], "pruned": None}
+    dead = Mock(read=Mock(side_effect=Unavailable("no answer")))  # another manager
+    async with asyncio.timeout(0.1):  # virtual
+        found = [one async for batch in read_logs(world, dead) for one in batch]
+    assert [one for one in found if one.task_id == "t1"] == many
+    assert len(found) == len(many) + 1
 
 
 async def test_following_goes_on_with_later_tasks_until_the_reader_goes(world):
@@ -284,20 +179,9 @@ async def test_following_goes_on_with_later_tasks_until_the_reader_goes(world):
 
 
 async def test_a_node_that_cannot_be_asked_is_told_of_at_the_end(world):
-    await begin(world.store, replace(task("t1"), status=TaskStatus(state=TaskState.RUNNING)))
+    await begin(world.store, task(state=TaskState.RUNNING))
     with pytest.raises(IncompleteLogs, match="node node1 is not available"):
         await anext(read_logs(world))
-
-
-async def test_a_dead_manager_keeps_nobody_from_the_logs_of_other_managers_nodes(world):
-    class Dead:
-        def read(self, *_):
-            raise Unavailable("no answer")
-
-    await world.run("t1")
-    world.machine.log = {"t1": [line("t1", "x")]}
-    batches = read_logs(world, Dead())
-    assert [one.data async for batch in batches for one in batch] == [b"x"]
 
 
 async def test_a_reader_that_stops_holds_few_lines_no_commits_and_no_other_reader(world):

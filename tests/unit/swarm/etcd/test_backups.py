@@ -6,20 +6,14 @@ import pytest
 
 from sampan.errors import NotFound, Unsupported
 from sampan.swarm.etcd.backups import restore
-from sampan.swarm.etcd.process import MemberSettings
+from unit.swarm.etcd.test_process import settings
 
 
 @pytest.fixture
 def member(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path / "bin"))
     (tmp_path / "bin").mkdir()
-    return MemberSettings(
-        name="n1",
-        data_dir=tmp_path / "etcd",
-        client_port=1,
-        peer_listen="0.0.0.0:2",
-        peer_advertise="192.0.2.1:2",
-    )
+    return settings(tmp_path / "etcd")
 
 
 def install(folder, name):
@@ -36,7 +30,7 @@ def test_etcdutl_is_preferred(tmp_path, member):
     install(tmp_path, "etcdutl")
     assert asyncio.run(restore(tmp_path, member)) == tmp_path / "1.snap"
     said = (tmp_path / "said").read_text()
-    assert said.startswith(f"etcdutl snapshot restore {tmp_path}/1.snap --name n1 ")
+    assert said.startswith(f"etcdutl snapshot restore {tmp_path}/1.snap --name n ")
 
 
 def test_without_either_the_package_is_named(tmp_path, member):

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from sampan.swarm.etcd.client import (
     EtcdClient,
@@ -17,26 +18,19 @@ from sampan.swarm.etcd.client import (
 def ask(answer, *, status=200, stream=False):
     """What a client makes of `answer`."""
 
-    async def main():
-        async def handle(request):
-            return web.Response(body=answer, status=status)
+    async def handle(request):
+        return web.Response(body=answer, status=status)
 
-        app = web.Application()
-        app.router.add_post("/v3/x", handle)
-        runner = web.AppRunner(app)
-        await runner.setup()
-        site = web.TCPSite(runner, "127.0.0.1", 0)
-        await site.start()
-        port = site._server.sockets[0].getsockname()[1]
-        client = EtcdClient([f"http://127.0.0.1:{port}"])
-        try:
-            if not stream:
-                return await client.call("/v3/x")
-            async with client.stream("/v3/x", {}) as answers:
-                return [one async for one in answers]
-        finally:
-            await client.close()
-            await runner.cleanup()
+    async def main():
+        async with RawTestServer(handle) as server:
+            client = EtcdClient([f"http://127.0.0.1:{server.port}"])
+            try:
+                if not stream:
+                    return await client.call("/v3/x")
+                async with client.stream("/v3/x", {}) as answers:
+                    return [one async for one in answers]
+            finally:
+                await client.close()
 
     return asyncio.run(main())
 

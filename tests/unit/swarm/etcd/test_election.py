@@ -16,9 +16,6 @@ class FakeEtcd:
         self.holder = None  # value and lease
         self.revision = 1
 
-    def client(self):
-        return FakeClient(self)
-
     def expire(self):
         self.ends = {lease: end for lease, end in self.ends.items() if end > self.now}
         if self.holder and self.holder[1] not in self.ends:
@@ -78,7 +75,7 @@ class FakeClient:
 class Two:
     def __init__(self):
         self.etcd = FakeEtcd()
-        self.clients = self.etcd.client(), self.etcd.client()
+        self.clients = FakeClient(self.etcd), FakeClient(self.etcd)
         self.first, self.second = (
             Election(client, name, "/x/", lambda: self.etcd.now)
             for client, name in zip(self.clients, ("one", "two"), strict=True)
@@ -154,27 +151,21 @@ def test_a_lease_that_is_gone_is_replaced(two):
 
 def test_an_earlier_life_does_not_lead(two):
     assert two.ask(two.first)
-    again = Election(two.etcd.client(), "one", "/x/", lambda: two.etcd.now)
+    again = Election(FakeClient(two.etcd), "one", "/x/", lambda: two.etcd.now)
     status = asyncio.run(again.status())
     assert (status.leads, status.leader) == (False, "")
     two.etcd.now += TTL_S
     assert two.ask(again)
 
 
-def test_who_hands_over_stands_back_for_another(two):
+@pytest.mark.parametrize("has_successor", [True, False])
+def test_who_hands_over_stands_back_for_another_and_else_leads_again(two, has_successor):
     assert two.ask(two.first)
     asyncio.run(two.first.hand_over("two"))
     assert not two.ask(two.first)
-    assert two.ask(two.second)
+    assert not has_successor or two.ask(two.second)
     two.etcd.now += STAND_BACK_S
-    assert not two.ask(two.first)
-
-
-def test_who_hands_over_to_nobody_leads_again(two):
-    assert two.ask(two.first)
-    asyncio.run(two.first.hand_over("two"))
-    two.etcd.now += STAND_BACK_S
-    assert two.ask(two.first)
+    assert two.ask(two.first) is not has_successor
 
 
 def test_only_the_last_manager_may_not_go(two):

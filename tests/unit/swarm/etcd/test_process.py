@@ -12,20 +12,12 @@ from sampan.swarm.etcd.process import (
     NodeTlsFiles,
     make_arguments,
 )
-from unit.swarm.agent.fake_node import until
+from simulation.virtual import until
 
 
-def settings(**changes):
-    return MemberSettings(
-        **{
-            "name": "n",
-            "data_dir": Path("/d"),
-            "client_port": 1,
-            "peer_listen": "0.0.0.0:2",
-            "peer_advertise": "192.0.2.1:2",
-            **changes,
-        }
-    )
+def settings(data_dir=Path("/d"), **more):
+    peer = {"peer_listen": "0.0.0.0:2", "peer_advertise": "192.0.2.1:2"}
+    return MemberSettings(name="n", data_dir=data_dir, client_port=1, **peer, **more)
 
 
 def test_clients_are_served_on_loopback_alone():

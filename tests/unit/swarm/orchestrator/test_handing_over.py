@@ -1,81 +1,75 @@
 """Tasks whose volumes go with them: the old one runs until the new one is ready, never both."""
 
-from sampan.swarm.model import Node, Volume, VolumeCopy, generate_id
+from asyncio import sleep
+
+from sampan.swarm.model import Volume, VolumeCopy
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create
 from simulation.agents import Behaviour
-from simulation.swarm import spec, with_moving_volume
+from simulation.objects import moving
+from simulation.virtual import until
 
 
-async def begin(swarm, *, nodes=2, mode="yes"):
-    """A service of one task; its id, the task, and the other nodes."""
-    found = await swarm.add_nodes(nodes)
-    service_id = await swarm.start(with_moving_volume(spec(), mode), 1)
-    (task,) = swarm.running_tasks(service_id)
-    return service_id, task, [each for each in found if each != task.node_id]
+async def begin(swarm, nodes=2, move="yes"):
+    """Return a service of one task, the task, and the other nodes."""
+    web = await swarm.start(nodes, Mounts=moving(move=move))
+    (task,) = web.running
+    return web, task, [each for each in swarm.nodes if each != task.node_id]
 
 
 async def test_a_task_runs_on_its_drained_node_until_the_next_has_its_data(swarm):
-    service_id, first, (other,) = await begin(swarm)
-    swarm.agents.behave = lambda _: Behaviour(prepares_s=600)  # a large volume
+    web, first, others = await begin(swarm)
+    swarm.behave(prepares_s=600)  # a large volume
     await swarm.change_node(first.node_id, Availability="drain")
-    await swarm.pass_s(599)
-    assert [task.id for task in swarm.running_tasks(service_id)] == [first.id]
-    await swarm.until(lambda: first not in swarm.running_tasks(service_id))
-    await swarm.until_running(service_id, 1)
-    assert swarm.running_tasks(service_id)[0].node_id == other
+    await sleep(599)
+    assert [task.id for task in web.running] == [first.id]
+    await until(lambda: list(web.loads) == others)
 
 
 async def test_the_next_one_waits_however_long_the_old_one_takes_to_stop(swarm):
-    service_id, first, _ = await begin(swarm)
-    swarm.agents.behave = lambda _: Behaviour(stops_s=300)
+    web, first, _ = await begin(swarm)
+    swarm.behave(stops_s=300)
     await swarm.change_node(first.node_id, Availability="drain")
-    await swarm.pass_s(299)
-    assert swarm.tasks(service_id, TaskState.STARTING) == []
-    await swarm.until_running(service_id, 1)
+    await sleep(299)
+    assert web.tasks(TaskState.STARTING) == []
+    await web.until_running(1)
 
 
 async def test_an_update_leaves_the_task_where_its_volume_is(swarm):
-    service_id, first, _ = await begin(swarm, nodes=4)
+    web, first, _ = await begin(swarm, nodes=4)
     for number in range(3):
-        await swarm.update(service_id, with_moving_volume(spec(image=f"image-{number}")))
-        await swarm.until(lambda: swarm.status(service_id) == "completed")
-    (task,) = swarm.running_tasks(service_id)
-    assert (task.node_id, task.spec.ContainerSpec.Image) == (first.node_id, "image-2")
+        await web.roll(image=f"image-{number}")
+    assert (web.loads, web.images) == ({first.node_id: 1}, {"image-2": 1})
 
 
 async def test_an_update_that_cannot_get_ready_leaves_the_old_task_running(swarm):
-    service_id, first, _ = await begin(swarm)
+    web, first, _ = await begin(swarm)
     swarm.agents.behave = lambda task: Behaviour(rejected=task.id != first.id)
-    await swarm.update(service_id, with_moving_volume(spec(image="missing")))
-    await swarm.until(lambda: swarm.status(service_id) == "paused")
-    await swarm.pass_s(60)
-    assert [task.id for task in swarm.running_tasks(service_id)] == [first.id]
+    await web.update(image="missing")
+    await web.until_status("paused")
+    await sleep(60)
+    assert [task.id for task in web.running] == [first.id]
 
 
 async def test_a_task_waits_for_the_node_that_has_its_volume(swarm):
-    service_id, first, _ = await begin(swarm)
-    name = swarm.tables.find(Node, first.node_id).description.hostname
+    web, first, _ = await begin(swarm)
+    name = swarm.node(first.node_id).description.hostname
     await swarm.node_state(first.node_id, NodeState.DOWN)
-    await swarm.pass_s(300)
-    (task,) = swarm.wanted_tasks(service_id)
+    await sleep(300)
+    (task,) = web.wanted
     why = f"volume data-1 is on node {name}, which is down"
     assert (task.status.state, task.status.err) == (TaskState.PENDING, why)
     await swarm.node_state(first.node_id, NodeState.READY)
-    await swarm.until_running(service_id, 1)
-    assert swarm.running_tasks(service_id)[0].node_id == first.node_id
+    await until(lambda: web.loads == {first.node_id: 1})
 
 
 async def test_force_goes_on_with_the_newest_copy(swarm):
-    service_id, first, others = await begin(swarm, nodes=4, mode="force")
+    web, first, others = await begin(swarm, nodes=4, move="force")
     await swarm.node_state(first.node_id, NodeState.DOWN)
-    await swarm.pass_s(30)
-    (task,) = swarm.wanted_tasks(service_id)
+    await sleep(30)
+    (task,) = web.wanted
     assert task.status.err.endswith("which is down, and no other node has a copy")
-    copies = {
-        node: VolumeCopy(mark=str(age), taken_ns=age) for age, node in enumerate(others, start=1)
-    }
-    volume = Volume(id=generate_id(), name="data-1", node_id=first.node_id, copies=copies)
+    copies = {node: VolumeCopy(mark=str(age), taken_ns=age) for age, node in enumerate(others, 1)}
+    volume = Volume(id="v", name="data-1", node_id=first.node_id, copies=copies)
     await swarm.store.apply(Create(volume))
-    await swarm.until_running(service_id, 1)
-    assert swarm.running_tasks(service_id)[0].node_id == others[-1]
+    await until(lambda: web.loads == {others[-1]: 1})

@@ -1,32 +1,25 @@
-from sampan.swarm.model import Task, TaskStatus
+from asyncio import sleep
+
 from sampan.swarm.orchestrator.replicated import list_free_slots, split_surplus
 from sampan.swarm.states import TaskState
-from sampan.wire.services import TaskRestart, TaskSpec
-from simulation.agents import Behaviour
-from simulation.swarm import spec
+from simulation.objects import task
+from simulation.virtual import until
 
 
-def _slot(slot, node_id, state=TaskState.RUNNING):
-    status = TaskStatus(state=state)
-    return [Task(id=f"t{slot}", slot=slot, node_id=node_id, spec=TaskSpec(), status=status)]
-
-
-def _numbers(slots):
-    return sorted(slot[0].slot for slot in slots)
+def split(count, *places):
+    """Return the numbers of the kept and the surplus slots, of tasks by (node, state)."""
+    slots = [[task(f"t{n}", state, slot=n, node_id=at)] for n, (at, state) in enumerate(places, 1)]
+    return [sorted(slot[0].slot for slot in part) for part in split_surplus(slots, count)]
 
 
 def test_the_surplus_leaves_an_even_spread():
-    slots = [_slot(1, "a"), _slot(2, "a"), _slot(3, "a"), _slot(4, "b"), _slot(5, "c")]
-    kept, surplus = split_surplus(slots, 3)
-    assert (_numbers(kept), _numbers(surplus)) == ([1, 4, 5], [2, 3])
+    assert split(3, *((node, TaskState.RUNNING) for node in "aaabc")) == [[1, 4, 5], [2, 3]]
 
 
 def test_what_does_not_run_goes_first_and_before_it_what_has_no_node():
-    pending = _slot(1, "", TaskState.PENDING)
-    starting = _slot(2, "a", TaskState.STARTING)
-    slots = [pending, starting, _slot(3, "a"), _slot(4, "b")]
-    assert _numbers(split_surplus(slots, 3)[1]) == [1]
-    assert _numbers(split_surplus(slots, 2)[1]) == [1, 2]
+    running = [(node, TaskState.RUNNING) for node in "ab"]
+    places = ("", TaskState.PENDING), ("a", TaskState.STARTING), *running
+    assert [split(count, *places)[1] for count in (3, 2)] == [[1], [1, 2]]
 
 
 def test_the_lowest_numbers_are_taken():
@@ -34,48 +27,38 @@ def test_the_lowest_numbers_are_taken():
     assert list(list_free_slots({}, -1)) == []
 
 
-async def test_scaling_up_and_down_and_to_nothing(swarm):
-    await swarm.add_nodes(3)
-    service_id = await swarm.start(spec(replicas=1), 1)
-    await swarm.scale(service_id, 50)
-    await swarm.until_running(service_id, 50)
-    loads = [len(swarm.tables.tasks_on(n.id)) for n in swarm.tables._by_id["node"].values()]
-    assert max(loads) - min(loads) <= 1
-    await swarm.scale(service_id, 4)
-    await swarm.until(lambda: len(swarm.tasks(service_id)) == 4)
-    await swarm.scale(service_id, 0)
-    await swarm.until(lambda: not swarm.tasks(service_id))
+async def test_scaling_up_in_a_moment_and_down_and_to_nothing(swarm):
+    web = await swarm.start(nodes=3)
+    took = await web.scale(50)
+    assert sorted(web.loads.values()) == [16, 17, 17]
+    assert round(await web.scale(250), 3) == round(took, 3) < 1  # agents need half a second
+    await web.scale(4)
+    await until(lambda: len(web.tasks()) == 4)
+    await web.scale(0)
+    await until(lambda: not web.tasks())
 
 
 async def test_a_slot_taken_again_waits_until_its_old_task_is_down(swarm):
-    await swarm.add_nodes(1)
-    swarm.agents.behave = lambda task: Behaviour(stops_s=8)
-    service_id = await swarm.start(spec(replicas=2), 2)
-    await swarm.scale(service_id, 1)
-    await swarm.pass_s(1)
-    await swarm.scale(service_id, 2)
-    took = await swarm.until_running(service_id, 2)
-    assert 6.5 < took < 9
-    assert {task.slot for task in swarm.running_tasks(service_id)} == {1, 2}
+    swarm.behave(stops_s=8)
+    web = await swarm.start(nodes=1, replicas=2)
+    await web.update(replicas=1)
+    await sleep(1)
+    assert 6.5 < await web.scale(2) < 9
+    assert {task.slot for task in web.running} == {1, 2}
 
 
 async def test_a_slot_at_rest_counts_as_a_replica(swarm):
-    await swarm.add_nodes(1)
-    ends = {"runs_for_s": 1, "ends": TaskState.COMPLETE}
-    swarm.agents.behave = lambda task: Behaviour(**ends)
-    template = {"RestartPolicy": TaskRestart(Condition="on-failure")}
-    service_id = await swarm.create(spec(replicas=2, template=template))
-    await swarm.pass_s(10)
+    swarm.behave(runs_for_s=1, ends=TaskState.COMPLETE)
+    web = await swarm.create(nodes=1, replicas=2, RestartPolicy={"Condition": "on-failure"})
+    await sleep(10)
     await swarm.new_leader()
-    await swarm.pass_s(10)
-    states = [task.status.state for task in swarm.tasks(service_id)]
-    assert states == [TaskState.COMPLETE] * 2
+    await sleep(10)
+    assert [task.status.state for task in web.tasks()] == [TaskState.COMPLETE] * 2
 
 
 async def test_a_removed_service_takes_its_tasks_along_once_they_are_down(swarm):
-    await swarm.add_nodes(2)
-    service_id = await swarm.start(spec(replicas=3), 3)
-    await swarm.remove(service_id)
-    await swarm.pass_s(0.2)
-    assert {t.desired_state for t in swarm.tasks(service_id)} == {TaskState.REMOVE}
-    await swarm.until(lambda: not swarm.tasks(service_id))
+    web = await swarm.start(nodes=2, replicas=3)
+    await web.remove()
+    await sleep(0.2)
+    assert {task.desired_state for task in web.tasks()} == {TaskState.REMOVE}
+    await until(lambda: not web.tasks())

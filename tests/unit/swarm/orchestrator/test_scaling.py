@@ -1,12 +1,13 @@
 """Services that scale by themselves: decisions, and the loop around them in virtual time."""
 
+from asyncio import sleep
 from random import Random
 
-import msgspec
 import pytest
+from msgspec.structs import replace
 
 from sampan.lib.concurrency.clock import NANOS
-from sampan.swarm.model import ScalingStatus, Service
+from sampan.swarm.model import ScalingStatus
 from sampan.swarm.orchestrator.autoscaler import Autoscaler, describe_loads
 from sampan.swarm.orchestrator.policies import get_replicas
 from sampan.swarm.orchestrator.scaling import (
@@ -18,8 +19,8 @@ from sampan.swarm.orchestrator.scaling import (
     describe_load,
 )
 from sampan.swarm.service_labels import keep_scaled_replicas, set_replicas
-from sampan.swarm.store.interface import Update
-from simulation.swarm import spec
+from simulation.objects import change, spec
+from unit.swarm.control.conftest import Manager
 
 WISH = Scaling(least=2, most=10, cpu=50, calm_ns=300 * NANOS)
 LABELS = {
@@ -48,67 +49,62 @@ def test_how_many_a_load_needs(count, loads, wanted):
 
 def test_of_two_aims_the_one_that_needs_more_counts_and_is_told():
     wish = Scaling(least=1, most=10, cpu=50, calm_ns=60 * NANOS, requests=20)
-    count, status = decide_replicas(
-        wish, 2, {CPU: [60, 60], REQUESTS: [30, 50]}, ScalingStatus(), 40 * NANOS
-    )
+    busy = {CPU: [60, 60], REQUESTS: [30, 50]}
+    count, status = decide_replicas(wish, 2, busy, ScalingStatus(), 40 * NANOS)
     assert (count, status.before, status.after) == (4, 2, 4)
     assert status.reason == "40 connections/s for each task, 20 aimed at"
     calm = {CPU: [5] * 4, REQUESTS: [9] * 4}
     count, status = decide_replicas(wish, 4, calm, status, 80 * NANOS)
     assert (count, status.after) == (4, 4)
     count, status = decide_replicas(wish, 4, calm, status, 140 * NANOS)
-    assert (count, status.reason) == (
-        2,
-        "fewer would have done for 60 s; 9 connections/s for each task, 20 aimed at",
-    )
+    why = "fewer would have done for 60 s; 9 connections/s for each task, 20 aimed at"
+    assert (count, status.reason) == (2, why)
+
+
+def list_changes(count, seconds, measure):
+    """Return (second, replicas) for each change, with loads that are measured every 15 seconds."""
+    status, found = ScalingStatus(), []
+    for second in range(0, seconds, 15):
+        before, loads = count, {CPU: [measure(second, count) for _ in range(count)]}
+        count, status = decide_replicas(WISH, count, loads, status, second * NANOS)
+        found += [(second, count)] if count != before else []
+    return found
 
 
 def test_more_at_once_fewer_after_the_calm_time():
-    count, status, history = 2, ScalingStatus(), []
-    for second in range(0, 1200, 15):
-        load = 400 if 60 <= second < 300 else 80  # of all tasks together
-        before = count
-        count, status = decide_replicas(
-            WISH, count, {CPU: [load // count] * count}, status, second * NANOS
-        )
-        if count != before:
-            history.append((second, count))
-    assert history == [(60, 4), (90, 8), (600, 2)]
+    found = list_changes(
+        2, 1200, lambda second, count: (400 if 60 <= second < 300 else 80) // count
+    )
+    assert found == [(60, 4), (90, 8), (600, 2)]
 
 
 def test_a_load_that_goes_up_and_down_moves_little():
-    random, count, status, changes = Random(3), 4, ScalingStatus(), 0
-    for second in range(0, 7200, 15):
-        loads = [random.randrange(25, 75) for _ in range(count)]
-        before = count
-        count, status = decide_replicas(WISH, count, {CPU: loads}, status, second * NANOS)
-        changes += count != before
-        assert 2 <= count <= 10
-    assert changes <= 24
+    random = Random(3)
+    found = list_changes(4, 7200, lambda *_: random.randrange(25, 75))
+    assert len(found) <= 24
+    assert all(2 <= count <= 10 for _, count in found)
+
+
+async def report_load(swarm, tasks, cpu):
+    for task in tasks:
+        await change(swarm.store, task, status=replace(task.status, cpu=cpu))
 
 
 async def test_it_follows_the_load_and_survives_its_leader(swarm):
-    async def load(swarm, service_id, cpu):
-        for task in swarm.running_tasks(service_id):
-            status = msgspec.structs.replace(task.status, cpu=cpu)
-            await swarm.store.apply(Update(msgspec.structs.replace(task, status=status)))
-
-    await swarm.add_nodes(2)
-    service_id = await swarm.start(spec(replicas=1, Labels=LABELS), 2)
-    assert all(task.metered for task in swarm.running_tasks(service_id))
-    await swarm.pass_s(40)
-    await load(swarm, service_id, 100)
-    await swarm.until_running(service_id, 4)
-    await load(swarm, service_id, 10)
-    shown = describe_loads(swarm.service(service_id), swarm.tables)
+    web = await swarm.start(nodes=2, running=2, Labels=LABELS)
+    assert all(task.metered for task in web.running)
+    await sleep(40)
+    await report_load(swarm, web.running, 100)
+    await web.until_running(4)
+    await report_load(swarm, web.running, 10)
+    shown = describe_loads(web.record, swarm.tables)
     assert shown == "10% of a processor for each task, 50 aimed at"
-    await swarm.pass_s(200)
+    await sleep(200)
     await swarm.new_leader()
-    await swarm.pass_s(90)
-    assert len(swarm.running_tasks(service_id)) == 4
-    await swarm.pass_s(90)  # five minutes in all
-    assert len(swarm.running_tasks(service_id)) == 2
-    assert swarm.status(service_id) == ""
+    await sleep(90)
+    assert len(web.running) == 4
+    await sleep(90)  # five minutes in all
+    assert (len(web.running), web.status) == (2, "")
 
 
 def test_what_clients_send_back_does_not_count():
@@ -118,35 +114,23 @@ def test_what_clients_send_back_does_not_count():
     assert get_replicas(keep_scaled_replicas(spec(replicas=9), old)) == 9
 
 
-def test_updates_say_that_the_number_stays(manager_with_service):
-    manager, version = manager_with_service
-    wanted = spec(replicas=9, Labels=LABELS)
-    answer = manager.do(manager.control.services.update("web", version, wanted))
+def test_updates_say_that_the_number_stays():
+    manager = Manager()
+    manager.service(Labels=LABELS)
+    answer = manager.update(Mode={"Replicated": {"Replicas": 9}}, Labels=LABELS)
     assert answer.Warnings == ["service web scales by itself: its number of replicas stays 2"]
-    assert get_replicas(manager.store.tables.all(Service)[0].spec) == 2
+    assert get_replicas(manager.web.spec) == 2
     assert manager.control.services.inspect("web").Load == "not yet measured for all tasks"
 
 
-@pytest.fixture
-def manager_with_service():
-    from unit.swarm.control.conftest import Manager
-
-    made = Manager()
-    made.do(made.control.services.create(spec(replicas=1, Labels=LABELS)))
-    return made, made.control.services.inspect("web").Version.Index
-
-
 async def test_reports_of_loads_cost_one_look_each_and_no_more_later(swarm):
-    await swarm.add_nodes(1)
-    service_id = await swarm.start(spec(replicas=2, Labels=LABELS), 2)
+    web = await swarm.start(nodes=1, replicas=2, Labels=LABELS)
     for number in range(60):  # not at the same moment of each period
-        [task, _] = swarm.running_tasks(service_id)
-        status = msgspec.structs.replace(task.status, cpu=45 + number % 2 * 10)
-        await swarm.store.apply(Update(msgspec.structs.replace(task, status=status)))
-        await swarm.pass_s(0.7)
+        await report_load(swarm, web.running[:1], 45 + number % 2 * 10)
+        await sleep(0.7)
     scaler = next(part for part in swarm.parts if isinstance(part, Autoscaler))
     before = scaler.planned
-    await swarm.pass_s(600)
+    await sleep(600)
     assert scaler.planned - before <= 45
 
 

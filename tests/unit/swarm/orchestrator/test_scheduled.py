@@ -1,8 +1,8 @@
 """Jobs with a schedule, in virtual time (which begins at 08:00 UTC)."""
 
+from asyncio import sleep
 from collections import Counter, defaultdict
 
-import msgspec
 import pytest
 
 from sampan.errors import InvalidArgument
@@ -10,57 +10,50 @@ from sampan.swarm import service_labels
 from sampan.swarm.control.services import start_job, update_job
 from sampan.swarm.model import JobStatus
 from sampan.swarm.states import TaskState
-from sampan.swarm.store.interface import Update
-from sampan.wire.services import ReplicatedJobMode, ServiceMode, TaskRestart
 from simulation.agents import Behaviour
-from simulation.swarm import spec
+from simulation.objects import change, job, spec
 
 HOUR_S = 3600
 
 
-def job(schedule="0 * * * *", overlap="skip", **parts):
-    mode = ServiceMode(ReplicatedJob=ReplicatedJobMode(MaxConcurrent=1, TotalCompletions=1))
+def scheduled(schedule="0 * * * *", overlap="skip", **parts):
     labels = {"org.sampan.schedule": schedule, "org.sampan.schedule.overlap": overlap}
-    return spec(Mode=mode, Labels=labels, **parts)
+    return spec(Mode=job(), Labels=labels, **parts)
 
 
-async def begin(swarm, wanted):
-    """As the API writes it."""
-    service_id = await swarm.create(spec(replicas=0))
-    service = swarm.service(service_id)
-    status = start_job(wanted, swarm.clock.now_ns())
-    await swarm.store.apply(Update(msgspec.structs.replace(service, spec=wanted, job=status)))
-    return service_id
+async def begin(swarm, nodes=1, lasts_s=5, **parts):
+    """Create the job as the API writes it."""
+    swarm.behave(runs_for_s=lasts_s, ends=TaskState.COMPLETE)
+    web, wanted = await swarm.create(nodes, replicas=0), scheduled(**parts)
+    await change(swarm.store, web.record, spec=wanted, job=start_job(wanted, swarm.clock.now_ns()))
+    return web
 
 
-def lasting(seconds):
-    return lambda task: Behaviour(runs_for_s=seconds, ends=TaskState.COMPLETE)
+def attempts(web):
+    return Counter(task.job_iteration for task in web.tasks())
 
 
-async def test_it_runs_each_time_and_keeps_a_history(swarm):
-    await swarm.add_nodes(2)
-    swarm.agents.behave = lasting(5)
-    service_id = await begin(swarm, job())
-    await swarm.pass_s(HOUR_S - 10)
-    assert not swarm.tasks(service_id)
-    await swarm.pass_s(60)
-    assert [task.job_iteration for task in swarm.tasks(service_id)] == [1]
-    await swarm.pass_s(8 * HOUR_S)
-    done = swarm.tasks(service_id, TaskState.COMPLETE)
-    assert [task.job_iteration for task in done] == [5, 6, 7, 8, 9]
+@pytest.mark.parametrize(("limit", "first_kept"), [(None, 5), (-1, 1)])
+async def test_it_runs_each_time_and_keeps_a_history(swarm, limit, first_kept):
+    await swarm.keep_history(limit)
+    web = await begin(swarm, nodes=2)
+    await sleep(HOUR_S - 10)
+    assert not web.tasks()
+    await sleep(60)
+    assert attempts(web) == {1: 1}
+    await sleep(8 * HOUR_S)
+    assert [t.job_iteration for t in web.tasks(TaskState.COMPLETE)] == [*range(first_kept, 10)]
 
 
 async def test_what_was_due_without_a_leader_runs_once(swarm):
-    await swarm.add_nodes(1)
-    swarm.agents.behave = lasting(5)
-    service_id = await begin(swarm, job())
-    swarm._leader.cancel()
-    await swarm.pass_s(3.5 * HOUR_S)
+    web = await begin(swarm)
+    swarm.end_leader()
+    await sleep(3.5 * HOUR_S)
     await swarm.new_leader()
-    await swarm.pass_s(60)
-    assert swarm.service(service_id).job.iteration == 1
-    await swarm.pass_s(0.5 * HOUR_S)
-    assert swarm.service(service_id).job.iteration == 2
+    await sleep(60)
+    assert web.record.job.iteration == 1
+    await sleep(0.5 * HOUR_S)
+    assert web.record.job.iteration == 2
 
 
 @pytest.mark.parametrize(
@@ -72,86 +65,55 @@ async def test_what_was_due_without_a_leader_runs_once(swarm):
     ],
 )
 async def test_a_run_that_still_goes_on(swarm, overlap, states):
-    await swarm.add_nodes(1)
-    swarm.agents.behave = lasting(1.5 * HOUR_S)
-    service_id = await begin(swarm, job(overlap=overlap))
-    await swarm.pass_s(4.75 * HOUR_S)
-    assert [task.status.state.word for task in swarm.tasks(service_id)] == states
-    status = swarm.service(service_id).job
+    web = await begin(swarm, lasts_s=1.5 * HOUR_S, overlap=overlap)
+    await sleep(4.75 * HOUR_S)
+    assert [task.status.state.word for task in web.tasks()] == states
+    status = web.record.job
     assert (status.iteration, bool(status.skipped_ns)) == (len(states), overlap == "skip")
 
 
 def test_updates_wait_for_their_time_unless_they_are_forced():
-    first = start_job(job(), 5)
+    first = start_job(old := scheduled(), 5)
     assert (first.last_execution_ns, first.considered_ns) == (0, 5)
-    assert update_job(first, job(), job(image="other"), 9) == first
-    assert update_job(first, job(), job("0 4 * * *"), 9).considered_ns == 9
-    forced = job(template={"ForceUpdate": 1})
-    assert update_job(first, job(), forced, 9).iteration == 1
-
-
-def failing(task):
-    return Behaviour(runs_for_s=5, ends=TaskState.FAILED)
-
-
-def attempts(swarm, service_id):
-    return Counter(task.job_iteration for task in swarm.tasks(service_id))
+    assert update_job(first, old, scheduled(image="other"), 9) == first
+    assert update_job(first, old, scheduled("0 4 * * *"), 9).considered_ns == 9
+    assert update_job(first, old, scheduled(ForceUpdate=1), 9).iteration == 1
 
 
 async def test_attempts_are_counted_beside_the_history_of_earlier_runs(swarm):
-    await swarm.add_nodes(1)
-    swarm.agents.behave = lasting(5)
-    restart = TaskRestart(Condition="on-failure", MaxAttempts=2, Delay=1)
-    service_id = await begin(swarm, job(template={"RestartPolicy": restart}))
-    await swarm.pass_s(5.5 * HOUR_S)
-    swarm.agents.behave = failing
-    await swarm.pass_s(HOUR_S)
-    assert attempts(swarm, service_id)[6] == 3
-    assert len(attempts(swarm, service_id)) == 5
+    restart = {"Condition": "on-failure", "MaxAttempts": 2, "Delay": 1}
+    web = await begin(swarm, RestartPolicy=restart)
+    await sleep(5.5 * HOUR_S)
+    swarm.behave(runs_for_s=5, ends=TaskState.FAILED)
+    await sleep(HOUR_S)
+    assert attempts(web) == {2: 1, 3: 1, 4: 1, 5: 1, 6: 3}
 
 
 async def test_a_run_waits_for_all_attempts_of_the_one_before(swarm):
-    await swarm.add_nodes(1)
-    ends = iter([TaskState.FAILED, *9 * [TaskState.COMPLETE]])
-    swarm.agents.behave = lambda task: Behaviour(runs_for_s=1.25 * HOUR_S, ends=how[task.id])
-    how = defaultdict(lambda: next(ends))
-    restart = TaskRestart(Condition="on-failure", MaxAttempts=3, Delay=1)
-    wanted = job(overlap="wait", template={"RestartPolicy": restart})
-    service_id = await begin(swarm, wanted)
-    await swarm.pass_s(3 * HOUR_S)  # from 9 to 10:15, again to 11:30
-    assert attempts(swarm, service_id) == {1: 2}
-    await swarm.pass_s(HOUR_S)
-    assert attempts(swarm, service_id) == {1: 2, 2: 1}
-
-
-async def test_without_a_limit_of_history_all_runs_stay(swarm):
-    await swarm.add_nodes(1)
-    await swarm.keep_history(-1)
-    swarm.agents.behave = lasting(5)
-    service_id = await begin(swarm, job())
-    await swarm.pass_s(7.5 * HOUR_S)
-    assert len(attempts(swarm, service_id)) == 7
+    restart = {"Condition": "on-failure", "MaxAttempts": 3, "Delay": 1}
+    web = await begin(swarm, overlap="wait", RestartPolicy=restart)
+    ends = defaultdict(lambda: TaskState.COMPLETE if ends else TaskState.FAILED)
+    swarm.agents.behave = lambda task: Behaviour(runs_for_s=1.25 * HOUR_S, ends=ends[task.id])
+    await sleep(3 * HOUR_S)  # from 9 to 10:15, again to 11:30
+    assert attempts(web) == {1: 2}
+    await sleep(HOUR_S)
+    assert attempts(web) == {1: 2, 2: 1}
 
 
 async def test_a_manager_of_an_older_version_starts_no_second_run(swarm):
     """It runs the job at once with each update, and doesn't know up to when was looked."""
-
-    await swarm.add_nodes(1)
-    swarm.agents.behave = lasting(5)
-    service_id = await begin(swarm, job())
-    service = swarm.service(service_id)
+    web = await begin(swarm)
     older = JobStatus(iteration=1, last_execution_ns=swarm.clock.now_ns())
-    await swarm.store.apply(Update(msgspec.structs.replace(service, job=older)))
-    await swarm.pass_s(0.5 * HOUR_S)
-    assert attempts(swarm, service_id) == {1: 1}
+    await change(swarm.store, web.record, job=older)
+    await sleep(0.5 * HOUR_S)
+    assert attempts(web) == {1: 1}
 
 
 async def test_a_manager_without_the_time_zone_runs_nothing(swarm, monkeypatch):
     def refuse(text, zone):
         raise InvalidArgument("no such time zone here")
 
-    await swarm.add_nodes(1)
     monkeypatch.setattr(service_labels, "_parsed", refuse)
-    service_id = await begin(swarm, job())
-    await swarm.pass_s(60)
-    assert not swarm.tasks(service_id)
+    web = await begin(swarm)
+    await sleep(60)
+    assert not web.tasks()

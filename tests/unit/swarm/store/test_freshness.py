@@ -20,32 +20,28 @@ class Quorum:
         return {"kvs": [{"mod_revision": str(await answer)}]}
 
 
-async def test_a_question_serves_those_who_came_before_it_and_nobody_else():
-    quorum = Quorum()
-    freshness = Freshness(quorum, "/p/")
-    callers = [asyncio.create_task(freshness.revision())]
+async def ask_in_two_waves():
+    """Return the quorum, and three callers who came while the first question was on its way."""
+    freshness = Freshness(quorum := Quorum(), "/p/")
+    first = asyncio.create_task(freshness.revision())
     await asyncio.sleep(0)
-    callers += [asyncio.create_task(freshness.revision()) for _ in range(5)]
+    callers = [asyncio.create_task(freshness.revision()) for _ in range(3)]
     await asyncio.sleep(0)
     quorum.questions[0].set_result(7)
-    assert await callers[0] == 7
+    assert await first == 7
     await asyncio.sleep(0)
+    return quorum, callers
+
+
+async def test_a_question_serves_those_who_came_before_it_and_nobody_else():
+    quorum, callers = await ask_in_two_waves()
     quorum.questions[1].set_result(8)
-    assert set(await asyncio.gather(*callers[1:])) == {8}
-    assert len(quorum.questions) == 2
+    assert (await asyncio.gather(*callers), len(quorum.questions)) == ([8] * 3, 2)
 
 
 async def test_who_goes_away_while_asking_leaves_nobody_an_old_answer():
-    quorum = Quorum()
-    freshness = Freshness(quorum, "/p/")
-    callers = [asyncio.create_task(freshness.revision())]
-    await asyncio.sleep(0)
-    callers += [asyncio.create_task(freshness.revision()) for _ in range(2)]
-    await asyncio.sleep(0)
-    quorum.questions[0].set_result(7)
-    await callers[0]
-    await asyncio.sleep(0)
-    callers[1].cancel()
+    quorum, callers = await ask_in_two_waves()
+    callers[0].cancel()
     await asyncio.sleep(0.01)
     assert len(quorum.questions) == 3, "the second answer never came"
     quorum.questions[2].set_result(8)

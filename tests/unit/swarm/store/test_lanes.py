@@ -1,7 +1,5 @@
 """Exactly once, whatever of the conversation with etcd gets lost."""
 
-import asyncio
-
 import pytest
 
 from sampan.swarm.etcd.client import EtcdSilent
@@ -41,42 +39,32 @@ class Etcd:
         return {"succeeded": True, "header": {"revision": str(self.revision)}}
 
 
-def commit(etcd, transaction=None, patience_s=1.0):
-    return asyncio.run(Lanes(etcd, "w").commit(transaction or Transaction(), patience_s))
-
-
 @pytest.mark.parametrize(
     "lost", [(), ("request",), ("", "request"), ("", "answer"), ("answer", "", "answer", "request")]
 )
-def test_a_transaction_happens_once(lost):
+async def test_a_transaction_happens_once(lost):
     etcd = Etcd(lost=lost)
-    assert commit(etcd) == Done(2)
+    assert await Lanes(etcd, "w").commit(Transaction()) == Done(2)
     assert etcd.writes == 1
 
 
-def test_a_failed_comparison_writes_nothing():
+async def test_a_failed_comparison_writes_nothing():
     etcd = Etcd()
     etcd.values["eA=="] = (5, "djE=")
     compare = [{"key": "eA==", "target": "MOD", "mod_revision": "4"}]
-    assert commit(etcd, Transaction(compare)) == Lost()
+    assert await Lanes(etcd, "w").commit(Transaction(compare)) == Lost()
     assert etcd.writes == 0
 
 
-def test_silence_ends_after_a_while():
+async def test_silence_ends_after_a_while():
     with pytest.raises(EtcdSilent):
-        commit(Etcd(lost=["request"] * 1000), patience_s=0.2)
+        await Lanes(Etcd(lost=["request"] * 1000), "w").commit(Transaction(), 0.2)
 
 
-def test_a_straggler_of_an_earlier_attempt_is_noticed():
-    etcd = Etcd()
-
-    async def main():
-        lanes = Lanes(etcd, "w")
-        assert await lanes.commit(Transaction()) == Done(2)
-        for key in etcd.values:  # what nobody waited for any more comes true now
-            etcd.values[key] = (3, "b3RoZXI=")
-        etcd.revision = 3
-        assert await lanes.commit(Transaction()) == Done(4)
-
-    asyncio.run(main())
+async def test_a_straggler_of_an_earlier_attempt_is_noticed():
+    lanes = Lanes(etcd := Etcd(), "w")
+    assert await lanes.commit(Transaction()) == Done(2)
+    etcd.values = dict.fromkeys(etcd.values, (3, "b3RoZXI="))  # what nobody waited for comes true
+    etcd.revision = 3
+    assert await lanes.commit(Transaction()) == Done(4)
     assert etcd.writes == 2
