@@ -2,6 +2,15 @@
 
 import pytest
 
+from integration.engine.restarts.forks import start_forker
+from integration.engine.scenes import tidy
+
+
+@pytest.fixture(scope="session")
+def forker():
+    with start_forker() as process:
+        yield process
+
 
 @pytest.fixture(params=["docker", "sampan"])
 def cli(request, engine):
@@ -13,7 +22,4 @@ def cli(request, engine):
 def cleaned(engine):
     """Remove containers, volumes and networks after a test."""
     yield
-    engine.remove_containers()
-    for volume in engine.call("GET", "/volumes")["Volumes"] or ():
-        engine.call("DELETE", f"/volumes/{volume['Name']}")
-    engine.call("POST", "/networks/prune")
+    tidy(engine)

@@ -64,9 +64,10 @@ def _cut(root):
 
 
 def _mount_again(root, options):
-    """Also wait for others' young mount namespaces, which may hold a copy for a moment."""
     image = root.with_suffix(".img")
     _run("umount", root)
+    root.rmdir()  # ends the copies of the mount in others' mount namespaces
+    root.mkdir()
     assert eventually(lambda: not _run("losetup", "-j", image), 20), "the disk is still in use"
     _run("mount", "-o", options, image, root)
 
@@ -183,13 +184,13 @@ class _Load:
             self._engine.docker("rmi", *rest)
 
 
-def cuts(count, seed=1):
+def cuts(count, seed=1, given=None):
     outcome, chance = Outcome(), random.Random(seed)
     if not IS_POSSIBLE:
         outcome.figures["power cuts"] = "left out: this machine has no loop devices"
         return outcome
     outcome.figures |= {"power cuts": count, "with strict mount options": (count + 1) // 2}
-    with watch_engine(outcome, _mount_disk) as engine:
+    with watch_engine(outcome, given, _mount_disk) as engine:
         for number in range(count):
             load = _Load(engine, outcome)
             with run_clients(load.clients, outcome, seed) as over:
