@@ -4,6 +4,7 @@
 new daemon are: the old engine's objects are dropped without a goodbye, a new one restores.
 """
 
+import asyncio
 import json
 import os
 import shutil
@@ -21,6 +22,9 @@ from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import make_core, open_storage
 from sampan.daemon.instance import derive
 from sampan.daemon.mechanisms import start_mechanisms
+from sampan.engine.containers.io.archive import Archives
+from sampan.engine.containers.io.changes import Changes
+from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.run.wait import Waiter
@@ -32,7 +36,7 @@ from sampan.oci.image_config import ImageRunConfig, ImageSpec, RootFS
 from sampan.oci.platform import host_platform
 from sampan.oci.reference import parse_reference
 from sampan.store.trees.apply import extract
-from sampan.wire.containers import CreateRequest, HostSettings
+from sampan.wire.containers import CreateRequest, HostSettings, RestartSettings
 
 
 class World:
@@ -46,20 +50,15 @@ class World:
         # several processes run these tests side by side
         bip = f"10.{220 + os.getpid() % 30}.{os.getpid() // 30 % 250}.1/24"
         config = DaemonConfig(data_root=self.first / "data", exec_root=self.home / "exec", bip=bip)
-        instance, self.stack = (
-            replace(derive(config), data_root=self.home / "data"),
-            AsyncExitStack(),
-        )
+        instance = replace(derive(config), data_root=self.home / "data")
+        self.stack = AsyncExitStack()
         self.workers = Workers()
         storage = open_storage(instance, self.workers)
         self.stack.callback(storage.database.close)
         core = await make_core(config, instance, storage, self.workers, groups_by_systemd=False)
         self.parts = parts = await start_mechanisms(core, self.stack)
-        self.database, self.snapshots, self.images = (
-            storage.database,
-            storage.snapshots,
-            storage.images,
-        )
+        self.database, self.snapshots = storage.database, storage.snapshots
+        self.images = storage.images
         self.registry, self.live, self.background = core.containers, core.live, core.background
         self.shared, self.events, self.paths = core.shared, core.events, core.paths
         self.volumes, self.volume_store = parts.volumes, parts.volume_store
@@ -70,6 +69,9 @@ class World:
         self.updater, self.restorer = wiring._updater, wiring.restorer
         self.pauser, self.waiter = Pauser(**self.shared), Waiter(**self.shared)
         self.renamer = Renamer(**self.shared, networking=wiring._networking)
+        self.views = RootViews(**self.shared, rootfs=self.rootfs)
+        self.archives = Archives(**self.shared, views=self.views)
+        self.changes = Changes(**self.shared, rootfs=self.rootfs, images=None)
 
     def add_busybox(self):
         stage = self.snapshots.stage()
@@ -87,12 +89,17 @@ class World:
 
     # --- short forms ------------------------------------------------------------------------------
 
-    async def create(self, *argv, name=None, **host):
-        config = host.pop("config", {})
-        request = CreateRequest(
-            Image="busybox", Cmd=list(argv), HostConfig=HostSettings(**host), **config
-        )
+    async def create(self, *argv, name=None, config=None, restart=None, **host):
+        policy = {"RestartPolicy": RestartSettings(Name=restart)} if restart else {}
+        host = HostSettings(**host, **policy)
+        request = CreateRequest(Image="busybox", Cmd=list(argv), HostConfig=host, **config or {})
         return (await self.creator.create(request, name=name)).id
+
+    async def begin_start(self, identifier):
+        """Return the task of a start that is underway."""
+        starting = asyncio.create_task(self.starter.start(identifier))
+        await asyncio.sleep(0)
+        return starting
 
     async def run(self, *argv, name=None, **host):
         identifier = await self.create(*argv, name=name, **host)

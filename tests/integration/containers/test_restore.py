@@ -12,7 +12,6 @@ from sampan.engine.containers import record
 from sampan.engine.containers.run.restore import Restorer
 from sampan.runtime.tasks import TaskService
 from sampan.store.metadata import Documents
-from sampan.wire.containers import RestartSettings
 
 pytestmark = pytest.mark.anyio
 
@@ -20,8 +19,7 @@ pytestmark = pytest.mark.anyio
 async def test_ends_that_nobody_saw_are_recorded(world):
     ended = await world.run("sh", "-c", "sleep 0.5; exit 7")
     removed = await world.run("sh", "-c", "sleep 0.5; exit 8", AutoRemove=True)
-    policy = RestartSettings(Name="on-failure")
-    again = await world.run("sh", "-c", "echo up; sleep 0.5; exit 9", RestartPolicy=policy)
+    again = await world.run("sh", "-c", "echo up; sleep 0.5; exit 9", restart="on-failure")
     await world.die()
     await asyncio.sleep(1)
     world = await world.reborn()
@@ -35,14 +33,12 @@ async def test_ends_that_nobody_saw_are_recorded(world):
 
 async def test_a_reboot_ends_everything_and_policies_start_again(world):
     plain = await world.run("sleep", "60")
-    always = await world.run("sleep", "60", RestartPolicy=RestartSettings(Name="always"))
-    unless = await world.create("sleep", "60", RestartPolicy=RestartSettings(Name="unless-stopped"))
-    await world.starter.start(unless)
+    always = await world.run("sleep", "60", restart="always")
+    unless = await world.run("sleep", "60", restart="unless-stopped")
     await world.stopper.stop(unless, 0)
     temporary = await world.run("sleep", "60", AutoRemove=True)
     world = await world.power_cut()
-    assert world.state(plain).exit_code == 137
-    assert world.state(plain).status == "exited"
+    assert (world.state(plain).status, world.state(plain).exit_code) == ("exited", 137)
     assert world.registry.find(temporary) is None
     await eventually(lambda: world.state(always).status == "running")
     assert world.state(unless).status == "exited"
@@ -114,15 +110,14 @@ def _alive(pid):
 
 async def test_leftovers_without_a_record_are_cleaned(world):
     identifier = await world.run("sleep", "60")
-    container = world.registry.get(identifier)
     await world.stopper.stop(identifier, 0)
     await world.rootfs.acquire(identifier)  # as if mounted when the daemon died
     await world.workers.run(world.registry._documents.remove, identifier)
     world = await world.reborn()
     assert world.registry.find(identifier) is None
-    assert not world.paths.home(container.id).exists()
-    assert not world.paths.rootfs(container.id).exists()
-    assert not world.snapshots.exists(container.id)
+    assert not world.paths.home(identifier).exists()
+    assert not world.paths.rootfs(identifier).exists()
+    assert not world.snapshots.exists(identifier)
 
 
 async def test_an_interrupted_removal_is_finished(world):

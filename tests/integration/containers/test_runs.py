@@ -17,12 +17,7 @@ from sampan.linux.mounts import list_mounts_below
 from sampan.store.metadata import Documents
 from sampan.store.trees.members import NoSpace
 from sampan.wire.container_views import UpdateRequest
-from sampan.wire.containers import (
-    LogSettings,
-    Mount,
-    PortBinding,
-    RestartSettings,
-)
+from sampan.wire.containers import LogSettings, Mount, PortBinding
 from sampan.wire.filters import Filters
 
 pytestmark = pytest.mark.anyio
@@ -58,9 +53,8 @@ async def test_a_run_tells_its_story_in_order(world):
 
 
 async def test_auto_removed_containers_leave_nothing(world):
-    identifier = await world.create(
-        "sh", "-c", "echo x > /data/f; exit 6", AutoRemove=True, Binds=["/data"]
-    )
+    script = "echo x > /data/f; exit 6"
+    identifier = await world.create("sh", "-c", script, AutoRemove=True, Binds=["/data"])
     ticket = world.waiter.register(identifier, "removed")
     await world.starter.start(identifier)
     assert (await ticket.result()).exit_code == 6
@@ -195,8 +189,7 @@ async def test_pause_freezes_and_a_stop_thaws(world):
 
 
 async def test_force_removes_what_restarts_all_the_time(world):
-    policy = RestartSettings(Name="always")
-    identifier = await world.run("false", RestartPolicy=policy)
+    identifier = await world.run("false", restart="always")
     await eventually(lambda: world.state(identifier).restarting)
     with pytest.raises(CannotRemove, match="is restarting"):
         await world.remover.remove(identifier)
@@ -241,9 +234,8 @@ async def test_network_modes(world):
 
 
 async def test_links_bring_names_and_environment(world):
-    target = await world.run(
-        "sleep", "60", name="db1", config={"Env": ["TOKEN=t"], "ExposedPorts": {"80/tcp": {}}}
-    )
+    config = {"Env": ["TOKEN=t"], "ExposedPorts": {"80/tcp": {}}}
+    target = await world.run("sleep", "60", name="db1", config=config)
     address = world.registry.get(target).networks["bridge"].endpoint.ipv4
     user = await world.run("sh", "-c", "env; cat /etc/hosts", name="user", Links=["db1:db"])
     await world.ended(user)
@@ -261,9 +253,8 @@ async def test_links_bring_names_and_environment(world):
 
 
 async def test_namespaces_of_others(world):
-    donor = await world.run(
-        "sh", "-c", "echo x > /dev/shm/f; sleep 77", IpcMode="shareable", name="donor"
-    )
+    script = "echo x > /dev/shm/f; sleep 77"
+    donor = await world.run("sh", "-c", script, IpcMode="shareable", name="donor")
     shm = world.paths.shm(donor) / "f"
     await eventually(shm.exists)
     reader = await world.run("cat", "/dev/shm/f", IpcMode="container:donor")
@@ -341,24 +332,6 @@ async def test_a_client_that_goes_away_does_not_stop_the_start(world):
     starting.cancel()
     await asyncio.gather(starting, return_exceptions=True)
     await eventually(lambda: world.state(identifier).status == "running")
-
-
-async def test_update_changes_limits_of_a_running_container(world):
-    identifier = await world.run("sleep", "60", Memory=64 << 20)
-    with pytest.raises(Conflict, match="memoryswap at the same time"):
-        await world.updater.update(identifier, UpdateRequest(Memory=512 << 20))
-    await world.updater.update(
-        identifier,
-        UpdateRequest(
-            Memory=128 << 20,
-            MemorySwap=256 << 20,
-            RestartPolicy=RestartSettings(Name="unless-stopped"),
-            PidsLimit=50,
-        ),
-    )
-    host = world.registry.get(identifier).host
-    assert (host.Memory, host.PidsLimit) == (128 << 20, 50)
-    assert host.RestartPolicy.Name == "unless-stopped"
 
 
 async def test_limits_that_cannot_be_kept_are_taken_back(world, monkeypatch):

@@ -1,13 +1,10 @@
-"""A start that hangs on a foreign disk, or a client that stops, delays nobody else."""
+"""A start that hangs on a foreign disk, or a container that doesn't stop, delays nobody else."""
 
 import asyncio
 import threading
 
 import pytest
 
-from sampan.engine.containers.io.archive import Archives
-from sampan.engine.containers.io.changes import Changes
-from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.spec import mounts
 from sampan.wire.filters import Filters
 
@@ -29,26 +26,6 @@ async def test_starts_that_hang_on_a_bind_hold_up_no_other_container(world, monk
     finally:
         answers.set()
         await asyncio.gather(*starts)
-
-
-async def test_a_stalled_copy_or_export_leaves_its_container_free(world):
-    identifier, begun = await world.create("true"), asyncio.Event()
-
-    async def silence():
-        begun.set()
-        yield await asyncio.Future()
-
-    archives = Archives(**world.shared, views=RootViews(**world.shared, rootfs=world.rootfs))
-    upload = asyncio.create_task(archives.put(identifier, "/tmp", silence()))
-    _, copy = await archives.get(identifier, "/bin")
-    export = Changes(**world.shared, rootfs=world.rootfs, images=None).export(identifier)
-    await asyncio.gather(anext(copy), anext(export), begun.wait())
-    await world.starter.start(identifier)
-    assert await world.ended(identifier) == 0
-    await world.renamer.rename(identifier, "other")
-    await world.remover.remove("other")
-    upload.cancel()
-    await asyncio.gather(upload, copy.aclose(), export.aclose(), return_exceptions=True)
 
 
 async def test_at_shutdown_a_container_waits_for_its_own_users_alone(world):

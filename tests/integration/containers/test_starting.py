@@ -1,4 +1,4 @@
-"""What others ask of a container while it is being started, and who is started before whom."""
+"""What users ask of a container while it is started, also by its policy; who is started first."""
 
 import asyncio
 
@@ -11,18 +11,12 @@ from sampan.wire.containers import RestartSettings
 
 pytestmark = pytest.mark.anyio
 
-ALWAYS = RestartSettings(Name="always")
-
 
 @pytest.mark.parametrize("verb", ["stop", "kill"])
 async def test_a_start_that_is_underway_is_ended_by_whoever_asks(world, verb):
     identifier = await world.create("sleep", "60")
-    starting = asyncio.create_task(world.starter.start(identifier))
-    await asyncio.sleep(0)
-    if verb == "stop":
-        await world.stopper.stop(identifier, 0)
-    else:
-        await world.stopper.kill(identifier)
+    starting = await world.begin_start(identifier)
+    await (world.stopper.stop(identifier, 0) if verb == "stop" else world.stopper.kill(identifier))
     await starting
     assert world.story(identifier)[-1] in {"stop", "die"}
     assert world.state(identifier).status == "exited"
@@ -30,8 +24,7 @@ async def test_a_start_that_is_underway_is_ended_by_whoever_asks(world, verb):
 
 async def test_a_container_that_is_being_started_is_removed_by_force_only(world):
     identifier = await world.create("sleep", "60")
-    starting = asyncio.create_task(world.starter.start(identifier))
-    await asyncio.sleep(0)
+    starting = await world.begin_start(identifier)
     with pytest.raises(Conflict, match="container is running"):
         await world.remover.remove(identifier)
     await starting
@@ -44,13 +37,11 @@ async def test_a_container_that_is_being_started_is_removed_by_force_only(world)
 
 async def test_a_wait_that_comes_during_the_start_sees_its_run(world):
     identifier = await world.create("sh", "-c", "exit 3")
-    starting = asyncio.create_task(world.starter.start(identifier))
-    await asyncio.sleep(0)
+    starting = await world.begin_start(identifier)
     assert await world.ended(identifier) == 3
     await starting
     broken = await world.create("nosuch")
-    starting = asyncio.create_task(world.starter.start(broken))
-    await asyncio.sleep(0)
+    starting = await world.begin_start(broken)
     assert await world.ended(broken) == 127
     await asyncio.gather(starting, return_exceptions=True)
 
@@ -68,21 +59,20 @@ async def test_containers_that_are_started_at_once_find_the_owner_of_their_netwo
 
 async def test_after_a_reboot_owners_come_first_and_everybody_comes(world):
     async def run(name, **host):
-        return await world.run("sleep", "60", name=name, RestartPolicy=ALWAYS, **host)
+        return await world.run("sleep", "60", name=name, restart="always", **host)
 
     # the owner isn't the oldest, and doesn't stay up at its first attempt
     later = await world.create(
-        "sleep", "60", name="app", NetworkMode="container:vpn", RestartPolicy=ALWAYS
+        "sleep", "60", name="app", NetworkMode="container:vpn", restart="always"
     )
     flaky = "test -e /up || { touch /up; sleep 60; }; test -e /twice || { touch /twice; exit 1; }"
-    await world.run(
-        "sh", "-c", f"{flaky}; sleep 60", name="vpn", IpcMode="shareable", RestartPolicy=ALWAYS
-    )
+    script = f"{flaky}; sleep 60"
+    await world.run("sh", "-c", script, name="vpn", IpcMode="shareable", restart="always")
     await world.starter.start(later)
     await run("sidecar", PidMode="container:app", IpcMode="container:vpn")
     await run("linked", Links=["vpn:v"])
     ring = [
-        await world.create("true", name=one, NetworkMode=f"container:{two}", RestartPolicy=ALWAYS)
+        await world.create("true", name=one, NetworkMode=f"container:{two}", restart="always")
         for one, two in (("aa", "bb"), ("bb", "aa"))
     ]
     for one in ring:
@@ -95,11 +85,67 @@ async def test_after_a_reboot_owners_come_first_and_everybody_comes(world):
 
 async def test_what_waits_for_its_owner_after_a_reboot_can_be_stopped(world):
     once = "test -e /up && exit 1; touch /up; sleep 60"
-    await world.run("sh", "-c", once, name="vpn", RestartPolicy=ALWAYS)
-    await world.run("sleep", "60", name="app", NetworkMode="container:vpn", RestartPolicy=ALWAYS)
+    await world.run("sh", "-c", once, name="vpn", restart="always")
+    await world.run("sleep", "60", name="app", NetworkMode="container:vpn", restart="always")
     world = await world.power_cut()
     await world.stopper.stop("app", 0)
     await world.remover.remove("vpn", force=True)
     assert world.state("app").status == "exited"
     with pytest.raises(NoSuchContainer):
         await world.starter.start("app")
+
+
+async def test_on_failure_restarts_so_many_times(world):
+    policy = RestartSettings(Name="on-failure", MaximumRetryCount=2)
+    identifier = await world.run("sh", "-c", "echo try; exit 1", RestartPolicy=policy)
+    await eventually(lambda: world.story(identifier).count("die") == 3)
+    await eventually(lambda: world.state(identifier).status == "exited")
+    await asyncio.sleep(0.5)
+    container = world.registry.get(identifier)
+    assert (container.restart_count, container.state.exit_code) == (2, 1)
+    assert world.log(identifier) == "try\ntry\ntry\n"
+    fine = await world.run("true", RestartPolicy=policy)
+    await eventually(lambda: world.state(fine).status == "exited")
+    assert world.registry.get(fine).restart_count == 0
+
+
+async def test_a_stop_at_any_moment_of_a_restart_holds(world):
+    starts = {}
+    for pause_s in (0, 0.01, 0.03, 0.06, 0.1, 0.15):
+        identifier = await world.run("true", restart="always")
+        await eventually(lambda one=identifier: world.story(one).count("die") >= 2)
+        await asyncio.sleep(pause_s)
+        await world.stopper.stop(identifier, 0)
+        assert world.state(identifier).status == "exited"
+        starts[identifier] = world.story(identifier).count("start")
+    await asyncio.sleep(0.7)
+    assert {one: world.story(one).count("start") for one in starts} == starts
+
+
+@pytest.mark.parametrize("name", ["KILL", "TERM"])
+async def test_kill_reaches_a_run_that_a_policy_is_just_starting(world, name):
+    command = "trap exit TERM; test -e /again || { touch /again; exit 1; }; sleep 60 & wait"
+    identifier = await world.run("sh", "-c", command, restart="always")
+    await eventually(lambda: world.state(identifier).restarting)
+    async with world.registry.lock(identifier):
+        await asyncio.sleep(0.3)  # the pause is over: the start waits for the lock
+        killing = asyncio.create_task(world.stopper.kill(identifier, name))
+        await asyncio.sleep(0.1)
+    await killing
+    await eventually(lambda: world.state(identifier).status == "exited")
+
+
+@pytest.mark.parametrize("verb", ["stop", "kill", "remove"])
+async def test_a_wish_that_is_being_written_while_a_policy_decides_holds(world, verb):
+    identifier = await world.run("sh", "-c", "sleep 0.2; exit 1", restart="always")
+    async with world.registry.lock(identifier):
+        await asyncio.sleep(0.7)  # it has ended: what handles that waits for the lock
+        if verb == "remove":
+            wish = asyncio.create_task(world.remover.remove(identifier, force=True))
+        else:
+            wish = asyncio.create_task(getattr(world.stopper, verb)(identifier))
+        await asyncio.sleep(0)
+    await wish
+    starts = world.story(identifier).count("start")
+    await asyncio.sleep(0.7)
+    assert world.story(identifier).count("start") == starts

@@ -11,26 +11,28 @@ import time
 
 import pytest
 
-from integration.harness import PATIENCE, eventually
+from integration.harness import PATIENCE, SAMPAN, eventually
 from programs import program
+
+DAEMON = (sys.executable, "-m", "sampan.daemon")
+
+
+def list_words(home, name="d"):
+    places = {"data-root": "data", "exec-root": f"exec-{name}", "pidfile": f"{name}.pid"}
+    return [*DAEMON, *(f"--{flag}={home / place}" for flag, place in places.items())]
 
 
 class Process:
     """One daemon with everything of its own below `home`."""
 
     def __init__(self, home, *flags, name="d"):
-        self.home = home
-        self.path = home / f"{name}.sock"
-        self.argv = [
-            *(sys.executable, "-m", "sampan.daemon", "--data-root", home / "data"),
-            *("--exec-root", home / f"exec-{name}", "--pidfile", home / f"{name}.pid"),
-            *("-H", f"unix://{self.path}", "--config-file", home / "daemon.json", *flags),
-        ]
+        self.home, self.path, self.log = home, home / f"{name}.sock", home / f"{name}.log"
         if not (home / "daemon.json").exists():
             (home / "daemon.json").write_text("{}")
-        self.log = home / f"{name}.log"
+        argv = [*list_words(home, name), "-H", f"unix://{self.path}", *flags]
         with self.log.open("wb") as out:
-            self.child = subprocess.Popen(self.argv, stdout=out, stderr=out)
+            argv += ["--config-file", home / "daemon.json"]
+            self.child = subprocess.Popen(argv, stdout=out, stderr=out)
 
     def ready(self):
         eventually(lambda: "daemon ready" in self.log.read_text() or self.child.poll() is not None)
@@ -77,11 +79,9 @@ def test_real_cli_gets_version_and_info(engine):
 
 
 def test_detached_daemon_answers_when_the_command_returns(tmp_path):
-    command = [sys.executable, "-m", "sampan.daemon", "--detach", "--data-root", tmp_path / "data"]
-    command += ["--exec-root", tmp_path / "exec", "--pidfile", tmp_path / "pid"]
-    command += ["-H", f"unix://{tmp_path}/sock"]
+    command = [*list_words(tmp_path), "--detach", "-H", f"unix://{tmp_path}/sock"]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
-    pid = int((tmp_path / "pid").read_text())
+    pid = int((tmp_path / "d.pid").read_text())
     try:
         assert f"engine ready: process {pid}, log {tmp_path}/data/daemon.log" in done.stdout
         with socket.socket(socket.AF_UNIX) as client:
@@ -177,7 +177,7 @@ def test_plain_tcp_for_the_network_is_refused_unless_asked_for(start):
 def test_validate_finds_what_the_start_would_refuse(tmp_path, settings, options, path, said):
     file = tmp_path / "daemon.json"
     file.write_text(json.dumps(settings))
-    argv = [sys.executable, "-m", "sampan.daemon", "--validate", "--config-file", file, *options]
+    argv = [*DAEMON, "--validate", "--config-file", file, *options]
     environment = {**os.environ, "PATH": path or os.environ["PATH"]}
     done = subprocess.run(argv, check=False, capture_output=True, text=True, env=environment)
     assert (done.returncode, done.stdout) == ((1, "") if said else (0, "configuration OK\n"))
@@ -191,20 +191,11 @@ def test_sockets_of_systemd_are_served_and_left_in_place(tmp_path):
         listener.listen()
         os.set_inheritable(listener.fileno(), True)
         # The shell takes the place of systemd: descriptor 3, LISTEN_PID is the daemon's own.
-        script = (
-            f"exec 3<&{listener.fileno()}; export LISTEN_FDS=1 LISTEN_PID=$$; "
-            f"exec {sys.executable} -m sampan.daemon --data-root {tmp_path}/data "
-            f"--exec-root {tmp_path}/exec --pidfile {tmp_path}/pid -H fd://"
-        )
-        child = subprocess.Popen(
-            ["/bin/bash", "-c", script], pass_fds=[listener.fileno()], stderr=subprocess.DEVNULL
-        )
+        script = f'exec 3<&{listener.fileno()}; LISTEN_FDS=1 LISTEN_PID=$$ exec "$@" -H fd://'
+        argv = ["/bin/bash", "-c", script, "-", *list_words(tmp_path)]
+        child = subprocess.Popen(argv, pass_fds=[listener.fileno()], stderr=subprocess.DEVNULL)
     try:
-        with socket.socket(socket.AF_UNIX) as client:
-            client.settimeout(60)
-            client.connect(str(path))
-            client.sendall(b"GET /_ping HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-            assert client.recv(4096).startswith(b"HTTP/1.1 200 OK")
+        assert subprocess.check_output([SAMPAN, "-H", f"unix://{path}", "ps", "-q"]) == b""
     finally:
         child.terminate()
         assert child.wait(60 * PATIENCE) == 0

@@ -42,10 +42,8 @@ def test_containers_get_the_daemons_defaults_and_end_with_it(engine, tmp_path):
     assert "nameserver 192.0.2.53\n" in resolver
     engine.start_idle("kept", "--restart=always")
     engine.start_idle("plain")
-    assert (
-        engine.docker("info", "-f", "{{.ExperimentalBuild}} {{.LiveRestoreEnabled}}").stdout
-        == "true false\n"
-    )
+    info = engine.call("GET", "/info")
+    assert (info["ExperimentalBuild"], info["LiveRestoreEnabled"]) == (True, False)
     engine.stop(signal.SIGTERM)
     last = json.loads(engine.log.read_text().splitlines()[-1])
     assert (last["level"], last["msg"]) == ("info", "daemon stopped")

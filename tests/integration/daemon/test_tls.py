@@ -29,24 +29,16 @@ class Guarded:
         with socket.socket() as probe:
             probe.bind(("127.0.0.1", 0))
             self.port = probe.getsockname()[1]
-        self.engine = Engine(
-            *("-H", f"tcp://127.0.0.1:{self.port}", "--tlsverify"),
-            *(f"--tlscacert={folder}/ca.pem", f"--tlscert={folder}/server.pem"),
-            *(f"--tlskey={folder}/server.key",),
-        )
+        self.engine = Engine(*self.flags("server"))
 
     def keep(self, name, issued):
-        chain = b"".join(part.bytes() for part in issued.cert_chain_pems)
-        (self.folder / f"{name}.pem").write_bytes(chain)
+        issued.cert_chain_pems[0].write_to_path(self.folder / f"{name}.pem")
         issued.private_key_pem.write_to_path(self.folder / f"{name}.key")
 
     def flags(self, certificate="client"):
-        return [
-            *("--tlsverify", f"--tlscacert={self.folder}/ca.pem"),
-            f"--tlscert={self.folder}/{certificate}.pem",
-            f"--tlskey={self.folder}/{certificate}.key",
-            *("-H", f"tcp://127.0.0.1:{self.port}"),
-        ]
+        files = {"cacert": "ca.pem", "cert": f"{certificate}.pem", "key": f"{certificate}.key"}
+        named = [f"--tls{flag}={self.folder / file}" for flag, file in files.items()]
+        return ["--tlsverify", *named, "-H", f"tcp://127.0.0.1:{self.port}"]
 
     def attach(self, program, *words):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
@@ -54,14 +46,9 @@ class Guarded:
         return subprocess.Popen(argv, env=self.environment, **pipes)
 
     def run(self, program, *words, certificate="client", flags=None, stdin=b"", check=True):
-        done = subprocess.run(
-            [program, *(flags or self.flags(certificate)), *words],
-            input=stdin,
-            capture_output=True,
-            check=False,
-            timeout=25,
-            env=self.environment,
-        )
+        argv = [program, *(flags or self.flags(certificate)), *words]
+        options = {"capture_output": True, "timeout": 25, "env": self.environment}
+        done = subprocess.run(argv, input=stdin, check=False, **options)
         assert not check or done.returncode == 0, done.stderr.decode()
         return done
 

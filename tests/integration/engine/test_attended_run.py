@@ -7,6 +7,7 @@ import subprocess
 import time
 from contextlib import contextmanager
 
+from integration.engine.scenes import list_states
 from integration.harness import BUSYBOX, SAMPAN
 
 TRAPPING = "trap 'exit 9' USR1; echo ready; while :; do sleep 0.1; done"
@@ -14,25 +15,12 @@ TRAPPING = "trap 'exit 9' USR1; echo ready; while :; do sleep 0.1; done"
 
 @contextmanager
 def staying(engine, *words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE):
-    process = subprocess.Popen(
-        [SAMPAN, "-H", engine.host, "run", *words],
-        stdin=stdin,
-        stdout=stdout,
-        stderr=subprocess.STDOUT,
-    )
-    try:
-        yield process
-    finally:
-        process.kill()
-        process.wait(60)
-        if process.stdout is not None:
-            process.stdout.close()
-
-
-def read_until(descriptor, wanted):
-    found = b""
-    while wanted not in found:
-        found += os.read(descriptor, 1000)
+    argv = [SAMPAN, "-H", engine.host, "run", *words]
+    with subprocess.Popen(argv, stdin=stdin, stdout=stdout, stderr=subprocess.STDOUT) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
 
 
 def test_signals_go_to_the_program(engine):
@@ -46,21 +34,19 @@ def test_signals_go_to_the_program(engine):
 def test_a_killed_client_leaves_the_container_running(engine, cleaned):
     with staying(engine, "--name", "left", BUSYBOX, "sh", "-c", TRAPPING) as client:
         assert client.stdout.readline() == b"ready\n"
-        client.kill()
-        client.wait(60)
     time.sleep(0.2)
     assert engine.docker("ps", "--format", "{{.Names}}").stdout == "left\n"
 
 
 def test_the_detach_keys_leave_a_terminal(engine, cleaned):
     ours, theirs = pty.openpty()
-    try:
-        with staying(engine, "-it", "--name", "term", BUSYBOX, stdin=theirs, stdout=theirs) as it:
-            os.write(ours, b"echo $((40 + 2))\r")
-            read_until(ours, b"42\r\n")
-            os.write(ours, b"\x10\x11")
-            assert it.wait(60) == 0
-    finally:
-        os.close(ours)
-        os.close(theirs)
-    assert engine.docker("ps", "--format", "{{.Names}}").stdout == "term\n"
+    with staying(engine, "-it", "--name", "term", BUSYBOX, stdin=theirs, stdout=theirs) as client:
+        os.write(ours, b"echo $((40 + 2))\r")
+        found = b""
+        while b"42\r\n" not in found:
+            found += os.read(ours, 1000)
+        os.write(ours, b"\x10\x11")
+        assert client.wait(60) == 0
+    os.close(ours)
+    os.close(theirs)
+    assert list_states(engine) == {"term": "running"}

@@ -3,17 +3,19 @@
 import gzip
 import json
 import os
-import socket
 import tarfile
+from contextlib import closing
 
 import pytest
 
+from integration.engine.scenes import refuse
 from integration.harness import busybox_rootfs
 from integration.scripted_registry import ScriptedRegistry, digest_of, layer_tar
 from integration.wholeness import flaws
 from tarballs import make_tar, member, packed, symlink
 
 SECRET = b"not for containers"
+UNVERIFIED = "filesystem layer verification failed for digest sha256:"
 PARSE_ERROR = "dockerfile parse error on line"
 
 
@@ -108,9 +110,8 @@ def test_archives_change_nothing_outside_of_their_target(engine, tmp_path, name,
 
 
 @pytest.mark.parametrize("form", ["truncated", "header", "noise", "gzip", "empty_json", "missing"])
-def test_damaged_archives_are_refused_by_load(engine, tmp_path, form):
-    engine.docker("save", "-o", tmp_path / "saved", "busybox")
-    saved = (tmp_path / "saved").read_bytes()
+def test_damaged_archives_are_refused_by_load(engine, form):
+    _, saved = engine.request("GET", "/images/busybox/get")
     manifest = [{"Config": "nosuch.json", "RepoTags": ["evil:latest"], "Layers": ["nosuch.tar"]}]
     data, message = {
         "truncated": (saved[: len(saved) // 2], "unexpected EOF"),
@@ -120,10 +121,7 @@ def test_damaged_archives_are_refused_by_load(engine, tmp_path, form):
         "empty_json": (make_tar({"manifest.json": b"{}"}), "manifest.json"),
         "missing": (make_tar({"manifest.json": json.dumps(manifest).encode()}), "nosuch.json"),
     }[form]
-    done = engine.docker("load", stdin=data, check=False)
-    assert done.returncode == 1
-    assert message in done.stdout + done.stderr
-    assert "evil" not in engine.docker("images").stdout
+    assert message in refuse(engine.docker, "load", stdin=data)
 
 
 def test_layers_that_are_not_what_the_config_says_are_refused_by_load(engine):
@@ -132,10 +130,7 @@ def test_layers_that_are_not_what_the_config_says_are_refused_by_load(engine):
     manifest = [{"Config": "c.json", "RepoTags": ["evil:latest"], "Layers": ["l.tar"]}]
     texts = {"c.json": json.dumps(config).encode(), "manifest.json": json.dumps(manifest).encode()}
     data = make_tar({"l.tar": layer_tar({"file": b"x"}), **texts})
-    done = engine.docker("load", stdin=data, check=False)
-    assert done.returncode == 1
-    assert "expected" in done.stdout + done.stderr
-    assert "evil" not in engine.docker("images").stdout
+    assert "expected" in refuse(engine.docker, "load", stdin=data)
 
 
 @pytest.mark.parametrize(
@@ -144,9 +139,7 @@ def test_layers_that_are_not_what_the_config_says_are_refused_by_load(engine):
 )
 def test_damaged_archives_are_refused_by_import_and_cp(engine, data, message):
     for argv in (("import", "-", "evil"), ("cp", "-", "box:/tmp")):
-        done = engine.docker(*argv, stdin=data, check=False)
-        assert done.returncode == 1
-        assert message in done.stderr
+        assert message in refuse(engine.docker, *argv, stdin=data)
 
 
 # --- registries -------------------------------------------------------------------------------
@@ -156,41 +149,29 @@ def _altered(handler, blob):
     handler.answer(blob[:-1] + bytes([blob[-1] ^ 1]))
 
 
-def _other(handler, blob):
-    handler.answer(gzip.compress(layer_tar({"trojan": b"x"})))
-
-
-def _shorter(handler, blob):
-    handler.answer(blob[: len(blob) // 2])
-
-
 def _cut_off(handler, blob):
     handler.begin(len(blob))
     handler.wfile.write(blob[: len(blob) // 2])
     handler.close_connection = True
 
 
-def _missing(handler, blob):
-    handler.send_error(404)
-
-
 @pytest.mark.parametrize(
     ("fault", "message"),
     [
-        (_altered, "filesystem layer verification failed for digest sha256:"),
-        (_other, "filesystem layer verification failed for digest sha256:"),
-        (_shorter, "filesystem layer verification failed for digest sha256:"),
+        (_altered, UNVERIFIED),
+        (lambda handler, _: handler.answer(gzip.compress(layer_tar({"trojan": b"x"}))), UNVERIFIED),
+        (lambda handler, blob: handler.answer(blob[: len(blob) // 2]), UNVERIFIED),
         (_cut_off, "unexpected EOF"),
-        (_missing, "404"),
+        (lambda handler, _: handler.send_error(404), "404"),
     ],
 )
 def test_pull_takes_no_layer_but_the_right_one(engine, fault, message):
     with ScriptedRegistry() as registry:
-        name = registry.add("app", busybox_rootfs(), layer_tar({"big": os.urandom(100_000)}))
+        name = registry.add(
+            "app", layer_tar({"small": b"x"}), layer_tar({"big": os.urandom(100_000)})
+        )
         registry.faults[registry.layers_of("app")[1]] = fault
-        done = engine.docker("pull", name, check=False)
-        assert done.returncode == 1
-        assert message in done.stderr
+        assert message in refuse(engine.docker, "pull", name)
         registry.faults.clear()
         engine.docker("pull", name)
     engine.docker("rmi", name)
@@ -198,7 +179,7 @@ def test_pull_takes_no_layer_but_the_right_one(engine, fault, message):
 
 def test_pull_takes_no_manifest_and_no_config_but_the_right_ones(engine):
     with ScriptedRegistry() as registry:
-        name = registry.add("app", busybox_rootfs())
+        name = registry.add("app", layer_tar({"small": b"x"}))
         good = registry.manifests["app/latest"]
         registry.manifests[f"app/{digest_of(good)}"] = good + b" "
         by_digest = f"{registry.host}/app@{digest_of(good)}"
@@ -239,10 +220,9 @@ def test_pull_takes_no_manifest_and_no_config_but_the_right_ones(engine):
 )
 def test_dockerfile_mistakes_are_told_with_their_line(engine, text, status, message):
     context = make_tar({"Dockerfile": text.encode()})
-    done = engine.docker("build", "-t", "half", "-", stdin=context, check=False)
-    assert done.returncode == status
-    assert message in done.stderr
-    assert "half" not in engine.docker("images").stdout
+    assert message in refuse(
+        engine.docker, "build", "-t", "half", "-", stdin=context, status=status
+    )
 
 
 def test_failing_steps_show_all_that_they_wrote(engine):
@@ -287,12 +267,7 @@ CREATE = "POST /v1.51/containers/create"
     ],
 )
 def test_requests_that_cannot_be_right_get_a_4xx(engine, request_line, body, status):
-    with socket.socket(socket.AF_UNIX) as client:
-        client.settimeout(60)
-        client.connect(str(engine.socket))
-        head = f"{request_line} HTTP/1.0\r\nContent-Type: application/json\r\n"
-        client.sendall(head.encode() + b"Content-Length: %d\r\n\r\n" % len(body) + body)
-        answer = client.makefile("rb").read()
-    head, _, text = answer.partition(b"\r\n\r\n")
-    assert int(head.split()[1]) == status, answer
-    assert json.loads(text)["message"]
+    with closing(engine.http()) as connection:
+        connection.request(*request_line.split(), body, {"Content-Type": "application/json"})
+        answer = connection.getresponse()
+        assert (answer.status, bool(json.load(answer)["message"])) == (status, True)

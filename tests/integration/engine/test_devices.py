@@ -2,11 +2,11 @@
 
 import json
 import socket
-import time
 
 import pytest
 
-from integration.harness import BUSYBOX, running_engine
+from integration.engine.scenes import list_events
+from integration.harness import BUSYBOX, eventually, running_engine
 
 GPUS = """
 cdiVersion: 0.7.0
@@ -56,10 +56,8 @@ def test_a_container_gets_the_nodes_mounts_variables_groups_and_hooks(engine, fo
     assert json.loads((folder / "state").read_text())["id"] in ask("inspect", client).stdout
     run = ("run", "--rm", "--device")
     assert ask(*run, "nvidia.com/gpu=1", BUSYBOX, "sh", "-c", "ls /dev/g*").stdout == "/dev/gpu1\n"
-    assert (
-        "unresolvable CDI devices made.up/tpu=none"
-        in ask(*run, "made.up/tpu=none", BUSYBOX, check=False).stderr
-    )
+    refused = ask(*run, "made.up/tpu=none", BUSYBOX, check=False)
+    assert "unresolvable CDI devices made.up/tpu=none" in refused.stderr
     info = ask("info")
     assert f"  {folder}\n Discovered Devices:\n  cdi: nvidia.com/gpu=0\n" in info.stdout
     assert "broken.json" in info.stderr
@@ -97,10 +95,7 @@ def test_die_says_whether_a_restart_follows(engine):
     engine.sampan("restart", "-t", "0", "asked")
     engine.sampan("kill", "asked")
     engine.sampan("run", "-d", "--name", "policy", "--restart", "on-failure:1", BUSYBOX, "false")
-    engine.wait_for("policy", "exited")
-    until = f"{time.time() + 0.5:.6f}"  # a duration would be cut to whole seconds
+    eventually(lambda: len(list_events(engine, event="die", container="policy")) == 2)
     for name in ("asked", "policy"):
-        span = ("--since", "1", "--until", until, "-f", "event=die", "-f", f"container={name}")
-        events = engine.sampan("events", *span, "--format", "json").stdout.splitlines()
-        attributes = [json.loads(one)["Actor"]["Attributes"] for one in events]
-        assert [one.get("restarting") for one in attributes] == ["true", None]
+        events = list_events(engine, event="die", container=name)
+        assert [one["Actor"]["Attributes"].get("restarting") for one in events] == ["true", None]

@@ -1,13 +1,20 @@
 """A full disk: what can't be stored is refused in plain words, what is there goes on, and once
 there is room again everything works."""
 
-import json
 import os
 import time
 
 import pytest
 
 from integration.bench.filling import archive_images
+from integration.engine.scenes import (
+    SLEEPER,
+    list_states,
+    list_volumes,
+    refuse,
+    start_script,
+    write_project,
+)
 from integration.harness import BUSYBOX, busybox_rootfs
 from integration.killing import check_whole
 from integration.scripted_registry import ScriptedRegistry, layer_tar
@@ -29,11 +36,6 @@ def disk(engine):
     engine.remove_containers()
 
 
-def _check_full(engine, *words, stdin=None):
-    failed = engine.docker(*words, stdin=stdin, check=False)
-    assert (failed.returncode, FULL in failed.stderr) == (1, True), failed.stderr
-
-
 def _check_only_busybox_is_there(engine):
     assert engine.docker("images", "-a", "--format", "{{.Repository}}").stdout == "busybox\n"
     check_whole(engine)
@@ -42,10 +44,9 @@ def _check_only_busybox_is_there(engine):
 def test_pull_says_so_leaves_nothing_and_works_later(engine, disk):
     with ScriptedRegistry() as registry:
         small = layer_tar({"small": os.urandom(MIB)})
-        name = registry.add(
-            "app", busybox_rootfs(), small, layer_tar({"big": os.urandom(12 * MIB)})
-        )
-        _check_full(engine, "pull", name)
+        big = layer_tar({"big": os.urandom(12 * MIB)})
+        name = registry.add("app", busybox_rootfs(), small, big)
+        assert FULL in refuse(engine.docker, "pull", name)
         _check_only_busybox_is_there(engine)
         disk.make_room()
         engine.docker("pull", name)
@@ -62,9 +63,7 @@ def test_load_says_so_leaves_nothing_and_works_later(engine, disk):
     engine.docker("save", "-o", saved, "big")
     engine.docker("rmi", "big")
     disk.leave(8 * MIB)
-    failed = engine.docker("load", stdin=saved.read_bytes(), check=False)
-    assert failed.returncode == 1
-    assert FULL in failed.stdout + failed.stderr
+    assert FULL in refuse(engine.docker, "load", stdin=saved.read_bytes())
     _check_only_busybox_is_there(engine)
     disk.make_room()
     engine.docker("load", "-i", saved)
@@ -72,9 +71,7 @@ def test_load_says_so_leaves_nothing_and_works_later(engine, disk):
 
 
 @pytest.mark.parametrize(
-    "step",
-    ["COPY big /big", "RUN dd if=/dev/urandom of=/big bs=1M count=12", "ADD big.tar /"],
-    ids=["copy", "run", "add"],
+    "step", ["COPY big /big", "RUN dd if=/dev/urandom of=/big bs=1M count=12", "ADD big.tar /"]
 )
 def test_build_says_so_leaves_nothing_and_works_later(engine, disk, tmp_path, step):
     (tmp_path / "Dockerfile").write_text(f"FROM busybox\nRUN echo one > /one\n{step}\n")
@@ -82,9 +79,7 @@ def test_build_says_so_leaves_nothing_and_works_later(engine, disk, tmp_path, st
     for name, body in (("big", data), ("big.tar", layer_tar({"big": data}))):
         if name in step.split():
             (tmp_path / name).write_bytes(body)
-    failed = engine.docker("build", "-t", "half", tmp_path, check=False)
-    assert failed.returncode == 1
-    assert FULL in (failed.stdout + failed.stderr).lower()
+    assert FULL in refuse(engine.docker, "build", "-t", "half", tmp_path).lower()
     engine.docker("builder", "prune", "-af")  # the steps that went well are the cache
     _check_only_busybox_is_there(engine)
     disk.make_room()
@@ -96,23 +91,21 @@ def test_build_says_so_leaves_nothing_and_works_later(engine, disk, tmp_path, st
 
 def test_import_cp_and_commit_say_so(engine, disk):
     archive = layer_tar({"big": os.urandom(12 * MIB)})
-    _check_full(engine, "import", "-", "big", stdin=archive)
+    assert FULL in refuse(engine.docker, "import", "-", "big", stdin=archive)
     _check_only_busybox_is_there(engine)
     engine.docker("create", "--name", "cc", "busybox")
-    _check_full(engine, "cp", "-", "cc:/tmp", stdin=archive)
-    _check_full(engine, "commit", "cc", "committed")
+    assert FULL in refuse(engine.docker, "cp", "-", "cc:/tmp", stdin=archive)
+    assert FULL in refuse(engine.docker, "commit", "cc", "committed")
     _check_only_busybox_is_there(engine)
 
 
 def test_containers_go_on_and_can_be_ended_and_removed(engine, disk):
     script = "i=0; while :; do i=$((i+1)); echo $i; sleep 0.01; done"
-    engine.docker("run", "-d", "--name", "talks", "busybox", "sh", "-c", script)
+    start_script(engine.docker, "talks", script)
     engine.start_idle("idle")
     disk.leave(0)
     time.sleep(0.5)
-    failed = engine.docker("run", "busybox", "true", check=False)
-    assert failed.returncode == 125
-    assert FULL in failed.stderr
+    assert FULL in refuse(engine.docker, "run", "busybox", "true", status=125)
     assert engine.docker("exec", "talks", "echo", "well").stdout == "well\n"
     engine.docker("stop", "-t", "0", "idle")
     engine.docker("rm", "idle")
@@ -145,7 +138,7 @@ def test_daemon_restarts_on_a_full_disk(engine, disk):
 
 
 def test_a_copy_that_cannot_fit_is_refused_at_once(engine, disk):
-    def volume(*words: str):
+    def volume(*words):
         return engine.sampan("volume", *words, check=False)
 
     volume("create", "db")
@@ -160,13 +153,10 @@ def test_a_copy_that_cannot_fit_is_refused_at_once(engine, disk):
 
 
 def test_an_update_that_fills_the_disk_is_undone(engine, disk, tmp_path):
-    def bring_up(script: str):
+    def bring_up(script):
         service = {"image": BUSYBOX, "command": ["sh", "-c", script], "volumes": ["/v"]}
         service |= {"stop_signal": "KILL", "x-sampan": {"update": {"monitor": "60s"}}}
-        (tmp_path / "compose.yaml").write_text(
-            json.dumps({"name": "p", "services": {"a": service}})
-        )
-        return engine.sampan("compose", "-f", tmp_path / "compose.yaml", "up", "-d", check=False)
+        return engine.sampan(*write_project(tmp_path, {"a": service}), "up", "-d", check=False)
 
     bring_up("sleep 600")
     assert "was undone" in bring_up("cat /dev/zero > /big").stderr
@@ -186,32 +176,28 @@ def test_a_run_at_one_request_says_so_and_leaves_nothing_half(engine, disk, opti
         done = engine.sampan(*run, check=False)
         refused = done.returncode == 125 and FULL in done.stderr
         assert refused or (done.returncode, done.stdout) == (0, "ok\n"), done.stderr
-        rest = engine.docker("ps", "-aq").stdout.split()
+        rest = list_states(engine)
         assert not (rest and options)
         for name in rest:
             engine.docker("rm", "-v", name)
         disk.make_room()
-        assert engine.docker("volume", "ls", "-q").stdout == ""
+        assert not list_volumes(engine)
     assert engine.sampan(*run).stdout == "ok\n"
     engine.remove_containers()
     _check_only_busybox_is_there(engine)
 
 
 def test_a_project_comes_up_once_there_is_room(engine, disk, tmp_path):
-    service = {"image": BUSYBOX, "command": "sleep 600", "volumes": ["/v"]}
-    services = {f"s{number}": service for number in range(6)}
-    (tmp_path / "compose.yaml").write_text(json.dumps({"name": "p", "services": services}))
-    compose = ("compose", "-f", tmp_path / "compose.yaml")
+    compose = write_project(tmp_path, {f"s{number}": SLEEPER for number in range(6)})
     for left in LITTLE_ROOM:
         disk.leave(left)
         done = engine.sampan(*compose, "up", "-d", check=False)
         assert done.returncode == 0 or (done.returncode == 1 and FULL in done.stderr), done.stderr
         disk.make_room()
         engine.sampan(*compose, "up", "-d")
-        states = engine.docker("ps", "-a", "--format", "{{.State}}").stdout.split()
-        assert states == ["running"] * len(services)
+        assert list(list_states(engine).values()) == ["running"] * 6
         disk.leave(0)
         engine.sampan(*compose, "down", "-v", "-t", "0")
         disk.make_room()
-        assert engine.docker("volume", "ls", "-q").stdout == ""
+        assert not list_volumes(engine)
         _check_only_busybox_is_there(engine)

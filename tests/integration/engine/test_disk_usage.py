@@ -1,13 +1,13 @@
 """`system df` against `du` on the data root, and the fields that clients read."""
 
 import json
-import os
 import re
 import subprocess
 
 import pytest
 
 from integration.harness import BUSYBOX
+from sampan.volumes.folders import sync_folder
 
 USAGE = "/v1.51/system/df"
 MEGABYTE = 1 << 20
@@ -40,7 +40,7 @@ def filled(file_engine, tmp_path_factory):
         file_engine.docker(*words)
     file_engine.docker("run", "-d", "--name", "running", "-v", "vol-one:/v", BUSYBOX, "top")
     file_engine.docker("volume", "create", "unused")
-    os.sync()
+    sync_folder(file_engine.home)
     return file_engine
 
 
@@ -101,7 +101,5 @@ def test_summary_and_details_are_the_same_in_both_clients(filled):
 
 
 def test_container_that_wrote_nothing_has_its_mount_points_only(filled):
-    row = next(
-        one for one in filled.call("GET", USAGE)["Containers"] if one["Names"] == ["/running"]
-    )
-    assert row.get("SizeRw", 0) < 64 << 10
+    rows = {one["Names"][0]: one for one in filled.call("GET", USAGE)["Containers"]}
+    assert rows["/running"].get("SizeRw", 0) < 64 << 10

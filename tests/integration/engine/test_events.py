@@ -3,66 +3,38 @@
 import json
 import socket
 import time
-from typing import Any
 
 import pytest
 
+from integration.engine.scenes import list_events
 from integration.registry.registry_parts import Server
 from integration.scripted_registry import layer_tar
 
-LABELLED = {"image", "name", "mine"}  # of every event of a container
-DRIVER = {"driver"}
-NETWORK = {"name", "type"}
-RECLAIMED = {"reclaimed"}
-EXPECTED: dict[tuple[str, str], set[str]] = {
-    ("container", "create"): LABELLED,
-    ("container", "start"): LABELLED,
-    ("container", "attach"): LABELLED,
-    ("container", "detach"): LABELLED,
-    ("container", "resize"): LABELLED | {"height", "width"},
-    ("container", "kill"): LABELLED | {"signal"},
-    ("container", "die"): LABELLED | {"exitCode", "execDuration"},
-    ("container", "oom"): LABELLED,
-    ("container", "stop"): LABELLED,
-    ("container", "restart"): LABELLED,
-    ("container", "pause"): LABELLED,
-    ("container", "unpause"): LABELLED,
-    ("container", "update"): LABELLED,
-    ("container", "rename"): LABELLED | {"oldName"},
-    ("container", "destroy"): LABELLED,
-    ("container", "commit"): LABELLED | {"comment", "imageID", "imageRef"},
-    ("container", "archive-path"): LABELLED,
-    ("container", "extract-to-dir"): LABELLED,
-    ("container", "export"): LABELLED,
-    ("container", "top"): LABELLED,
-    ("container", "exec_create: cat"): LABELLED | {"execID"},
-    ("container", "exec_start: cat"): LABELLED | {"execID"},
-    ("container", "exec_detach"): LABELLED | {"execID"},
-    ("container", "exec_die"): LABELLED | {"execID", "exitCode"},
-    ("container", "health_status: healthy"): LABELLED,
-    ("container", "prune"): RECLAIMED,
-    ("image", "create"): {"name", "mine"},
-    ("image", "pull"): {"name", "mine"},
-    ("image", "push"): {"name", "mine"},
-    ("image", "tag"): {"name"},
-    ("image", "untag"): {"name"},
-    ("image", "delete"): {"name"},
-    ("image", "import"): {"name"},
-    ("image", "load"): {"name"},
-    ("image", "save"): {"name"},
-    ("image", "prune"): RECLAIMED,
-    ("network", "create"): NETWORK,
-    ("network", "connect"): NETWORK | {"container"},
-    ("network", "disconnect"): NETWORK | {"container"},
-    ("network", "destroy"): NETWORK,
-    ("network", "prune"): RECLAIMED,
-    ("volume", "create"): DRIVER,
-    ("volume", "mount"): DRIVER | {"container", "destination", "read/write", "propagation"},
-    ("volume", "unmount"): DRIVER | {"container"},
-    ("volume", "destroy"): DRIVER,
-    ("volume", "prune"): RECLAIMED,
-    ("daemon", "reload"): {"name", "debug", "labels", "insecure-registries", "registry-mirrors"},
-    ("builder", "prune"): RECLAIMED,
+COMMON = {
+    "container": "image name mine",
+    "image": "name",
+    "network": "name type",
+    "volume": "driver",
+}
+# by type and actions: their attributes, besides the type's common ones
+EXPECTED = {
+    ("container", "create,start,attach,detach,oom,stop,restart,pause,unpause,update,destroy"): "",
+    ("container", "archive-path,extract-to-dir,export,top,health_status: healthy"): "",
+    ("container", "resize"): "height width",
+    ("container", "kill"): "signal",
+    ("container", "die"): "exitCode execDuration",
+    ("container", "rename"): "oldName",
+    ("container", "commit"): "comment imageID imageRef",
+    ("container", "exec_create: cat,exec_start: cat,exec_detach"): "execID",
+    ("container", "exec_die"): "execID exitCode",
+    ("image", "create,pull,push"): "mine",
+    ("image", "tag,untag,delete,import,load,save"): "",
+    ("network", "create,destroy"): "",
+    ("network", "connect,disconnect"): "container",
+    ("volume", "create,destroy"): "",
+    ("volume", "mount"): "container destination read/write propagation",
+    ("volume", "unmount"): "container",
+    ("daemon", "reload"): "name debug labels insecure-registries registry-mirrors",
 }
 
 
@@ -91,12 +63,6 @@ def _detach(engine, path, body=None):
         client.sendall(b"\x18")
         while client.recv(4096):
             pass
-
-
-def _events(engine, since):
-    until = f"{time.time():.6f}"
-    shown = engine.docker(*("events", "--since", since, "--until", until, "--format", "{{json .}}"))
-    return [json.loads(line) for line in shown.stdout.splitlines()]
 
 
 def _containers(engine):
@@ -155,24 +121,22 @@ def _others(engine):
 
 
 def test_every_kind_of_event_is_told_with_its_attributes(engine, registry):
-    since = f"{time.time():.6f}"
+    since = time.time()
     _containers(engine)
     _images(engine, registry)
     _others(engine)
-    found: dict[tuple[str, str], list[dict[str, Any]]] = {}
-    for event in _events(engine, since):
+    found = {}
+    for event in list_events(engine, since):
         assert event["scope"] == "local"
         assert event["timeNano"] // 10**9 == event["time"]
         found.setdefault((event["Type"], event["Action"]), []).append(event)
-    missing = sorted(set(EXPECTED) - set(found))
-    assert missing == []
-    for kind, keys in EXPECTED.items():
-        lacking = [
-            one for one in found[kind] if not keys <= set(one["Actor"].get("Attributes") or {})
-        ]
-        assert not lacking, (kind, keys, lacking[0])
-    for kind in (("container", "prune"), ("image", "prune"), ("builder", "prune")):
-        assert found[kind][0]["Actor"]["ID"] == ""
+    for (kind, actions), more in EXPECTED.items():
+        keys = {*COMMON.get(kind, "").split(), *more.split()}
+        for event in (one for action in actions.split(",") for one in found[kind, action]):
+            assert keys <= set(event["Actor"]["Attributes"]), event
+    for kind in (*COMMON, "builder"):
+        assert all("reclaimed" in one["Actor"]["Attributes"] for one in found[kind, "prune"])
+        assert found[kind, "prune"][0]["Actor"]["ID"] == ""
     assert found["container", "kill"][0]["Actor"]["Attributes"]["signal"].isdecimal()
     assert found["container", "rename"][0]["Actor"]["Attributes"]["oldName"] == "/cc"
     assert found["container", "oom"][0]["Actor"]["Attributes"]["name"] == "greedy"

@@ -3,11 +3,13 @@
 The expected sets are Docker's defaults. Hostile parts are written in busybox's shell.
 """
 
-import threading
 import time
 from pathlib import Path
 
 import pytest
+
+from integration.engine.scenes import start_script
+from integration.reliability.outcome import count_descriptors
 
 pytestmark = pytest.mark.usefixtures("cleaned")
 
@@ -62,7 +64,7 @@ def test_the_machines_null_device_is_never_given_away(engine):
 
 
 def test_privileges_are_given_and_taken_as_asked(engine):
-    def run(*flags: str) -> dict[str, int]:
+    def run(*flags):
         return status(engine.run_script(STATUS, *flags).stdout)
 
     none = run("--cap-drop", "ALL")
@@ -81,11 +83,8 @@ def test_a_privileged_exec_leaves_the_container_as_it_was(engine):
     assert is_default(status(engine.docker("exec", "cc", "sh", "-c", STATUS).stdout))
 
 
-def test_build_steps_have_no_more_than_containers(engine, tmp_path):
-    (tmp_path / "Dockerfile").write_text(
-        f"FROM busybox\nRUN {STATUS} > /status; ls -l /proc/self/fd > /fds\n"
-    )
-    engine.docker("build", "-q", "-t", "step", tmp_path)
+def test_build_steps_have_no_more_than_containers(engine):
+    engine.docker("build", "-q", "-t", "step", "-", stdin=f"FROM busybox\nRUN {STATUS} > /status\n")
     shown = engine.docker("run", "--rm", "step", "cat", "/status").stdout
     assert is_default(status(shown))
     engine.docker("rmi", "-f", "step")
@@ -174,7 +173,7 @@ def test_the_runtime_cannot_be_overwritten_from_inside(engine):
         "while :; do for p in /proc/[0-9]*; do [ $p = /proc/1 ] || "
         "{ echo '#!/bin/sh' > $p/exe; } 2>/dev/null; done; done"
     )
-    engine.docker("run", "-d", "--name", "cc", "busybox", "sh", "-c", script)
+    start_script(engine.docker, "cc", script)
     for _ in range(5):
         engine.docker("exec", "cc", "/proc/self/exe", "true", check=False)
         engine.docker("exec", "cc", "true")
@@ -186,15 +185,12 @@ def test_a_container_that_asks_the_name_server_a_lot_starves_nobody(engine):
     engine.docker("network", "create", "n")
     one = "(sleep 3 | nc 127.0.0.11 53 >/dev/null 2>&1) &"
     script = f"i=0; while [ $i -lt 300 ]; do {one} i=$((i+1)); done; sleep 2"
-    assert engine.process is not None
-    descriptors_of = Path(f"/proc/{engine.process.pid}/fd")
-    most = 0
-    worker = threading.Thread(target=lambda: engine.run_script(script, "--network", "n"))
-    before = sum(1 for _ in descriptors_of.iterdir())
-    worker.start()
-    while worker.is_alive():
-        most = max(most, sum(1 for _ in descriptors_of.iterdir()) - before)
-        time.sleep(0.05)
+    before, most = count_descriptors(engine.process.pid), 0
+    with engine.client("run", "--rm", "--network", "n", "busybox", "sh", "-c", script) as client:
+        while client.poll() is None:
+            most = max(most, count_descriptors(engine.process.pid) - before)
+            time.sleep(0.05)
+    assert client.returncode == 0
     assert most < 200
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from integration.engine.scenes import start_script
 from integration.scripted_registry import layer_tar
 from tarballs import bare, make_tar, symlink
 
@@ -16,14 +17,11 @@ pytestmark = pytest.mark.usefixtures("cleaned")
 SWAPS = 60  # of a race: each try a fresh chance
 
 
-def hostile_tree(engine, outside):
-    """A container that makes /srv/spot a directory and a link to the host's by turns."""
-    up = "/.." * 12
-    script = (
-        f"mkdir -p /srv/spot /srv/spare{outside}; cd /srv; while :; do "
-        f"mv spot away; ln -s {up}{outside} spot; rm spot; mv away spot; done"
-    )
-    engine.docker("run", "-d", "--name", "hostile", "busybox", "sh", "-c", script)
+def start_swapping(engine, path, target, *flags, first="true"):
+    """Start a container that makes `path` a directory and a link to `target` by turns."""
+    swap = f"mv {path} {path}.away; ln -s {target} {path}; rm {path}; mv {path}.away {path}"
+    script = f"mkdir -p {path}; {first}; while :; do {swap}; done"
+    start_script(engine.docker, "hostile", script, *flags)
 
 
 def test_cp_into_a_tree_whose_links_change_and_out_of_it_stays_inside(engine, tmp_path):
@@ -31,7 +29,7 @@ def test_cp_into_a_tree_whose_links_change_and_out_of_it_stays_inside(engine, tm
     outside = tmp_path / "outside"
     outside.mkdir()
     (outside / "secret").write_text("the host's")
-    hostile_tree(engine, outside)
+    start_swapping(engine, "/srv/spot", f"{'/..' * 12}{outside}")
     sent = layer_tar({"secret": b"from the client"})
     spot = "/containers/hostile/archive?path=/srv/spot"  # no client: more tries meet the moment
     for _ in range(SWAPS):
@@ -46,19 +44,10 @@ def test_cp_of_a_stopped_container_is_not_led_out_by_one_that_shares_its_volume(
     """The mount point of the second volume lies in the first, which a running container changes."""
     outside = tmp_path / "outside"
     (outside / "sub").mkdir(parents=True)
-    (tmp_path / "own").write_text("own")
-    engine.docker("volume", "create", "shared")
-    engine.docker("volume", "create", "second")
     engine.docker("run", "--rm", "-v", "second:/s", "busybox", "touch", "/s/mark")
-    script = (
-        "mkdir -p /v/spot/sub; cd /v; while :; do "
-        f"mv spot away; ln -s {outside} spot; rm spot; mv away spot; done"
-    )
-    engine.docker("run", "-d", "-v", "shared:/v", "busybox", "sh", "-c", script)
-    engine.docker(
-        *("create", "--name", "victim", "-v", "shared:/data", "-v", "second:/data/spot/sub"),
-        *("busybox", "true"),
-    )
+    start_swapping(engine, "/v/spot", outside, "-v", "shared:/v", first="mkdir /v/spot/sub")
+    mounts = ("-v", "shared:/data", "-v", "second:/data/spot/sub")
+    engine.docker("create", "--name", "victim", *mounts, "busybox", "true")
     for _ in range(SWAPS // 2):
         engine.request("GET", "/containers/victim/archive?path=/data/spot/sub")
         assert list((outside / "sub").iterdir()) == []
@@ -78,7 +67,6 @@ def test_nothing_of_a_container_is_loaded_by_the_daemon(engine, tmp_path):
     engine.docker("cp", f"{tmp_path}/.", "cc:/")
     engine.docker("cp", "cc:/etc/passwd", "-")
     engine.docker("exec", "-u", "daemon:tty", "cc", "true")
-    assert engine.process is not None
     maps = Path(f"/proc/{engine.process.pid}/maps").read_text()
     assert "evil" not in maps
     mapped = {line.split()[-1] for line in maps.splitlines() if str(engine.home) in line}
@@ -100,38 +88,9 @@ def test_volume_names_are_no_paths(engine, name):
     assert engine.docker("volume", "rm", name, check=False).returncode != 0
 
 
-def import_image(engine, name, *changes):
-    """busybox with a configuration that an image may bring."""
-    content = engine.docker("create", "busybox").stdout.strip()
-    options = [word for change in changes for word in ("--change", change)]
-    engine.docker("commit", *options, content, name)
-
-
-@pytest.mark.parametrize("path", ["/proc", "/proc/self/attr", "/x/../proc/sys"])
-def test_an_image_cannot_mount_over_proc(engine, path):
-    """CVE-2019-16884, CVE-2019-19921."""
-    import_image(engine, "evil", f'VOLUME ["{path}"]')
-    done = engine.docker("run", "--rm", "evil", "true", check=False)
-    assert done.returncode != 0
-    assert "/proc" in done.stderr
-    engine.docker("rmi", "-f", "evil")
-
-
-def test_a_working_directory_of_an_image_is_not_one_of_the_host(engine):
-    import_image(engine, "evil", "WORKDIR /proc/self/fd/8")
-    done = engine.docker("run", "--rm", "evil", "ls", "../../../etc/hostname", check=False)
-    assert done.returncode != 0 or Path("/etc/hostname").read_text() not in done.stdout
-    engine.docker("rmi", "-f", "evil")
-
-
 def test_a_subpath_that_becomes_a_link_is_not_followed_to_the_host(engine, tmp_path):
     (tmp_path / "secret").touch()
-    engine.docker("volume", "create", "shared")
-    script = (
-        "mkdir -p /v/sub && touch /v/sub/own; cd /v; while :; do "
-        f"mv sub away; ln -s {tmp_path} sub; rm sub; mv away sub; done"
-    )
-    engine.docker("run", "-d", "-v", "shared:/v", "busybox", "sh", "-c", script)
+    start_swapping(engine, "/v/sub", tmp_path, "-v", "shared:/v", first="touch /v/sub/own")
     mount, seen = "type=volume,src=shared,dst=/data,volume-subpath=sub", []
     while len(seen) < SWAPS // 3 or "own\n" not in seen:  # most tries meet the link or nothing
         done = engine.docker("run", "--mount", mount, "busybox", "ls", "/data", check=False)
@@ -141,21 +100,12 @@ def test_a_subpath_that_becomes_a_link_is_not_followed_to_the_host(engine, tmp_p
 
 
 def test_filling_a_volume_in_use_writes_nothing_to_the_host(engine, tmp_path):
-    outside = tmp_path / "outside"
-    outside.mkdir()
-    context = tmp_path / "context"
-    (context / "tree").mkdir(parents=True)
-    for number in range(200):
-        (context / "tree" / f"f{number:03}").write_text("from the image")
-    (context / "Dockerfile").write_text("FROM busybox\nCOPY tree /data\n")
-    engine.docker("build", "-q", "-t", "filler", context)
+    outside, files = tmp_path, {f"data/f{number:03}": b"from the image" for number in range(200)}
+    engine.docker("import", "-c", "CMD x", "-", "filler", stdin=layer_tar(files))
     for attempt in range(4):
         volume = f"fresh{attempt}"
-        engine.docker("volume", "create", volume)
         planting = f"while :; do ln -s {outside}/f150 /v/f150 2>/dev/null && sleep 9; done"
-        engine.docker(
-            "run", "-d", "--name", volume, "-v", f"{volume}:/v", "busybox", "sh", "-c", planting
-        )
+        start_script(engine.docker, volume, planting, "-v", f"{volume}:/v")
         engine.docker("create", "-v", f"{volume}:/data", "filler")
         assert list(outside.iterdir()) == []
     engine.remove_containers()

@@ -1,21 +1,20 @@
 """What an image says of itself can't do what only who runs it may, nor make it unusable."""
 
-import hashlib
 import json
+from pathlib import Path
 
 import pytest
 
+from integration.engine.scenes import refuse, tidy
 from integration.harness import busybox_rootfs
-from integration.scripted_registry import layer_tar
+from integration.scripted_registry import digest_of, layer_tar
 from tarballs import packed, symlink
-
-pytestmark = pytest.mark.usefixtures("cleaned")
 
 
 def archive(config, links):
     """For `docker load`: busybox with links on top, and a configuration as nobody builds it."""
     layers = {"0.tar": ROOTFS, "1.tar": packed(*(symlink(*link) for link in links.items()))}
-    found = ["sha256:" + hashlib.sha256(data).hexdigest() for data in layers.values()]
+    found = list(map(digest_of, layers.values()))
     spec = {
         "architecture": "amd64",
         "os": "linux",
@@ -37,7 +36,7 @@ def odd(engine):
         return "odd"
 
     yield load
-    engine.remove_containers()
+    tidy(engine)
     engine.docker("rmi", "-f", "odd")
 
 
@@ -50,6 +49,18 @@ def test_no_link_leads_a_mount_over_proc(engine, odd, target):
     for flags in (("-v", "/x"), ("--tmpfs", "/x")):
         done = engine.docker("run", "--rm", *flags, image, "true", check=False)
         assert (done.returncode, "cannot be mounted because" in done.stderr) == (125, True)
+
+
+@pytest.mark.parametrize("path", ["/proc", "/proc/self/attr", "/x/../proc/sys"])
+def test_an_image_cannot_mount_over_proc(engine, odd, path):
+    """CVE-2019-16884, CVE-2019-19921."""
+    assert "/proc" in refuse(engine.docker, "run", odd({"Volumes": {path: {}}}), "true", status=125)
+
+
+def test_a_working_directory_of_an_image_is_not_one_of_the_host(engine, odd):
+    image = odd({"WorkingDir": "/proc/self/fd/8"})
+    done = engine.docker("run", "--rm", image, "ls", "../../../etc/hostname", check=False)
+    assert done.returncode != 0 or Path("/etc/hostname").read_text() not in done.stdout
 
 
 def test_a_stop_signal_that_there_is_not_is_the_usual_one(engine, odd):

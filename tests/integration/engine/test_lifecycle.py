@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from integration.engine.scenes import list_events, refuse, start_script
 from integration.harness import eventually
 
 
@@ -25,7 +26,7 @@ def test_start_again_appends_to_the_log(cli):
 
 def test_stop_sends_term_and_kill_after_the_grace(cli):
     script = "trap 'echo bye; exit 5' TERM; echo ready; while :; do sleep 0.1; done"
-    cli("run", "-d", "--name", "polite", "busybox", "sh", "-c", script)
+    start_script(cli, "polite", script)
     _wait_for_log(cli, "polite", "ready")
     assert cli("stop", "-t", "5", "polite").stdout == "polite\n"
     assert cli("logs", "polite").stdout == "ready\nbye\n"
@@ -36,9 +37,7 @@ def test_stop_sends_term_and_kill_after_the_grace(cli):
 
 def test_rm_refuses_running_containers_unless_forced(cli):
     cli("run", "-d", "--name", "c1", "busybox", "sleep", "60")
-    done = cli("rm", "c1", check=False)
-    assert done.returncode == 1
-    assert re.search("cannot remove.*container", done.stderr)
+    assert re.search("cannot remove.*container", refuse(cli, "rm", "c1"))
     assert cli("rm", "-f", "c1").stdout == "c1\n"
     assert "No such container: c1" in cli("rm", "c1", check=False).stderr
 
@@ -51,9 +50,7 @@ def test_an_exec_that_cannot_run_says_why(cli, options):
         (["-w", "/nosuch", "c1", "ls"], 127, 'chdir to cwd ("/nosuch") set in config.json failed'),
         (["-u", "nosuch", "c1", "ls"], 1, "unable to find user nosuch"),
     ):
-        done = cli("exec", *options, *what, check=False)
-        assert done.returncode == status
-        assert text in done.stdout + done.stderr
+        assert text in refuse(cli, "exec", *options, *what, status=status)
     cli("pause", "c1")
     assert "Container c1 is paused" in cli("exec", "c1", "ls", check=False).stderr
 
@@ -62,10 +59,8 @@ def test_exec_has_streams_status_environment_and_user(cli):
     cli("run", "-d", "--name", "c1", "-e", "A=1", "busybox", "sleep", "60")
     done = cli("exec", "c1", "sh", "-c", "echo o$A; echo e >&2; exit 17", check=False)
     assert (done.returncode, done.stdout, done.stderr) == (17, "o1\n", "e\n")
-    out = cli(
-        "exec", "-e", "X=y", "-w", "/tmp", "-u", "1000", "c1", "sh", "-c", "echo $X; pwd; id -u"
-    )
-    assert out.stdout == "y\n/tmp\n1000\n"
+    flags = ("-e", "X=y", "-w", "/tmp", "-u", "1000")
+    assert cli("exec", *flags, "c1", "sh", "-c", "echo $X; pwd; id -u").stdout == "y\n/tmp\n1000\n"
     assert cli("exec", "-i", "c1", "cat", stdin="piped\n").stdout == "piped\n"
     assert "/dev/pts/" in cli("exec", "-t", "c1", "tty").stdout
     cli("exec", "-d", "c1", "sh", "-c", "echo z > /tmp/flag")
@@ -74,26 +69,20 @@ def test_exec_has_streams_status_environment_and_user(cli):
 
 def test_logs_take_tail_since_timestamps_and_follow(cli):
     script = "for i in 1 2 3; do echo tick $i; sleep 0.2; done"
-    cli("run", "-d", "--name", "c1", "busybox", "sh", "-c", script)
+    start_script(cli, "c1", script)
     assert cli("logs", "-f", "c1").stdout == "tick 1\ntick 2\ntick 3\n"
     assert cli("logs", "--tail", "1", "c1").stdout == "tick 3\n"
     assert re.fullmatch(r"\d{4}-\S+Z tick 3\n", cli("logs", "-t", "--tail", "1", "c1").stdout)
     assert cli("logs", "--since", "2099-01-01T00:00:00Z", "c1").stdout == ""
 
 
-def test_two_attached_clients_see_the_same(cli):
+def test_two_attached_clients_see_the_same(cli, engine):
     script = "until [ -e /go ]; do sleep 0.05; done; echo one; echo two"
-    since = f"{time.time():.6f}"
-    cli("run", "-d", "--name", "c1", "busybox", "sh", "-c", script)
-
-    def are_attached() -> bool:
-        span = ("--since", since, "--until", f"{time.time():.6f}")
-        told = cli("events", *span, "--filter", "event=attach", "--format", "{{.Action}}").stdout
-        return told.split() == ["attach"] * 2
-
+    since = time.time()
+    start_script(cli, "c1", script)
     with ThreadPoolExecutor() as pool:
         clients = [pool.submit(cli, "attach", "--no-stdin", "c1", check=False) for _ in range(2)]
-        eventually(are_attached)
+        eventually(lambda: len(list_events(engine, since, event="attach")) == 2)
         cli("exec", "c1", "touch", "/go")
     assert [one.result().stdout for one in clients] == ["one\ntwo\n"] * 2
 
@@ -102,11 +91,8 @@ def test_events_tell_the_story_in_order(cli):
     since = f"{time.time():.6f}"
     cli("run", "--name", "story", "busybox", "true")
     cli("rm", "story")
-    until = f"{time.time():.6f}"
-    out = cli(
-        *("events", "--since", since, "--until", until, "--filter", "container=story"),
-        *("--format", "{{.Action}}"),
-    ).stdout
+    span = ("--since", since, "--until", f"{time.time():.6f}")
+    out = cli("events", *span, "--filter", "container=story", "--format", "{{.Action}}").stdout
     assert out.split() == ["create", "attach", "start", "die", "destroy"]
 
 

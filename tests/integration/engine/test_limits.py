@@ -39,19 +39,15 @@ def test_a_cgroup_parent_leads_nowhere_outside(engine, tmp_path):
 
 def test_security_options_have_their_effect(engine, tmp_path):
     profile = tmp_path / "no-mkdir.json"
-    profile.write_text(
-        '{"defaultAction": "SCMP_ACT_ALLOW",'
-        ' "syscalls": [{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO"}]}'
-    )
+    rule = {"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO"}
+    profile.write_text(json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule]}))
     run = ("run", "--rm", "--security-opt")
     for more in ((), ("--privileged",)):
         own = (*run, f"seccomp={profile}", *more)
         refused = engine.docker(*own, "busybox", "mkdir", "/x", check=False)
         assert "Operation not permitted" in refused.stderr, more
-    group = (
-        "mkdir $(find /sys/fs/cgroup -maxdepth 2 -name cgroup.procs | head -1 | xargs dirname)/x"
-    )
-    command = ("busybox", "sh", "-c", group)
+    first = "find /sys/fs/cgroup -maxdepth 2 -name cgroup.procs | head -1 | xargs dirname"
+    command = ("busybox", "sh", "-c", f"mkdir $({first})/x")
     assert "Read-only" in engine.docker("run", "--rm", *command, check=False).stderr
     engine.docker(*run, "writable-cgroups=true", *command)
 
@@ -66,6 +62,7 @@ def test_options_that_a_machine_may_lack_or_word_differently_start(engine):
 
 def test_a_running_container_gets_other_limits(engine):
     engine.start_idle("cc", "-m", "64m")
+    engine.docker("update", "-m", "512m", "--memory-swap", "1g", "cc")  # above the old swap limit
     engine.docker("update", "-m", "32m", "--cpu-quota", "50000", "--pids-limit", "9", "cc")
     group = engine.inspect("cc")["Id"]
     (limit,) = Path("/sys/fs/cgroup").glob(f"**/{group}/pids.max")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from integration.engine.scenes import refuse
 from integration.harness import BUSYBOX, Engine, docker_cli, eventually, running_engine
 from unit.logs.receivers import HttpReceiver
 
@@ -19,6 +20,12 @@ JOURNAL = Path("/run/systemd/journal/socket")
 def docker(engine):
     yield engine.docker
     engine.remove_containers()
+
+
+def run_logged(docker, driver, options, script, *flags, check=True):
+    """Run the container `box` with a log driver and its options, which blanks separate."""
+    logged = ("--log-driver", driver, *(f"--log-opt={one}" for one in options.split()))
+    return docker("run", "--name", "box", *logged, *flags, BUSYBOX, "sh", "-c", script, check=check)
 
 
 def home(engine, name):
@@ -36,9 +43,7 @@ def test_a_log_is_bounded_and_compressed_without_being_asked(engine, docker):
     sizes = {path.name[64:]: path.stat().st_size for path in home(engine, "big").glob("*-json*")}
     assert set(sizes) == {"-json.log", "-json.log.1.gz", "-json.log.2.gz"}
     assert max(sizes.values()) < 10_001_000
-    assert docker("inspect", "-f", "{{json .HostConfig.LogConfig}}", "big").stdout.strip() == (
-        '{"Type":"json-file","Config":{}}'
-    )
+    assert engine.inspect("big")["HostConfig"]["LogConfig"] == {"Type": "json-file", "Config": {}}
 
 
 def test_max_size_minus_one_means_no_limit(engine, docker):
@@ -58,13 +63,8 @@ def test_followers_miss_and_double_nothing_while_the_log_is_rotated_all_the_time
     script = f"read x < /go; seq 1 {count}"
     docker("create", "--name", "fast", *options, BUSYBOX, "sh", "-c", f"mkfifo /go; {script}")
     docker("start", "fast")
-    environment = {**os.environ, "DOCKER_HOST": engine.host}
-    followers = [
-        subprocess.Popen(
-            [docker_cli(), "logs", "-f", "fast"], stdout=subprocess.PIPE, env=environment
-        )
-        for _ in range(2)
-    ]
+    argv = [docker_cli(), "-H", engine.host, "logs", "-f", "fast"]
+    followers = [subprocess.Popen(argv, stdout=subprocess.PIPE) for _ in range(2)]
     folder = home(engine, "fast")
     eventually(lambda: len(list(folder.glob("*.follower-*"))) >= 2)
     docker("exec", "fast", "sh", "-c", "echo > /go")
@@ -75,25 +75,18 @@ def test_followers_miss_and_double_nothing_while_the_log_is_rotated_all_the_time
 
 
 def test_details_are_the_chosen_labels_variables_and_the_tag(docker):
-    docker(
-        *("run", "--name", "box", "--label", "app=web", "--label", "x=y", "-e", "STAGE=test"),
-        *("--log-opt", "labels=app", "--log-opt", "env=STAGE"),
-        *("--log-opt", "tag={{.Name}}/{{.ImageName}}", BUSYBOX, "echo", "hello"),
-    )
-    assert docker("logs", "--details", "box").stdout == (
-        "STAGE=test,app=web,tag=box%2Fbusybox%3Alatest hello\n"
-    )
+    options = "labels=app env=STAGE tag={{.Name}}/{{.ImageName}}"
+    run_logged(docker, "json-file", options, "echo hello", "-lapp=web", "-lx=y", "-eSTAGE=test")
+    shown = docker("logs", "--details", "box").stdout
+    assert shown == "STAGE=test,app=web,tag=box%2Fbusybox%3Alatest hello\n"
 
 
 def test_syslog_gets_lines_also_while_the_daemon_is_dead(engine, docker, tmp_path):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
         receiver.bind(str(tmp_path / "log"))
-        docker(
-            *("run", "-d", "--name", "box", "--log-driver", "syslog"),
-            *("--log-opt", f"syslog-address=unixgram://{tmp_path}/log"),
-            *("--log-opt", "syslog-facility=local0", "--log-opt", "tag=app-{{.Name}}"),
-            *(BUSYBOX, "sh", "-c", "echo first; sleep 1; echo second >&2; sleep 100"),
-        )
+        address = f"syslog-address=unixgram://{tmp_path}/log"
+        options = address + " syslog-facility=local0 tag=app-{{.Name}}"
+        run_logged(docker, "syslog", options, "echo first; sleep 1; echo second >&2; sleep 9", "-d")
         (first,) = collect(receiver, 1)
         assert re.fullmatch(r"<134>.* app-box\[\d+\]: first\n", first.decode())
         engine.restart()
@@ -108,24 +101,16 @@ def test_without_its_cache_a_remote_log_cannot_be_read_back(docker):
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as receiver:
         receiver.bind(("127.0.0.1", 0))
         address = f"gelf-address=udp://127.0.0.1:{receiver.getsockname()[1]}"
-        docker(
-            *("run", "--name", "box", "--log-driver", "gelf", "--log-opt", address),
-            *("--log-opt", "cache-disabled=true", BUSYBOX, "echo", "hello"),
-        )
+        run_logged(docker, "gelf", f"{address} cache-disabled=true", "echo hello")
         assert len(collect(receiver, 1)) == 1
-    failed = docker("logs", "box", check=False)
-    assert failed.returncode == 1
-    assert "configured logging driver does not support reading" in failed.stderr
+    assert "configured logging driver does not support reading" in refuse(docker, "logs", "box")
 
 
 def test_fluentd_gets_a_containers_lines(docker):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(60)
         address = f"fluentd-address=localhost:{listener.getsockname()[1]}"
-        docker(
-            *("run", "-d", "--name", "box", "--log-driver", "fluentd", "--log-opt", address),
-            *("--log-opt", "tag=docker.{{.Name}}", BUSYBOX, "echo", "hello"),
-        )
+        run_logged(docker, "fluentd", address + " tag=docker.{{.Name}}", "echo hello", "-d")
         client, _ = listener.accept()
         with client, client.makefile("rb") as stream:
             message = stream.read()
@@ -137,10 +122,7 @@ def test_fluentd_gets_a_containers_lines(docker):
 def test_lines_of_a_removed_container_outlast_refusals_and_a_killed_sender(engine, docker):
     with HttpReceiver(403, 403, answer=b'{"text":"Invalid token","code":4}') as receiver:
         url = f"splunk-url=http://127.0.0.1:{receiver.port}"
-        docker(
-            *("run", "--rm", "--log-driver", "splunk", "--log-opt", url),
-            *("--log-opt", "splunk-token=x", BUSYBOX, "echo", "hello"),
-        )
+        run_logged(docker, "splunk", f"{url} splunk-token=x", "echo hello", "--rm")
         refusal = 'splunk: status 403: {"text":"Invalid token","code":4}'
         eventually(lambda: refusal in engine.log.read_text())
         os.kill(int(re.findall(r"log sender started pid=(\d+)", engine.log.read_text())[-1]), 9)
@@ -149,12 +131,8 @@ def test_lines_of_a_removed_container_outlast_refusals_and_a_killed_sender(engin
 
 
 def test_a_container_runs_and_ends_though_its_receiver_is_away(docker, tmp_path):
-    done = docker(
-        *("run", "--name", "box", "--log-driver", "syslog"),
-        *("--log-opt", f"syslog-address=unix://{tmp_path}/nosuch", BUSYBOX),
-        *("sh", "-c", "yes | head -n 100000 | wc -l; exit 3"),
-        check=False,
-    )
+    script = "yes | head -n 100000 | wc -l; exit 3"
+    done = run_logged(docker, "syslog", f"syslog-address=unix://{tmp_path}/no", script, check=False)
     assert (done.returncode, done.stdout) == (3, "100000\n")
 
 
@@ -164,10 +142,8 @@ def test_journald_gets_entries_with_dockers_fields(docker):
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
             receiver.bind(str(JOURNAL))
-            identifier = docker(
-                *("run", "-d", "--name", "box", "--log-driver", "journald", "--label", "a.b=c"),
-                *("--log-opt", "labels=a.b", BUSYBOX, "echo", "hello"),
-            ).stdout.strip()
+            done = run_logged(docker, "journald", "labels=a.b", "echo hello", "-d", "-la.b=c")
+            identifier = done.stdout.strip()
             (message,) = collect(receiver, 1)
     finally:
         JOURNAL.unlink()
@@ -190,15 +166,13 @@ def test_the_daemon_has_a_default_driver_and_options(tmp_path):
     config.write_text(json.dumps({"log-driver": "local", "log-opts": {"max-size": "2m"}}))
     with running_engine("--config-file", str(config)) as engine:
 
-        def settings(*options: str) -> str:
+        def settings(*options):
             name = engine.docker("create", *options, BUSYBOX).stdout.strip()
             return engine.inspect(name)["HostConfig"]["LogConfig"]
 
         assert settings() == {"Type": "local", "Config": {"max-size": "2m"}}
-        assert settings("--log-opt", "max-file=2") == {
-            "Type": "local",
-            "Config": {"max-size": "2m", "max-file": "2"},
-        }
+        both = {"max-size": "2m", "max-file": "2"}
+        assert settings("--log-opt", "max-file=2") == {"Type": "local", "Config": both}
         assert settings("--log-driver", "json-file") == {"Type": "json-file", "Config": {}}
         assert engine.docker("info", "-f", "{{.LoggingDriver}}").stdout == "local\n"
 

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from integration.engine.scenes import refuse
 from integration.harness import BUSYBOX
 
 
@@ -49,11 +50,8 @@ def test_subpaths_that_are_unusable_or_leave_their_volume_are_refused(cli, fille
     for done in map(run, ("out", "up", "out/passwd")):
         assert done.returncode == 127 or "it leads outside" in done.stderr
     relative = "subpath must be a relative path within the volume"
-    for subpath, message in (
-        ("nosuch", "cannot access path"),
-        ("/a", relative),
-        ("../x", relative),
-    ):
+    messages = {"nosuch": "cannot access path", "/a": relative, "../x": relative}
+    for subpath, message in messages.items():
         done = run(subpath)
         assert done.returncode in {125, 127}  # 127 for whatever has "no such file" in its text
         assert message in done.stderr
@@ -87,6 +85,7 @@ def tmpfs(path, propagation):
         ("-v {0}:/m", False),
         ("-v {0}:/m:rprivate", False),
         ("-v {0}:/m:rslave", True),
+        ("-v {0}:/m:slave", True),
         ("-v {0}:/m:shared", True),
         ("--mount type=bind,src={0},dst=/m,bind-propagation=rslave", True),
         ("--mount type=bind,src={0},dst=/m,bind-propagation=rprivate", False),
@@ -111,15 +110,12 @@ def test_shared_mounts_carry_the_containers_mounts_to_the_host(cli, tmp_path):
         assert (source / "sub" / "file").exists()
 
 
-@pytest.mark.parametrize(
-    ("mode", "kind"), [("rshared", "shared mount"), ("rslave", "shared or slave mount")]
-)
-def test_propagation_from_a_private_mount_is_refused(cli, tmp_path, mode, kind):
+@pytest.mark.parametrize("mode", ["rshared", "rslave", "slave"])
+def test_propagation_from_a_private_mount_is_refused(cli, tmp_path, mode):
+    kind = "shared mount" if mode == "rshared" else "shared or slave mount"
     with tmpfs(tmp_path / "private", "private") as source:
-        words = ("run", "--rm", "-v", f"{source}/sub:/m:{mode}", BUSYBOX)
-        done = cli(*words, check=False)
-        assert done.returncode == 125
-        assert f"path {source}/sub is mounted on {source} but it is not a {kind}" in done.stderr
+        said = refuse(cli, "run", "--rm", "-v", f"{source}/sub:/m:{mode}", BUSYBOX, status=125)
+        assert f"path {source}/sub is mounted on {source} but it is not a {kind}" in said
 
 
 def test_missing_source_is_made_by_v_and_refused_by_mount(cli, tmp_path):
@@ -156,8 +152,7 @@ def nested(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("option", "writable"),
-    [("readonly", False), ("readonly,bind-recursive=writable", True)],
+    ("option", "writable"), [("readonly", False), ("readonly,bind-recursive=writable", True)]
 )
 def test_read_only_binds_are_so_all_the_way_down(cli, nested, option, writable):
     mount = f"type=bind,src={nested},dst=/m,{option}"

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from contextlib import suppress
 
+from integration.engine.scenes import refuse
 from integration.harness import eventually, read_page, running_engine
 
 SERVE = ["busybox", "sh", "-c", "echo served > index.html; exec httpd -f -p 80"]
@@ -88,10 +89,8 @@ def _echo(client):
 
 def test_links_give_names_and_environment(cli):
     cli("run", "-d", "--name", "db", "-e", "TOKEN=t", "--expose", "80", *SERVE)
-    out = cli(
-        *("run", "--rm", "--link", "db:database", "busybox", "sh", "-c"),
-        "wget -qO- http://database/; cat /etc/hosts; env",
-    ).stdout
+    script = "wget -qO- http://database/; cat /etc/hosts; env"
+    out = cli("run", "--rm", "--link", "db:database", "busybox", "sh", "-c", script).stdout
     assert out.startswith("served\n")
     assert re.search(r"\tdatabase [0-9a-f]{12} db\n", out)
     assert "DATABASE_ENV_TOKEN=t\n" in out
@@ -109,9 +108,8 @@ def test_a_linked_container_has_a_name_below_the_other_and_may_share_a_network(c
 def test_network_modes_none_and_host(cli):
     out = cli("run", "--rm", "--network", "none", "busybox", "ls", "/sys/class/net").stdout
     assert "eth0" not in out
-    assert cli("run", "--rm", "--network", "host", "busybox", "hostname").stdout.strip() == (
-        socket.gethostname()
-    )
+    out = cli("run", "--rm", "--network", "host", "busybox", "hostname").stdout
+    assert out == f"{socket.gethostname()}\n"
 
 
 def test_user_networks_resolve_names_and_aliases(cli, cleaned):
@@ -130,18 +128,14 @@ def test_containers_reach_no_loopback_service_of_the_host(cli):
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         gateway = cli("network", "inspect", "-f", "{{(index .IPAM.Config 0).Gateway}}", "bridge")
-        done = cli(
-            *("run", "--rm", "busybox", "nc", "-w", "1", gateway.stdout.strip(), str(port)),
-            check=False,
-        )
-        assert done.returncode != 0
+        refuse(cli, "run", "--rm", "busybox", "nc", "-w", "1", gateway.stdout.strip(), str(port))
 
 
 def test_a_running_container_learns_its_names_and_servers_with_each_network(engine, cleaned):
     engine.docker("network", "create", "--subnet", "10.214.7.0/24", "later")
     engine.start_idle("cc", "--hostname", "hh")
 
-    def inside(command: str) -> str:
+    def inside(command):
         return engine.docker("exec", "cc", "sh", "-c", command).stdout
 
     before, inode = inside("cat /etc/hosts"), inside("ls -i /etc/hosts")

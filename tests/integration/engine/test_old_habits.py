@@ -74,8 +74,7 @@ def test_a_container_at_rest_gets_other_aliases_by_connecting_again(engine):
 
 
 @pytest.mark.parametrize(
-    "words",
-    ["network create {}", "volume create {}", "create --name {} busybox"],
+    "words", ["network create {}", "volume create {}", "create --name {} busybox"]
 )
 def test_endless_names_are_refused_without_being_repeated(engine, words):
     said = engine.sampan(*words.format("x" * 2000).split(), check=False).stderr

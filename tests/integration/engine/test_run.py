@@ -5,6 +5,8 @@ import re
 
 import pytest
 
+from integration.engine.scenes import refuse
+
 
 def test_run_prints_output_and_passes_the_exit_status_on(cli):
     done = cli("run", "--rm", "busybox", "sh", "-c", "echo out; echo err >&2; exit 42", check=False)
@@ -30,9 +32,7 @@ def test_run_prints_output_and_passes_the_exit_status_on(cli):
     ],
 )
 def test_run_refuses_bad_input_with_dockers_status_and_text(cli, engine, argv, status, message):
-    done = cli("run", "--rm", *argv, check=False)
-    assert done.returncode == status
-    assert message in done.stderr
+    assert message in refuse(cli, "run", "--rm", *argv, status=status)
     assert engine.call("GET", "/containers/json?all=1") == []
 
 
@@ -60,10 +60,8 @@ def test_tty_output_has_carriage_returns(cli):
 
 def test_environment_comes_from_image_flags_and_files(cli, tmp_path):
     (tmp_path / "vars").write_text("FROM_FILE=one\n# comment\n")
-    out = cli(
-        *("run", "--rm", "-e", "A=b", "--env-file", tmp_path / "vars", "--hostname", "boxy"),
-        *("busybox", "env"),
-    ).stdout.split("\n")
+    flags = ("-e", "A=b", "--env-file", tmp_path / "vars", "--hostname", "boxy")
+    out = cli("run", "--rm", *flags, "busybox", "env").stdout.split("\n")
     assert {"A=b", "FROM_FILE=one", "HOSTNAME=boxy", "HOME=/root"} <= set(out)
     assert "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" in out
 
@@ -86,24 +84,14 @@ def test_limits_reach_the_cgroup_and_inspect(cli):
     cli("run", "-d", "--name", "small", "-m", "64m", "--cpus", "0.5", "busybox", "sleep", "60")
     facts = json.loads(cli("inspect", "small").stdout)[0]["HostConfig"]
     assert (facts["Memory"], facts["NanoCpus"]) == (64 << 20, 500_000_000)
-    done = cli(
-        *("run", "--rm", "--pids-limit", "6", "busybox", "sh", "-c"),
-        "for i in 1 2 3 4 5 6 7 8 9; do sleep 2 & done; wait",
-        check=False,
-    )
-    assert done.returncode == 2
-    assert "fork" in done.stderr
+    forks = ("busybox", "sh", "-c", "for i in 1 2 3 4 5 6 7 8 9; do sleep 2 & done; wait")
+    assert "fork" in refuse(cli, "run", "--rm", "--pids-limit", "6", *forks, status=2)
 
 
 def test_memory_hog_is_reported_as_oom_killed(cli):
-    done = cli(
-        *("run", "--name", "hog", "-m", "20m", "--memory-swap", "20m", "busybox"),
-        *("tail", "/dev/zero"),
-        check=False,
-    )
-    assert done.returncode == 137
-    state = json.loads(cli("inspect", "hog").stdout)[0]["State"]
-    assert state["OOMKilled"] is True
+    limits = ("-m", "20m", "--memory-swap", "20m")
+    refuse(cli, "run", "--name", "hog", *limits, "busybox", "tail", "/dev/zero", status=137)
+    assert json.loads(cli("inspect", "hog").stdout)[0]["State"]["OOMKilled"] is True
 
 
 @pytest.mark.parametrize(
@@ -127,11 +115,9 @@ def test_privileged_containers_run_and_may_mount(cli):
 
 
 def test_host_files_carry_names_and_flags(cli):
-    out = cli(
-        *("run", "--rm", "--hostname", "web1", "--add-host", "db.test:10.1.2.3"),
-        *("--dns", "9.8.7.6", "--dns-search", "corp.test", "busybox", "sh", "-c"),
-        "cat /etc/hostname /etc/hosts /etc/resolv.conf",
-    ).stdout
+    flags = "--hostname web1 --add-host db.test:10.1.2.3 --dns 9.8.7.6 --dns-search corp.test"
+    files = ("/etc/hostname", "/etc/hosts", "/etc/resolv.conf")
+    out = cli("run", "--rm", *flags.split(), "busybox", "cat", *files).stdout
     assert out.startswith("web1\n")
     assert "10.1.2.3\tdb.test\n" in out
     assert "\tweb1\n" in out

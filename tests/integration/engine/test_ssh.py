@@ -28,20 +28,10 @@ def there(engine, tmp_path):
         host = sshd.url("").rstrip("/")
 
         def run(client, *words, stdin="", host=host):
-            environment = {
-                "PATH": f"{near}:{os.environ['PATH']}",
-                "DOCKER_HOST": host,
-                "DOCKER_CONFIG": str(tmp_path),
-            }
-            return subprocess.run(
-                [near / client, *words],
-                env=environment,
-                input=stdin,
-                capture_output=True,
-                text=True,
-                check=False,
-                timeout=60,
-            )
+            environment = {"PATH": f"{near}:{os.environ['PATH']}", "DOCKER_HOST": host}
+            environment["DOCKER_CONFIG"] = str(tmp_path)
+            options = {"input": stdin, "capture_output": True, "text": True, "timeout": 60}
+            return subprocess.run([near / client, *words], env=environment, check=False, **options)
 
         run.host = host
         yield run

@@ -1,7 +1,6 @@
 """Control groups that systemd makes. `scripts/stock-debian` has what this needs."""
 
 import os
-import re
 import signal
 import subprocess
 from contextlib import ExitStack
@@ -11,6 +10,7 @@ import pytest
 
 from integration.harness import BUSYBOX, PATIENCE, eventually, running_engine
 from integration.killing import Progress, check_whole, held_commits, kill, wait_until
+from integration.reliability.outcome import find_monitor
 from integration.small_disk import FULL, MIB, SmallDisk, engine_on_small_disk
 from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout
@@ -61,7 +61,7 @@ def test_a_container_is_a_scope_with_its_limits(scoped):
     assert group == UNIFIED / "system.slice" / unit
     files = ("memory.max", "cpu.max", "pids.max")
 
-    def read() -> list[str]:
+    def read():
         return [(group / name).read_text().strip() for name in files]
 
     assert read() == [str(64 << 20), "50000 100000", "50"]
@@ -133,9 +133,7 @@ def test_containers_of_another_driver_go_on(scoped):
 def test_a_killed_monitor_leaves_no_scope(scoped):
     scoped.start_idle("cc")
     unit = group_of(scoped, "cc").name
-    pid = scoped.read_state("cc")["Pid"]
-    (parent,) = re.findall(r"PPid:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())
-    os.kill(int(parent), signal.SIGKILL)
+    os.kill(find_monitor(scoped, "cc"), signal.SIGKILL)
     assert scoped.docker("wait", "cc").stdout == "137\n"
     wait_until_gone(unit)
 

@@ -100,9 +100,8 @@ def test_builds_are_remapped_and_their_images_serve_without(mapped, tmp_path):
     (tmp_path / "Dockerfile").write_text("\n".join(lines))
     said = mapped.sampan("build", "--progress", "plain", "-t", "built", tmp_path)
     seen = [line.rpartition("=")[2] for line in (said.stderr + said.stdout).splitlines()]
-    assert [one for one in seen if one in {"33:34", "7:0", "0:0", "5:6"}] == [
-        *("33:34", "7:0", "0:0", "5:6"),
-    ]
+    owners = ["33:34", "7:0", "0:0", "5:6"]
+    assert [one for one in seen if one in owners] == owners
     assert f" {FIRST} " in said.stderr + said.stdout
     words = ("--userns", "host", "built", "stat", "-c", "%u", "/made", "/copied")
     assert run(mapped, *words).split() == ["0", "5"]
