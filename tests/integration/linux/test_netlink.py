@@ -72,6 +72,11 @@ def test_refusals_carry_errno_and_later_requests_still_work(inside):
             netlink.get_link("nosuch")
 
 
+def test_more_requests_than_the_socket_has_room_for_answers(inside):
+    with Netlink() as netlink:
+        netlink.execute(*[rtmessages.set_up(1)] * 1000)
+
+
 def test_namespace_is_left_even_after_a_failure(inside):
     other = inside.parent / "other"
     with pytest.raises(ZeroDivisionError):

@@ -21,6 +21,7 @@ _SOL_NETLINK = 270
 _CAP_ACK, _EXT_ACK = 10, 11  # don't echo the request in errors; add words to them
 _GET_STRICT_CHK = 12
 _BUFFER_BYTES = 1 << 16
+_AT_ONCE = 100  # requests whose answers fit the socket's buffer
 DUMP_TRIES = 10  # afterwards a table that never rests is taken as it came
 
 
@@ -78,17 +79,17 @@ class Netlink:
 
     def execute(self, *requests: Request) -> None:
         """Do all requests in order; raises the first failure after all were tried."""
-        first = self._sequence + 1
-        self._sequence += len(requests)
-        packed = [request.pack(first + number) for number, request in enumerate(requests)]
-        self._socket.send(b"".join(packed))
         failure: NetlinkError | None = None
-        waiting = len(requests)
-        while waiting:
-            for kind, _, sequence, body in split_messages(self._socket.recv(_BUFFER_BYTES)):
-                if kind == ERROR and sequence >= first:
-                    waiting -= 1
-                    failure = failure or rtmessages.parse_failure(body)
+        for start in range(0, len(requests), _AT_ONCE):
+            some, first = requests[start : start + _AT_ONCE], self._sequence + 1
+            self._sequence += len(some)
+            self._socket.send(b"".join(one.pack(number) for number, one in enumerate(some, first)))
+            waiting = len(some)
+            while waiting:
+                for kind, _, sequence, body in split_messages(self._socket.recv(_BUFFER_BYTES)):
+                    if kind == ERROR and sequence >= first:
+                        waiting -= 1
+                        failure = failure or rtmessages.parse_failure(body)
         if failure:
             raise failure
 
