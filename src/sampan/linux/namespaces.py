@@ -84,7 +84,7 @@ def create_netns(path: Path, prepare: Callable[[], None], make: MakeNetns | None
             if make is None:
                 libc.unshare(libc.CLONE_NEWNET)
             else:
-                _enter_made(make())
+                move_into(make())
             prepare()
             libc.mount(OWN, path, "", libc.MS_BIND)
     except BaseException:
@@ -92,8 +92,8 @@ def create_netns(path: Path, prepare: Callable[[], None], make: MakeNetns | None
         raise
 
 
-def _enter_made(netns: int) -> None:
-    """Move this thread into the network namespace `netns`, and close that descriptor."""
+def move_into(netns: int) -> None:
+    """Move this thread into the network namespace `netns` for good, and close that descriptor."""
     try:
         libc.setns(netns, libc.CLONE_NEWNET)
     finally:

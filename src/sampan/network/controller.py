@@ -247,10 +247,9 @@ class SandboxController:
         if endpoint.dns_names:
             self._names.add(endpoint)
         self._refresh_view(found)
-        if self._publisher.has_ports(container_id):
-            led, wanted = self._publisher.target(container_id), self._choose_ports_target(found)
-            target = PortTarget(led.ipv4 or wanted.ipv4, led.ipv6 or wanted.ipv6)
-            self._publisher.redirect(container_id, target)
+        led, wanted = self._publisher.target(container_id), self._choose_ports_target(found)
+        target = PortTarget(led.ipv4 or wanted.ipv4, led.ipv6 or wanted.ipv6)
+        self._publisher.redirect(container_id, target)
 
     def announce_leave(self, container_id: str, network_id: str) -> None:
         """Note on disk that the endpoint is leaving, for the next daemon to finish."""
@@ -330,21 +329,21 @@ class SandboxController:
     # --- ports -------------------------------------------------------------------------------
 
     def publish(
-        self, container_id: str, endpoint: SandboxEndpoint, requests: Sequence[PortRequest]
+        self, container_id: str, requests: Sequence[PortRequest]
     ) -> tuple[PublishedPort, ...]:
         """Publish ports towards the container's bridge addresses; return none if it has no bridge
         that leads outside.
         """
         found = self._sandboxes[container_id]
-        target = self._choose_ports_target(found)
-        if not any(target):
+        if not any(target := self._choose_ports_target(found)):
             return ()
-        outward = endpoints.find_gateway_endpoint(found.endpoints.values()) or endpoint
-        return self._publisher.publish(container_id, target, requests, self._get_host_ip(outward))
+        return self._publisher.publish(container_id, target, requests, self._get_host_ip(found))
 
-    def _get_host_ip(self, outward: SandboxEndpoint) -> str:
-        network = self._table.get(outward.network_id)
-        return network.options.get(OPTION_HOST_IP) or self._settings.host_ip
+    def _get_host_ip(self, found: Sandbox) -> str:
+        """Return the host's address for ports that name none, by the network that leads outside."""
+        outward = endpoints.find_gateway_endpoint(found.endpoints.values())
+        options = self._table.get(outward.network_id).options if outward else {}
+        return options.get(OPTION_HOST_IP) or self._settings.host_ip
 
     def hand_over(
         self,
@@ -357,9 +356,8 @@ class SandboxController:
         names and virtual addresses of `changed` (by endpoint id). Return the heir's ports.
         """
         found, ports = self._sandboxes[heir], tuple[PublishedPort, ...]()
-        outward = endpoints.find_gateway_endpoint(found.endpoints.values())
-        if outward and any(target := self._choose_ports_target(found)):
-            host_ip = self._get_host_ip(outward)
+        if any(target := self._choose_ports_target(found)):
+            host_ip = self._get_host_ip(found)
             ports = self._publisher.hand_over(source, heir, target, requests, host_ip)
         for each in filter(None, (found, self._sandboxes.get(source))):  # no name is ever unknown
             for network_id, endpoint in each.endpoints.items():
@@ -371,10 +369,6 @@ class SandboxController:
                 self.permanent.open(network_id)
             self.permanent.refresh(network_id)
         return ports
-
-    def find_interface_name(self, index: int) -> str:
-        """Return the name of the host's interface with this index; "" if it is gone."""
-        return self._attachments.find_interface_name(index)
 
     # --- after a restart ---------------------------------------------------------------------
 

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterable
-from ipaddress import IPv4Address, IPv6Address, ip_network
+from ipaddress import ip_network
 
 from sampan.errors import Conflict, Denied, InvalidArgument
 from sampan.lib.dataclass import replace
@@ -15,7 +15,6 @@ from sampan.network.model import (
     OPTION_IFNAME,
     EndpointRequest,
     LocalNetwork,
-    Pool,
     SandboxEndpoint,
     parse_address,
 )
@@ -76,7 +75,7 @@ def _check_address(network: LocalNetwork, text: str) -> list[str]:
     if not network.user_defined:
         return ["user-specified IP address is supported on user-defined networks only"]
     # an IPv6 subnet without IPv6 is kept and shown, and so is an address in it
-    if not _has_address(network.pools, address):
+    if not any(address in ip_network(pool.subnet) for pool in network.pools):
         return [f"no configured subnet contains IP address {text}"]
     return []
 
@@ -86,10 +85,6 @@ def _is_link_local(text: str) -> bool:
         return parse_address(text).is_link_local
     except ValueError:
         return False
-
-
-def _has_address(pools: Iterable[Pool], address: IPv4Address | IPv6Address) -> bool:
-    return any(address in ip_network(pool.subnet) for pool in pools)
 
 
 def list_dns_names(

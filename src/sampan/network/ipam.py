@@ -26,9 +26,8 @@ _MOST = 2**64 - 1  # of a count that clients can read
 
 
 class AddressInUse(Denied):
-    def __init__(self, address: Address) -> None:
+    def __init__(self) -> None:
         super().__init__("Address already in use")
-        self.address = address
 
 
 class PoolExhausted(Unavailable):
@@ -95,7 +94,7 @@ class SubnetAllocator:
         """Take this very address. Raises AddressInUse."""
         number = int(address)
         if number in self._used or number in self._never:
-            raise AddressInUse(address)
+            raise AddressInUse
         self._take(number)
 
     def release(self, address: Address, owner: str = "") -> None:
@@ -117,10 +116,8 @@ def _list_reserved(subnet: Net) -> set[int]:
 
 
 def find_overlap(subnet: Net, others: Iterable[Net]) -> Net | None:
-    for other in others:
-        if subnet.version == other.version and subnet.overlaps(other):
-            return other
-    return None
+    overlapping = (one for one in others if one.version == subnet.version and subnet.overlaps(one))
+    return next(overlapping, None)
 
 
 def choose_subnet(

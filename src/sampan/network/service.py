@@ -342,10 +342,10 @@ class NodeNetworking:
         await self._call(self._controller.rename, container_id, name)
 
     async def publish(
-        self, container_id: str, endpoint: SandboxEndpoint, requests: Sequence[PortRequest]
+        self, container_id: str, _endpoint: SandboxEndpoint, requests: Sequence[PortRequest]
     ) -> tuple[PublishedPort, ...]:
         """Publish all of the ports or none, and start the relays that they need."""
-        ports = await self._call(self._controller.publish, container_id, endpoint, requests)
+        ports = await self._call(self._controller.publish, container_id, requests)
         try:
             await self._relays.ensure(container_id, ports)
         except BaseException:

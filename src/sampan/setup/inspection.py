@@ -4,7 +4,7 @@ The checks change nothing: features are tried by a separate process, in namespac
 """
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -40,8 +40,7 @@ def inspect(place: EnginePlaces, family: str) -> list[Finding]:
         *kernel.check_features(answers),
         *cgroups.check_cgroups(layout),
         *programs.check_programs(family),
-        *([_report_container(runtime, answers)] if "container" in answers else []),
-        machine.check_disk(place.data_root, _read_file_system_type(place.data_root), answers),
+        *_check_container_and_disk(place.data_root, runtime, answers),
         *neighbours.check_neighbours(place.address, place.bridge),
     ]
 
@@ -57,25 +56,20 @@ def inspect_rootless(data_root: Path, family: str) -> list[Finding]:
     return [
         *found,
         *(one for one in kernel.check_features(answers) if one.area == "engine"),
-        *([_report_container(runtime, answers)] if "container" in answers else []),
-        machine.check_disk(data_root, _read_file_system_type(data_root), answers),
+        *_check_container_and_disk(data_root, runtime, answers),
     ]
 
 
-def _report_container(runtime: str, answers: Mapping[str, str]) -> Finding:
-    """Turn the trial's result of starting a container with `runtime` into a finding."""
-    said = answers["container"]
-    return Finding(
-        name="a container",
-        status=FindingStatus.MISSING if said else FindingStatus.OK,
-        found=said or f"started and ended by {Path(runtime).name}",
-        why="the host's `true`, with namespaces and limits",
-        remedy=NESTING if said and read_privileges().ids else "",
-    )
-
-
-def _read_file_system_type(data_root: Path) -> str:
-    point = find_mount(machine.find_existing_folder(data_root)).point
-    rows = Path("/proc/self/mountinfo").read_text().splitlines()
-    kinds = [row.partition(" - ")[2].split()[0] for row in rows if row.split()[4] == point]
-    return kinds[-1] if kinds else ""
+def _check_container_and_disk(
+    data_root: Path, runtime: str, answers: Mapping[str, str]
+) -> Iterator[Finding]:
+    """Judge the trial's container, if it started one with `runtime`, and the data root's disk."""
+    if (said := answers.get("container")) is not None:
+        yield Finding(
+            name="a container",
+            status=FindingStatus.MISSING if said else FindingStatus.OK,
+            found=said or f"started and ended by {Path(runtime).name}",
+            why="the host's `true`, with namespaces and limits",
+            remedy=NESTING if said and read_privileges().ids else "",
+        )
+    yield machine.check_disk(data_root, find_mount(data_root).fstype, answers)

@@ -24,7 +24,7 @@ from functools import partial
 from pathlib import Path
 
 from sampan.errors import SampanError
-from sampan.linux import libc, mounts
+from sampan.linux import libc, mounts, namespaces
 from sampan.linux.beneath import open_beneath
 from sampan.linux.cgroup_mounts import HierarchyMounts
 from sampan.linux.net import rtmessages as rt
@@ -130,17 +130,15 @@ def try_vxlan(netlink: Netlink) -> None:
 def try_interface(kind: str, netlink: Netlink) -> None:
     """Create and delete a macvlan, ipvlan or VLAN interface on an end of the veth pair."""
     parent = netlink.get_link("trial2").index
-    own = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
-    requests = {
-        "macvlan": rt.create_macvlan(rt.Macvlan("trial4", parent, own, _MAC)),
-        "ipvlan": rt.create_ipvlan(rt.Ipvlan("trial4", parent, own)),
-        "vlan": rt.create_vlan("trial4", parent, 7),
-    }
-    try:
+    with namespaces.OWN.open() as own:
+        child = rt.ChildLink("trial4", parent, own.fileno())
+        requests = {
+            "macvlan": rt.create_macvlan(child, _MAC),
+            "ipvlan": rt.create_ipvlan(child),
+            "vlan": rt.create_vlan("trial4", parent, 7),
+        }
         netlink.execute(requests[kind])
-        netlink.execute(rt.delete_link(netlink.get_link("trial4").index))  # one bars the next
-    finally:
-        os.close(own)
+    netlink.delete_link("trial4")  # one bars the next
 
 
 def try_nat() -> None:
@@ -199,7 +197,7 @@ def try_container(folder: Path, runtime: str) -> None:
 
 def _render_config(name: str) -> dict[str, object]:
     """Return the OCI config of a trial container that runs `true` in the cgroup `name`."""
-    namespaces = ("pid", "mount", "ipc", "uts", "network")
+    kinds = ("pid", "mount", "ipc", "uts", "network")
     limited = {
         "cgroupsPath": f"/{name}",
         "resources": {"memory": {"limit": 64 << 20}, "pids": {"limit": 100}},
@@ -219,7 +217,7 @@ def _render_config(name: str) -> dict[str, object]:
             {"destination": "/dev", "type": "tmpfs", "source": "tmpfs"},
         ],
         "linux": {
-            "namespaces": [{"type": each} for each in namespaces],
+            "namespaces": [{"type": each} for each in kinds],
             **({} if read_privileges().ids else limited),  # a user namespace may have no limits
         },
     }

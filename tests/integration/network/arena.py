@@ -55,7 +55,7 @@ class Place:
 
     def delete_link(self, name):
         with self.netlink() as netlink:
-            sandbox.detach(netlink, name)
+            netlink.delete_link(name)
 
     def add_addresses(self, interface, *texts):
         if any(":" in text for text in texts):

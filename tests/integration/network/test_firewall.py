@@ -146,5 +146,5 @@ def test_the_table_of_ipv6_comes_and_goes_with_its_bridges(nft, is_flushed):
     assert list_families() == {"ip", "ip6"}
     if is_flushed:
         change_rules(f"delete table ip {TABLE}")
-    firewall.remove_bridge("six")
+    firewall.remove_bridges(["six"])
     assert list_families() == {"ip"}

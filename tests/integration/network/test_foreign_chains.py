@@ -201,7 +201,7 @@ def test_rules_of_many_bridges_are_understood_once(monkeypatch):
             nfmessages, "read_expressions", lambda data: read.append(data) or real(data)
         )
         firewall.add_bridge(BridgeRules("one-more", "10.1.0.0/24"))
-        firewall.remove_bridge("one-more")
+        firewall.remove_bridges(["one-more"])
         assert len(read) <= 8  # its own two rules, and the jumps that moved
         own = nfchains.Chain("ip", "filter", "sampan_many")
         ways = {rule.interface for rule in nfchains.list_rules(own)}

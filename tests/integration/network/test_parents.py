@@ -118,7 +118,7 @@ def has_ipvlan(arena, parent):
     """Ask the kernel with the same request that is tested."""
     with arena.netlink() as netlink, arena.path.open() as netns:
         index = netlink.get_link(parent).index
-        probe = rtmessages.Ipvlan(name="probe", parent=index, netns=netns.fileno())
+        probe = rtmessages.ChildLink("probe", index, netns.fileno())
         try:
             netlink.execute(rtmessages.create_ipvlan(probe))
         except rtmessages.NetlinkError:
@@ -169,8 +169,8 @@ async def test_a_way_out_needs_no_gateway(arena):
 
 def test_the_request_for_ipvlan_is_what_the_kernel_reads():
     """IFLA_IPVLAN_MODE and IFLA_IPVLAN_FLAGS are 16 bit wide (<linux/if_link.h>)."""
-    link = rtmessages.Ipvlan(name="eth0", parent=7, netns=9, mode="l3s", flag="private", mtu=1400)
-    values = dict(rtmessages.attributes(rtmessages.create_ipvlan(link).body, 16))
+    request = rtmessages.create_ipvlan(rtmessages.ChildLink("eth0", 7, 9, 1400), "l3s", "private")
+    values = dict(rtmessages.attributes(request.body, 16))
     assert (values[5], values[28], values[4]) == tuple(struct.pack("=I", n) for n in (7, 9, 1400))
     assert 1 not in values  # no MAC
     info = dict(rtmessages.attributes(values[18]))

@@ -1,16 +1,17 @@
 """rtnetlink: links, addresses and routes, without a process per question.
 
 A `Netlink` is one socket in the network namespace of the thread that opens it, and stays there:
-open it under `namespaces.entered` to work in a sandbox. Requests (built by `rtmessages`) are sent
-together and their answers collected: one system call each way for a whole endpoint. A refusal
+open it under `namespaces.enter_netns` to work in a sandbox. Requests (built by `rtmessages`) are
+sent together and their answers collected: one system call each way for a whole endpoint. A refusal
 raises NetlinkError, an OSError with the kernel's errno and, where it gives one, its own words.
 
 Not thread-safe: one thread owns a socket.
 """
 
 import errno
+import secrets
 import socket
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Self
 
@@ -107,7 +108,7 @@ class Netlink:
 
     def find_link_at(self, index: int) -> rtmessages.NetlinkLink | None:
         """Return the link with this index; None if there is none."""
-        return self._find(rtmessages.get_link_at(index)) if index else None
+        return self._find(rtmessages.get_link(index=index)) if index else None
 
     def _find(self, request: Request) -> rtmessages.NetlinkLink | None:
         try:
@@ -122,6 +123,23 @@ class Netlink:
         if found is None:
             raise NetlinkError(errno.ENODEV, f"no network interface {name}")
         return found
+
+    def delete_link(self, name: str) -> None:
+        """Delete the link if it exists, which takes the kernel tens of milliseconds."""
+        self.delete_links([name])
+
+    def delete_links(self, names: Iterable[str]) -> None:
+        """Delete those of the links that exist, with one wait. Raises NetlinkError if one stays."""
+        indexes = {link.index for link in map(self.find_link, names) if link}
+        try:
+            if len(indexes) == 1:
+                self.execute(rtmessages.delete_link(*indexes))
+            elif indexes:
+                group = secrets.randbits(31) | 1 << 30  # those of administrators are small numbers
+                self.execute(*rtmessages.delete_links(indexes, group))
+        except NetlinkError:
+            if any(map(self.find_link_at, indexes)):  # else they went with their namespace
+                raise
 
     def addresses(
         self, index: int | None = None, *, version: int = 0
@@ -151,8 +169,8 @@ class Netlink:
         parsed = map(rtroutes.parse_route, self.ask(rtroutes.get_routes(version)))
         return [route for route in parsed if route]
 
-    def claimed(self, version: int = 4) -> list[rtroutes.Net]:
-        """Return the destinations in all routing tables but default routes and their halves."""
-        bodies = self.ask(rtroutes.get_routes(version))
+    def claimed(self) -> list[rtroutes.Net]:
+        """Return all routing tables' IPv4 destinations but default routes and their halves."""
+        bodies = self.ask(rtroutes.get_routes(4))
         parsed = (rtroutes.parse_route(body, claims=True) for body in bodies)
         return [way.destination for way in parsed if way and way.destination.prefixlen > 1]

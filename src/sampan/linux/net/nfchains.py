@@ -15,8 +15,7 @@ from sampan.linux.net.nfmessages import NftMessage
 from sampan.linux.net.rtmessages import CREATE, attr, attributes, nest, pack_text
 
 PREROUTING, FORWARD, OUTPUT, POSTROUTING = 0, 2, 3, 4  # NF_INET_*
-ACCEPT, DROP = 1, 0  # NF_*
-_JUMP = -3  # NFT_JUMP
+ACCEPT, DROP, JUMP = 1, 0, -3  # NF_*, NFT_JUMP
 _NAMES = {number: name for name, number in nf.FAMILIES.items()}
 _INTERFACES = {"iifname": 6, "oifname": 7}  # NFT_META_*
 _KEYS = {number: name for name, number in _INTERFACES.items()}
@@ -99,8 +98,7 @@ def _read_interface(parts: Parts) -> tuple[str, str]:
     if [name for name, _ in parts[:2]] != ["meta", "cmp"]:
         return "", ""
     key = _KEYS.get(_read_number(parts[0][1].get(2)), "")
-    value = dict(attributes(parts[1][1].get(3, b""))).get(1, b"")
-    return (key, value.rstrip(b"\0").decode(errors="replace")) if key else ("", "")
+    return (key, nf.read_text(dict(attributes(parts[1][1].get(3, b""))), 1)) if key else ("", "")
 
 
 def read_verdict(part: tuple[str, Mapping[int, bytes]]) -> tuple[int, str] | None:
@@ -122,10 +120,6 @@ def is_target(part: tuple[str, Mapping[int, bytes]], target: str) -> bool:
     """Return whether the expression is the iptables target of this name."""
     name, data = part
     return name == "target" and nf.read_text(dict(data), 1) == target
-
-
-def is_jump(verdict: int) -> bool:
-    return verdict == _JUMP
 
 
 def _read_comment(notes: bytes) -> str:
@@ -195,7 +189,7 @@ def accept_interface(chain: Chain, key: str, name: str) -> NftMessage:
 def jump(chain: Chain, target: str, *match: bytes, before: int = 0) -> NftMessage:
     """Return the message for a rule that jumps to the chain `target` if all of `match` holds."""
     return add_rule(
-        chain, *match, nf.make_expression("counter"), nf.make_verdict(_JUMP, target), before=before
+        chain, *match, nf.make_expression("counter"), nf.make_verdict(JUMP, target), before=before
     )
 
 

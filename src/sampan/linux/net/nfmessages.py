@@ -20,8 +20,6 @@ from sampan.linux.net.rtmessages import (
     CREATE,
     DUMP,
     ERROR,
-    HEADER,
-    REQUEST,
     NetlinkError,
     Request,
     attr,
@@ -67,11 +65,10 @@ def commit(changes: Sequence[NftMessage], channel: socket.socket | None = None) 
     """
     if not changes:
         return
-    parts = [_pack(_BATCH_BEGIN, REQUEST, 0, _BATCH)]
+    parts = [Request(_BATCH_BEGIN, 0, _BATCH).pack(0)]
     for number, change in enumerate(changes, start=1):
-        flags = REQUEST | change.flags | (ACK if number == len(changes) else 0)
-        parts.append(_pack(SUBSYSTEM << 8 | change.kind, flags, number, _pack_body(change)))
-    parts.append(_pack(_BATCH_END, REQUEST, 0, _BATCH))
+        parts.append(_make_request(change, ACK if number == len(changes) else 0).pack(number))
+    parts.append(Request(_BATCH_END, 0, _BATCH).pack(0))
     whole = b"".join(parts)
     if channel is not None:
         _resize(channel, socket.SO_SNDBUF, max(len(whole) * 2, _BUFFER_BYTES))
@@ -97,7 +94,7 @@ def _exchange(channel: socket.socket, whole: bytes, last: int) -> None:
 
 def ask(kind: int, family: int = 0, body: bytes = b"") -> list[tuple[int, bytes]]:
     """Dump all objects of a kind, and return family and attributes of each."""
-    request = Request(SUBSYSTEM << 8 | kind, DUMP, _pack_body(NftMessage(kind, family, body)))
+    request = _make_request(NftMessage(kind, family, body), DUMP)
     try:
         with Netlink(NETFILTER) as netlink:
             return [(data[0], data[GENERAL_BYTES:]) for data in netlink.ask(request)]
@@ -137,13 +134,9 @@ def subscribe() -> socket.socket:
     return made
 
 
-def _pack(kind: int, flags: int, sequence: int, body: bytes) -> bytes:
-    """Put a netlink header before the body."""
-    return HEADER.pack(HEADER.size + len(body), kind, flags, sequence, 0) + body
-
-
-def _pack_body(message: NftMessage) -> bytes:
-    return struct.pack(">BBH", message.family, 0, 0) + message.body
+def _make_request(message: NftMessage, flags: int) -> Request:
+    body = struct.pack(">BBH", message.family, 0, 0) + message.body
+    return Request(SUBSYSTEM << 8 | message.kind, message.flags | flags, body)
 
 
 # --- attributes, and the parts of rules -----------------------------------------------------------

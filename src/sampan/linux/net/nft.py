@@ -18,9 +18,8 @@ _JSON, _HANDLE = 1 << 4, 1 << 3  # NFT_CTX_OUTPUT_JSON, NFT_CTX_OUTPUT_HANDLE
 class RulesetRefused(Internal):
     """The kernel or the parser refused commands; nothing of them happened."""
 
-    def __init__(self, said: str, commands: str) -> None:
+    def __init__(self, said: str) -> None:
         super().__init__(f"nftables: {said.strip() or 'failed'}")
-        self.commands = commands
 
 
 def _load() -> ctypes.CDLL:
@@ -73,7 +72,7 @@ class Nft:
         output: bytes = self._library.nft_ctx_get_output_buffer(self._context) or b""
         said: bytes = self._library.nft_ctx_get_error_buffer(self._context) or b""
         if result != 0:
-            raise RulesetRefused(said.decode(errors="replace"), commands)
+            raise RulesetRefused(said.decode(errors="replace"))
         return output.decode()
 
     # Any: what nft lists is a JSON document of many shapes (libnftables-json(5))

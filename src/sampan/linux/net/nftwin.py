@@ -65,7 +65,7 @@ class NftTwin:
         try:
             nf.commit(changes)
         except NetlinkError as error:
-            raise RulesetRefused(str(error.strerror), commands) from error
+            raise RulesetRefused(str(error.strerror)) from error
 
     def translate(self, commands: str) -> list[NftMessage]:
         """Apply the commands to the twin alone; return the messages. Raises RulesetRefused."""
@@ -82,7 +82,7 @@ class NftTwin:
             except BlockingIOError:
                 return
             except OSError as error:
-                raise RulesetRefused(f"notices were lost: {error.strerror}", "") from error
+                raise RulesetRefused(f"notices were lost: {error.strerror}") from error
             for kind, _, _, body in split_messages(data):
                 yield kind & 0xFF, body
 

@@ -11,21 +11,20 @@ Message types are from <linux/netfilter/nf_tables.h>.
 import errno
 import os
 import secrets
-import struct
 from collections.abc import Iterator
 
 from sampan.lib.dataclass import dataclass
+from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nfchains import add_table, delete_table
-from sampan.linux.net.nfmessages import commit, subscribe
 from sampan.linux.net.rtmessages import attributes, split_messages
 
-_SUBSYSTEM = 10  # NFNL_SUBSYS_NFTABLES
-_DELTABLE, _NEWCHAIN, _DELCHAIN, _NEWRULE, _DELRULE, _NEWGEN = 2, 3, 5, 6, 8, 15
+_NEWGEN = 15  # NFT_MSG_NEWGEN: the end of a transaction
 _TABLE_NAME = 1  # the same number in every kind of message
 _GEN_PROC_PID = 2
-_NFGENMSG_BYTES = 4
 _BUFFER_BYTES = 1 << 18
-_STRUCTURE = frozenset({_DELTABLE, _NEWCHAIN, _DELCHAIN, _NEWRULE, _DELRULE})
+_STRUCTURE = frozenset(
+    {nf.DELETE_TABLE, nf.NEW_CHAIN, nf.DELETE_CHAIN, nf.NEW_RULE, nf.DELETE_RULE}
+)
 _FIRST_PID_NAMESPACE = 0xEFFFFFFC  # PROC_PID_INIT_INO of <linux/proc_ns.h>
 
 
@@ -44,7 +43,7 @@ class RulesetWatch:
     """
 
     def __init__(self, own_thread: int) -> None:
-        self._socket = subscribe()
+        self._socket = nf.subscribe()
         self._pending: list[tuple[int, str]] = []
         self._own_thread = own_thread
         if not _is_first_namespace():
@@ -59,13 +58,12 @@ class RulesetWatch:
     def _learn_own_id(self) -> int:
         """Make a table of a name that nobody else has, and see who did that."""
         name = f"probe_{secrets.token_hex(8)}"
-        commit([add_table("ip", name), delete_table("ip", name)])
+        nf.commit([add_table("ip", name), delete_table("ip", name)])
         tables: set[str] = set()
         while True:  # the kernel has queued the notices before `run` returned
-            for kind, body in _split_notices(self._socket.recv(_BUFFER_BYTES)):
-                found = dict(attributes(body, _NFGENMSG_BYTES))
+            for kind, found in _split_notices(self._socket.recv(_BUFFER_BYTES)):
                 if kind != _NEWGEN:
-                    tables.add(_read_table_name(found))
+                    tables.add(nf.read_text(found, _TABLE_NAME))
                 elif name in tables:
                     return _read_author(found)
 
@@ -91,10 +89,9 @@ class RulesetWatch:
 
     def _parse_foreign(self, data: bytes) -> Iterator[tuple[int, str]]:
         """Yield type and table of each change that another thread or program committed."""
-        for kind, body in _split_notices(data):
-            found = dict(attributes(body, _NFGENMSG_BYTES))
+        for kind, found in _split_notices(data):
             if kind != _NEWGEN:
-                self._pending.append((kind, _read_table_name(found)))
+                self._pending.append((kind, nf.read_text(found, _TABLE_NAME)))
                 continue
             if _read_author(found) != self._own_thread:
                 yield from self._pending
@@ -106,18 +103,13 @@ def _is_first_namespace() -> bool:
     return os.stat("/proc/self/ns/pid").st_ino == _FIRST_PID_NAMESPACE  # noqa: PTH116 - a magic link
 
 
-def _read_table_name(found: dict[int, bytes]) -> str:
-    return found.get(_TABLE_NAME, b"").rstrip(b"\0").decode(errors="replace")
-
-
 def _read_author(found: dict[int, bytes]) -> int:
     """Return the pid that changed the ruleset, from a notice's attributes, or 0."""
-    number: int = struct.unpack(">I", found.get(_GEN_PROC_PID, b"\0" * 4))[0]
-    return number
+    return int.from_bytes(found.get(_GEN_PROC_PID, b""))
 
 
-def _split_notices(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the type and body of each nftables message in a netlink datagram."""
+def _split_notices(data: bytes) -> Iterator[tuple[int, dict[int, bytes]]]:
+    """Yield the type and the attributes of each nftables message in a netlink datagram."""
     for kind, _, _, body in split_messages(data):
-        if kind >> 8 == _SUBSYSTEM:
-            yield kind & 0xFF, body
+        if kind >> 8 == nf.SUBSYSTEM:
+            yield kind & 0xFF, dict(attributes(body, nf.GENERAL_BYTES))

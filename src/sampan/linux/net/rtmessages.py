@@ -62,33 +62,17 @@ class Veth:
 
 
 MACVLAN_MODES = {"private": 1, "vepa": 2, "bridge": 4, "passthru": 8}
-
-
-@dataclass(frozen=True, slots=True)
-class Macvlan:
-    """A macvlan interface `name` in the namespace `netns`, on the link with the index `parent`."""
-
-    name: str
-    parent: int
-    netns: int
-    mac: str
-    mode: str = "bridge"
-    mtu: int = 0
-
-
 IPVLAN_MODES = {"l2": 0, "l3": 1, "l3s": 2}
 IPVLAN_FLAGS = {"bridge": 0, "private": 1, "vepa": 2}
 
 
 @dataclass(frozen=True, slots=True)
-class Ipvlan:
-    """An ipvlan interface `name` in the namespace `netns`; it has the MAC of its `parent`."""
+class ChildLink:
+    """A macvlan or ipvlan interface in the namespace `netns`, on the link of the index `parent`."""
 
     name: str
     parent: int
     netns: int
-    mode: str = "l2"
-    flag: str = "bridge"
     mtu: int = 0
 
 
@@ -151,11 +135,8 @@ def split_messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
 def _pack_link(name: str = "", *, index: int = 0, up: bool = False, mtu: int = 0) -> bytes:
     """Return the beginning of a message about a link, which is named or has an index."""
     body = _IFINFO.pack(socket.AF_UNSPEC, 0, index, _IFF_UP * up, _IFF_UP * up)
-    return (
-        body
-        + (pack_text(_IFLA_IFNAME, name) if name else b"")
-        + (u32(_IFLA_MTU, mtu) if mtu else b"")
-    )
+    body += pack_text(_IFLA_IFNAME, name) if name else b""
+    return body + (u32(_IFLA_MTU, mtu) if mtu else b"")
 
 
 def _create_link(kind: str, body: bytes, *settings: bytes) -> Request:
@@ -180,8 +161,7 @@ def set_ipv4_setting(index: int, number: int, value: int) -> Request:
 
 def set_master(index: int, master: int) -> Request:
     """Build the request that makes the interface `index` a port of the bridge `master`."""
-    body = _pack_link(index=index) + u32(_IFLA_MASTER, master)
-    return Request(_SETLINK, ACK, body)
+    return Request(_SETLINK, ACK, _pack_link(index=index) + u32(_IFLA_MASTER, master))
 
 
 def set_bridge_port(name: str, *, hairpin: bool, isolated: bool = False) -> Request:
@@ -190,8 +170,7 @@ def set_bridge_port(name: str, *, hairpin: bool, isolated: bool = False) -> Requ
     if isolated:
         options += attr(_BRPORT_ISOLATED, b"\1")
     info = pack_text(_INFO_SLAVE_KIND, "bridge") + nest(_INFO_SLAVE_DATA, options)
-    body = _pack_link(name)
-    return Request(_NEWLINK, ACK, body + nest(_IFLA_LINKINFO, info))
+    return Request(_NEWLINK, ACK, _pack_link(name) + nest(_IFLA_LINKINFO, info))
 
 
 def create_bridge(name: str, *, mac: str = "", mtu: int = 0, snooping: bool = True) -> Request:
@@ -225,23 +204,23 @@ def create_veth_pair(name: str, peer: str) -> list[Request]:
     ]
 
 
-def _pack_child(link: Macvlan | Ipvlan) -> bytes:
+def _pack_child(link: ChildLink) -> bytes:
     """Pack the link's name, MTU, parent interface and target namespace for netlink."""
     place = u32(_IFLA_LINK, link.parent) + u32(_IFLA_NET_NS_FD, link.netns)
     return _pack_link(link.name, mtu=link.mtu) + place
 
 
-def create_macvlan(link: Macvlan) -> Request:
+def create_macvlan(link: ChildLink, mac: str, mode: str = "bridge") -> Request:
     """Return the request for a macvlan interface in its namespace. The link is down."""
-    body = _pack_child(link) + attr(_IFLA_ADDRESS, pack_mac(link.mac))
-    return _create_link("macvlan", body, u32(_MACVLAN_MODE, MACVLAN_MODES[link.mode]))
+    body = _pack_child(link) + attr(_IFLA_ADDRESS, pack_mac(mac))
+    return _create_link("macvlan", body, u32(_MACVLAN_MODE, MACVLAN_MODES[mode]))
 
 
-def create_ipvlan(link: Ipvlan) -> Request:
+def create_ipvlan(link: ChildLink, mode: str = "l2", flag: str = "bridge") -> Request:
     """Return the request for an ipvlan interface in its namespace. The link is down."""
-    mode = attr(_IPVLAN_MODE, struct.pack("=H", IPVLAN_MODES[link.mode]))
-    flag = attr(_IPVLAN_FLAGS, struct.pack("=H", IPVLAN_FLAGS[link.flag]))
-    return _create_link("ipvlan", _pack_child(link), mode, flag)
+    modes = attr(_IPVLAN_MODE, struct.pack("=H", IPVLAN_MODES[mode]))
+    flags = attr(_IPVLAN_FLAGS, struct.pack("=H", IPVLAN_FLAGS[flag]))
+    return _create_link("ipvlan", _pack_child(link), modes, flags)
 
 
 def create_vlan(name: str, parent: int, number: int) -> Request:
@@ -269,24 +248,17 @@ def delete_links(indexes: Iterable[int], group: int) -> list[Request]:
     """
     number = u32(_IFLA_GROUP, group)
     joining = [Request(_SETLINK, ACK, _pack_link(index=index) + number) for index in indexes]
-    body = _pack_link() + number
-    return [*joining, Request(_DELLINK, ACK, body)]
+    return [*joining, Request(_DELLINK, ACK, _pack_link() + number)]
 
 
 def get_links(master: int = 0) -> Request:
     """Return the request that dumps all links, or the ports of the bridge `master`."""
-    body = _pack_link()
-    return Request(_GETLINK, DUMP, body + (u32(_IFLA_MASTER, master) if master else b""))
+    return Request(_GETLINK, DUMP, _pack_link() + (u32(_IFLA_MASTER, master) if master else b""))
 
 
-def get_link(name: str) -> Request:
-    body = _pack_link(name)
-    return Request(_GETLINK, 0, body)
-
-
-def get_link_at(index: int) -> Request:
-    """Build the request that asks for the interface with this index."""
-    return Request(_GETLINK, 0, _pack_link(index=index))
+def get_link(name: str = "", *, index: int = 0) -> Request:
+    """Return the request for the link with this name or index."""
+    return Request(_GETLINK, 0, _pack_link(name, index=index))
 
 
 def parse_failure(body: bytes) -> NetlinkError | None:
@@ -294,10 +266,7 @@ def parse_failure(body: bytes) -> NetlinkError | None:
     number = -struct.unpack_from("=i", body)[0]
     if number == 0:
         return None
-    said = b""
-    for kind, data in attributes(body, 4 + HEADER.size):
-        if kind == 1:  # NLMSGERR_ATTR_MSG
-            said = data.rstrip(b"\0")
+    said = dict(attributes(body, 4 + HEADER.size)).get(1, b"").rstrip(b"\0")  # NLMSGERR_ATTR_MSG
     return NetlinkError(number, said.decode(errors="replace") or os.strerror(number))
 
 

@@ -86,18 +86,8 @@ def _pack_route(
 ) -> bytes:
     scope = _SCOPE_UNIVERSE if gateway or version == 6 else _SCOPE_LINK
     length = destination.prefixlen if destination else 0
-    head = (
-        _choose_family(version),
-        length,
-        0,
-        0,
-        _RT_TABLE_MAIN,
-        _RTPROT_BOOT,
-        scope,
-        _RTN_UNICAST,
-        0,
-    )
-    body = _RTMSG.pack(*head)
+    kind = _RT_TABLE_MAIN, _RTPROT_BOOT, scope, _RTN_UNICAST
+    body = _RTMSG.pack(_choose_family(version), length, 0, 0, *kind, 0)
     if destination and length:
         body += attr(_RTA_DST, destination.network_address.packed)
     if gateway:

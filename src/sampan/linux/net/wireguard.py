@@ -78,7 +78,8 @@ def configure(
     """Set a device's key, port and peers, and remove the peers with the keys `gone`; with `afresh`,
     all unnamed peers.
     """
-    nested = [_pack_peer(peer) for peer in peers] + [_pack_removal(each) for each in gone]
+    nested = [_pack_peer(peer) for peer in peers]
+    nested += [nest(0, attr(_PEER_KEY, one) + u32(_PEER_FLAGS, _REMOVE)) for one in gone]
     with Netlink(_NETLINK_GENERIC) as netlink:
         head = _GENERIC.pack(_GET_FAMILY, 1, 0)
         asked = Request(_CONTROL, 0, head + attr(_FAMILY_NAME, b"wireguard\0"))
@@ -107,8 +108,3 @@ def _pack_peer(peer: WireGuardPeer) -> bytes:
         + attr(_PEER_ENDPOINT, endpoint + bytes(8))
         + nest(_PEER_ALLOWED, nest(0, allowed)),
     )
-
-
-def _pack_removal(key: bytes) -> bytes:
-    """Pack the netlink attribute that removes the WireGuard peer with this public key."""
-    return nest(0, attr(_PEER_KEY, key) + u32(_PEER_FLAGS, _REMOVE))

@@ -8,7 +8,7 @@ deleted explicitly before its address is given out again.
 
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from ipaddress import ip_interface, ip_network
 from pathlib import Path
 
@@ -17,6 +17,7 @@ from sampan.lib.dataclass import replace
 from sampan.lib.log import fields
 from sampan.linux.net import rtmessages
 from sampan.linux.net.netlink import Netlink
+from sampan.linux.net.rtmessages import NetlinkError
 from sampan.network import endpoints
 from sampan.network.bridge import device as bridge
 from sampan.network.bridge import sandbox
@@ -27,11 +28,6 @@ from sampan.network.model import (
     BRIDGE,
     DEFAULT_GATEWAY_AUX,
     IPVLAN,
-    OPTION_ADVERTISE,
-    OPTION_ICC,
-    OPTION_IPVLAN_FLAG,
-    OPTION_IPVLAN_MODE,
-    OPTION_MACVLAN_MODE,
     EndpointRequest,
     LocalNetwork,
     NetworkSettings,
@@ -77,13 +73,11 @@ class EndpointDevices:
         before = endpoints.list_default_routes(present)
         with ExitStack() as undo:
             endpoint = self._assign_addresses(undo, network, endpoint, request)
+            mac = request.mac or bridge.derive_mac(endpoint.ipv4)
             endpoint = replace(
                 endpoint,
                 interface=endpoints.choose_interface_name(present, network, request),
-                # all faces of an ipvlan parent have the parent's
-                mac=""
-                if network.driver == IPVLAN
-                else request.mac or bridge.derive_mac(endpoint.ipv4),
+                mac="" if network.driver == IPVLAN else mac,  # that has its parent's
                 direct=network.routed and network.leads_outside,
             )
             knows_way = endpoint.direct or endpoint.gateway or endpoint.gateway6
@@ -102,7 +96,6 @@ class EndpointDevices:
             attachment = self._plan_attachment(network, endpoint, request, gateways)
             announce(endpoint)
             sandbox.attach(self._netlink, path, attachment)
-            undo.callback(attempt, self._take_out, path, endpoint, what="undo an interface")
             undo.pop_all()
         log.debug(fields("endpoint.joined", network=network.name, address=endpoint.ipv4))
         return endpoint
@@ -141,25 +134,14 @@ class EndpointDevices:
     ) -> sandbox.InterfacePlan:
         texts = [(endpoint.ipv4, endpoint.prefix), (endpoint.ipv6, endpoint.prefix6)]
         texts += [(text, _LINK_LOCAL_PREFIXES[":" in text]) for text in request.link_local]
-        index = self._provisioner.get_uplink_index(network)
-        options = network.options
-        uplink: sandbox.BridgePort | sandbox.MacvlanUplink | sandbox.IpvlanUplink
-        if network.driver == IPVLAN:
-            mode = options.get(OPTION_IPVLAN_MODE) or "l2"
-            uplink = sandbox.IpvlanUplink(index, mode, options.get(OPTION_IPVLAN_FLAG) or "bridge")
-        elif network.on_parent:
-            uplink = sandbox.MacvlanUplink(index, options.get(OPTION_MACVLAN_MODE) or "bridge")
-        else:
-            isolated = not network.get_flag(OPTION_ICC, default=True)
-            uplink = sandbox.BridgePort(endpoint.host_interface, index, isolated)
         return sandbox.InterfacePlan(
             name=endpoint.interface,
-            uplink=uplink,
+            network=network,
+            uplink=self._provisioner.get_uplink_index(network),
+            host_name=endpoint.host_interface,
             mac=endpoint.mac,
             addresses=[ip_interface(f"{text}/{length}") for text, length in texts if text],
             gateways=gateways,
-            mtu=bridge.get_mtu(network),
-            announced=network.options.get(OPTION_ADVERTISE[0]) != "0",
             settings=list_interface_sysctls(request.driver_opts, endpoint.interface),
         )
 
@@ -171,29 +153,22 @@ class EndpointDevices:
         request: EndpointRequest,
     ) -> SandboxEndpoint:
         """Fill in addresses and gateways; `undo` gives the addresses back."""
-        taken: dict[int, tuple[str, int, str]] = {4: ("", 0, ""), 6: ("", 0, "")}
         with_ipv6 = request.with_ipv6 and not is_ipv6_off(request.driver_opts)
+        owner = endpoint.container_name
         for version, wanted in ((4, request.ipv4), (6, request.ipv6))[: 1 + with_ipv6]:
-            owner = endpoint.container_name
             text = self._addresses.take(network.id, version, wanted, owner=owner)
-            if text:
-                address, _, prefix = text.partition("/")
-                undo.callback(self._addresses.release, network.id, address, owner=owner)
-                asks = network.leads_outside and not network.routed
-                gateway = _choose_gateway(network, version) if asks else ""
-                taken[version] = (address, int(prefix), gateway)
-                self._evict(address)
-        ipv4, prefix4, gateway4 = taken[4]
-        ipv6, prefix6, gateway6 = taken[6]
-        return replace(
-            endpoint,
-            ipv4=ipv4,
-            prefix=prefix4,
-            gateway=gateway4,
-            ipv6=ipv6,
-            prefix6=prefix6,
-            gateway6=gateway6,
-        )
+            if not text:
+                continue
+            address, _, prefix = text.partition("/")
+            undo.callback(self._addresses.release, network.id, address, owner=owner)
+            asks = network.leads_outside and not network.routed
+            gateway = _choose_gateway(network, version) if asks else ""
+            if version == 4:
+                endpoint = replace(endpoint, ipv4=address, prefix=int(prefix), gateway=gateway)
+            else:
+                endpoint = replace(endpoint, ipv6=address, prefix6=int(prefix), gateway6=gateway)
+            self._evict(address)
+        return endpoint
 
     def _release(self, endpoint: SandboxEndpoint) -> None:
         """Give the endpoint's IP addresses back to its network's pools."""
@@ -205,7 +180,8 @@ class EndpointDevices:
         """Delete the interface that had `address` before, if the kernel hasn't removed it yet."""
         interface = self._fading.pop(address, "")
         if interface:
-            sandbox.detach(self._netlink, interface)
+            with suppress(NetlinkError):
+                self._netlink.delete_link(interface)
 
     def detach(self, path: Path, endpoint: SandboxEndpoint) -> None:
         """Take the interface out of a sandbox that goes on."""
@@ -214,25 +190,16 @@ class EndpointDevices:
 
     def _take_out(self, path: Path, endpoint: SandboxEndpoint) -> None:
         """Delete the endpoint's interface from the sandbox at `path`."""
-        if endpoint.host_interface:
-            sandbox.detach(self._netlink, endpoint.host_interface)
-        elif endpoint.interface:
-            sandbox.detach_inside(path, endpoint.interface)
+        sandbox.detach(self._netlink, path, endpoint.interface, endpoint.host_interface)
 
     def abandon(self, path: Path, endpoint: SandboxEndpoint) -> None:
         """Release the endpoint's addresses, before its sandbox is dropped."""
-        if endpoint.interface and not endpoint.host_interface:
-            # two faces of one parent can't have the same address, not even for a moment
-            sandbox.detach_inside(path, endpoint.interface)
-        self._release(endpoint)
         if endpoint.host_interface:
             for text in filter(None, (endpoint.ipv4, endpoint.ipv6)):
                 self._fading[text] = endpoint.host_interface
-
-    def find_interface_name(self, index: int) -> str:
-        """Return the name of the host's interface with this index; "" if it is gone."""
-        link = self._netlink.find_link_at(index)
-        return link.name if link else ""
+        else:  # two faces of one parent can't have the same address, not even for a moment
+            self._take_out(path, endpoint)
+        self._release(endpoint)
 
     def adopt_existing(self, network: LocalNetwork, endpoint: SandboxEndpoint) -> None:
         """Claim the addresses of an endpoint that an earlier daemon attached. Raises Unavailable if
@@ -255,11 +222,9 @@ class EndpointDevices:
             return
         index = self._provisioner.get_uplink_index(network)
         link = self._netlink.find_link(endpoint.host_interface)
-        if link is None or link.master == index:
-            return
-        isolated = not network.get_flag(OPTION_ICC, default=True)
-        port = rtmessages.set_bridge_port(endpoint.host_interface, hairpin=True, isolated=isolated)
-        self._netlink.execute(rtmessages.set_master(link.index, index), port)
+        if link is not None and link.master != index:
+            port = sandbox.make_port_request(network, link.name)
+            self._netlink.execute(rtmessages.set_master(link.index, index), port)
 
 
 def _choose_gateway(network: LocalNetwork, version: int) -> str:

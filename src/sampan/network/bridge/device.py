@@ -7,7 +7,6 @@ every start of the daemon it puts back what was lost and touches nothing else.
 import logging
 import re
 import secrets
-from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface, ip_network
 
@@ -127,19 +126,9 @@ def _disable_dad(name: str) -> None:
 
 
 def remove_bridge(netlink: Netlink, network: LocalNetwork) -> None:
-    """Delete the network's bridge, if it exists and is ours. Takes tens of milliseconds."""
-    link = netlink.find_link(network.bridge_name)
-    if link is not None and not network.adopted:
-        netlink.execute(rt.delete_link(link.index))
-
-
-def remove_bridges(netlink: Netlink, networks: Iterable[LocalNetwork]) -> None:
-    """Delete many networks' bridges in one go. Raises NetlinkError if one stays."""
-    names = [network.bridge_name for network in networks if not network.adopted]
-    indexes = [link.index for link in map(netlink.find_link, names) if link]
-    if indexes:
-        group = secrets.randbits(31) | 1 << 30  # administrators' and programs' are small numbers
-        netlink.execute(*rt.delete_links(indexes, group))
+    """Delete the network's bridge or parent, if it exists and is ours."""
+    if not network.adopted:
+        netlink.delete_link(network.bridge_name)
 
 
 def make_port_name(prefix: str, endpoint_id: str) -> str:
@@ -147,18 +136,18 @@ def make_port_name(prefix: str, endpoint_id: str) -> str:
     return f"{prefix}{endpoint_id}"[:_IFNAMSIZ]
 
 
-def remove_ports(netlink: Netlink, network: LocalNetwork, prefix: str) -> None:
-    """Delete what dropped sandboxes left on the bridge. Ports that others put there stay.
+def list_own_ports(netlink: Netlink, network: LocalNetwork, prefix: str) -> list[str]:
+    """Return what dropped sandboxes left on the bridge, without the ports of others.
 
     A namespace lives until the kernel has given up resending the last words of its connections,
     which takes minutes when their peers are gone as well; its interfaces would outlive the bridge.
     """
     bridge = netlink.find_link(network.bridge_name)
     ours = re.compile(f"{re.escape(prefix)}[0-9a-f]{{{_IFNAMSIZ - len(prefix)}}}")
-    for link in netlink.links(bridge.index) if bridge else ():
-        if bridge and link.master == bridge.index and ours.fullmatch(link.name):
-            with suppress(NetlinkError):  # gone by itself
-                netlink.execute(rt.delete_link(link.index))
+    if bridge is None or network.on_parent:  # a parent may be the bridge of another network
+        return []
+    ports = [link.name for link in netlink.links(bridge.index) if link.master == bridge.index]
+    return list(filter(ours.fullmatch, ports))
 
 
 def describe_bridge_rules(network: LocalNetwork) -> BridgeRules:

@@ -10,7 +10,7 @@ any other network that leads outside. An existing network named docker_gwbridge 
 """
 
 from collections.abc import Iterable
-from ipaddress import ip_interface, ip_network
+from ipaddress import ip_network
 from pathlib import Path
 
 from sampan.lib.dataclass import dataclass, replace
@@ -82,19 +82,9 @@ class GatewayBridge:
         if network is None:
             return None
         for pool in network.live_pools:
-            face = sandbox.find_interface(path, ip_network(pool.subnet))
-            if face is None:
-                continue
-            address = ip_interface(face.address)
-            endpoint = replace(
-                self._make_endpoint(container_id, network),
-                interface=face.name,
-                mac=face.mac,
-                ipv4=str(address.ip),
-                prefix=address.network.prefixlen,
-                gateway="" if network.internal else pool.gateway,
-                host_interface=self.attachments.find_interface_name(face.far_index),
-            )
-            self.attachments.adopt_existing(network, endpoint)
-            return endpoint
+            gateway = "" if network.internal else pool.gateway
+            bare = replace(self._make_endpoint(container_id, network), gateway=gateway)
+            if endpoint := sandbox.read_endpoint(path, ip_network(pool.subnet), bare):
+                self.attachments.adopt_existing(network, endpoint)
+                return endpoint
         return None

@@ -79,10 +79,3 @@ def _create_vlan(netlink: Netlink, name: str) -> None:
                 hint="the kernel module 8021q is missing",
             ) from error
         raise
-
-
-def remove_parent(netlink: Netlink, network: LocalNetwork) -> None:
-    """Delete the network's parent interface, if it exists and we created it."""
-    link = netlink.find_link(network.bridge_name)
-    if link is not None and not network.adopted:
-        netlink.execute(rt.delete_link(link.index))

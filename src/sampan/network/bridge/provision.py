@@ -6,7 +6,7 @@ their documents. Each step pushes its undo before it runs, since it may fail hal
 """
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, suppress
 from ipaddress import ip_interface, ip_network
 
@@ -108,8 +108,7 @@ class Provisioner:
         else:
             return
         if not network.on_parent:
-            rules = (self._firewall.remove_bridge, network.bridge_name)
-            attempt(*rules, what="undo a bridge's rules")
+            self._remove_rules(network)
 
     def _close_forwarding(self, version: int) -> None:
         """Make the firewall drop forwarded packets of this IP version, unless configured not to."""
@@ -122,39 +121,32 @@ class Provisioner:
             undo.callback(self._addresses.close, network.id)
             self._addresses.open(network)
             undo.callback(self._indexes.pop, network.id, None)
-            if network.on_parent:
-                self._set_up_parent(network, undo)
-            elif network.driver == OVERLAY:
-                self._set_up_overlay(network, undo)
-            else:
-                self._set_up_bridge(network, undo, settings)
+            self._indexes[network.id] = self._set_up_device(network, undo, settings)
+            if not network.on_parent:
+                undo.callback(self._remove_rules, network)
+                self._firewall.add_bridge(bridge.describe_bridge_rules(network))
             undo.pop_all()
 
-    def _set_up_parent(self, network: LocalNetwork, undo: ExitStack) -> None:
-        if self._netlink.find_link(network.bridge_name) is None:
-            parent = (parents.remove_parent, self._netlink, network)
-            undo.callback(attempt, *parent, what="undo a parent")
-        self._indexes[network.id] = parents.ensure_parent(self._netlink, network)
-
-    def _set_up_bridge(self, network: LocalNetwork, undo: ExitStack, settings: str) -> None:
+    def _set_up_device(self, network: LocalNetwork, undo: ExitStack, settings: str) -> int:
+        """Create the network's bridge or parent where it is missing, and return its index."""
+        if network.on_parent:
+            if self._netlink.find_link(network.bridge_name) is None:
+                parent = (bridge.remove_bridge, self._netlink, network)
+                undo.callback(attempt, *parent, what="undo a parent")
+            return parents.ensure_parent(self._netlink, network)
+        if network.driver == OVERLAY:
+            return overlay_device.ensure_overlay(self._netlink, network, self.underlay, undo)
         if network.enable_ipv6 and self._settings.ip_forward and not network.internal:
             ensure_ipv6_forwarding(self._close_forwarding, self._list_uplinks())
-        made = bridge.ensure_bridge(
+        index = bridge.ensure_bridge(
             self._netlink, network, undo, guarded=self._settings.rules, settings=settings
         )
-        self._indexes[network.id] = made
         if self._settings.rules and not network.get_flag(OPTION_ICC, default=True):
             lead_between_ports(network.bridge_name)
-        rules = (self._firewall.remove_bridge, network.bridge_name)
-        undo.callback(attempt, *rules, what="undo a bridge's rules")
-        self._firewall.add_bridge(bridge.describe_bridge_rules(network))
+        return index
 
-    def _set_up_overlay(self, network: LocalNetwork, undo: ExitStack) -> None:
-        index = overlay_device.ensure_overlay(self._netlink, network, self.underlay, undo)
-        self._indexes[network.id] = index
-        rules = (self._firewall.remove_bridge, network.bridge_name)
-        undo.callback(attempt, *rules, what="undo a bridge's rules")
-        self._firewall.add_bridge(bridge.describe_bridge_rules(network))
+    def _remove_rules(self, network: LocalNetwork) -> None:
+        attempt(self._firewall.remove_bridges, [network.bridge_name], what="undo a bridge's rules")
 
     def adopt(self, network: LocalNetwork) -> None:
         """Store a network of the swarm, and create or update its devices."""
@@ -173,10 +165,6 @@ class Provisioner:
             if known is None:
                 attempt(self._table.remove, network, what="undo a network")
             raise
-
-    def retire(self, network: LocalNetwork) -> None:
-        """Remove a network of the swarm to which nobody here is connected any more."""
-        self._take_down(network)
 
     def _list_uplinks(self) -> list[str]:
         """Return the names of the interfaces that have the host's IPv6 default routes."""
@@ -254,7 +242,7 @@ class Provisioner:
         """Remove a network without endpoints. Raises Denied for a predefined network."""
         if network.predefined:
             raise Denied(f"{network.name} is a pre-defined network and cannot be removed")
-        self._take_down(network)
+        self.take_down(network)
         log.info(fields("network.removed", network=network.name, id=network.id))
 
     def remove_many(self, networks: Sequence[LocalNetwork]) -> list[LocalNetwork]:
@@ -263,10 +251,8 @@ class Provisioner:
         """
         bridges = [one for one in networks if not one.on_parent and one.driver != OVERLAY]
         self._firewall.remove_bridges([one.bridge_name for one in bridges])
-        for one in bridges:
-            bridge.remove_ports(self._netlink, one, self._settings.veth_prefix)
         with suppress(NetlinkError):  # whose it is comes out below
-            bridge.remove_bridges(self._netlink, bridges)
+            self._remove_devices(bridges)
         done = {one.id for one in bridges if self._is_down(one)}
         self._forget([one for one in bridges if one.id in done])
         done |= {one.id for one in networks if one.id not in done and self._try_to_remove(one)}
@@ -294,44 +280,41 @@ class Provisioner:
     def _try_to_remove(self, network: LocalNetwork) -> bool:
         """Take the network down and return True; on failure set it up again and return False."""
         try:
-            self._take_down(network)
+            self.take_down(network)
         except (OSError, SampanError) as failure:
             log.warning(fields("network.not_removed", network=network.name, reason=failure))
             attempt(self._set_up, network, what="undo the removal of a network")
             return False
         return True
 
-    def _take_down(self, network: LocalNetwork) -> None:
+    def take_down(self, network: LocalNetwork) -> None:
         """Remove the network's devices and firewall rules, and forget the network."""
-        if network.on_parent:
-            self._leave_parent(network)
-        else:
-            self._firewall.remove_bridge(network.bridge_name)
-            if network.driver == OVERLAY:
-                overlay_device.remove_vxlan(self._netlink, network)
-            bridge.remove_ports(self._netlink, network, self._settings.veth_prefix)
-            bridge.remove_bridge(self._netlink, network)
+        heirs = self._list_siblings(network)
+        if not network.on_parent:
+            self._firewall.remove_bridges([network.bridge_name])
+        if not heirs:
+            self._remove_devices([network])
+        elif not network.adopted:  # a parent that we made: the next network removes it
+            self._table.put(replace(heirs[0], adopted=False))
         self._forget([network])
 
-    def _leave_parent(self, network: LocalNetwork) -> None:
-        """Remove the parent interface if we made it, or hand it to a network that shares it."""
-        heirs = self._list_siblings(network)
-        if not heirs:
-            parents.remove_parent(self._netlink, network)
-        elif not network.adopted:  # a sub-interface that we made: the next one removes it
-            self._table.put(replace(heirs[0], adopted=False))
+    def _remove_devices(self, networks: Iterable[LocalNetwork]) -> None:
+        """Delete our bridges, parents, tunnels and leftover ports at once. Raises NetlinkError."""
+        names: list[str] = []
+        for network in networks:
+            names += bridge.list_own_ports(self._netlink, network, self._settings.veth_prefix)
+            if network.driver == OVERLAY:
+                names.append(overlay_device.make_vxlan_name(network))
+            if not network.adopted:
+                names.append(network.bridge_name)
+        self._netlink.delete_links(names)
 
     def remove_all(self) -> None:
         """Delete the devices of all networks, and keep their documents."""
-        for network in self._table.list_with_devices():
-            remove = parents.remove_parent if network.on_parent else bridge.remove_bridge
-            if network.driver == OVERLAY:
-                remove = overlay_device.remove_overlay
-            try:
-                bridge.remove_ports(self._netlink, network, self._settings.veth_prefix)
-                remove(self._netlink, network)
-            except NetlinkError as failure:
-                log.warning(fields("bridge.not_removed", network=network.name, reason=failure))
+        try:
+            self._remove_devices(self._table.list_with_devices())
+        except NetlinkError as failure:
+            log.warning(fields("bridge.not_removed", reason=failure))
 
     # --- the default bridge ------------------------------------------------------------------
 
@@ -339,9 +322,10 @@ class Provisioner:
         present = self._table.find_name(BRIDGE)
         if self._settings.bridge_name == NONE:
             if present:
-                self._take_down(present)
+                self.take_down(present)
             return
-        pool, adopted = self._choose_default_pool(present)
+        pool, adopted = self._choose_default_subnet(present)
+        pool = apply_bridge_settings(pool, self._settings, adopted=adopted)
         wanted = LocalNetwork(
             id=present.id if present else random_id(),
             name=BRIDGE,
@@ -375,11 +359,6 @@ class Provisioner:
             OPTION_MTU: str(settings.mtu or 1500),
         }
 
-    def _choose_default_pool(self, present: LocalNetwork | None) -> tuple[Pool, bool]:
-        """Return the default bridge's IPv4 pool, and whether an existing bridge was adopted."""
-        pool, adopted = self._choose_default_subnet(present)
-        return apply_bridge_settings(pool, self._settings, adopted=adopted), adopted
-
     def _choose_default_subnet(self, present: LocalNetwork | None) -> tuple[Pool, bool]:
         """Return the default bridge's pool, and whether the bridge is somebody else's.
 
@@ -404,7 +383,7 @@ class Provisioner:
         ]
         if present and present.pools:
             subnet = ip_network(present.pools[0].subnet)
-            if not any(subnet.overlaps(other) for other in taken if other.version == 4):
+            if not find_overlap(subnet, taken):
                 return present.pools[0], adopted
         chosen = choose_subnet(self._settings.default_address_pools, taken)
         return complete_pool(Pool(subnet=str(chosen))), adopted
@@ -416,10 +395,8 @@ class Provisioner:
             found += netlink.claimed()
             found += [entry.network for _, entry in netlink.addresses(version=4)]
         for server in list_nameservers(read_host_resolv_conf()):
-            try:
+            with suppress(ValueError):
                 found.append(ip_network(server))
-            except ValueError:
-                continue
         return found
 
 

@@ -11,71 +11,51 @@ import os
 import socket
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network, ip_address
+from ipaddress import IPv4Interface, IPv6Interface, ip_address
 from pathlib import Path
 
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.log import fields
 from sampan.linux import namespaces
 from sampan.linux.net import rtmessages, rtroutes
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtmessages import NetlinkError, Request
+from sampan.linux.net.rtroutes import Net
 from sampan.linux.sysctl import ensure_sysctl
+from sampan.network.bridge.device import get_mtu
+from sampan.network.model import (
+    IPVLAN,
+    OPTION_ADVERTISE,
+    OPTION_ICC,
+    OPTION_IPVLAN_FLAG,
+    OPTION_IPVLAN_MODE,
+    OPTION_MACVLAN_MODE,
+    LocalNetwork,
+    SandboxEndpoint,
+)
 
 log = logging.getLogger(__name__)
 
 LOOPBACK_INDEX = 1
 
 
-@dataclass(frozen=True, slots=True)
-class BridgePort:
-    """A pair of interfaces; the host's end `name` is a port of the bridge with index `bridge`."""
-
-    name: str
-    bridge: int
-    isolated: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class MacvlanUplink:
-    """A macvlan interface on the link with the index `parent`; nothing of it stays on the host."""
-
-    parent: int
-    mode: str = "bridge"
-
-
-@dataclass(frozen=True, slots=True)
-class IpvlanUplink:
-    """An ipvlan interface, which shares its parent's MAC."""
-
-    parent: int
-    mode: str = "l2"
-    flag: str = "bridge"
-
-
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class InterfacePlan:
-    """One interface to be: `name` in the sandbox, and what it hangs on outside."""
+    """An interface `name` in a sandbox, on the bridge or parent with the index `uplink`.
+
+    On a bridge it's one of a pair, whose other end is `host_name`. Nothing of a macvlan or ipvlan
+    interface stays on the host.
+    """
 
     name: str
-    uplink: BridgePort | MacvlanUplink | IpvlanUplink
+    network: LocalNetwork
+    uplink: int
+    host_name: str
     mac: str
     addresses: Sequence[IPv4Interface | IPv6Interface]
     gateways: Sequence[str]  # default routes that go through it
-    mtu: int = 0
-    announced: bool = True  # neighbours are told of its addresses
     settings: Sequence[tuple[str, str]] = ()  # (path below /proc/sys, value)
-
-
-@dataclass(frozen=True, slots=True)
-class SandboxInterface:
-    """An interface in a sandbox; `far_index` is its other end, in the host's namespace."""
-
-    name: str
-    mac: str
-    address: str  # with prefix length
-    far_index: int
 
 
 def create_sandbox(
@@ -99,26 +79,34 @@ def attach(netlink: Netlink, path: Path, attachment: InterfacePlan) -> None:
     """Make interface, addresses and routes; nothing is left if it fails."""
     netns = namespaces.open_netns(path)
     try:
-        try:
-            _create(netlink, attachment, netns)
-            with namespaces.enter_netns(netns):
-                _configure(attachment)
-        except BaseException:
-            if isinstance(attachment.uplink, BridgePort):
-                detach(netlink, attachment.uplink.name)
-            else:
-                detach_inside(path, attachment.name)
-            raise
+        _create(netlink, attachment, netns)
+        with namespaces.enter_netns(netns):
+            _configure(attachment)
+    except BaseException:
+        detach(netlink, path, attachment.name, attachment.host_name)
+        raise
     finally:
         os.close(netns)
 
 
-def _create(netlink: Netlink, attachment: InterfacePlan, netns: int) -> None:
+def _create(netlink: Netlink, plan: InterfacePlan, netns: int) -> None:
     """Create the planned veth, macvlan or ipvlan interface in the namespace `netns`."""
+    network, mtu = plan.network, get_mtu(plan.network)
+    if plan.host_name:
+        veth = rtmessages.Veth(plan.host_name, plan.uplink, plan.name, netns, plan.mac, mtu)
+        netlink.execute(rtmessages.create_veth(veth), make_port_request(network, plan.host_name))
+        return
+    child = rtmessages.ChildLink(plan.name, plan.uplink, netns, mtu)
+    if network.driver != IPVLAN:
+        mode = network.options.get(OPTION_MACVLAN_MODE) or "bridge"
+        netlink.execute(rtmessages.create_macvlan(child, plan.mac, mode))
+        return
+    mode = network.options.get(OPTION_IPVLAN_MODE) or "l2"
+    flag = network.options.get(OPTION_IPVLAN_FLAG) or "bridge"
     try:
-        netlink.execute(*_make_requests(attachment, netns))
+        netlink.execute(rtmessages.create_ipvlan(child, mode, flag))
     except NetlinkError as error:
-        if isinstance(attachment.uplink, IpvlanUplink) and error.errno == errno.EOPNOTSUPP:
+        if error.errno == errno.EOPNOTSUPP:
             raise Unsupported(
                 "failed to create the ipvlan port: operation not supported",
                 hint="the kernel module ipvlan is missing; macvlan puts containers on a LAN too",
@@ -126,39 +114,10 @@ def _create(netlink: Netlink, attachment: InterfacePlan, netns: int) -> None:
         raise
 
 
-def _make_requests(attachment: InterfacePlan, netns: int) -> list[Request]:
-    """Build the netlink requests that create the planned interface in the namespace `netns`."""
-    uplink = attachment.uplink
-    if isinstance(uplink, MacvlanUplink):
-        face = rtmessages.Macvlan(
-            name=attachment.name,
-            parent=uplink.parent,
-            netns=netns,
-            mac=attachment.mac,
-            mode=uplink.mode,
-            mtu=attachment.mtu,
-        )
-        return [rtmessages.create_macvlan(face)]
-    if isinstance(uplink, IpvlanUplink):
-        routed = rtmessages.Ipvlan(
-            name=attachment.name,
-            parent=uplink.parent,
-            netns=netns,
-            mode=uplink.mode,
-            flag=uplink.flag,
-            mtu=attachment.mtu,
-        )
-        return [rtmessages.create_ipvlan(routed)]
-    veth = rtmessages.Veth(
-        name=uplink.name,
-        master=uplink.bridge,
-        peer=attachment.name,
-        peer_netns=netns,
-        peer_mac=attachment.mac,
-        mtu=attachment.mtu,
-    )
-    port = rtmessages.set_bridge_port(uplink.name, hairpin=True, isolated=uplink.isolated)
-    return [rtmessages.create_veth(veth), port]
+def make_port_request(network: LocalNetwork, name: str) -> Request:
+    """Return the request that gives a port of the network's bridge its options."""
+    isolated = not network.get_flag(OPTION_ICC, default=True)
+    return rtmessages.set_bridge_port(name, hairpin=True, isolated=isolated)
 
 
 def _configure(attachment: InterfacePlan) -> None:
@@ -168,14 +127,13 @@ def _configure(attachment: InterfacePlan) -> None:
         ensure_sysctl(f"{settings}/accept_ra", "0")  # a neighbour must not become the router
         ensure_sysctl(f"{settings}/ndisc_notify", "1")
         ensure_sysctl(f"{settings}/disable_ipv6", "0")
-    if not attachment.announced:
+    announced = attachment.network.options.get(OPTION_ADVERTISE[0]) != "0"
+    if not announced:
         ensure_sysctl(f"net/ipv6/conf/{attachment.name}/ndisc_notify", "0")
     with Netlink() as inside:
         index = socket.if_nametoindex(attachment.name)
         # neighbours learn at once that an address has come (it may have been another's until now)
-        inside.execute(
-            rtmessages.set_ipv4_setting(index, rtmessages.ARP_NOTIFY, attachment.announced)
-        )
+        inside.execute(rtmessages.set_ipv4_setting(index, rtmessages.ARP_NOTIFY, announced))
         for setting, value in attachment.settings:
             _set(setting, value)
         inside.execute(
@@ -199,33 +157,30 @@ def _set(path: str, value: str) -> None:
         raise InvalidArgument(f"/proc/sys/{path} is not a sysctl file")
 
 
-def detach(netlink: Netlink, host_name: str) -> None:
-    """Delete the pair; waits until the kernel has. Gone already is fine."""
-    link = netlink.find_link(host_name)
-    if link is not None:
-        with suppress(NetlinkError):
-            netlink.execute(rtmessages.delete_link(link.index))
+def detach(netlink: Netlink, path: Path, name: str, host_name: str) -> None:
+    """Delete a sandbox's interface, by its end on the host if it has one. Gone already is fine."""
+    with suppress(FileNotFoundError, NetlinkError):
+        if host_name:
+            netlink.delete_link(host_name)
+        elif name:
+            with namespaces.enter_netns_at(path), Netlink() as inside:
+                inside.delete_link(name)
 
 
-def detach_inside(path: Path, name: str) -> None:
-    """Delete an interface that has no end on the host; gone already (or the sandbox) is fine."""
-    with (
-        suppress(FileNotFoundError, NetlinkError),
-        namespaces.enter_netns_at(path),
-        Netlink() as inside,
-    ):
-        link = inside.find_link(name)
-        if link is not None:
-            inside.execute(rtmessages.delete_link(link.index))
-
-
-def find_interface(path: Path, subnet: IPv4Network | IPv6Network) -> SandboxInterface | None:
-    """Return the sandbox's interface that has an address in `subnet`, if any."""
-    with namespaces.enter_netns_at(path), Netlink() as inside:
+def read_endpoint(path: Path, subnet: Net, bare: SandboxEndpoint) -> SandboxEndpoint | None:
+    """Complete `bare` from the sandbox's interface that has an address in `subnet`, if any."""
+    with Netlink() as host, namespaces.enter_netns_at(path), Netlink() as inside:
         for index, entry in inside.addresses():
-            if entry.ip in subnet:
-                link = next(one for one in inside.links() if one.index == index)
-                return SandboxInterface(link.name, link.mac, str(entry), link.far_index)
+            if entry.ip in subnet and (link := inside.find_link_at(index)):
+                far = host.find_link_at(link.far_index)
+                return replace(
+                    bare,
+                    interface=link.name,
+                    mac=link.mac,
+                    ipv4=str(entry.ip),
+                    prefix=entry.network.prefixlen,
+                    host_interface=far.name if far else "",
+                )
     return None
 
 

@@ -16,6 +16,7 @@ import errno
 import logging
 import socket
 import struct
+from contextlib import ExitStack
 from pathlib import Path
 
 from sampan.lib.log import fields
@@ -35,14 +36,8 @@ _CHAIN = Chain("ip", "sampan_dns", "output")
 _BEFORE_DNAT, _AFTER_SNAT = -100, 100  # priorities of NAT
 _PROTOCOLS = (socket.IPPROTO_UDP, socket.IPPROTO_TCP)
 _SERVER = socket.inet_aton(EMBEDDED_DNS)
-_TO_SERVER = (
-    nf.load_payload(1, 16, 4),
-    nf.compare_register(_SERVER),
-)  # destination in the IPv4 header
-_TO_PORT = (
-    nf.load_payload(2, 2, 2),
-    nf.compare_register(struct.pack(">H", _PORT)),
-)  # of UDP and of TCP
+_TO_SERVER = nf.load_payload(1, 16, 4), nf.compare_register(_SERVER)  # in the IPv4 header
+_TO_PORT = nf.load_payload(2, 2, 2), nf.compare_register(struct.pack(">H", _PORT))  # UDP and TCP
 _L4PROTO = 16  # NFT_META_L4PROTO
 _ADDRESS_REGISTER, _PORT_REGISTER = 1, 2
 # type (DNAT), family, registers of address and port
@@ -136,37 +131,28 @@ def open_name_server(
 
     `visible`: iptables-save is to show it. `restored`: an earlier daemon may have done all this.
     """
-    opened: list[socket.socket] = []
-    try:
-        with namespaces.enter_netns_at(path):
-            before = find_ports() if restored else None
-            opened += _bind(before)
-            udp, tcp = (channel.getsockname()[1] for channel in opened)
-            if (udp, tcp) != before:
-                lead_to((udp, tcp))
-            if visible and before is None:
-                show((udp, tcp))
-    except BaseException:
-        for channel in opened:
-            channel.close()
-        raise
-    return opened[0], opened[1]
+    with namespaces.enter_netns_at(path), ExitStack() as undo:
+        before = find_ports() if restored else None
+        udp = undo.enter_context(_bind(socket.SOCK_DGRAM, before[0] if before else 0))
+        tcp = undo.enter_context(_bind(socket.SOCK_STREAM, before[1] if before else 0))
+        ports = udp.getsockname()[1], tcp.getsockname()[1]
+        if ports != before:
+            lead_to(ports)
+        if visible and before is None:
+            show(ports)
+        undo.pop_all()
+    return udp, tcp
 
 
-def _bind(before: Ports | None) -> list[socket.socket]:
-    """Bind a UDP and a TCP socket at 127.0.0.11, to the ports `before` if these are still free."""
-    opened: list[socket.socket] = []
+def _bind(kind: socket.SocketKind, port: int) -> socket.socket:
+    """Bind a socket at 127.0.0.11: to `port` if that is still free, else to any."""
+    made = socket.socket(socket.AF_INET, kind | socket.SOCK_NONBLOCK)
     try:
-        for number, kind in enumerate((socket.SOCK_DGRAM, socket.SOCK_STREAM)):
-            flags = kind | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
-            opened.append(socket.socket(socket.AF_INET, flags))
-            if kind == socket.SOCK_STREAM:
-                opened[-1].setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            opened[-1].bind((EMBEDDED_DNS, before[number] if before else 0))
+        made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, kind == socket.SOCK_STREAM)
+        made.bind((EMBEDDED_DNS, port))
     except OSError as error:
-        for channel in opened:
-            channel.close()
-        if before is None or error.errno != errno.EADDRINUSE:
+        made.close()
+        if not port or error.errno != errno.EADDRINUSE:
             raise
-        return _bind(None)
-    return opened
+        return _bind(kind, 0)
+    return made

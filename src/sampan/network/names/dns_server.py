@@ -17,7 +17,7 @@ import asyncio
 import logging
 import socket
 import struct
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 
@@ -83,9 +83,6 @@ class SandboxResolver:
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self._tcp.close()
 
-    def _spawn(self, work: Coroutine[object, object, None]) -> None:
-        self._track(asyncio.get_running_loop().create_task(work))
-
     def _track(self, task: "asyncio.Task[None]") -> None:
         """Keep a task for which a slot was taken; its end gives the slot back."""
         self._tasks.add(task)
@@ -108,7 +105,7 @@ class SandboxResolver:
             if found is not None:
                 self._send(dns.truncate(found, question), client)
             elif len(self._tasks) < MOST_RELAYS and self._slots.take(len(self._tasks)):
-                self._spawn(self._relay_udp(packet, question, client))
+                self._track(asyncio.create_task(self._relay_udp(packet, question, client)))
             else:
                 self._send(dns.make_failure(packet, question), client)
 
@@ -170,14 +167,11 @@ class SandboxResolver:
         for server in self._servers():
             try:
                 family = socket.AF_INET6 if ip_address(server).version == 6 else socket.AF_INET
-                channel = self._open_socket(family, kind)
-                try:
+                with self._open_socket(family, kind) as channel:
                     async with asyncio.timeout(TRY_S):
                         found = await exchange(channel, (server, PORT), packet)
-                    if not dns.is_failure(found):
-                        return found
-                finally:
-                    channel.close()
+                if not dns.is_failure(found):
+                    return found
             except (OSError, EOFError, TimeoutError, ValueError) as error:
                 reason = str(error) or type(error).__name__
                 log.debug(fields("dns.server_failed", server=server, reason=reason))

@@ -1,7 +1,6 @@
 """Read the host's own DNS configuration."""
 
 import time
-from collections.abc import Callable
 from pathlib import Path
 
 from sampan.network.names.files import FALLBACK_SERVERS, list_nameservers
@@ -30,13 +29,12 @@ class UpstreamServers:
     Loopback ones stay in: they are asked from the host's namespace, where they work.
     """
 
-    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        self._clock = clock
+    def __init__(self) -> None:
         self._servers: tuple[str, ...] = ()
         self._read_at: float | None = None
 
     def get(self) -> tuple[str, ...]:
-        now = self._clock()
+        now = time.monotonic()
         if self._read_at is None or now - self._read_at > _FRESH_S:
             text = read_host_resolv_conf()
             self._servers = tuple(list_nameservers(text)) or FALLBACK_SERVERS

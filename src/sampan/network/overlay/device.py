@@ -13,7 +13,6 @@ Functions of the networking thread.
 
 import errno
 import logging
-import os
 from collections.abc import Iterable, Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -26,7 +25,7 @@ from sampan.linux import namespaces
 from sampan.linux.net import rtmessages as rt
 from sampan.linux.net import rtneigh
 from sampan.linux.net.netlink import Netlink
-from sampan.linux.net.rtmessages import NetlinkError, Request
+from sampan.linux.net.rtmessages import NetlinkError
 from sampan.linux.sysctl import ensure_sysctl
 from sampan.network.bridge.device import derive_mac, get_mtu, remove_bridge
 from sampan.network.model import LocalNetwork
@@ -36,7 +35,6 @@ log = logging.getLogger(__name__)
 
 OVERHEAD_BYTES = 50  # outer Ethernet, IP, UDP and VXLAN headers
 _DEFAULT_UNDERLAY_MTU = 1500
-_BATCH = 100  # requests whose answers fit a socket's buffer
 
 
 @dataclass(slots=True)
@@ -66,11 +64,9 @@ def get_vni(network: LocalNetwork) -> int:
 
 def read_underlay_mtu(netlink: Netlink, vtep: str) -> int:
     """Return the MTU of the interface that has the address `vtep`; 1500 if none has."""
-    for index, entry in netlink.addresses():
-        if str(entry.ip) == vtep:
-            link = netlink.find_link_at(index)
-            return link.mtu if link else _DEFAULT_UNDERLAY_MTU
-    return _DEFAULT_UNDERLAY_MTU
+    index = next((index for index, entry in netlink.addresses() if str(entry.ip) == vtep), 0)
+    link = netlink.find_link_at(index)
+    return link.mtu if link else _DEFAULT_UNDERLAY_MTU
 
 
 def ensure_overlay(
@@ -108,8 +104,8 @@ def _ensure_vxlan(
         if network.enable_ipv6:
             _enable_ipv6(name)
         return
-    remove_vxlan(netlink, network)
-    undo.callback(attempt, remove_vxlan, netlink, network, what="undo a tunnel")
+    netlink.delete_link(name)
+    undo.callback(attempt, netlink.delete_link, name, what="undo a tunnel")
     try:
         if OPTION_ENCRYPTED in network.options:
             _create_encrypted(wanted, underlay.encrypted)
@@ -139,24 +135,8 @@ def _create_encrypted(wanted: rtneigh.Vxlan, path: Path) -> None:
     """Create a VXLAN device that sends through WireGuard. Raises Unavailable without it."""
     if not namespaces.is_netns(path):
         raise Unavailable("there is no encrypted way to other nodes")
-    home = namespaces.open_netns(namespaces.OWN)
-    try:
-        with namespaces.enter_netns_at(path), Netlink() as inside:
-            inside.execute(rtneigh.create_vxlan(wanted, home))
-    finally:
-        os.close(home)
-
-
-def remove_vxlan(netlink: Netlink, network: LocalNetwork) -> None:
-    """Delete the network's VXLAN device, if it exists."""
-    link = netlink.find_link(make_vxlan_name(network))
-    if link is not None:
-        netlink.execute(rt.delete_link(link.index))
-
-
-def remove_overlay(netlink: Netlink, network: LocalNetwork) -> None:
-    remove_vxlan(netlink, network)
-    remove_bridge(netlink, network)
+    with namespaces.OWN.open() as home, namespaces.enter_netns_at(path), Netlink() as inside:
+        inside.execute(rtneigh.create_vxlan(wanted, home.fileno()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,25 +180,11 @@ def sync_peers(
         # if the address comes to this node, the bridge would drop its frames for five minutes
         *(rtneigh.drop_learnt(index, mac) for mac in known.ends.keys() - ends),
     ]
-    sets = [
-        # the way first: who is told the MAC may use it at once
-        *(rtneigh.set_tunnel(index, mac, end) for mac, end in _list_changed(ends, known.ends)),
-        *(
-            rtneigh.set_neighbour(index, address, mac)
-            for address, mac in _list_changed(macs, known.macs)
-        ),
-    ]
+    # the way first: who is told the MAC may use it at once
+    sets = [rtneigh.set_tunnel(index, *new) for new in ends.items() - known.ends.items()]
+    sets += [rtneigh.set_neighbour(index, *new) for new in macs.items() - known.macs.items()]
     for request in drops:
         with suppress(NetlinkError):  # gone by itself
             netlink.execute(request)
-    _execute_in_batches(netlink, sets)
+    netlink.execute(*sets)
     return Entries(index, macs, ends)
-
-
-def _list_changed(wanted: Mapping[str, str], known: Mapping[str, str]) -> list[tuple[str, str]]:
-    return [(key, value) for key, value in wanted.items() if known.get(key) != value]
-
-
-def _execute_in_batches(netlink: Netlink, requests: list[Request]) -> None:
-    for first in range(0, len(requests), _BATCH):
-        netlink.execute(*requests[first : first + _BATCH])

@@ -14,7 +14,6 @@ Owned by the networking thread, but for `public_key`.
 import base64
 import errno
 import logging
-import os
 from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Interface
@@ -77,15 +76,12 @@ class EncryptedPath:
         self._end = (vtep, port)
 
     def _make_device(self, vtep: str, mtu: int) -> None:
-        inside = namespaces.open_netns(self.path)
         try:
-            with Netlink() as netlink:
-                netlink.execute(wireguard.create(DEVICE, netns=inside, mtu=mtu))
+            with self.path.open() as inside, Netlink() as netlink:
+                netlink.execute(wireguard.create(DEVICE, netns=inside.fileno(), mtu=mtu))
         except NetlinkError as error:
             if error.errno != errno.EEXIST:  # an earlier daemon's
                 raise
-        finally:
-            os.close(inside)
         with namespaces.enter_netns_at(self.path), Netlink() as netlink:
             index = netlink.get_link(DEVICE).index
             netlink.execute(

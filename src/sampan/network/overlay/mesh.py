@@ -20,7 +20,7 @@ from collections.abc import Callable, Collection, Iterable
 from ipaddress import ip_interface
 from pathlib import Path
 
-from sampan.errors import NotFound, SampanError
+from sampan.errors import SampanError
 from sampan.lib.ids import random_id
 from sampan.lib.log import fields
 from sampan.linux import namespaces
@@ -75,7 +75,7 @@ class Mesh:
         endpoint = self._ensure_sandbox(state, ports)
         if ports != self._ports or thorough:
             self._write(endpoint, ports)
-        return self._publish(endpoint, ports)
+        return self._publish(ports)
 
     def remove(self) -> None:
         """Destroy the ingress sandbox, and note all its published ports as withdrawn."""
@@ -138,22 +138,12 @@ class Mesh:
         """Return the endpoint of an earlier daemon's ingress sandbox, if that is complete."""
         if not namespaces.is_netns(self._path):
             return None
-        face = sandbox.find_interface(self._path, ip_interface(state.node_address).network)
-        if face is None:
-            return None
-        address = ip_interface(face.address)
-        endpoint = SandboxEndpoint(
-            id=random_id(),
-            network_id=state.id,
-            network_name=state.name,
-            interface=face.name,
-            mac=face.mac,
-            ipv4=str(address.ip),
-            prefix=address.network.prefixlen,
-            host_interface=self._controller.find_interface_name(face.far_index),
-            container_name=INGRESS_ENDPOINT,
-            driver=OVERLAY,
+        bare = SandboxEndpoint(
+            random_id(), state.id, state.name, container_name=INGRESS_ENDPOINT, driver=OVERLAY
         )
+        endpoint = sandbox.read_endpoint(self._path, ip_interface(state.node_address).network, bare)
+        if endpoint is None:
+            return None
         held = [
             PublishedPort(port.proto, port.published, _ANY, port.published)
             for port in ports
@@ -161,7 +151,7 @@ class Mesh:
         ]
         try:
             self._controller.restore(INGRESS_SANDBOX, [endpoint], held)
-        except (NotFound, SampanError) as error:
+        except SampanError as error:
             log.warning(fields("mesh.not_restored", reason=error.message))
             return None
         self._published = {(port.proto, port.host_port): False for port in held}
@@ -189,7 +179,7 @@ class Mesh:
             )
         self._ports = ports
 
-    def _publish(self, endpoint: SandboxEndpoint, ports: tuple[MeshPort, ...]) -> list[str]:
+    def _publish(self, ports: tuple[MeshPort, ...]) -> list[str]:
         """Publish the mesh's ports on the host and withdraw the others; return the problems."""
         if ports and not self._rules:
             return ["ports of services need rules of the kernel, and iptables is off"]
@@ -197,15 +187,14 @@ class Mesh:
         gone = {key for key, relayed in self._published.items() if wanted.get(key) != relayed}
         if gone:
             self._publisher.withdraw_ports(INGRESS_SANDBOX, gone)
-            self._published = {
-                key: is_so for key, is_so in self._published.items() if key not in gone
-            }
+            for key in gone:
+                del self._published[key]
             self._tried6 -= gone
             self._note_withdrawn(gone)
         problems = []
         for key in sorted(wanted.keys() - self._published.keys() - self._withdrawn):
             try:
-                self._publish_one(endpoint, key, _ANY, relayed=wanted[key])
+                self._publish_one(key, _ANY, relayed=wanted[key])
             except SampanError as error:
                 problems.append(error.message)
             else:
@@ -213,18 +202,16 @@ class Mesh:
         for key in sorted(self._published.keys() - self._tried6):
             self._tried6.add(key)
             try:
-                self._publish_one(endpoint, key, _ANY6, relayed=True)
+                self._publish_one(key, _ANY6, relayed=True)
             except SampanError as error:  # a host without IPv6, or somebody listens there alone
                 log.info(fields("mesh.not_by_ipv6", port=key[1], reason=error.message))
         return problems
 
-    def _publish_one(
-        self, endpoint: SandboxEndpoint, key: tuple[str, int], host_ip: str, *, relayed: bool
-    ) -> None:
+    def _publish_one(self, key: tuple[str, int], host_ip: str, *, relayed: bool) -> None:
         """Publish the (protocol, port) `key` at `host_ip`; `relayed` uses a proxy, not rules."""
         proto, number = key
         request = PortRequest(proto, number, host_ip=host_ip, host_port=number, relayed=relayed)
-        self._controller.publish(INGRESS_SANDBOX, endpoint, [request])
+        self._controller.publish(INGRESS_SANDBOX, [request])
         self.doors += relayed
 
 

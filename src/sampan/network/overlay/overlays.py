@@ -72,7 +72,8 @@ class Overlays:
         self._controller = controller
         self._outlets = outlets
         self._mesh = mesh
-        self._encryption = EncryptedPath(settings.encrypted_path, _locate_key(settings))
+        key_path = settings.topology_path and settings.topology_path.with_name("encryption.key")
+        self._encryption = EncryptedPath(settings.encrypted_path, key_path)
         self._topology = Topology()
         self._silent: frozenset[str] = frozenset()  # tunnel ends of nodes that don't answer
         self._known: dict[str, OverlayState] = {}  # as applied, by network id
@@ -100,8 +101,7 @@ class Overlays:
 
     def resume(self) -> None:
         """Apply the stored topology to the kernel, after all containers are restored."""
-        for problem in self.apply(self._topology, thorough=True):
-            log.warning(fields("overlay.problem", reason=problem))
+        _report(self.apply(self._topology, thorough=True))
 
     # --- changes -------------------------------------------------------------------------
 
@@ -123,7 +123,7 @@ class Overlays:
             if self._known.get(state.id) != state:
                 self._try(problems, self._apply_one, state)
         self._try(problems, lambda: problems.extend(self._apply_mesh(led, thorough=thorough)))
-        self._retire({state.id for state in topology.networks}, problems)
+        problems += self._retire_unused()
         if topology == Topology():
             self._encryption.forget()
         return problems
@@ -134,8 +134,7 @@ class Overlays:
             return
         log.warning(fields("overlay.silent_nodes", ends=",".join(sorted(silent)) or "none"))
         self._silent = silent
-        for problem in self.apply(self._topology):
-            log.warning(fields("overlay.problem", reason=problem))
+        _report(self.apply(self._topology))
 
     @property
     def late_s(self) -> float | None:
@@ -210,20 +209,22 @@ class Overlays:
         root = self._settings.netns_root
         return {one: root / one for one in self._controller.containers_on(network_id)}
 
-    def _retire(self, wanted: set[str], problems: list[str]) -> None:
-        """Remove the overlay networks that aren't `wanted` and have no container; append failures
-        to `problems`.
+    def _retire_unused(self) -> list[str]:
+        """Remove the networks that the swarm has dropped and the last container has left; return
+        the failures.
         """
+        wanted, problems = {state.id for state in self._topology.networks}, list[str]()
         for network in self._table.list_with_devices():
             if network.driver != OVERLAY or network.id in wanted:
                 continue
             if self._controller.containers_on(network.id):  # somebody is still leaving
                 continue
-            self._try(problems, self._provisioner.retire, network)
+            self._try(problems, self._provisioner.take_down, network)
             self._names.drop_swarm_names(network.id)
             self._vips.drop(network.id)
             self._known.pop(network.id, None)
             self._entries.pop(network.id, None)
+        return problems
 
     def close(self) -> None:
         """Close sockets and threads; devices and rules keep working."""
@@ -253,19 +254,12 @@ class Overlays:
 
     def destroy_sandbox(self, container_id: str) -> None:
         self._controller.destroy(container_id)
-        self._retire_unused()
+        _report(self._retire_unused())
 
     def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
         endpoint = self._controller.leave(container_id, network_id)
-        self._retire_unused()
+        _report(self._retire_unused())
         return endpoint
-
-    def _retire_unused(self) -> None:
-        """Remove the networks that the swarm has dropped and the last container has left."""
-        problems: list[str] = []
-        self._retire({state.id for state in self._topology.networks}, problems)
-        for problem in problems:
-            log.warning(fields("overlay.problem", reason=problem))
 
     # --- what is kept --------------------------------------------------------------------
 
@@ -290,6 +284,6 @@ class Overlays:
         self._kept = topology
 
 
-def _locate_key(settings: NetworkSettings) -> Path | None:
-    """Return the path of this node's WireGuard key, beside the stored topology."""
-    return settings.topology_path and settings.topology_path.with_name("encryption.key")
+def _report(problems: Iterable[str]) -> None:
+    for problem in problems:
+        log.warning(fields("overlay.problem", reason=problem))

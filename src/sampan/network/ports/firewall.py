@@ -17,8 +17,9 @@ released address must not pass its permissions on to a stranger.
 """
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from ipaddress import ip_address, ip_network
+from itertools import chain
 
 from sampan.lib.log import fields
 from sampan.linux.net.nfchains import list_tables
@@ -93,68 +94,54 @@ class Firewall:
     def add_bridge(self, bridge: BridgeRules) -> None:
         if self._bridges.get(bridge.name) == bridge:
             return
-        self._bridges[bridge.name] = bridge
-        commands = render_bridge_elements(IPV4, self._table, "add", bridge)
-        if self._has_ipv6_table:
-            commands += render_bridge_elements(IPV6, self._table, "add", bridge)
-        elif bridge.subnet6 and self._six:
-            self._has_ipv6_table = True
-            commands += self._render_table(IPV6)
-        self._commit("".join(commands))
+        self._commit(self._record_bridges([bridge]))
         self._open_others()
 
     def add_bridges(self, bridges: Iterable[BridgeRules]) -> None:
         """Add the rules of many bridges in one transaction. If it fails, add none, and leave them
         to `add_bridge`.
         """
-        fresh = {one.name: one for one in bridges if self._bridges.get(one.name) != one}
+        fresh = [one for one in bridges if self._bridges.get(one.name) != one]
         if not fresh:
             return
-        known, twin = self._bridges, self._has_ipv6_table
-        self._bridges = {**known, **fresh}
-        commands = [part for one in fresh.values() for part in self._render_additions(IPV4, one)]
-        if twin:
-            commands += [
-                part for one in fresh.values() for part in self._render_additions(IPV6, one)
-            ]
-        elif self._is_ipv6_needed():
-            self._has_ipv6_table = True
-            commands += self._render_table(IPV6)
+        known, twin = dict(self._bridges), self._has_ipv6_table
         try:
-            self._nft.run("".join(commands))
+            self._nft.run(self._record_bridges(fresh))
         except RulesetRefused as failure:
             self._bridges, self._has_ipv6_table = known, twin
             log.info(fields("firewall.bridges_apart", table=self._table, reason=failure.message))
             return
         self._open_others()
 
-    def _render_additions(self, family: Family, bridge: BridgeRules) -> list[str]:
-        return render_bridge_elements(family, self._table, "add", bridge)
-
-    def remove_bridge(self, name: str) -> None:
-        self.remove_bridges([name])
+    def _record_bridges(self, bridges: Sequence[BridgeRules]) -> str:
+        """Add the bridges to the wanted state, and return the commands that write their rules."""
+        self._bridges |= {one.name: one for one in bridges}
+        commands = self._render_bridges(IPV4, "add", bridges)
+        if self._has_ipv6_table:
+            commands += self._render_bridges(IPV6, "add", bridges)
+        elif self._is_ipv6_needed():
+            self._has_ipv6_table = True
+            commands += self._render_table(IPV6)
+        return "".join(commands)
 
     def remove_bridges(self, names: Iterable[str]) -> None:
         """Remove the bridges' rules in one transaction."""
         gone = [self._bridges.pop(name) for name in names if name in self._bridges]
         if not gone:
             return
-        commands = self._render_deletions(IPV4, gone)
+        commands = self._render_bridges(IPV4, "delete", gone)
         twin_goes = self._has_ipv6_table and not self._is_ipv6_needed() and not self._held
         if twin_goes:
             commands.append(render_removal(IPV6, self._table))
         elif self._has_ipv6_table:
-            commands += self._render_deletions(IPV6, gone)
+            commands += self._render_bridges(IPV6, "delete", gone)
         self._commit("".join(commands))
         self._has_ipv6_table = self._has_ipv6_table and not twin_goes
         self._open_others()
 
-    def _render_deletions(self, family: Family, bridges: Iterable[BridgeRules]) -> list[str]:
-        return [
-            part
-            for one in bridges
-            for part in render_bridge_elements(family, self._table, "delete", one)
-        ]
+    def _render_bridges(self, family: Family, verb: str, some: Iterable[BridgeRules]) -> list[str]:
+        lines = (render_bridge_elements(family, self._table, verb, one) for one in some)
+        return list(chain.from_iterable(lines))
 
     def _is_ipv6_needed(self) -> bool:
         return self._six and any(bridge.subnet6 for bridge in self._bridges.values())
@@ -291,8 +278,7 @@ class Firewall:
 
     def _render_table(self, family: Family) -> list[str]:
         parts = [render_table(family, self._table)]
-        for bridge in self._bridges.values():
-            parts += render_bridge_elements(family, self._table, "add", bridge)
+        parts += self._render_bridges(family, "add", self._bridges.values())
         six = family is IPV6
         rules = [rule for rule in self._ports.values() if (":" in rule.host_ip) == six]
         parts += [render_port_element(self._table, "add", rule) for rule in rules]

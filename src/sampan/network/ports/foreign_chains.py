@@ -24,7 +24,7 @@ from sampan.network.ports.forward_order import (
     OUR_PREFIX,
     USER_CHAIN,
     ForwardRule,
-    find_user_jump,
+    find_jump,
     is_closing,
     place_in_iptables,
     place_in_other,
@@ -57,7 +57,7 @@ class ForeignChains:
 
     def close(self, family: str) -> None:
         """Set the policy of iptables' FORWARD chain to drop. Raises OSError."""
-        commit(_close(family))
+        commit(_make_forward(family, closed=True))
         self._closed.add(family)
 
     def open_for(self, bridges: Iterable[str], *, six: bool, keep: bool = False) -> None:
@@ -86,7 +86,7 @@ class ForeignChains:
             if closing and matches and chain.family in families:
                 changes = self._admit(chain, rules, present, matches, keep=keep)
             elif present is not None and not keep:
-                changes = self._find_own_jumps(chain, rules)
+                changes = self._delete_own_jumps(chain, rules)
                 changes += [nfchains.flush_chain(own), nfchains.delete_chain(own)]
             _run(changes)  # each by itself: a table may refuse all others' changes
         if not keep:
@@ -116,15 +116,15 @@ class ForeignChains:
                 if match not in wanted
             ]
         rows = [_classify(rule) for rule in rules]
-        place = place_in_iptables if _is_iptables(chain) else place_in_other
+        place = place_in_iptables if chain[1:] == (_TABLE, _FORWARD) else place_in_other
         index = place(rows, self._table)
         if index is None:
             return changes
         before = rules[index].handle if index < len(rules) else 0
         changes.append(nfchains.jump(chain, self._table, before=before))
-        return changes + self._find_own_jumps(chain, rules)
+        return changes + self._delete_own_jumps(chain, rules)
 
-    def _find_own_jumps(self, chain: Chain, rules: Sequence[NftRule]) -> list[NftMessage]:
+    def _delete_own_jumps(self, chain: Chain, rules: Sequence[NftRule]) -> list[NftMessage]:
         """Return the messages that delete the chain's jumps to our own chain."""
         ours = [rule for rule in rules if _classify(rule).jumps == self._table]
         return [nfchains.delete_rule(chain, rule.handle) for rule in ours]
@@ -136,7 +136,7 @@ class ForeignChains:
             forward = Chain(family, _TABLE, _FORWARD)
             rules: list[NftRule] = []
             if forward not in chains:
-                changes += _close(family) if family in self._closed else _open(family)
+                changes += _make_forward(family, closed=family in self._closed)
             else:
                 rules = nfchains.list_rules(forward)
                 hook = chains[forward]
@@ -144,7 +144,7 @@ class ForeignChains:
                 (self._closed.add if ours else self._closed.discard)(family)
             if forward.beside(USER_CHAIN) not in chains:
                 changes.append(nfchains.add_chain(forward.beside(USER_CHAIN)))
-            if find_user_jump([_classify(rule) for rule in rules]) is None:
+            if find_jump([_classify(rule) for rule in rules]) is None:
                 first = rules[0].handle if rules else 0
                 changes.append(nfchains.jump(forward, USER_CHAIN, before=first))
         return changes
@@ -172,28 +172,14 @@ def _run(changes: Sequence[NftMessage]) -> None:
         log.warning(fields("firewall.foreign_chain", reason=failure.strerror))
 
 
-def _open(family: str) -> list[NftMessage]:
-    """Return the messages that add iptables' FORWARD chain; an existing policy stays."""
-    forward = Chain(family, _TABLE, _FORWARD)
+def _make_forward(family: str, *, closed: bool) -> list[NftMessage]:
+    """Return the messages that add iptables' FORWARD chain; if `closed`, it drops and is marked."""
+    forward, policy = Chain(family, _TABLE, _FORWARD), nfchains.DROP if closed else None
     return [
         nfchains.add_table(family, _TABLE),
-        nfchains.add_base_chain(forward, nfchains.FORWARD),
+        nfchains.add_base_chain(forward, nfchains.FORWARD, policy=policy),
+        *([nfchains.add_chain(forward.beside(CLOSED_CHAIN))] if closed else []),
     ]
-
-
-def _close(family: str) -> list[NftMessage]:
-    """Build the messages that make FORWARD drop by default, with a chain that marks this."""
-    forward = Chain(family, _TABLE, _FORWARD)
-    return [
-        nfchains.add_table(family, _TABLE),
-        nfchains.add_base_chain(forward, nfchains.FORWARD, policy=nfchains.DROP),
-        nfchains.add_chain(forward.beside(CLOSED_CHAIN)),
-    ]
-
-
-def _is_iptables(chain: Chain) -> bool:
-    """Return whether the chain is the FORWARD chain of iptables' filter table."""
-    return (chain.table, chain.name) == (_TABLE, _FORWARD)
 
 
 def _classify(rule: NftRule) -> ForwardRule:
@@ -206,5 +192,5 @@ def _classify(rule: NftRule) -> ForwardRule:
         return ForwardRule(ends=True)
     verdict, target = nfchains.read_verdict(part) or (nfchains.ACCEPT, "")
     return ForwardRule(
-        jumps=target if nfchains.is_jump(verdict) else "", ends=verdict == nfchains.DROP
+        jumps=target if verdict == nfchains.JUMP else "", ends=verdict == nfchains.DROP
     )

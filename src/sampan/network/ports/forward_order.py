@@ -30,9 +30,9 @@ def is_closing(rows: Sequence[ForwardRule], policy: str) -> bool:
     return policy.lower() == "drop" or any(row.ends for row in rows)
 
 
-def find_user_jump(rows: Sequence[ForwardRule]) -> int | None:
-    """Return the index of the rule that jumps to the DOCKER-USER chain, or None."""
-    return next((index for index, row in enumerate(rows) if row.jumps == USER_CHAIN), None)
+def find_jump(rows: Sequence[ForwardRule], chain: str = USER_CHAIN) -> int | None:
+    """Return the index of the rule that jumps to the chain, or None."""
+    return next((index for index, row in enumerate(rows) if row.jumps == chain), None)
 
 
 def place_in_iptables(rows: Sequence[ForwardRule], own: str) -> int | None:
@@ -41,9 +41,9 @@ def place_in_iptables(rows: Sequence[ForwardRule], own: str) -> int | None:
 
     If nothing jumps to DOCKER-USER yet, that jump is to be put above all.
     """
-    user = find_user_jump(rows)
+    user = find_jump(rows)
     after = -1 if user is None else user
-    ours = _find(rows, own)
+    ours = find_jump(rows, own)
     return None if ours is not None and ours > after else after + 1
 
 
@@ -54,12 +54,7 @@ def place_in_other(rows: Sequence[ForwardRule], own: str) -> int | None:
     end = next((index for index, row in enumerate(rows) if row.ends), len(rows))
     while end and rows[end - 1].idle:
         end -= 1
-    ours = _find(rows[:end], own)
+    ours = find_jump(rows[:end], own)
     if ours is not None and all(row.jumps.startswith(OUR_PREFIX) for row in rows[ours:end]):
         return None
     return end
-
-
-def _find(rows: Sequence[ForwardRule], own: str) -> int | None:
-    """Return the index of the rule that jumps to the chain `own`, or None."""
-    return next((index for index, row in enumerate(rows) if row.jumps == own), None)

@@ -17,7 +17,7 @@ from sampan.lib.log import fields
 from sampan.network.ports.forward_order import (
     USER_CHAIN,
     ForwardRule,
-    find_user_jump,
+    find_jump,
     is_closing,
     place_in_iptables,
 )
@@ -88,7 +88,7 @@ class LegacyChains:
         if self.leads:
             if USER_CHAIN not in chains:
                 _run(tool, "-N", USER_CHAIN)
-            if find_user_jump([_classify(rule) for rule in rules]) is None:
+            if find_jump([_classify(rule) for rule in rules]) is None:
                 _run(tool, "-I", _CHAIN, "-j", USER_CHAIN)
                 rules.insert(0, ["-j", USER_CHAIN])
         present = [row[2:] for row in listed if row[:2] == ["-A", self._own]]

@@ -10,10 +10,12 @@ from sampan.linux.net.nfchains import list_tables
 from sampan.network.ports.firewall import Firewall
 from sampan.network.ports.foreign_chains import ForeignChains
 from sampan.network.ports.legacy_chains import LegacyChains
-from sampan.network.ports.ruleset import IPV4, IPV6, BridgeRules, LinkRule, PortRule, render_removal
+from sampan.network.ports.ruleset import IPV4, IPV6, BridgeRules, render_removal
 
 
 class NoFirewall(Firewall):
+    """A firewall that knows no bridge and no address, so that ports and links get no rules."""
+
     def start(self) -> None:
         """Take away what a daemon with other settings has left. DOCKER-USER stays, which is the
         administrator's, and so does a FORWARD that drops: with it the host would be open."""
@@ -29,25 +31,11 @@ class NoFirewall(Firewall):
     def has_rules_for(self, _host_ip: str) -> bool:
         return False
 
-    def release(self) -> None: ...
-
     def close_forwarding(self, version: int) -> None: ...
 
     def add_bridge(self, bridge: BridgeRules) -> None: ...
 
     def add_bridges(self, bridges: Iterable[BridgeRules]) -> None: ...
-
-    def remove_bridges(self, names: Iterable[str]) -> None: ...
-
-    def add_ports(self, rules: Iterable[PortRule]) -> None: ...
-
-    def restore_ports(self, rules: Iterable[PortRule]) -> None: ...
-
-    def remove_ports(self, rules: Iterable[PortRule]) -> None: ...
-
-    def allow_links(self, links: Iterable[LinkRule]) -> None: ...
-
-    def forget_links(self, links: Iterable[LinkRule]) -> None: ...
 
     def repair(self, *, own: bool) -> None: ...
 

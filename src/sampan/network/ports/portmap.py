@@ -26,7 +26,6 @@ from sampan.network.model import PortRequest
 from sampan.network.ports.ruleset import ANY_ADDRESSES
 
 _KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
-_TAKEN = frozenset({errno.EADDRINUSE})
 _BACKLOG = 128
 _FIRST_UNPRIVILEGED = 1024
 _LISTEN, _BOUND = "0A", "07"  # TCP_LISTEN; an unconnected UDP socket shows TCP_CLOSE
@@ -125,8 +124,6 @@ class PortReservations:
 
     def _hold(self, proto: str, host_ips: Sequence[str], port: int) -> list[Reservation]:
         """Reserve the port on all of the host addresses, or on none."""
-        if len(host_ips) == 1:
-            return [self._hold_one(proto, host_ips[0], port)]
         held: list[Reservation] = []
         with ExitStack() as undo:
             for host_ip in host_ips:
@@ -180,7 +177,7 @@ def bind_port(proto: str, host_ip: str, port: int) -> socket.socket:
         try:
             holder.bind((host_ip, port))
         except OSError as error:
-            if error.errno not in _TAKEN or kind != socket.SOCK_STREAM:
+            if error.errno != errno.EADDRINUSE or kind != socket.SOCK_STREAM:
                 raise
             # TIME_WAIT leftovers: with reuse they are no obstacle, but then only listening
             # keeps others out

@@ -8,9 +8,10 @@ A port published on all of the host's IPv4 addresses is published on all of the 
 the host has any. Relays (relay.py) carry what rules can't translate: clients on the host's own ::1,
 link-local addresses, and IPv6 clients of a container without IPv6.
 
-    NetworkService.publish -> Controller.publish   chooses the container's and the host's address
-                           -> Publisher.publish    reserves the host's ports
-                           -> Firewall.add_ports   writes the rules
+    NodeNetworking.publish      changes to the networking thread, and starts relays
+    SandboxController.publish   chooses the container's and the host's address
+    PortPublisher.publish       reserves the host's ports
+    Firewall.add_ports          writes the rules
 """
 
 import logging
@@ -74,6 +75,11 @@ class Publication:
                 found.append(PortRule(held.proto, held.host_ip, held.port, address, container_port))
         return found
 
+    def describe(self) -> tuple[PublishedPort, ...]:
+        return tuple(
+            PublishedPort(held.proto, port, held.host_ip, held.port) for held, port in self.ports
+        )
+
 
 class PortPublisher:
     """The published ports of all containers; with `relay` they work without a firewall."""
@@ -103,9 +109,6 @@ class PortPublisher:
         target = self.target(container_id)
         return target.ipv4 if family == socket.AF_INET else target.ipv6 or target.ipv4
 
-    def has_ports(self, container_id: str) -> bool:
-        return container_id in self._publications
-
     def publish(
         self,
         container_id: str,
@@ -134,11 +137,15 @@ class PortPublisher:
                 for index, request in enumerate(requests)
                 for entry in taken[index]
             ]
-            self._add(container_id, target, held, undo)
+            fresh = Publication(held, target)
+            if held:
+                rules = fresh.rules()
+                undo.callback(attempt, self._firewall.remove_ports, rules, what="undo ports")
+                self._firewall.add_ports(rules)
+                self._turn_flows(fresh)
+                self._publications.setdefault(container_id, Publication([], target)).ports += held
             undo.pop_all()
-        return tuple(
-            PublishedPort(entry.proto, port, entry.host_ip, entry.port) for entry, port in held
-        )
+        return fresh.describe()
 
     def hand_over(
         self,
@@ -168,10 +175,7 @@ class PortPublisher:
         self._firewall.add_ports(moved.rules())
         self._turn_flows(moved)
         self.withdraw_ports(source, {(held.proto, held.port) for held, _ in left})
-        return tuple(
-            PublishedPort(held.proto, port, held.host_ip, held.port)
-            for held, port in publication.ports
-        )
+        return publication.describe()
 
     def _select_reachable(self, proto: str, addresses: list[str]) -> list[str]:
         """Return the host addresses from which a rule or a relay can carry the protocol. Raises
@@ -185,23 +189,6 @@ class PortPublisher:
         if not found:
             raise Unsupported(f"publishing {proto} needs rules of the kernel: iptables is off")
         return found
-
-    def _add(
-        self,
-        container_id: str,
-        target: PortTarget,
-        held: list[tuple[Reservation, int]],
-        undo: ExitStack,
-    ) -> None:
-        """Write the rules for the `held` (host reservation, container port) pairs; record them."""
-        if not held:
-            return
-        fresh = Publication(held, target)
-        undo.callback(attempt, self._firewall.remove_ports, fresh.rules(), what="undo ports")
-        self._firewall.add_ports(fresh.rules())
-        self._turn_flows(fresh)
-        publication = self._publications.setdefault(container_id, Publication(target=target))
-        publication.ports += held
 
     def restore(
         self, container_id: str, target: PortTarget, ports: Sequence[PublishedPort]
@@ -259,20 +246,16 @@ class PortPublisher:
         if publication is None:
             return
         going = [one for one in publication.ports if (one[0].proto, one[0].port) in ports]
-        gone = Publication(going, publication.target)
         publication.ports = [one for one in publication.ports if one not in going]
-        try:
-            self._firewall.remove_ports(gone.rules())
-            self._forget_flows(gone)
-        finally:
-            for reservation, _ in going:
-                self._reservations.release(reservation)
+        self._take_down(Publication(going, publication.target))
 
     def withdraw(self, container_id: str) -> None:
-        """Remove the rules of all the container's published ports, and free the host ports."""
-        publication = self._publications.pop(container_id, None)
-        if publication is None:
-            return
+        """Withdraw all of the container's published ports."""
+        if publication := self._publications.pop(container_id, None):
+            self._take_down(publication)
+
+    def _take_down(self, publication: Publication) -> None:
+        """Remove the rules of the ports, and free them on the host."""
         try:
             self._firewall.remove_ports(publication.rules())
             self._forget_flows(publication)

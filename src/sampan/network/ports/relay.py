@@ -180,10 +180,8 @@ class End(asyncio.Protocol):
 
 def render_header(version: int, client: socket.socket) -> bytes:
     """Return the PROXY protocol's header, of version 1 or 2, for an accepted connection."""
-    (source, source_port), (target, target_port) = (
-        client.getpeername()[:2],
-        client.getsockname()[:2],
-    )
+    source, source_port, *_ = client.getpeername()
+    target, target_port, *_ = client.getsockname()
     one, other = (ip_address(text.partition("%")[0]) for text in (source, target))
     if version == 1:
         kind = f"TCP{one.version}"

@@ -23,27 +23,20 @@ class Relays:
         self._doors = doors
         self._everywhere = everywhere
         self._slots = SocketSlots(count_slots(4))  # a TCP client takes two descriptors
-        self._relays: dict[str, list[Relay | UdpRelay]] = {}
-        self._followed: dict[str, dict[Door, Relay | UdpRelay]] = {}
+        self._relays: dict[str, dict[Door, Relay | UdpRelay]] = {}
 
     async def ensure(self, container_id: str, ports: Sequence[PublishedPort]) -> None:
         """Start the container's relays anew, unless rules carry all its ports."""
-        if not any(self._everywhere or ":" in port.host_ip for port in ports):
-            return
-        await self.stop(container_id)
-        doors, target = await self._doors(container_id)
-        relays = self._relays[container_id] = []
-        for door, port in doors:
-            kind = Relay if door.type == socket.SOCK_STREAM else UdpRelay
-            relays.append(kind(door, port, partial(target, door.family), self._slots))
-            relays[-1].start()
+        if any(self._everywhere or ":" in port.host_ip for port in ports):
+            await self.stop(container_id)
+            await self.follow(container_id, {})
 
     async def follow(self, container_id: str, told: Mapping[int, int]) -> None:
         """Start and stop relays to match the container's present ports, keeping the others. `told`
         has versions of the PROXY protocol by port.
         """
         doors, target = await self._doors(container_id)
-        known, found = self._followed.get(container_id, {}), dict[Door, Relay | UdpRelay]()
+        known, found = self._relays.get(container_id, {}), dict[Door, Relay | UdpRelay]()
         for door, port in doors:
             tells = told.get(port, 0) if door.type == socket.SOCK_STREAM else 0
             key = (door.type, door.getsockname()[:2], tells)
@@ -57,27 +50,23 @@ class Relays:
             else:
                 found[key] = UdpRelay(door, port, where, self._slots)
             found[key].start()
-        self._followed[container_id] = found
+        self._relays[container_id] = found
         for relay in known.values():
             await relay.aclose()
 
     async def retire(self, container_id: str) -> None:
         """Make the container's relays take no more clients; TCP connections last until `stop`."""
-        relays = self._relays.get(container_id, [])
-        for relay in list(relays):
+        relays = self._relays.get(container_id, {})
+        for key, relay in list(relays.items()):
             if isinstance(relay, Relay):
                 relay.close_door()
             else:
-                relays.remove(relay)
-                await relay.aclose()
+                await relays.pop(key).aclose()
 
     async def stop(self, container_id: str) -> None:
-        for relay in self._relays.pop(container_id, ()):
+        for relay in self._relays.pop(container_id, {}).values():
             await relay.aclose()
 
     async def aclose(self) -> None:
         for container_id in list(self._relays):
             await self.stop(container_id)
-        while self._followed:
-            for relay in self._followed.popitem()[1].values():
-                await relay.aclose()

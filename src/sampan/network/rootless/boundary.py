@@ -5,14 +5,12 @@ rules are in the engine's own, where the networking thread lives. A thread that 
 namespace can't return, so no other thread may enter a sandbox: `open_socket` does it for them.
 """
 
-import os
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from sampan.linux import libc
-from sampan.linux.namespaces import open_netns
+from sampan.linux.namespaces import move_into, open_netns
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtmessages import set_up
 from sampan.network.bridge import sandbox
@@ -31,11 +29,7 @@ class Boundary:
 
     def enter(self) -> None:
         """Move the calling thread into the engine's namespace for good."""
-        netns = open_netns(self._netns)
-        try:
-            libc.setns(netns, libc.CLONE_NEWNET)
-        finally:
-            os.close(netns)
+        move_into(open_netns(self._netns))
         with Netlink() as netlink:
             netlink.execute(set_up(sandbox.LOOPBACK_INDEX))
 
