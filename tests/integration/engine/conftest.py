@@ -2,14 +2,7 @@
 
 import pytest
 
-from integration.engine.restarts.forks import start_forker
 from integration.engine.scenes import tidy
-
-
-@pytest.fixture(scope="session")
-def forker():
-    with start_forker() as process:
-        yield process
 
 
 @pytest.fixture(params=["docker", "sampan"])

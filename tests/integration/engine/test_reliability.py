@@ -2,7 +2,6 @@
 
 import pytest
 
-from integration.engine.restarts.forks import ForkingEngine
 from integration.reliability.full_disk import fills
 from integration.reliability.hub_load import hub_load
 from integration.reliability.kills import kills
@@ -12,8 +11,8 @@ from integration.reliability.power_cut import IS_POSSIBLE, cuts
 pytestmark = pytest.mark.timeout(180)
 
 
-def test_a_daemon_killed_under_load_loses_nothing(forker):
-    assert kills(10, containers=10, given=ForkingEngine(forker)).faults == []
+def test_a_daemon_killed_under_load_loses_nothing():
+    assert kills(10, containers=10).faults == []
 
 
 def test_a_disk_that_fills_up_at_any_write_needs_no_repair():
@@ -21,8 +20,8 @@ def test_a_disk_that_fills_up_at_any_write_needs_no_repair():
 
 
 @pytest.mark.skipif(not IS_POSSIBLE, reason="no loop devices here")
-def test_what_was_promised_outlives_a_power_cut(forker):
-    assert cuts(2, given=ForkingEngine(forker)).faults == []
+def test_what_was_promised_outlives_a_power_cut():
+    assert cuts(2).faults == []
 
 
 def test_many_containers_and_execs_leave_nothing_behind():

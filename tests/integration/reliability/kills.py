@@ -188,10 +188,10 @@ class _Workload:
         self._figures["restarts by policy"] += len(rows) - len(ended)
 
 
-def kills(times, containers=20, seed=1, given=None):
+def kills(times, containers=20, seed=1):
     outcome, chance = Outcome(), random.Random(seed)
     outcome.figures |= {"daemon killed": times, "of containers": containers}
-    with watch_engine(outcome, given) as engine:
+    with watch_engine(outcome) as engine:
         work = _Workload(engine, outcome, containers)
         monitors = [find_monitor(engine, name) for name in work.talkers]
         before, begun = {pid: count_descriptors(pid) for pid in monitors}, time.monotonic()

@@ -34,12 +34,12 @@ def eventually(condition, timeout_s):
 
 
 @contextmanager
-def watch_engine(outcome, given=None, disk=nullcontext):
-    """Run the given or a new engine, with its data on `disk(root)`; note what it leaves behind.
+def watch_engine(outcome, disk=nullcontext):
+    """Run a new engine, with its data on `disk(root)`; note what it leaves behind.
 
     Its directory stays if there are faults to look for in it.
     """
-    engine = given or Engine()
+    engine = Engine()
     with disk(engine.home / "data"):
         engine.start()
         try:

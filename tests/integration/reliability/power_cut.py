@@ -184,13 +184,13 @@ class _Load:
             self._engine.docker("rmi", *rest)
 
 
-def cuts(count, seed=1, given=None):
+def cuts(count, seed=1):
     outcome, chance = Outcome(), random.Random(seed)
     if not IS_POSSIBLE:
         outcome.figures["power cuts"] = "left out: this machine has no loop devices"
         return outcome
     outcome.figures |= {"power cuts": count, "with strict mount options": (count + 1) // 2}
-    with watch_engine(outcome, given, _mount_disk) as engine:
+    with watch_engine(outcome, _mount_disk) as engine:
         for number in range(count):
             load = _Load(engine, outcome)
             with run_clients(load.clients, outcome, seed) as over:

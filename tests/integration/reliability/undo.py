@@ -136,10 +136,10 @@ class Scene:
         check(not left, f"{when}: left behind: {left}")
 
 
-def kill_undoing(count, seed, given=None):
+def kill_undoing(count, seed):
     """Kill the daemon `count` times, each at a random moment of one kind of work."""
     outcome, chance, took_s, interrupted = Outcome(), random.Random(seed), {}, 0
-    with watch_engine(outcome, given) as engine:
+    with watch_engine(outcome) as engine:
         scene = Scene(engine, outcome)
         for kind in STEPS:
             scene.prepare(kind)

@@ -2,13 +2,13 @@
 
 import pytest
 
-from integration.engine.restarts.forks import ForkingEngine
 from integration.engine.scenes import tidy
+from integration.harness import Engine
 
 
 @pytest.fixture(scope="module")
-def file_engine(forker):
-    with ForkingEngine(forker).running() as engine:
+def file_engine():
+    with Engine().running() as engine:
         yield engine
 
 

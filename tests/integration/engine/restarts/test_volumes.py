@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from integration.engine.restarts.forks import ForkingEngine
 from integration.engine.scenes import list_events, list_states, list_volumes, refuse
 from integration.harness import BUSYBOX
 from integration.killing import wait_until
@@ -93,8 +92,8 @@ def test_an_export_fills_a_new_or_an_empty_volume(engine, data, tmp_path):
     assert "no such volume" in refuse_copy(engine, "export", "half")
 
 
-def test_kills_lose_and_duplicate_nothing(forker):
-    assert kill_undoing(4, seed=1, given=ForkingEngine(forker)).faults == []
+def test_kills_lose_and_duplicate_nothing():
+    assert kill_undoing(4, seed=1).faults == []
 
 
 def list_folders(engine):
