@@ -10,31 +10,19 @@ import functools
 import json
 import os
 import re
-import tomllib
-from pathlib import Path
 
 import botocore.session
-import kubernetes_validate
 import pytest
 import yaml
 from botocore.validate import ParamValidator
+from kubernetes_validate import utils
 
+from compat.compose.projects import CASES, CORPUS, Case
 from integration.harness import ROOT
-from sampan.cli.main import main
 
-HERE = Path(__file__).parent
-GOLDEN = HERE / "golden"
-EXAMPLES = sorted(
-    {path.parent for path in (ROOT / "examples").rglob("*compose.y*ml")}, key=lambda path: path.name
-)
-CASES = [*sorted(path for path in (HERE / "corpus").iterdir() if path.is_dir()), *EXAMPLES]
-FLAGS = {
-    "files": "--file",
-    "env_files": "--env-file",
-    "profiles": "--profile",
-    "project_directory": "--project-directory",
-    "project_name": "--project-name",
-}
+GOLDEN = CORPUS.with_name("golden")
+EXAMPLES = {str(path.parent) for path in (ROOT / "examples").rglob("*compose.y*ml")}
+EACH = pytest.mark.parametrize("path", [*CASES, *sorted(EXAMPLES)], ids=os.path.basename)
 LABEL = re.compile(r"[a-z]([-a-z0-9]{0,61}[a-z0-9])?")
 KINDS = {"Deployment", "DaemonSet", "Job"}
 
@@ -47,26 +35,14 @@ for tag in ("value", "merge"):
     Loader.add_constructor(f"tag:yaml.org,2002:{tag}", yaml.SafeLoader.construct_yaml_str)
 
 
-def convert(path, words, capsys, monkeypatch):
-    file = path / "case.toml"
-    case = tomllib.loads(file.read_text()) if file.exists() else {}
-    folder = path / case.get("working_directory", ".")
-    environment = {"PATH": os.environ["PATH"], "HOME": "/home/somebody", "PWD": str(folder)}
-    arguments = []
-    for key, flag in FLAGS.items():
-        values = case.get(key, [])
-        for value in [values] if isinstance(values, str) else values:
-            arguments += [flag, value]
-    monkeypatch.chdir(folder)
-    words = ["convert", *words, *arguments, *case.get("services", [])]
-    status = main(words, environment | case.get("environment", {}))
-    out, errors = capsys.readouterr()
-    return status, out, errors
+def convert(path, *words):
+    case = Case(path)
+    return case.ours("convert", *words, *case.flags, *case.services)
 
 
-@functools.cache
-def latest():
-    return kubernetes_validate.latest_version()
+# Else it reads its megabyte of definitions for each manifest.
+utils.schema_contents = functools.cache(utils.schema_contents)
+validate = functools.partial(utils.validate, desired_version=utils.latest_version(), strict=True)
 
 
 @functools.cache
@@ -109,20 +85,20 @@ def check_pod(workload, there):
             assert name == "exec" or value >= 1
 
 
-@pytest.mark.parametrize("path", CASES, ids=lambda path: path.name)
-def test_kubernetes_manifests_are_valid(path, capsys, monkeypatch):
-    status, out, errors = convert(path, ["--to", "kubernetes"], capsys, monkeypatch)
+@EACH
+def test_kubernetes_manifests_are_valid(path):
+    status, out, errors = convert(path, "--to", "kubernetes")
     assert status == 0, errors
     manifests = list(yaml.load_all(out, Loader))
     assert KINDS & {each["kind"] for each in manifests} or "provider" in errors
     for each in manifests:
-        kubernetes_validate.validate(each, latest(), strict=True)
+        validate(each)
     check_rules(manifests)
 
 
-@pytest.mark.parametrize("path", CASES, ids=lambda path: path.name)
-def test_ecs_task_definitions_are_valid(path, capsys, monkeypatch):
-    status, out, errors = convert(path, ["--to", "ecs"], capsys, monkeypatch)
+@EACH
+def test_ecs_task_definitions_are_valid(path):
+    status, out, errors = convert(path, "--to", "ecs")
     assert status == 0, errors
     task = json.loads(out)
     report = ParamValidator().validate(task, task_shape())
@@ -136,61 +112,47 @@ def test_ecs_task_definitions_are_valid(path, capsys, monkeypatch):
         assert {link.partition(":")[0] for link in each.get("links", [])} <= set(names)
 
 
-def _as_name(path):
-    """A path as the names of volumes have it."""
-    return re.sub(r"[^-._a-zA-Z0-9]+", "-", path)
-
-
 @pytest.mark.parametrize("target", ["kubernetes", "ecs"])
-def test_the_full_stack_is_as_it_was(target, capsys, monkeypatch):
+def test_the_full_stack_is_as_it_was(target):
     words = ["--to", target, "--report", "json"]
-    _, out, errors = convert(HERE / "corpus/61-full-stack", words, capsys, monkeypatch)
+    _, out, errors = convert("61-full-stack", *words)
     report = json.dumps(json.loads(errors), indent=2) + "\n"
-    here = str(HERE / "corpus/61-full-stack")
+    here = str(CORPUS / "61-full-stack")
+    in_names = re.sub(r"[^-._a-zA-Z0-9]+", "-", here)  # of volumes
     suffix = "yaml" if target == "kubernetes" else "json"
     for name, text in ((f"{target}.{suffix}", out), (f"{target}-report.json", report)):
-        text = text.replace(here, "/project").replace(_as_name(here), "-project")
+        text = text.replace(here, "/project").replace(in_names, "-project")
         if os.environ.get("SAMPAN_GOLDEN"):
-            GOLDEN.mkdir(exist_ok=True)
             (GOLDEN / name).write_text(text)
         assert text == (GOLDEN / name).read_text()
 
 
-def test_strict_tells_by_its_status(capsys, monkeypatch):
-    minimal, stack = HERE / "corpus/01-minimal", HERE / "corpus/61-full-stack"
+def test_strict_tells_by_its_status():
+    minimal, stack = "01-minimal", "61-full-stack"
     strict = ["--to", "kubernetes", "--strict"]
-    assert convert(minimal, strict, capsys, monkeypatch)[0] == 0
-    status, out, errors = convert(stack, strict, capsys, monkeypatch)
+    assert convert(minimal, *strict)[0] == 0
+    status, out, errors = convert(stack, *strict)
     assert status == 3
     assert "dropped: proxy: depends_on.api: " in errors
     assert "# dropped: proxy: depends_on.api: " in out
     assert out.count("apiVersion: ") > 5  # written all the same
 
 
-def test_files_go_into_a_directory(capsys, monkeypatch, tmp_path):
+def test_files_go_into_a_directory_and_secrets_are_for_their_owner_only(tmp_path):
     place = tmp_path / "new" / "place"
     words = ["--to", "kubernetes", "-o", str(place), "-p", "other"]
-    status, out, _ = convert(HERE / "corpus/02-wordpress", words, capsys, monkeypatch)
+    status, out, _ = convert("61-full-stack", *words)
     assert status == 0
     files = sorted(place.iterdir())
     assert sorted(out.splitlines()) == [str(file) for file in files]
     for file in files:
         manifest = yaml.safe_load(file.read_text())
         assert manifest["metadata"]["labels"]["app.kubernetes.io/part-of"] == "other"
-        kubernetes_validate.validate(manifest, latest(), strict=True)
+        validate(manifest)
+    assert (place / "jwt-secret.yaml").stat().st_mode & 0o777 == 0o600
 
 
-def test_secrets_are_for_their_owner_only(capsys, monkeypatch, tmp_path):
-    stack = HERE / "corpus/61-full-stack"
-    convert(stack, ["--to", "kubernetes", "-o", str(tmp_path / "k")], capsys, monkeypatch)
-    assert (tmp_path / "k/jwt-secret.yaml").stat().st_mode & 0o777 == 0o600
-
-
-def test_wrong_words_are_refused(capsys, monkeypatch):
-    minimal = HERE / "corpus/01-minimal"
-    status, _, errors = convert(minimal, ["--to", "nomad"], capsys, monkeypatch)
-    assert status == 125
-    assert "kubernetes, ecs" in errors
-    status, _, errors = convert(minimal, [], capsys, monkeypatch)
-    assert status == 1
-    assert "--to" in errors
+def test_wrong_words_are_refused():
+    for words, wanted, said in ((["--to", "nomad"], 125, "kubernetes, ecs"), ([], 1, "--to")):
+        status, _, errors = convert("01-minimal", *words)
+        assert (status, said in errors) == (wanted, True)

@@ -1,13 +1,14 @@
 """An engine of a few canned answers on a unix socket, and the command line run in-process."""
 
-import io
 import json
 import os
+import shlex
 import socket
-import sys
 import threading
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler
+from socketserver import ThreadingUnixStreamServer
+from typing import NamedTuple
+from unittest.mock import patch
 from urllib.parse import parse_qsl, unquote
 
 import pytest
@@ -15,157 +16,99 @@ import pytest
 from sampan.cli.main import main
 
 
-@dataclass
-class Request:
-    method: str
-    path: str
-    query: dict[str, str]
-    headers: dict[str, str]
-    body: bytes
+class Request(BaseHTTPRequestHandler):
+    """One request, kept with its `path`, `query`, `headers` and `body`."""
+
+    protocol_version = "HTTP/1.1"
 
     @property
     def json(self):
         return json.loads(self.body)
 
+    def handle(self):
+        self.raw_requestline = self.rfile.readline()
+        if not self.parse_request():
+            return
+        path, _, query = self.path.partition("?")
+        self.path, self.query = unquote(path), dict(parse_qsl(query, keep_blank_values=True))
+        self.body = b"".join(self._read_body())
+        queue = self.server.answers.get((self.command, self.path))
+        if queue or not path.startswith("/sampan/"):
+            self.server.requests.append(self)  # else it's as if Docker's engine had been asked
+        queue = queue or [({"message": f"page not found: {self.command} {path}"}, 404, {})]
+        body, status, more = queue.pop(0) if len(queue) > 1 else queue[0]
+        self._reply(body, status, **more)
 
-@dataclass
-class Answer:
-    status: int = 200
-    body: object = b""
-    headers: dict[str, str] = field(default_factory=dict)
-    hijack: Callable[[socket.socket, bytes], None] | None = None
+    def _read_body(self):
+        yield self.rfile.read(int(self.headers.get("content-length", 0)))
+        size = self.headers["transfer-encoding"] == "chunked"
+        while size:
+            yield self.rfile.read(size := int(self.rfile.readline(), 16))
+            self.rfile.readline()
+
+    def _reply(self, body, status, headers=(), hijack=None):
+        if hijack:
+            self.wfile.write(b"HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
+            hijack(self.connection)
+            return
+        kind = "text/plain" if isinstance(body, bytes) else "application/json"
+        data = body if isinstance(body, bytes) else json.dumps(body).encode() + b"\n"
+        fields = {"Content-Length": len(data), "Content-Type": kind, **dict(headers)}
+        lines = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
+        head = f"HTTP/1.1 {status} X\r\n{lines}\r\n".encode()
+        self.wfile.write(head if self.command == "HEAD" else head + data)
 
 
-class FakeEngine:
+class FakeEngine(ThreadingUnixStreamServer):
     """`on(method, path, ...)` sets an answer; `requests` keeps what came, in order."""
 
+    request_queue_size = 16
+
     def __init__(self, path):
-        self.address = f"unix://{path}"
-        self.requests: list[Request] = []
-        self._answers: dict[tuple[str, str], list[Answer]] = {}
-        self._listener = socket.socket(socket.AF_UNIX)
-        self._listener.bind(str(path))
-        self._listener.listen(16)
-        self._threads: list[threading.Thread] = []
-        threading.Thread(target=self._accept, daemon=True).start()
+        super().__init__(str(path), Request)
+        self.address, self.requests, self.answers = f"unix://{path}", [], {}
+        threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def on(self, method, path, body=b"", status=200, **more):
         """Answers given for one path are used in order, the last one for ever."""
-        self._answers.setdefault((method, path), []).append(Answer(status, body, **more))
-
-    def close(self):
-        self._listener.shutdown(socket.SHUT_RDWR)
-        self._listener.close()
-        for thread in self._threads:
-            thread.join(60)
+        self.answers.setdefault((method, path), []).append((body, status, more))
 
     def paths(self):
-        return [f"{request.method} {request.path}" for request in self.requests]
+        return [f"{request.command} {request.path}" for request in self.requests]
 
-    def _accept(self):
-        while True:
-            try:
-                connection, _ = self._listener.accept()
-            except OSError:
-                return
-            thread = threading.Thread(target=self._serve, args=(connection,), daemon=True)
-            self._threads.append(thread)
-            thread.start()
-
-    def _serve(self, connection):
-        with connection, connection.makefile("rb") as file:
-            line = file.readline().decode().split(" ")
-            if len(line) != 3:
-                return
-            headers = {}
-            while text := file.readline().decode().strip():
-                name, _, value = text.partition(":")
-                headers[name.lower()] = value.strip()
-            path, _, query = line[1].partition("?")
-            request = Request(
-                line[0],
-                unquote(path),
-                dict(parse_qsl(query, keep_blank_values=True)),
-                headers,
-                _body(file, headers),
-            )
-            if not path.startswith("/sampan/") or ("POST", path) in self._answers:
-                self.requests.append(request)  # else it's as if Docker's engine had been asked
-            self._reply(connection, request)
-
-    def _reply(self, connection, request):
-        queue = self._answers.get((request.method, request.path))
-        if queue is None:
-            missing = {"message": f"page not found: {request.method} {request.path}"}
-            answer = Answer(404, missing)
-        else:
-            answer = queue.pop(0) if len(queue) > 1 else queue[0]
-        if answer.hijack is not None:
-            head = "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"
-            connection.sendall(head.encode())
-            answer.hijack(connection, request.body)
-            return
-        raw = isinstance(answer.body, bytes)
-        body = answer.body if raw else json.dumps(answer.body).encode() + b"\n"
-        kind = "text/plain" if raw else "application/json"
-        head = [f"HTTP/1.1 {answer.status} X", f"Content-Length: {len(body)}"]
-        head.append(f"Content-Type: {kind}")
-        head += [f"{name}: {value}" for name, value in answer.headers.items()]
-        data = "\r\n".join([*head, "", ""]).encode()
-        connection.sendall(data if request.method == "HEAD" else data + body)
+    @property
+    def sent(self):
+        """The last body that came."""
+        return next(each.json for each in reversed(self.requests) if each.body)
 
 
-def _body(file, headers):
-    if headers.get("transfer-encoding") == "chunked":
-        parts = []
-        while size := int(file.readline(), 16):
-            parts.append(file.read(size))
-            file.readline()
-        file.readline()
-        return b"".join(parts)
-    return file.read(int(headers.get("content-length", 0)))
-
-
-@dataclass
-class Outcome:
+class Outcome(NamedTuple):
     status: int
     out: str
     err: str
 
 
 class CommandLine:
-    """Runs `sampan WORDS` against the fake engine."""
+    """Runs `sampan WORDS` against the fake engine. The first of them may be several, as typed."""
 
-    def __init__(self, engine, home, capfdbinary, monkeypatch):
-        self._engine = engine
-        self._home = home
-        self._capture = capfdbinary
-        self._monkeypatch = monkeypatch
+    def __init__(self, engine, home, capture):
+        self.home, self._capture = home, capture
+        self._variables = {"DOCKER_HOST": engine.address, "DOCKER_CONFIG": str(home)}
 
-    def __call__(self, *words, stdin=b"", **environment):
-        variables = {
-            "DOCKER_HOST": self._engine.address,
-            "DOCKER_CONFIG": str(self._home),
-            "HOME": str(self._home),
-            **environment,
-        }
+    def __call__(self, line, *words, stdin=b"", **environment):
+        variables = {"HOME": str(self.home), **self._variables, **environment}
         reader, writer = os.pipe()
         os.write(writer, stdin)
         os.close(writer)
         saved = os.dup(0)
         os.dup2(reader, 0)
-        os.close(reader)
-        file = io.TextIOWrapper(os.fdopen(os.dup(0), "rb"))
-        self._monkeypatch.setattr(sys, "stdin", file)
         self._capture.readouterr()
         try:
-            status = main(list(words), variables)
+            with os.fdopen(reader) as file, patch("sys.stdin", file):
+                status = main([*shlex.split(line), *map(str, words)], variables)
         finally:
             os.dup2(saved, 0)
             os.close(saved)
-            file.close()
-        sys.stdout.flush()
-        sys.stderr.flush()
         out, err = self._capture.readouterr()
         return Outcome(status, out.decode(), err.decode())
 
@@ -177,21 +120,33 @@ class CommandLine:
 
     def configure(self, **values):
         """Write the client's config.json."""
-        (self._home / "config.json").write_text(json.dumps(values))
+        (self.home / "config.json").write_text(json.dumps(values))
 
     def read_config(self):
-        return json.loads((self._home / "config.json").read_text())
+        return json.loads((self.home / "config.json").read_text())
 
 
 @pytest.fixture
 def engine(tmp_path):
-    fake = FakeEngine(tmp_path / "engine.sock")
-    yield fake
-    fake.close()
+    with FakeEngine(tmp_path / "engine.sock") as fake:
+        yield fake
+        fake.socket.shutdown(socket.SHUT_RDWR)  # wakes its thread
+        fake.shutdown()
 
 
 @pytest.fixture
-def sampan(engine, tmp_path, capfdbinary, monkeypatch):
-    home = tmp_path / "home"
-    home.mkdir()
-    return CommandLine(engine, home, capfdbinary, monkeypatch)
+def sampan(engine, tmp_path, capfdbinary):
+    (tmp_path / "home").mkdir()
+    return CommandLine(engine, tmp_path / "home", capfdbinary)
+
+
+@pytest.fixture
+def write(tmp_path, monkeypatch):
+    """Make the test's folder the current one; `write(name, text)` puts a file into it."""
+    monkeypatch.chdir(tmp_path)
+
+    def put(name, text=""):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+
+    return put

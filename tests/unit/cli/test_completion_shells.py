@@ -1,16 +1,14 @@
 """The completion scripts in the real shells, with a Tab pressed on a terminal where that counts."""
 
 import os
-import pty
-import select
 import subprocess
 import sys
-import time
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-TAB = b"\t"
+from integration.compose.terminals import Terminal
 
 
 @pytest.fixture
@@ -21,53 +19,26 @@ def variables(engine, tmp_path):
     ])  # fmt: skip
     engine.on("GET", "/images/json", [{"RepoTags": ["reg.test:5000/box:v1"]}])
     engine.on("GET", "/volumes", {"Volumes": []})
+    (tmp_path / "settings.env").touch()
     return {
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
         "HOME": str(tmp_path),
         "DOCKER_HOST": engine.address,
         "TERM": "dumb",
+        "PS1": "ready> ",
         "LC_ALL": "C.UTF-8",
     }
 
 
-class Terminal:
-    """A shell on a terminal."""
-
-    def __init__(self, argv, variables, cwd):
-        self._pid, self._fd = pty.fork()
-        if self._pid == 0:
-            os.chdir(cwd)
-            os.execvpe(argv[0], argv, variables)
-        self.seen = b""
-
-    def type(self, data):
-        os.write(self._fd, data)
-
-    def until(self, text):
-        deadline = time.monotonic() + 60
-        while text not in self.seen:
-            assert time.monotonic() < deadline, self.seen
-            if select.select([self._fd], [], [], 0.2)[0]:
-                self.seen += os.read(self._fd, 4096)
-        self.seen = self.seen.partition(text)[2]
-
-    def close(self):
-        os.kill(self._pid, 9)
-        os.waitpid(self._pid, 0)
-        os.close(self._fd)
-
-
 @pytest.fixture
 def terminal(variables, tmp_path):
-    opened = []
+    with ExitStack() as stack:
+        yield lambda *argv: stack.enter_context(Terminal(argv, tmp_path, variables))
 
-    def start(*argv, **more):
-        opened.append(Terminal(argv, {**variables, **more}, tmp_path))
-        return opened[-1]
 
-    yield start
-    for one in opened:
-        one.close()
+def run(argv, variables):
+    options = {"input": "", "capture_output": True, "text": True, "start_new_session": True}
+    return subprocess.run(argv, check=True, env=variables, cwd=variables["HOME"], **options)
 
 
 def in_bash(line, variables):
@@ -82,16 +53,7 @@ def in_bash(line, variables):
         printf '%s\\n' "${COMPREPLY[@]}"
     """
     pieces = line.replace(":", "\n:\n").replace("=", "\n=\n").replace(" ", "\n").strip()
-    done = subprocess.run(
-        ["bash", "--norc", "-ic", script],
-        capture_output=True,
-        text=True,
-        check=True,
-        env={**variables, "LINE": line, "PIECES": pieces},
-        stdin=subprocess.DEVNULL,
-        start_new_session=True,
-        cwd=variables["HOME"],
-    )
+    done = run(["bash", "--norc", "-ic", script], {**variables, "LINE": line, "PIECES": pieces})
     assert "complete -F _sampan sampan" in done.stderr
     return done.stdout.split()
 
@@ -114,56 +76,46 @@ def test_bash_offers_words_cut_as_bash_cuts_them(line, expected, variables):
     assert in_bash(line, variables) == expected
 
 
-def test_bash_completes_on_tab(terminal, tmp_path):
-    (tmp_path / "settings.env").touch()
-    bash = terminal("bash", "--norc", "-i", PS1="ready> ")
-    bash.until(b"ready> ")
-    bash.type(b"source <(sampan completion bash); PS1='on''> '\n")
-    bash.until(b"on> ")
-    bash.type(b"sampan vol" + TAB)
-    bash.until(b"sampan volume ")
-    bash.type(b"\x15sampan stop web" + TAB)
-    bash.until(b"web")
-    bash.until(b"-")  # what both have in common, after a bell
-    bash.type(b"t" + TAB)
-    bash.until(b"two ")
-    bash.type(b"\x15sampan run --env-file sett" + TAB)
-    bash.until(b"settings.env ")
-    bash.type(b"\x15sampan rmi reg" + TAB)
-    bash.until(b"reg.test:5000/box:v1 ")
+def test_bash_completes_on_tab(terminal):
+    bash = terminal("bash", "--norc", "-i")
+    bash.until("ready> ")
+    bash.type("source <(sampan completion bash); PS1='on''> '\n")
+    bash.until("on> ")
+    bash.type("sampan vol\t")
+    bash.until("sampan volume ")
+    bash.type("\x15sampan stop web\t")
+    bash.until("web")
+    bash.until("-")  # what both have in common, after a bell
+    bash.type("t\t")
+    bash.until("two ")
+    bash.type("\x15sampan run --env-file sett\t")
+    bash.until("settings.env ")
+    bash.type("\x15sampan rmi reg\t")
+    bash.until("reg.test:5000/box:v1 ")
 
 
 def test_zsh_completes_on_tab(terminal):
-    zsh = terminal("zsh", "-f", "-i", PS1="ready> ")
-    zsh.until(b"ready> ")
-    zsh.type(b"autoload -U compinit && compinit -u -D; PS1='on''> '\n")
-    zsh.until(b"on> ")
-    zsh.type(b"source <(sampan completion zsh); PS1='load''ed> '\n")
-    zsh.until(b"loaded> ")
+    zsh = terminal("zsh", "-f", "-i")
+    zsh.until("ready> ")
+    zsh.type("autoload -U compinit && compinit -u -D; PS1='on''> '\n")
+    zsh.until("on> ")
+    zsh.type("source <(sampan completion zsh); PS1='load''ed> '\n")
+    zsh.until("loaded> ")
     for typed, completed in (
-        (b"vol", b"volume "),
-        (b"stop web-t", b"web-two "),
-        (b"rmi reg", b"reg.test:5000/box:v1 "),
-        (b"cp d", b"db:"),
+        ("vol", "volume "),
+        ("stop web-t", "web-two "),
+        ("rmi reg", "reg.test:5000/box:v1 "),
+        ("cp d", "db:"),
     ):
-        zsh.type(b"\x15sampan " + typed + TAB)
+        zsh.type("\x15sampan " + typed + "\t")
         zsh.until(typed)
         zsh.until(completed[len(typed.split()[-1]) :])
 
 
-def test_fish_lists_the_same_words(variables, tmp_path):
-    (tmp_path / "settings.env").touch()
-
+def test_fish_lists_the_same_words(variables):
     def offered(line):
         script = "sampan completion fish | source; complete -C $argv[1]"
-        done = subprocess.run(
-            ["fish", "--no-config", "-c", script, line],
-            capture_output=True,
-            text=True,
-            check=True,
-            env=variables,
-            cwd=tmp_path,
-        )
+        done = run(["fish", "--no-config", "-c", script, line], variables)
         assert done.stderr == ""
         return [row.partition("\t")[0] for row in done.stdout.splitlines()]
 

@@ -17,64 +17,32 @@ FLAGS = (
 )
 
 
-def test_clusters_glued_values_and_equals():
-    flags, rest = parse(FLAGS, ["-it", "-p80:80", "-p=1:2", "--name=x", "image"])
-    assert flags.on("interactive")
-    assert flags.on("tty")
-    assert flags.items("publish") == ["80:80", "1:2"]
-    assert (flags.text("name"), rest) == ("x", ["image"])
-
-
-def test_cluster_may_end_with_a_flag_that_takes_a_value():
-    flags, _ = parse(FLAGS, ["-itp", "80"])
-    assert flags.items("publish") == ["80"]
-
-
-def test_interspersed_flags_are_found_after_arguments():
-    flags, rest = parse(FLAGS, ["x", "-a", "y"])
-    assert flags.on("all")
-    assert rest == ["x", "y"]
+@pytest.mark.parametrize(
+    ("line", "values", "rest"),
+    [
+        ("-it image", {"interactive": True, "tty": True, "all": False, "pause": True}, "image"),
+        ("-p80:80 -p=1:2 --name=x", {"publish": ["80:80", "1:2"], "name": "x"}, ""),
+        ("-itp 80", {"publish": ["80"]}, ""),
+        ("x -a y", {"all": True}, "x y"),
+        ("-a -- -i", {"interactive": False}, "-i"),
+        ("-", {}, "-"),
+        ("--pause=false", {"pause": False}, ""),
+        ("--memory=64m --wait=1m30s", {"memory": 64 << 20, "wait": 90 * 10**9}, ""),
+        ("--cpus=1.5 --swap=-1", {"cpus": 1_500_000_000, "swap": -1}, ""),
+        ("--cpus=.5", {"cpus": 500_000_000}, ""),
+        ("--alias=a,b --alias c -p 1,2", {"alias": ["a", "b", "c"], "publish": ["1,2"]}, ""),
+    ],
+)
+def test_words_are_read_as_gos_pflag_reads_them(line, values, rest):
+    flags, others = parse(FLAGS, line.split())
+    read = {bool: flags.on, list: flags.items, str: flags.text, int: flags.number}
+    assert {name: read[type(value)](name) for name, value in values.items()} == values
+    assert others == rest.split()
 
 
 def test_without_interspersing_the_first_argument_ends_flags():
     flags, rest = parse(FLAGS, ["-i", "image", "ls", "-a"], interspersed=False)
-    assert not flags.on("all")
-    assert rest == ["image", "ls", "-a"]
-
-
-def test_two_dashes_end_flags():
-    flags, rest = parse(FLAGS, ["-a", "--", "-i"])
-    assert not flags.on("interactive")
-    assert rest == ["-i"]
-
-
-def test_a_lone_dash_is_an_argument():
-    assert parse(FLAGS, ["-"])[1] == ["-"]
-
-
-def test_booleans_can_be_switched_off_and_have_defaults():
-    assert parse(FLAGS, [])[0].on("pause")
-    assert not parse(FLAGS, ["--pause=false"])[0].on("pause")
-
-
-@pytest.mark.parametrize(
-    ("word", "name", "value"),
-    [
-        ("--memory=64m", "memory", 64 << 20),
-        ("--cpus=1.5", "cpus", 1_500_000_000),
-        ("--cpus=.5", "cpus", 500_000_000),
-        ("--wait=1m30s", "wait", 90 * 10**9),
-        ("--swap=-1", "swap", -1),
-    ],
-)
-def test_values_are_read_by_kind(word, name, value):
-    assert parse(FLAGS, [word])[0].number(name) == value
-
-
-def test_strings_split_at_commas_and_lists_do_not():
-    flags, _ = parse(FLAGS, ["--alias=a,b", "--alias", "c", "-p", "1,2"])
-    assert flags.items("alias") == ["a", "b", "c"]
-    assert flags.items("publish") == ["1,2"]
+    assert (flags.on("all"), rest) == (False, ["image", "ls", "-a"])
 
 
 @pytest.mark.parametrize("word", ["--nosuch", "-Z", "---a", "--=a", "--memory=1x", "--cpus=x"])

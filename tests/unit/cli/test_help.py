@@ -65,14 +65,21 @@ def test_a_command_explains_itself(words, sampan):
 def test_an_alias_has_the_help_of_what_it_means(sampan):
     for alias, words in ALIASES.items():
         assert sampan(*alias.split(), "--help") == sampan(*words.split(), "--help")
+    assert "sampan container ls, sampan container list" in sampan("ps", "--help")[1]
+
+
+def test_help_has_other_spellings(sampan):
+    assert sampan("help", "ps") == sampan("ps", "--help")
+    assert sampan("container") == sampan("container", "--help")
 
 
 def test_the_first_page_names_every_command(sampan):
     status, page = sampan("--help")
     assert (status, page) == sampan()
+    assert page.startswith("Usage:  sampan")
     for words in [*GROUPS, *VERBS]:
-        if " " not in words and not words.startswith("__"):
-            assert page.count(f"\n  {words} ") == 1
+        if " " not in words:
+            assert page.count(f"\n  {words} ") == (not words.startswith("__"))
 
 
 def test_a_flag_without_a_text_is_noticed():
@@ -84,13 +91,8 @@ def test_a_flag_without_a_text_is_noticed():
 
 def test_values_have_the_words_of_dockers_help(sampan):
     _, page = sampan("service", "create", "--help")
-    for shown in (
-        "-p, --publish port ",
-        "--secret secret ",
-        "--entrypoint command ",
-        "--env list ",
-    ):
-        assert shown in page
+    for shown in ("-p, --publish port", "--secret secret", "--entrypoint command", "--env list"):
+        assert f"{shown} " in page
     _, daemon = sampan("daemon", "--help")
     for shown in ("--data-root string ", "-H, --host list ", "--mtu int ", "-D, --debug  "):
         assert shown in daemon

@@ -37,8 +37,11 @@ print([name for name in {HEAVY!r} if name in sys.modules])
     assert done.stdout == "[]\n"
 
 
-def test_unknown_verb_exits_1(sampan):
-    assert sampan.refusal("nosuch").startswith("sampan: unknown command: sampan nosuch\n\n")
+@pytest.mark.parametrize("words", ["xyzzy", "container xyzzy"])
+def test_unknown_verb_exits_1(sampan, words):
+    said = sampan.refusal(words)
+    assert said.startswith(f"sampan: unknown command: sampan {words}\n\n")
+    assert "Did you mean" not in said
 
 
 @pytest.mark.parametrize(
@@ -52,17 +55,14 @@ def test_unknown_verb_exits_1(sampan):
     ],
 )
 def test_an_unknown_word_names_the_nearest_command(sampan, words, nearest):
-    outcome = sampan(*words)
-    assert outcome.status == 1
-    assert outcome.err.startswith(("sampan: unknown command: sampan ", "unknown docker command: "))
-    assert f"\nDid you mean '{nearest}'?\n" in outcome.err
-    assert "Did you mean" not in sampan("xyzzy").err
+    said = sampan.refusal(*words)
+    assert said.startswith(("sampan: unknown command: sampan ", "unknown docker command: "))
+    assert f"\nDid you mean '{nearest}'?\n" in said
 
 
 def test_nouns_that_only_docker_has_are_refused_by_name(sampan):
     for noun in ("checkpoint", "plugin", "trust"):
-        outcome = sampan(noun, "create")
-        assert (outcome.status, outcome.err.startswith(f"sampan {noun}")) == (1, True)
+        assert sampan.refusal(noun, "create").startswith(f"sampan {noun}")
 
 
 def test_scripts_read_composes_version_and_people_whose_program_it_is(sampan, monkeypatch):
@@ -106,14 +106,8 @@ def test_signed_images_alone_are_refused_not_promised(sampan, engine, verb):
     assert "content trust is not supported" in outcome.err
     assert sampan(verb[0], "--disable-content-trust=false", verb[1]).err == outcome.err
     assert (outcome.status > 0, engine.requests) == (True, [])
-    assert (
-        "trust"
-        not in sampan(verb[0], "--disable-content-trust", verb[1], DOCKER_CONTENT_TRUST="1").err
-    )
-
-
-def test_unknown_verb_of_a_group_names_the_group(sampan):
-    assert "unknown command: sampan container nosuch" in sampan("container", "nosuch").err
+    outcome = sampan(verb[0], "--disable-content-trust", verb[1], DOCKER_CONTENT_TRUST="1")
+    assert "trust" not in outcome.err
 
 
 @pytest.mark.parametrize(
@@ -124,23 +118,16 @@ def test_unknown_verb_of_a_group_names_the_group(sampan):
         (["run", "--name"], "flag needs an argument: --name"),
         (["run", "-m"], "flag needs an argument: 'm' in -m"),
         (["run", "-l", "a b=c", "i"], "label 'a b' contains whitespaces"),
-        (
-            ["ps", "-a=maybe"],
-            (
-                'invalid argument "maybe" for "-a, --all" flag: '
-                'strconv.ParseBool: parsing "maybe": invalid syntax'
-            ),
-        ),
+        (["ps", "-a=x"], 'for "-a, --all" flag: strconv.ParseBool: parsing "x": invalid syntax'),
         (["run", "-m", "1x", "b"], 'invalid argument "1x" for "-m, --memory" flag: invalid'),
         (["ps", "--filter", "x"], "bad format of filter (expected name=value)"),
         (["--nosuch", "ps"], "unknown flag: --nosuch"),
     ],
 )
 def test_broken_flag_grammar_exits_125_with_usage(sampan, words, message):
-    outcome = sampan(*words)
-    assert outcome.status == 125
-    assert message in outcome.err
-    assert "\n\nUsage:  sampan" in outcome.err
+    said = sampan.refusal(*words, status=125)
+    assert message in said
+    assert "\n\nUsage:  sampan" in said
 
 
 @pytest.mark.parametrize(
@@ -155,17 +142,6 @@ def test_broken_flag_grammar_exits_125_with_usage(sampan, words, message):
 )
 def test_wrong_number_of_arguments_exits_1(sampan, words, message):
     assert f"sampan: {message}\n" in sampan.refusal(*words)
-
-
-@pytest.mark.parametrize("words", [["--help"], ["ps", "--help"], ["help", "ps"], ["container"]])
-def test_help_goes_to_standard_output(sampan, words):
-    outcome = sampan(*words)
-    assert outcome.status == 0
-    assert outcome.out.startswith("Usage:  sampan")
-
-
-def test_help_lists_aliases(sampan):
-    assert "sampan container ls, sampan container list" in sampan("ps", "--help").out
 
 
 def test_host_flag_wins_over_the_environment(sampan, engine):

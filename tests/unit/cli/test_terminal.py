@@ -7,14 +7,8 @@ from sampan.cli.terminal import DetachKeys, parse_keys
 from sampan.errors import InvalidArgument
 
 
-@pytest.mark.parametrize(
-    ("text", "keys"), [("ctrl-p,ctrl-q", b"\x10\x11"), ("a,ctrl-X", b"a\x18"), ("ctrl-[", b"\x1b")]
-)
-def test_detach_keys_are_parsed(text, keys):
-    assert parse_keys(text) == keys
-
-
-def test_unknown_keys_are_refused():
+def test_detach_keys_are_parsed():
+    assert parse_keys("ctrl-p,ctrl-q,a,ctrl-X,ctrl-[") == b"\x10\x11a\x18\x1b"
     with pytest.raises(InvalidArgument):
         parse_keys("ctrl-?!")
 

@@ -28,11 +28,8 @@ def test_the_end_of_our_input_leaves_the_other_direction_open():
     stream = SshStream("ssh://x", ("sh", "-c", "cat; echo end"))
     stream.sendall(b"word ")
     stream.shutdown_write()
-    data = b""
-    while more := stream.recv(100):
-        data += more
+    assert b"".join(iter(lambda: stream.recv(100), b"")) == b"word end\n"
     stream.close()
-    assert data == b"word end\n"
 
 
 def test_a_program_that_brings_nothing_is_named():

@@ -8,29 +8,12 @@ from sampan.errors import InvalidArgument
 from sampan.lib.portspec import BadPort
 
 
-def port(target, published="", protocol="tcp", host_ip=""):
-    found = {"mode": "ingress", "target": target, "protocol": protocol}
-    found |= {"published": published} if published else {}
-    return found | ({"host_ip": host_ip} if host_ip else {})
-
-
-@pytest.mark.parametrize(
-    ("spec", "expected"),
-    [
-        ("80", [port(80)]),
-        ("8080:80", [port(80, "8080")]),
-        ("53:53/UDP", [port(53, "53", "udp")]),
-        ("127.0.0.1:8080:80", [port(80, "8080", host_ip="127.0.0.1")]),
-        ("127.0.0.1::80", [port(80, host_ip="127.0.0.1")]),
-        ("[::1]:8080:80", [port(80, "8080", host_ip="::1")]),
-        ("80-81", [port(80), port(81)]),
-        ("90-91:80-81", [port(80, "90"), port(81, "91")]),
-        ("8000-8010:80", [port(80, "8000-8010")]),
-        ("22:22", [port(22, "22")]),
-    ],
-)
-def test_ports(spec, expected):
-    assert parse_ports(spec) == expected
+def test_ports_become_long_ones():
+    """The grammar is that of `-p`: see tests/unit/lib/test_portspec.py."""
+    port = {"mode": "ingress", "target": 80, "protocol": "tcp"}
+    assert parse_ports("80-81") == [port, port | {"target": 81}]
+    outside = {"host_ip": "::1", "published": "8000-8010", "protocol": "udp"}
+    assert parse_ports("[::1]:8000-8010:80/UDP") == [port | outside]
 
 
 def volume(source, target, **options):
@@ -88,8 +71,6 @@ def test_sizes(text, size):
 @pytest.mark.parametrize(
     ("text", "nanoseconds", "shown"),
     [
-        ("0s", 0, "0s"),
-        ("90s", 90 * 10**9, "1m30s"),
         ("1h1m1s", 3661 * 10**9, "1h1m1s"),
         ("1.5s", 15 * 10**8, "1.5s"),
         ("1500us", 1_500_000, "1.5ms"),

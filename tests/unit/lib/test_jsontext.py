@@ -17,14 +17,10 @@ def test_refuses_what_is_not_one_value(text):
 
 
 def test_refuses_wrong_text_in_a_program_without_the_module_json():
-    code = (
-        "import sys\n"
-        "from sampan.lib.jsontext import NotJson, decode\n"
-        "assert 'json' not in sys.modules\n"
-        "try:\n    decode('{a:1}')\nexcept NotJson:\n    print('refused')"
-    )
-    run = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert run.stdout == "refused\n"
+    code = "import sys, sampan.lib.jsontext as j\n"
+    code += "assert 'json' not in sys.modules; j.decode('{a:1}')"
+    run = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert run.stderr.splitlines()[-1].startswith("sampan.lib.jsontext.NotJson")
 
 
 def test_streams_of_values_may_be_cut_anywhere():

@@ -51,9 +51,7 @@ def test_packages_are_named_once():
 
 
 def test_what_no_engine_runs_without_is_packaged_everywhere():
-    for need in NEEDS:
-        if need.required:
-            assert set(need.packages) == {"apt", "dnf", "apk"}
+    assert all(set(need.packages) == {"apt", "dnf", "apk"} for need in NEEDS if need.required)
 
 
 def test_the_setup_script_installs_what_is_basic():

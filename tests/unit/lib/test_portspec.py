@@ -5,10 +5,6 @@ import pytest
 from sampan.lib.portspec import BadPort, parse_published
 
 
-def read(spec):
-    return [(one.address, one.host, one.target, one.protocol) for one in parse_published(spec)]
-
-
 @pytest.mark.parametrize(
     ("spec", "expected"),
     [
@@ -21,7 +17,8 @@ def read(spec):
     ],
 )
 def test_what_a_text_publishes(spec, expected):
-    assert read(spec) == expected
+    found = parse_published(spec)
+    assert [(one.address, one.host, one.target, one.protocol) for one in found] == expected
 
 
 @pytest.mark.parametrize(
@@ -30,6 +27,7 @@ def test_what_a_text_publishes(spec, expected):
         ("", "no port specified: <empty>"),
         ("x:80", "invalid hostPort: x"),
         ("80-70", "invalid containerPort: 80-70"),
+        ("99999:80", "invalid hostPort: 99999"),
         ("70000", "invalid containerPort: 70000"),
         ("1.2.3:80:80", "invalid IP address: 1.2.3"),
         ("1-3:80-81", "invalid ranges specified for container and host Ports: 80-81 and 1-3"),

@@ -16,16 +16,11 @@ def package(tmp_path):
     return found
 
 
-def write(folder, files):
-    for name, text in files.items():
-        path = folder / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(text)
-
-
 @pytest.mark.parametrize(
     "files",
     [
+        {},
+        {".git/HEAD": "ref: refs/heads/main\n", ".git/packed-refs": ""},
         {".git/HEAD": f"{COMMIT}\n"},
         {".git/HEAD": "ref: refs/heads/main\n", ".git/refs/heads/main": f"{COMMIT}\n"},
         {
@@ -40,19 +35,13 @@ def write(folder, files):
             "elsewhere/refs/heads/topic": f"{COMMIT}\n",
         },
     ],
-    ids=["detached", "loose", "packed", "worktree"],
+    ids=["no checkout", "no commit", "detached", "loose", "packed", "worktree"],
 )
 def test_the_commit_of_a_checkout(tmp_path, package, files):
-    write(tmp_path, files)
-    assert provenance.read_commit(package) == "35d07fc"
-
-
-@pytest.mark.parametrize(
-    "files", [{}, {".git/HEAD": "ref: refs/heads/main\n", ".git/packed-refs": ""}]
-)
-def test_no_checkout_and_no_commit_yet_are_unknown(tmp_path, package, files):
-    write(tmp_path, files)
-    assert provenance.read_commit(package) == "unknown"
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert provenance.read_commit(package) == ("35d07fc" if COMMIT in str(files) else "unknown")
 
 
 def test_built_when_the_files_came_to_their_place(package):

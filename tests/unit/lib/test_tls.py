@@ -1,49 +1,21 @@
 """A CA as Docker's manual makes it, with Python's newer, stricter default."""
 
 import ssl
-from datetime import UTC, datetime, timedelta
-from ipaddress import ip_address
+import subprocess
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import NameOID
 
 from sampan.lib.tls import client_context, skip_roots
 
 
-def certificate(name, key, *, issuer=None, signer=None, extensions=()):
-    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
-    now = datetime.now(UTC)
-    made = (
-        x509.CertificateBuilder()
-        .subject_name(subject)
-        .issuer_name(issuer.subject if issuer else subject)
-        .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(now - timedelta(hours=1))
-        .not_valid_after(now + timedelta(hours=1))
-    )
-    for extension in extensions:
-        made = made.add_extension(extension, critical=False)
-    return made.sign(signer or key, hashes.SHA256())
-
-
 @pytest.fixture
 def files(tmp_path):
-    """ca.pem lacks the key usage and identifiers that stricter checks want."""
-    ca_key, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
-    basic = x509.BasicConstraints(ca=True, path_length=None)
-    ca = certificate("ca", ca_key, extensions=[basic])
-    names = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
-    own = certificate("server", key, issuer=ca, signer=ca_key, extensions=[names])
-    pem = serialization.Encoding.PEM
-    (tmp_path / "ca.pem").write_bytes(ca.public_bytes(pem))
-    private = key.private_bytes(
-        pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    )
-    (tmp_path / "server.pem").write_bytes(own.public_bytes(pem) + private)
+    """ca.pem lacks the key usage that stricter checks want."""
+    new = "openssl req -x509 -newkey ed25519 -nodes"
+    script = f"""{new} -subj /CN=ca -keyout ca.key -out ca.pem
+        {new} -subj /CN=server -addext subjectAltName=IP:127.0.0.1 -CA ca.pem -CAkey ca.key \\
+            -keyout /dev/stdout | cat > server.pem"""
+    subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)
     return tmp_path
 
 
@@ -77,12 +49,7 @@ def test_a_ca_without_key_usage_will_do_whatever_pythons_default_is(files, monke
     with pytest.raises(ssl.SSLCertVerificationError, match="certificate verify failed"):
         shake_hands(strict(cafile=files / "ca.pem"), server)
     shake_hands(client_context(files / "ca.pem"), server)
-
-
-def test_certificates_are_still_checked(files):
-    server = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    server.load_cert_chain(files / "server.pem")
-    with pytest.raises(ssl.SSLCertVerificationError):
+    with pytest.raises(ssl.SSLCertVerificationError):  # certificates are still checked
         shake_hands(client_context(), server)
 
 

@@ -14,17 +14,12 @@ from sampan.takeover.bodies import (
 NONE = IdTranslation({}, {})
 
 
-def inspect(identifier="a" * 64, name="web", *, host=None, config=None, networks=None, **more):
+def inspect(identifier="a" * 64, name="web", *, host=None, networks=None, **more):
     return {
         "Id": identifier,
         "Name": f"/{name}",
-        "Created": more.pop("created", "2026-01-01"),
-        "Config": {
-            "Hostname": "h",
-            "Image": "nginx",
-            "ExposedPorts": {"80/tcp": {}},
-            **(config or {}),
-        },
+        "Created": "2026-01-01",
+        "Config": {"Hostname": "h", "Image": "nginx", "ExposedPorts": {"80/tcp": {}}},
         "HostConfig": {"NetworkMode": "default", **(host or {})},
         "NetworkSettings": {"Networks": networks or {}},
         "State": {"StartedAt": more.pop("started", "")},
@@ -71,22 +66,15 @@ def test_references_to_other_containers_and_networks_get_their_new_ids():
 
 
 def test_only_what_was_asked_of_a_network_is_asked_again():
+    wished = {"IPAMConfig": {"IPv4Address": "10.0.0.9"}, "Aliases": ["database"]}
+    given = {"IPAddress": "10.0.0.9", "EndpointID": "e", "MacAddress": "02:42:0a:00:00:09"}
     networks = {
-        "apps": {
-            "IPAMConfig": {"IPv4Address": "10.0.0.9"},
-            "Aliases": ["database", "a" * 12],
-            "IPAddress": "10.0.0.9",
-            "EndpointID": "e",
-            "MacAddress": "02:42:0a:00:00:09",
-        },
+        "apps": wished | given | {"Aliases": ["database", "a" * 12]},
         "more": {"IPAMConfig": None, "Aliases": None, "IPAddress": "10.1.0.2"},
     }
     container = inspect(host={"NetworkMode": "apps"}, networks=networks)
     asked = render_endpoints(container, NONE)["apps"]
-    assert {key: value for key, value in asked.items() if value} == {
-        "IPAMConfig": {"IPv4Address": "10.0.0.9"},
-        "Aliases": ["database"],
-    }
+    assert {key: value for key, value in asked.items() if value} == wished
     made = render_container(container, "nginx", NONE)
     assert list(made["NetworkingConfig"]["EndpointsConfig"]) == ["apps"]
     assert list(render_later_endpoints(container, NONE)) == ["more"]
@@ -94,20 +82,15 @@ def test_only_what_was_asked_of_a_network_is_asked_again():
 
 
 def test_the_default_runtime_is_the_new_engines_own():
-    default, chosen = inspect(host={"Runtime": "runc"}), inspect(host={"Runtime": "runsc"})
-    assert (
-        render_container(default, "x", NONE, default_runtime="runc")["HostConfig"]["Runtime"] == ""
-    )
-    made = render_container(chosen, "x", NONE, default_runtime="runc")
-    assert made["HostConfig"]["Runtime"] == "runsc"
+    for old, new in (("runc", ""), ("runsc", "runsc")):
+        made = render_container(inspect(host={"Runtime": old}), "x", NONE, default_runtime="runc")
+        assert made["HostConfig"]["Runtime"] == new
 
 
 def test_a_network_is_asked_for_with_its_addresses():
     pool = {"Subnet": "10.0.0.0/24", "Gateway": "10.0.0.1", "AuxiliaryAddresses": None}
     network = {"Name": "apps", "Id": "x", "Driver": "bridge", "IPAM": {"Config": [pool]}}
-    body = render_network(
-        {**network, "Options": {"o": "1"}, "Labels": {"a": "b"}, "Scope": "local"}
-    )
+    body = render_network(network | {"Options": {"o": "1"}, "Labels": {"a": "b"}, "Scope": "local"})
     assert body["IPAM"]["Config"] == [{"Subnet": "10.0.0.0/24", "Gateway": "10.0.0.1"}]
     assert (body["Options"], body["Labels"]) == ({"o": "1"}, {"a": "b"})
 

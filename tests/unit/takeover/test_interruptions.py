@@ -35,15 +35,11 @@ class Engine:
         self.posted.append(path)
 
 
-class Report:
-    def __init__(self):
-        self.said = []
+class Report(list):
+    say = list.append
 
     def begin(self, what, total):
         return lambda count: None
-
-    def say(self, text):
-        self.said.append(text)
 
 
 def container(identifier="c1", *, running=True, policy="always", **state):
@@ -75,9 +71,7 @@ def moving(monkeypatch, journal, old, ours=None):
     return MovingIn(Engine(), ours or Engine(), journal, Report())
 
 
-def test_images_that_came_or_were_pruned_since_are_brought_before_dockerd_ends(
-    monkeypatch, journal
-):
+def test_images_that_came_or_were_pruned_are_brought_before_dockerd_ends(monkeypatch, journal):
     kept, pruned, late = (ImageItem(name, [], 1) for name in ("kept", "pruned", "late"))
     journal.data.images = {"kept": "kept", "pruned": "pruned"}
     loaded = []
@@ -90,20 +84,14 @@ def test_images_that_came_or_were_pruned_since_are_brought_before_dockerd_ends(
     assert set(journal.data.images) == {"kept", "pruned", "late"}
 
 
-def test_what_was_whole_is_copied_again_when_docker_ran_on(monkeypatch, journal):
-    journal.data.stage, journal.data.volumes = TakeOverStage.SWITCHING, {"data": True}
-    journal.data.filled = ["ours"]
+@pytest.mark.parametrize(("arrived", "started"), [(False, []), (True, []), (False, ["ours"])])
+def test_whole_data_is_copied_again_unless_it_is_used_here(monkeypatch, journal, arrived, started):
+    """Docker has run on meanwhile."""
+    data, used = journal.data, arrived or bool(started)
+    data.stage, data.volumes, data.filled = TakeOverStage.SWITCHING, {"data": True}, ["ours"]
+    data.arrived, data.started = arrived, started
     moving(monkeypatch, journal, inventory()).stop_docker()
-    assert journal.data.volumes == {"data": False}
-    assert journal.data.filled == []
-
-
-@pytest.mark.parametrize(("arrived", "started"), [(True, []), (False, ["ours"])])
-def test_data_that_is_in_use_here_is_never_copied_over(monkeypatch, journal, arrived, started):
-    journal.data.arrived, journal.data.started = arrived, started
-    journal.data.volumes = {"data": True}
-    moving(monkeypatch, journal, inventory()).stop_docker()
-    assert journal.data.volumes == {"data": True}
+    assert (journal.data.volumes, bool(journal.data.filled)) == ({"data": used}, used)
 
 
 def test_what_was_paused_is_paused_after_an_interruption(monkeypatch, journal):
@@ -151,7 +139,7 @@ def test_one_container_that_cannot_start_keeps_no_other():
     containers = [container("gone"), container("bad"), container("good", Paused=True)]
     assert start_again(docker, containers, report.say) == 1
     assert docker.posted == ["/containers/good/start", "/containers/good/pause"]
-    assert "port is taken" in report.said[0]
+    assert "port is taken" in report[0]
 
 
 def test_two_at_once_are_refused(journal):
@@ -176,7 +164,7 @@ def test_a_container_whose_name_is_taken_is_never_left_out_silently(journal):
     maker = Maker(engine, inventory(container()), journal, report, made={}, images={})
     maker.make_containers()
     assert maker.failures == 1
-    assert "another container has this name" in report.said[0]
+    assert "another container has this name" in report[0]
     assert engine.posted == []
 
 
@@ -184,23 +172,12 @@ def test_an_image_that_docker_has_lost_is_what_a_container_has():
     """Docker 29: its tag went to another one while the container ran."""
     lone, hidden = container("lone"), container("hidden")
     lone["Image"], hidden["Image"] = "sha256:lost", "sha256:below"
-    docker = Engine(
-        {
-            "/system/df": {},
-            "/containers/json": [lone, hidden],
-            "/containers/lone/json": lone,
-            "/containers/hidden/json": hidden,
-            "/images/json": [],
-            "/images/sha256:below/json": {"Size": 5},
-            "/networks": [],
-            "/volumes": {},
-            "/info": {},
-        }
-    )
-    assert read_inventory(docker).images == [
-        ImageItem("sha256:lost", [], 0, "lone"),
-        ImageItem("sha256:below", [], 5),
-    ]
+    docker = Engine({"/system/df": {}, "/info": {}, "/volumes": {}, "/networks": []})
+    docker.found |= {"/images/json": [], "/images/sha256:below/json": {"Size": 5}}
+    docker.found |= {f"/containers/{one['Id']}/json": one for one in (lone, hidden)}
+    docker.found["/containers/json"] = [lone, hidden]
+    images = read_inventory(docker).images
+    assert images == [ImageItem("sha256:lost", [], 0, "lone"), ImageItem("sha256:below", [], 5)]
 
 
 def test_a_volume_that_does_not_fit_leaves_no_part(monkeypatch, journal, tmp_path):

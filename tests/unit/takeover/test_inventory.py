@@ -1,5 +1,12 @@
 from sampan.linux.idmap import IdMap, IdRange
-from sampan.takeover.inventory import find_shift
+from sampan.takeover.inventory import (
+    explain_unmovable_container,
+    explain_unmovable_network,
+    explain_unmovable_volume,
+    find_bip,
+    find_shift,
+    has_own_folder,
+)
 
 USERNS = {"SecurityOptions": ["name=seccomp,profile=default", "name=userns"]}
 
@@ -12,3 +19,25 @@ def test_dockerd_with_remapped_users_is_known_by_the_place_of_its_data():
 def test_others_keep_the_owners_that_containers_see():
     assert find_shift({**USERNS, "DockerRootDir": "/var/lib/sampan"}) is None
     assert find_shift({"SecurityOptions": [], "DockerRootDir": "/var/lib/docker/1.1"}) is None
+
+
+def test_what_cannot_move_says_why():
+    config = {"Config": {"Labels": None}, "HostConfig": {"AutoRemove": False}}
+    assert explain_unmovable_container(config) == ""
+    assert "--rm" in explain_unmovable_container({**config, "HostConfig": {"AutoRemove": True}})
+    task = {"Labels": {"com.docker.swarm.task.id": "x"}}
+    assert "swarm" in explain_unmovable_container({**config, "Config": task})
+    assert explain_unmovable_network({"Name": "x", "Driver": "weave", "Scope": "local"})
+    assert explain_unmovable_network({"Name": "x", "Driver": "macvlan", "Scope": "local"}) == ""
+    assert explain_unmovable_volume({"Driver": "rexray"})
+
+
+def test_data_that_is_mounted_from_elsewhere_stays_there():
+    assert has_own_folder({"Options": None})
+    assert not has_own_folder({"Options": {"type": "nfs", "device": ":/x", "o": "addr=1.2.3.4"}})
+
+
+def test_the_address_of_the_default_bridge():
+    config = [{"Subnet": "fd00::/64"}, {"Subnet": "172.17.0.0/16"}]
+    assert find_bip([{"Name": "bridge", "IPAM": {"Config": config}}]) == "172.17.0.1/16"
+    assert find_bip([]) == ""

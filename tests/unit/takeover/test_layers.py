@@ -1,20 +1,12 @@
 """A container's own changes, where its engine doesn't say in which folder they lie."""
 
-import io
 import stat
-import tarfile
 from types import SimpleNamespace
 
 import pytest
 
-from sampan.takeover.layers import (
-    apply_changes,
-    copy_logs,
-    copy_upper,
-    keep_changes,
-    read_upper,
-    read_upper_path,
-)
+from sampan.takeover import layers
+from tarballs import make_tar
 
 
 class Engine:
@@ -27,35 +19,26 @@ class Engine:
 
     def call(self, method, path):
         assert path.endswith("/export")
-        out = io.BytesIO()
-        with tarfile.open(fileobj=out, mode="w") as archive:
-            for name in ("etc", "bin"):
-                folder = tarfile.TarInfo(name)
-                folder.type, folder.mode = tarfile.DIRTYPE, 0o755
-                archive.addfile(folder)
-            for name in ("etc/app.conf", "etc/same", "bin/sh", "new"):
-                member = tarfile.TarInfo(name)
-                member.size = len(name)
-                archive.addfile(member, io.BytesIO(name.encode()))
-        data = out.getvalue()
+        files = {name: name.encode() for name in ("etc/app.conf", "etc/same", "bin/sh", "new")}
+        data = make_tar({"etc": None, "bin": None} | files)
         return SimpleNamespace(chunks=lambda: iter([data[:700], data[700:]]))
 
 
 def test_only_changes_are_kept_and_deletions_with_them(tmp_path):
     archive, upper = tmp_path / "x.tar", tmp_path / "upper"
     upper.mkdir()
-    keep_changes(Engine(), {"Id": "x"}, archive)
-    apply_changes(archive, upper)
+    layers.keep_changes(Engine(), {"Id": "x"}, archive)
+    layers.apply_changes(archive, upper)
     found = sorted(str(path.relative_to(upper)) for path in upper.rglob("*"))
     assert found == ["etc", "etc/app.conf", "etc/gone", "new"]
     assert (upper / "etc/app.conf").read_text() == "etc/app.conf"
     assert stat.S_ISCHR((upper / "etc/gone").lstat().st_mode), "deleted, as overlayfs has it"
-    keep_changes(None, {"Id": "x"}, archive)  # a whole one isn't made again
+    layers.keep_changes(None, {"Id": "x"}, archive)  # a whole one isn't made again
 
 
 @pytest.mark.parametrize("container", [{}, {"GraphDriver": None}, {"GraphDriver": {"Data": None}}])
 def test_an_engine_may_not_say_where_changes_lie(container):
-    assert read_upper_path(container) is None
+    assert layers.read_upper_path(container) is None
 
 
 def test_a_mount_tells_where_changes_lie(tmp_path):
@@ -67,9 +50,9 @@ def test_a_mount_tells_where_changes_lie(tmp_path):
         f"rw,lowerdir=/l/3/fs:/l/1/fs,upperdir={place},workdir=/w\n"
         for name, place in (("other", "/o"), ("abc", written))
     )
-    assert read_upper(mounts, "abc") == upper
-    assert read_upper(mounts, "bc") is None
-    assert read_upper(mounts, "other") is None, "of another mount namespace"
+    assert layers.read_upper(mounts, "abc") == upper
+    assert layers.read_upper(mounts, "bc") is None
+    assert layers.read_upper(mounts, "other") is None, "of another mount namespace"
 
 
 def test_logs_go_on_under_the_new_id(tmp_path):
@@ -79,10 +62,9 @@ def test_logs_go_on_under_the_new_id(tmp_path):
     for name in ("old-json.log", "old-json.log.1", "config.v2.json"):
         (old / name).write_text(name)
     container = {"Id": "old", "LogPath": str(old / "old-json.log")}
-    copy_logs({**container, "HostConfig": {"LogConfig": {"Type": "local"}}}, home)
-    assert not list(home.iterdir())
-    copy_logs({**container, "HostConfig": {"LogConfig": {"Type": "json-file"}}}, home)
-    assert sorted(path.name for path in home.iterdir()) == ["new-json.log", "new-json.log.1"]
+    for driver, names in (("local", []), ("json-file", ["new-json.log", "new-json.log.1"])):
+        layers.copy_logs({**container, "HostConfig": {"LogConfig": {"Type": driver}}}, home)
+        assert sorted(path.name for path in home.iterdir()) == names
 
 
 def test_mount_points_stay_behind(tmp_path):
@@ -94,6 +76,6 @@ def test_mount_points_stay_behind(tmp_path):
         (upper / name).touch()
     (upper / "etc/hostname").write_text("mine")
     data = {"UpperDir": str(upper), "LowerDir": str(lower)}
-    copy_upper({"GraphDriver": {"Data": data}}, target, lambda count: None)
+    layers.copy_upper({"GraphDriver": {"Data": data}}, target, lambda count: None)
     left = {str(path.relative_to(target)) for path in target.rglob("*")}
     assert left == {"etc", "etc/hostname", "srv", "srv/own"}

@@ -5,13 +5,6 @@ from contextlib import nullcontext
 import pytest
 
 from sampan.takeover import processes
-from sampan.takeover.inventory import (
-    explain_unmovable_container,
-    explain_unmovable_network,
-    explain_unmovable_volume,
-    find_bip,
-    has_own_folder,
-)
 
 
 @pytest.mark.parametrize(
@@ -32,9 +25,7 @@ def test_a_service_is_known_by_its_control_group(tmp_path, pid, cgroup, service)
     ("main_pid", "enabled", "refused"),
     [("70", "enabled", True), ("70", "disabled", False), ("5", "enabled", False)],
 )
-def test_docker_as_a_service_of_another_name_is_refused(
-    monkeypatch, tmp_path, main_pid, enabled, refused
-):
+def test_a_service_of_another_name_is_refused(monkeypatch, tmp_path, main_pid, enabled, refused):
     """It would run the same containers beside ours after the next boot."""
     (tmp_path / "70").mkdir()
     (tmp_path / "70/cgroup").write_text("0::/system.slice/snap.docker.dockerd.service\n")
@@ -45,19 +36,9 @@ def test_docker_as_a_service_of_another_name_is_refused(
         processes.refuse_other_service("/x", processes.DOCKER, tmp_path)
 
 
-def test_a_dockerd_without_a_unit_for_its_socket_is_switched_off(monkeypatch, tmp_path):
+def test_a_service_is_disabled_too_or_it_would_come_back(monkeypatch, tmp_path):
     ran = []
-    (tmp_path / "docker.service").touch()
     monkeypatch.setattr(processes, "_UNITS", (tmp_path,))
-    monkeypatch.setattr(processes, "find_server", lambda path: 1)
-    monkeypatch.setattr(processes, "run", ran.append)
-    processes.switch_off("/x", processes.DOCKER)
-    assert ran == [["systemctl", "disable", "--now", "docker.service"]]
-
-
-def test_a_service_is_disabled_too_or_it_would_come_back(monkeypatch):
-    ran = []
-    monkeypatch.setattr(processes, "_UNITS", ())
     monkeypatch.setattr(processes, "find_server", lambda path: 1)
     monkeypatch.setattr(processes, "run", ran.append)
     assert processes.switch_off("/x", processes.DOCKER) == "systemd"
@@ -67,6 +48,9 @@ def test_a_service_is_disabled_too_or_it_would_come_back(monkeypatch):
         ["systemctl", "enable", "--now", "docker.socket", "docker.service"],
     ]
     assert not processes.switch_on("", processes.DOCKER)
+    (tmp_path / "docker.service").touch()  # and no unit for its socket
+    processes.switch_off("/x", processes.DOCKER)
+    assert ran[2:] == [["systemctl", "disable", "--now", "docker.service"]]
 
 
 def test_bridges_are_named_as_docker_names_them():
@@ -81,25 +65,3 @@ def test_a_bridge_of_the_machine_stays(network, name, made):
     network = {"Name": network, "Driver": "bridge", "Id": "f" * 64}
     network["Options"] = {"com.docker.network.bridge.name": name}
     assert processes.is_made_by_engine(network) is made
-
-
-def test_what_cannot_move_says_why():
-    config = {"Config": {"Labels": None}, "HostConfig": {"AutoRemove": False}}
-    assert explain_unmovable_container(config) == ""
-    assert "--rm" in explain_unmovable_container({**config, "HostConfig": {"AutoRemove": True}})
-    task = {"Labels": {"com.docker.swarm.task.id": "x"}}
-    assert "swarm" in explain_unmovable_container({**config, "Config": task})
-    assert explain_unmovable_network({"Name": "x", "Driver": "weave", "Scope": "local"})
-    assert explain_unmovable_network({"Name": "x", "Driver": "macvlan", "Scope": "local"}) == ""
-    assert explain_unmovable_volume({"Driver": "rexray"})
-
-
-def test_data_that_is_mounted_from_elsewhere_stays_there():
-    assert has_own_folder({"Options": None})
-    assert not has_own_folder({"Options": {"type": "nfs", "device": ":/x", "o": "addr=1.2.3.4"}})
-
-
-def test_the_address_of_the_default_bridge():
-    config = [{"Subnet": "fd00::/64"}, {"Subnet": "172.17.0.0/16"}]
-    assert find_bip([{"Name": "bridge", "IPAM": {"Config": config}}]) == "172.17.0.1/16"
-    assert find_bip([]) == ""

@@ -21,12 +21,8 @@ def test_map_keys_with_null_values_stay():
     assert request.HostConfig.PortBindings == {"80/tcp": []}
 
 
-def test_a_lone_string_stands_for_a_list():
-    assert decode(b'{"Cmd":"ls"}', CreateRequest).Cmd == ["ls"]
-
-
-def test_unknown_fields_pass():
-    assert decode(b'{"Image":"x","Brand":"new"}', CreateRequest).Image == "x"
+def test_a_lone_string_stands_for_a_list_and_unknown_fields_pass():
+    assert decode(b'{"Cmd":"ls","Brand":"new"}', CreateRequest).Cmd == ["ls"]
 
 
 def test_the_case_of_a_fields_name_matters_only_between_two_spellings():
@@ -35,33 +31,29 @@ def test_the_case_of_a_fields_name_matters_only_between_two_spellings():
     assert decode(b'{"Labels":{"a":"1","A":"2"}}', CreateRequest).Labels == {"a": "1", "A": "2"}
 
 
-@pytest.mark.parametrize("body", [b"{", b'{"Memory":"x"', b'{"HostConfig":{"Memory":"lots"}}'])
-def test_bad_bodies_are_invalid_arguments(body):
+@pytest.mark.parametrize("body", [b"{", b'{"Memory":"x"', b'{"x":' + b"[" * 100_000], ids=len)
+def test_broken_and_bottomless_bodies_are_invalid_arguments(body):
     with pytest.raises(InvalidArgument):
         decode(body, CreateRequest)
 
 
 @pytest.mark.parametrize(
-    ("body", "said"),
+    ("body", "kind", "field", "wanted"),
     [
-        ('{"Image":5}', "number into Go struct field CreateRequest.Image of type string"),
-        (
-            '{"HostConfig":{"Memory":"x"}}',
-            "string into Go struct field CreateRequest.HostConfig.Memory of type int64",
-        ),
-        ('{"Env":[1]}', "number into Go struct field CreateRequest.Env of type string"),
-        ('{"Env":{}}', "object into Go struct field CreateRequest.Env of type []string"),
-        (
-            '{"Labels":[]}',
-            "array into Go struct field CreateRequest.Labels of type map[string]string",
-        ),
-        ("[]", "array into Go value of type CreateRequest"),
+        ('{"Image":5}', "number", "Image", "string"),
+        ('{"HostConfig":{"Memory":"x"}}', "string", "HostConfig.Memory", "int64"),
+        ('{"Env":[1]}', "number", "Env", "string"),
+        ('{"Env":{}}', "object", "Env", "[]string"),
+        ('{"Labels":[]}', "array", "Labels", "map[string]string"),
+        ("[]", "array", "", "CreateRequest"),
     ],
 )
-def test_fields_of_a_wrong_type_are_named_as_go_does(body, said):
+def test_fields_of_a_wrong_type_are_named_as_go_does(body, kind, field, wanted):
     with pytest.raises(InvalidArgument) as caught:
         decode(body.encode(), CreateRequest)
-    assert caught.value.message == f"invalid JSON: json: cannot unmarshal {said}"
+    place = f"struct field CreateRequest.{field}" if field else "value"
+    said = f"invalid JSON: json: cannot unmarshal {kind} into Go {place} of type {wanted}"
+    assert caught.value.message == said
 
 
 def test_empty_optional_fields_are_left_out():
@@ -70,11 +62,6 @@ def test_empty_optional_fields_are_left_out():
     assert "StopSignal" not in text
     assert '"Cmd":null' in text
     assert text.endswith("\n")
-
-
-def test_bottomless_nesting_is_an_invalid_body():
-    with pytest.raises(InvalidArgument):
-        decode(b'{"x":' + b"[" * 100_000, CreateRequest)
 
 
 def test_what_follows_an_object_is_named_as_docker_names_it():

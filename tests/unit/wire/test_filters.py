@@ -35,7 +35,7 @@ def test_unknown_keys_are_refused_by_name():
         parse('{"nosuch":["1"]}').check_keys(("label",))
 
 
-@pytest.mark.parametrize("text", ["[", "[]", '{"label":1}'])
+@pytest.mark.parametrize("text", ["[", "[]", '{"label":1}', "[" * 100_000], ids=len)
 def test_malformed_filters_are_invalid(text):
     with pytest.raises(InvalidArgument, match=r"^invalid filter$"):
         parse(text)
@@ -44,15 +44,9 @@ def test_malformed_filters_are_invalid(text):
 def test_booleans_take_dockers_spellings():
     assert parse('{"dangling":["1"]}').boolean("dangling")
     assert not parse('{"dangling":["false"]}').boolean("dangling")
-    with pytest.raises(InvalidFilter):
-        parse('{"dangling":["maybe"]}').boolean("dangling")
-
-
-def test_two_values_of_a_boolean_and_bottomless_nesting_are_invalid():
-    with pytest.raises(InvalidFilter):
-        parse('{"dangling":["1","0"]}').boolean("dangling")
-    with pytest.raises(InvalidArgument):
-        parse("[" * 100_000)
+    for values in ('"maybe"', '"1","0"'):
+        with pytest.raises(InvalidFilter):
+            parse(f'{{"dangling":[{values}]}}').boolean("dangling")
 
 
 def test_patterns_are_found_anywhere_and_others_taken_as_they_are():

@@ -5,15 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from sampan.wire.versions import (
-    ENGINE_VERSION,
-    MAXIMUM,
-    ApiVersion,
-    VersionTooNew,
-    VersionTooOld,
-    parse_version,
-    split_path,
-)
+from sampan.wire import versions
+from sampan.wire.versions import ENGINE_VERSION, MAXIMUM, ApiVersion, parse_version, split_path
 
 
 def test_engine_version_is_the_packages():
@@ -33,7 +26,7 @@ def test_paths_are_split():
 
 
 def test_range_is_enforced():
-    with pytest.raises(VersionTooOld):
+    with pytest.raises(versions.VersionTooOld):
         split_path("/v1.23/info")
-    with pytest.raises(VersionTooNew):
+    with pytest.raises(versions.VersionTooNew):
         split_path("/v1.58/info")

@@ -43,6 +43,7 @@ target "worker" {
   tags = [for each in ["a", "b"] : "${each}:${v}" if each != "b"]
 }
 """
+CALL = 'target "a" { tags = [f(1)] }\n'
 
 
 def read(text=FILE, *, changes=(), **environment):
@@ -144,27 +145,24 @@ def test_a_target_becomes_words_of_build():
         ('target "a" { args = { A = -"x" } }', "'x' is no number"),
         ('target "a" { args = { A = ' + "(" * 9000 + "1" + ")" * 9000 + " } }", "too deeply"),
         ('target "a" { args = { A = ' + "+".join("1" * 9000) + " } }", "too deeply"),
-        (
-            'function "f" {\n params = [a]\n result = f(a)\n}\ntarget "a" { tags = [f(1)] }',
-            "itself",
-        ),
-        ('function "f" { result = 1 }\ntarget "a" { tags = [f(1)] }', "params must be a list"),
-        ('function "f" { params = [a] }\ntarget "a" { tags = [f(1)] }', "f needs a result"),
+        (CALL + 'function "f" {\n params = [a]\n result = f(a)\n}', "itself"),
+        (CALL + 'function "f" { result = 1 }', "params must be a list"),
+        (CALL + 'function "f" { params = [a] }', "f needs a result"),
         ('target "a" { name = "b" }', "name requires matrix"),
         ('target "a" { tags = [target.b.tags[0]] }\ntarget "b" { tags = target.a.tags }', "itself"),
-        (
-            'variable "V" {\nvalidation {\ncondition = V != ""\nerror_message = "set V"\n}\n}',
-            "V: set V",
-        ),
+        ('variable "V" {\nvalidation {\ncondition = V != ""\nerror_message = "no"\n}\n}', "V: no"),
         ('target "a" { matrix = 3 }', "matrix must be an object"),
         ('target "a" { matrix = { v = 3 } }', "v of a matrix must be a list"),
         ('target "a" { inherits = "b" }', "target a: inherits: 'b' is no list"),
         ('target "a" { args = "x" }', "target a: args: 'x' is no object"),
+        ('group "a" {}', "targets must be a list"),
+        ('group "a" { targets = "x" }', "targets must be a list"),
     ],
 )
 def test_what_is_wrong_is_said(text, message):
-    with pytest.raises(SampanError, match="^.*" + message.replace("(", r"\(")):
-        read(text)
+    with pytest.raises(SampanError, match=message):
+        file, targets = read(text)
+        file.list_chosen(["a"], targets)
 
 
 def test_groups_may_name_each_other():
@@ -172,13 +170,6 @@ def test_groups_may_name_each_other():
         'group "a" { targets = ["b", "x"] }\ngroup "b" { targets = ["a"] }\ntarget "x" {}'
     )
     assert file.list_chosen(["a"], targets)[0] == ["x"]
-
-
-@pytest.mark.parametrize("text", ['group "a" {}', 'group "a" { targets = "x" }'])
-def test_a_group_has_a_list_of_targets(text):
-    file, targets = read(text)
-    with pytest.raises(SampanError, match="targets must be a list"):
-        file.list_chosen(["a"], targets)
 
 
 def test_attributes_that_nobody_reads_are_reported():

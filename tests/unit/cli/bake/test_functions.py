@@ -158,14 +158,8 @@ def test_a_secret_is_decrypted():
 
 
 def test_every_function_has_a_case():
-    names = {re.split(r"\W", line)[0] for line in VALUES.strip().split("\n")}
-    assert names >= {*FUNCTIONS, *SPECIAL} - {
-        "bcrypt",
-        "rsadecrypt",
-        "sha256",
-        "sha512",
-        "timestamp",
-    }
+    called = set(re.findall(r"(\w+)\(", VALUES))
+    assert {*FUNCTIONS, *SPECIAL} - called == {"rsadecrypt"}
 
 
 @pytest.mark.parametrize(

@@ -8,30 +8,21 @@ from sampan.cli.commands.images.build import BUILD
 from sampan.cli.flags import parse
 
 
-def wanted(*words):
-    return list_attestations(parse(BUILD.flags, list(words))[0])
+def wanted(line):
+    return list_attestations(parse(BUILD.flags, line.split())[0])
 
 
-def test_the_last_one_of_a_type_holds():
-    assert wanted("--attest=type=sbom", "--attest=type=provenance,mode=min") == {
-        "attest:sbom": "type=sbom",
-        "attest:provenance": "type=provenance,mode=min",
-    }
-    assert wanted("--attest=type=provenance", "--provenance=mode=max") == {
-        "attest:provenance": "type=provenance,mode=max"
-    }
-
-
-def test_names_of_generators_options_stay_as_they_are():
-    assert wanted("--attest=Type=sbom,generator=x,DEPTH=3") == {
-        "attest:sbom": "type=sbom,generator=x,DEPTH=3"
-    }
-
-
-def test_false_takes_one_back():
-    assert wanted("--attest=type=sbom", "--sbom=false", "--provenance=true") == {
-        "attest:provenance": "type=provenance"
-    }
+@pytest.mark.parametrize(
+    ("line", "kinds"),
+    [
+        ("--attest=type=sbom --attest=type=provenance,mode=min", "sbom provenance,mode=min"),
+        ("--attest=type=provenance --provenance=mode=max", "provenance,mode=max"),
+        ("--attest=Type=sbom,generator=x,DEPTH=3", "sbom,generator=x,DEPTH=3"),
+        ("--attest=type=sbom --sbom=false --provenance=true", "provenance"),
+    ],
+)
+def test_the_last_one_of_a_type_holds(line, kinds):
+    assert wanted(line) == {f"attest:{one.split(',')[0]}": f"type={one}" for one in kinds.split()}
 
 
 @pytest.mark.parametrize("text", ["mode=max", "type=sbom,disabled=maybe", "sbom"])

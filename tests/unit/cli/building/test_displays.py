@@ -2,8 +2,6 @@
 
 import io
 
-import pytest
-
 from sampan.cli.building import summary
 from sampan.cli.building.live import LiveDisplay, fit_width
 from sampan.cli.building.plain import PlainDisplay
@@ -88,24 +86,13 @@ def test_the_live_block_collapses():
     assert "# text" not in last
 
 
-@pytest.mark.parametrize(
-    ("text", "result"),
-    [
-        ("ab", "ab  "),
-        ("abcdef", "abcd"),
-        ("\x1b[2Jx", "[2Jx"),
-        ("日本語", "日本"),
-        ("a\r\nb", "ab  "),
-    ],
-)
-def test_rows_have_one_width_and_no_control_characters(text, result):
-    assert fit_width(text, 4) == result
+def test_rows_have_one_width_and_no_control_characters():
+    rows = {"ab": "ab  ", "abcdef": "abcd", "\x1b[2Jx": "[2Jx", "日本語": "日本", "a\r\nb": "ab  "}
+    assert {text: fit_width(text, 4) for text in rows} == rows
 
 
 def test_sizes():
-    assert [format_size(size) for size in (0, 999, 1200, 3_000_000)] == [
-        "0B", "999B", "1.20kB", "3.00MB",
-    ]  # fmt: skip
+    assert list(map(format_size, (0, 999, 1200, 3_000_000))) == ["0B", "999B", "1.20kB", "3.00MB"]
 
 
 def test_failures_quote_the_dockerfile():

@@ -36,6 +36,7 @@ HERE = {"builder", "file", "compress", "secret", "ssh"}
 HERE |= {"debug", "progress", "quiet", "iidfile", "metadata-file"}
 # No containers of steps are kept, whatever is asked for; images are in the engine anyway
 NEVER = {"force-rm", "load", "rm"}
+FLAGS = {flag.name: flag for flag in BUILD.flags}
 CONTEXT = SimpleNamespace(
     environment={},
     config=SimpleNamespace(proxy_variables=lambda _: {}),
@@ -44,31 +45,24 @@ CONTEXT = SimpleNamespace(
 
 
 def request(*words):
+    """Return the request, or why there is none."""
     flags, _ = parse(BUILD.flags, [*words, "."])
-    _refuse_unbuilt(flags)
-    return make_request(CONTEXT, flags, LocalSources(), list_outputs(flags))
-
-
-def _tell(*words):
-    """The request, or why there is none."""
     try:
-        return request(*words)
+        _refuse_unbuilt(flags)
+        return make_request(CONTEXT, flags, LocalSources(), list_outputs(flags))
     except Exit as error:
         return error.message
 
 
-@pytest.mark.parametrize(
-    "flag",
-    [flag for flag in BUILD.flags if flag.name not in HERE | NEVER],
-    ids=lambda one: one.name,
-)
-def test_every_flag_counts(flag):
-    value = VALUES.get(flag.name, "2")
+@pytest.mark.parametrize("name", sorted(FLAGS.keys() - HERE - NEVER))
+def test_every_flag_counts(name):
+    flag = FLAGS[name]
+    value = VALUES.get(name, "2")
     if flag.kind == "bool":
         value = "false" if flag.default else "true"
-    told = _tell(f"--{flag.name}={value}")
-    assert told != _tell()
-    assert not isinstance(told, str) or f"--{flag.name}" in told
+    told = request(f"--{name}={value}")
+    assert told != request()
+    assert not isinstance(told, str) or f"--{name}" in told
 
 
 def test_attestations_can_be_declined():

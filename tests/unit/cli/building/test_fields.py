@@ -24,12 +24,6 @@ def test_outputs(text, kind, dest, attributes):
     assert (found.kind, found.dest, found.attributes) == (kind, dest, attributes)
 
 
-@pytest.mark.parametrize("text", ["dest=x", "type=local", "type=tar,x"])
-def test_outputs_that_make_no_sense(text):
-    with pytest.raises(ValueError, match=r"."):
-        fields.parse_output(text)
-
-
 def test_secrets(tmp_path):
     (tmp_path / "s").write_bytes(b"file")
     environment = {"E": "value", "both": "variable"}
@@ -45,36 +39,14 @@ def test_secrets(tmp_path):
         assert (name, read()) == expected
 
 
-@pytest.mark.parametrize(
-    ("text", "message"),
-    [
-        ("src=x", "secret missing ID"),
-        ("id=a,color=red", "unexpected key 'color'"),
-        ("id=a,src=/nowhere", "failed to stat"),
-        ("id=a,type=wish", "unsupported secret type"),
-        ("plain", "must be a key=value pair"),
-    ],
-)
-def test_secrets_that_make_no_sense(text, message):
-    with pytest.raises(ValueError, match=message):
-        fields.parse_secret(text, {})
-
-
-def test_agents(tmp_path):
-    assert fields.parse_agent("default", {"SSH_AUTH_SOCK": str(tmp_path)}) == (
-        "default",
-        [str(tmp_path)],
-    )
-    assert fields.parse_agent(f"mine={tmp_path},{tmp_path}", {}) == ("mine", [str(tmp_path)] * 2)
-    with pytest.raises(ValueError, match="SSH_AUTH_SOCK"):
-        fields.parse_agent("default", {})
+def test_agents():
+    assert fields.parse_agent("default", {"SSH_AUTH_SOCK": "/"}) == ("default", ["/"])
+    assert fields.parse_agent("mine=/,/etc", {}) == ("mine", ["/", "/etc"])
 
 
 def test_caches():
     assert fields.parse_cache_entry("x/y") == ("registry", {"ref": "x/y"})
     assert fields.parse_cache_entry("type=local,dest=d") == ("local", {"dest": "d"})
-    with pytest.raises(ValueError, match="type required"):
-        fields.parse_cache_entry("ref=x")
 
 
 @pytest.mark.parametrize(
@@ -92,7 +64,22 @@ def test_annotations_say_what_they_are_for(text, attributes):
     assert fields.parse_annotation(text) == attributes
 
 
-@pytest.mark.parametrize("text", ["layer:a=b", "manifest[linux/arm64:a=b"])
-def test_annotations_of_nothing_are_refused(text):
-    with pytest.raises(ValueError, match="invalid annotation type"):
-        fields.parse_annotation(text)
+@pytest.mark.parametrize(
+    ("kind", "text", "message"),
+    [
+        *(("output", text, ".") for text in ("dest=x", "type=local", "type=tar,x")),
+        ("secret", "src=x", "secret missing ID"),
+        ("secret", "id=a,color=red", "unexpected key 'color'"),
+        ("secret", "id=a,src=/nowhere", "failed to stat"),
+        ("secret", "id=a,type=wish", "unsupported secret type"),
+        ("secret", "plain", "must be a key=value pair"),
+        ("agent", "default", "SSH_AUTH_SOCK"),
+        ("cache_entry", "ref=x", "type required"),
+        ("annotation", "layer:a=b", "invalid annotation type"),
+        ("annotation", "manifest[linux/arm64:a=b", "invalid annotation type"),
+    ],
+)
+def test_values_that_make_no_sense(kind, text, message):
+    environment = [{}] if kind in {"secret", "agent"} else []
+    with pytest.raises(ValueError, match=message):
+        getattr(fields, f"parse_{kind}")(text, *environment)

@@ -7,11 +7,6 @@ import pytest
 from sampan.cli.building.local_refs import forget, name_build, recall, remember
 
 
-@pytest.fixture
-def context(tmp_path):
-    return SimpleNamespace(environment={}, directory=str(tmp_path))
-
-
 @pytest.mark.parametrize(
     ("attributes", "source", "dockerfile", "name"),
     [
@@ -31,8 +26,8 @@ def test_a_build_is_named_after_its_place(attributes, source, dockerfile, name):
     assert name_build(attributes, source, dockerfile) == name
 
 
-def test_places_are_kept_in_buildxs_own_files(context, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+def test_places_are_kept_in_buildxs_own_files(tmp_path, write):
+    context = SimpleNamespace(environment={}, directory=str(tmp_path))
     remember(context, "abc", "shop", "")
     assert (tmp_path / "buildx/refs/default/default/abc").exists()
     shop = f"{tmp_path}/shop"

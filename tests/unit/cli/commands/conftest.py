@@ -1,8 +1,6 @@
-import shlex
-
 import pytest
 
-from unit.cli.commands.service import DIGEST, SERVICE, sent, variant
+from unit.cli.commands.service import DIGEST, SERVICE
 
 
 @pytest.fixture
@@ -18,9 +16,9 @@ def create(sampan, engine, registry):
     """Create a service of nginx with these flags, and return the spec that was sent."""
 
     def run(flags, command=""):
-        outcome = sampan(*shlex.split(f"service create -d {flags} nginx {command}"))
+        outcome = sampan(f"service create -d {flags} nginx {command}")
         assert (outcome.status, outcome.out) == (0, SERVICE["ID"] + "\n"), outcome.err
-        return sent(engine)
+        return engine.sent
 
     return run
 
@@ -30,10 +28,10 @@ def update(sampan, engine):
     """Update SERVICE, whose spec has `members` instead, and return the spec that was sent."""
 
     def run(flags, **members):
-        engine.on("GET", "/services/web", variant(SERVICE, Spec=SERVICE["Spec"] | members))
+        engine.on("GET", "/services/web", SERVICE | {"Spec": SERVICE["Spec"] | members})
         engine.on("POST", f"/services/{SERVICE['ID']}/update", {"Warnings": None})
-        outcome = sampan(*shlex.split(f"service update -d {flags} web"))
+        outcome = sampan(f"service update -d {flags} web")
         assert outcome.status == 0, outcome.err
-        return sent(engine)
+        return engine.sent
 
     return run

@@ -1,7 +1,5 @@
 """A service as the engine tells it."""
 
-import json
-
 DIGEST = "sha256:" + "d" * 64
 SERVICE = {
     "ID": "svc1aaaaaaaaaaaaaaaaaaaaa",
@@ -21,12 +19,6 @@ SERVICE = {
     },
     "Endpoint": {"Spec": {}},
 }
-
-
-def variant(base, **members):
-    return {**json.loads(json.dumps(base)), **members}
-
-
 TASK = {
     "ID": "tsk1aaaaaaaaaaaaaaaaaaaaa",
     "CreatedAt": "2026-01-01T00:00:02Z",
@@ -37,8 +29,6 @@ TASK = {
     "Status": {"State": "running", "Timestamp": "2026-01-01T00:00:03Z", "PortStatus": {}},
     "DesiredState": "running",
 }
-
-
 NODE = {
     "ID": "n1",
     "Version": {"Index": 9},
@@ -47,8 +37,3 @@ NODE = {
     "Status": {"State": "ready", "Addr": "10.0.0.1"},
     "ManagerStatus": {"Leader": True, "Reachability": "reachable", "Addr": "10.0.0.1:2377"},
 }
-
-
-def sent(engine):
-    """The body of the last request that has one."""
-    return next(each.json for each in reversed(engine.requests) if each.body)

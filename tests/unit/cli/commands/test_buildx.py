@@ -6,8 +6,7 @@ import pytest
 
 
 @pytest.fixture(autouse=True)
-def _place(engine, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+def _place(engine, write):
     engine.on("GET", "/version", {"Version": "28.3.0", "Os": "linux", "Arch": "amd64"})
 
 
@@ -20,13 +19,8 @@ def test_a_builder_of_ones_own_can_be_made_used_and_removed(sampan):
     assert (made.status, made.out) == (0, "ci\n")
     assert "--driver-opt has no effect" in made.err
     listed = sampan("buildx", "ls", "--format", "{{.Name}} {{.DriverEndpoint}} {{.Status}}").out
-    nodes = [
-        "ci docker-container ",
-        "ci0 default running",
-        "default docker ",
-        "default default running",
-    ]
-    assert listed.splitlines() == nodes
+    own = "ci docker-container \nci0 default running\n"
+    assert listed == own + "default docker \ndefault default running\n"
     assert sampan("buildx", "inspect", "--bootstrap").out.startswith("Name:          ci\n")
     assert sampan("buildx", "create", "--name", "ci").status == 1
     assert sampan("buildx", "rm", "ci").out == "ci removed\n"
@@ -43,19 +37,19 @@ def test_programs_read_builders_with_their_nodes(sampan):
 
 def test_what_there_is_no_builder_for_is_refused_by_name(sampan, engine):
     assert "driver kubernetes is not supp" in sampan("buildx", "create", "--driver=kubernetes").err
-    for words in (["buildx", "use", "x1"], ["buildx", "build", "--builder=x1", "."]):
-        assert sampan(*words).err.strip().endswith('no builder "x1" found')
+    for line in ("use x1", "build --builder=x1 .", "--builder x1 build ."):
+        assert sampan(f"buildx {line}").err.endswith('no builder "x1" found\n')
+    assert "unknown flag: --nosuch" in sampan("buildx --nosuch ls").err
     assert sampan("build", ".", BUILDX_BUILDER="x1").status == 1
     assert "Docker Desktop shows builds" in sampan("buildx", "history", "open").err
     assert engine.paths() == []
 
 
-def test_bake_prints_the_targets_of_files_that_it_finds(sampan, tmp_path):
+def test_bake_prints_the_targets_of_files_that_it_finds(sampan, write):
     assert "couldn't find a bake definition" in sampan("buildx", "bake").err
-    (tmp_path / "compose.yaml").write_text(
-        "services: {web: {build: {context: app, args: {A: '$${x}'}}}, db: {image: x}}"
-    )
-    (tmp_path / "docker-bake.hcl").write_text('target "web" { tags = ["own:1"] }')
+    services = "{web: {build: {context: app, args: {A: '$${x}'}}}, db: {image: x}}"
+    write("compose.yaml", f"services: {services}")
+    write("docker-bake.hcl", 'target "web" { tags = ["own:1"] }')
     shown = json.loads(sampan("buildx", "bake", "--print", "--no-cache").out)
     assert shown["group"]["default"]["targets"] == ["web"]
     web = shown["target"]["web"]
@@ -85,19 +79,8 @@ def test_bake_takes_compose_files_whose_dockerfiles_are_elsewhere(sampan, tmp_pa
     (tmp_path / "compose.yaml").write_text(json.dumps({"services": services}))
     targets = json.loads(sampan("buildx", "bake", "--print").out)["target"]
     assert targets["inline"]["dockerfile-inline"] == "FROM busybox"
-    found = {name: target.get("dockerfile") for name, target in targets.items()}
-    assert found == {
-        "inline": "Dockerfile",
-        "remote": "Dockerfile",
-        "local": "Own",
-        "absolute": "other/Dockerfile",
-    }
-
-
-def test_the_builder_may_be_named_before_the_verb(sampan):
-    named = sampan("buildx", "--builder", "x1", "build", ".")
-    assert named.err.strip().endswith('no builder "x1" found')
-    assert "unknown flag: --nosuch" in sampan("buildx", "--nosuch", "ls").err
+    found = [targets[name]["dockerfile"] for name in builds]
+    assert found == ["Dockerfile", "Dockerfile", "Own", "other/Dockerfile"]
 
 
 def test_a_policy_beside_the_dockerfile_is_not_passed_over_in_silence(sampan, engine, tmp_path):
@@ -132,8 +115,8 @@ def test_a_prune_may_be_bounded(sampan, engine):
 )
 def test_bake_needs_leave_for_what_lies_outside(sampan, tmp_path, monkeypatch, attributes, grant):
     (tmp_path / "app").mkdir()
-    (tmp_path / "app/link").symlink_to(tmp_path / "other")
     (tmp_path / "app/docker-bake.hcl").write_text(f'target "default" {{ {attributes} }}')
+    (tmp_path / "app/link").symlink_to(tmp_path / "other")
     monkeypatch.chdir(tmp_path / "app")
     monkeypatch.setattr("sampan.cli.commands.buildx.bake._build", lambda *_, **__: "")
     allow = f"--allow={grant.format(tmp_path)}"

@@ -1,31 +1,30 @@
 import base64
 import io
 import json
-import struct
 import tarfile
 import time
 
 import pytest
 
+from sampan.wire.stdcopy import frame
+
 ID = "a" * 64
+MADE = {"Id": ID, "Warnings": ["careful"]}
+MISSING = {"message": "No such image: busybox:latest"}
 
 
-def frame(stream, data):
-    return struct.pack(">BxxxL", stream, len(data)) + data
-
-
-def startable(engine, exit_code=0, **attach):
+def startable(engine, exit_code=0, hijack=None, **start):
     """Let the engine create, attach to, start and wait for one container."""
-    engine.on("POST", "/containers/create", {"Id": ID, "Warnings": ["careful"]}, 201)
-    engine.on("POST", f"/containers/{ID}/attach", **attach)
+    engine.on("POST", "/containers/create", MADE, 201)
+    engine.on("POST", f"/containers/{ID}/attach", hijack=hijack)
     engine.on("POST", f"/containers/{ID}/wait", {"StatusCode": exit_code})
-    engine.on("POST", f"/containers/{ID}/start", status=204)
+    engine.on("POST", f"/containers/{ID}/start", **start or {"status": 204})
     return engine
 
 
 @pytest.fixture
 def runnable(engine):
-    def attached(connection, _body):
+    def attached(connection):
         while f"POST /containers/{ID}/start" not in engine.paths():
             time.sleep(0.005)
         connection.sendall(frame(1, b"out\n") + frame(2, b"err\n")[:5])
@@ -42,15 +41,10 @@ def _c1(engine):
 
 def test_run_attaches_and_waits_before_it_starts(sampan, runnable):
     outcome = sampan("run", "--sig-proxy=false", "--rm", "busybox", "sh", "-c", "x")
-    assert runnable.paths() == [
-        "POST /containers/create",
-        f"POST /containers/{ID}/attach",
-        f"POST /containers/{ID}/wait",
-        f"POST /containers/{ID}/start",
-    ]
+    steps = [f"POST /containers/{ID}/{step}" for step in ("attach", "wait", "start")]
+    assert runnable.paths() == ["POST /containers/create", *steps]
     assert runnable.requests[2].query == {"condition": "removed"}
-    assert (outcome.status, outcome.out) == (42, "out\n")
-    assert outcome.err == "WARNING: careful\nerr\n"
+    assert outcome == (42, "out\n", "WARNING: careful\nerr\n")
 
 
 def test_run_detached_prints_the_id_and_still_waits_first(sampan, runnable):
@@ -67,7 +61,7 @@ def test_run_tells_the_size_of_the_terminal_before_the_start(sampan, runnable, m
 
 
 def test_run_sends_standard_input_and_half_closes(sampan, engine):
-    def attached(connection, _body):
+    def attached(connection):
         with connection.makefile("rb") as file:
             connection.sendall(frame(1, file.read().upper()))
 
@@ -86,41 +80,30 @@ def test_run_sends_standard_input_and_half_closes(sampan, engine):
     ],
 )
 def test_run_exit_status_when_the_start_fails(sampan, engine, message, status):
-    engine.on("POST", "/containers/create", {"Id": ID}, 201)
-    engine.on("POST", f"/containers/{ID}/wait", {"StatusCode": 0})
-    engine.on("POST", f"/containers/{ID}/start", {"message": message}, 400)
+    startable(engine, body={"message": message}, status=400)
     said = sampan.refusal("run", "-d", "busybox", "x", status=status)
-    assert said.startswith(f"sampan: Error response from daemon: {message}\n\nRun 'sampan")
+    assert f"\nsampan: Error response from daemon: {message}\n\nRun 'sampan" in said
 
 
 def test_run_pulls_a_missing_image_and_tries_again(sampan, engine):
-    engine.on("POST", "/containers/create", {"message": "No such image: busybox:latest"}, 404)
-    engine.on("POST", "/containers/create", {"Id": ID}, 201)
+    engine.on("POST", "/containers/create", MISSING, 404)
     engine.on("POST", "/images/create", {"status": "Pulling from library/busybox", "id": "latest"})
-    engine.on("POST", f"/containers/{ID}/wait", {"StatusCode": 0})
-    engine.on("POST", f"/containers/{ID}/start", status=204)
-    outcome = sampan("run", "-d", "busybox")
-    assert outcome.out == ID + "\n"
-    assert outcome.err == (
-        "Unable to find image 'busybox:latest' locally\nlatest: Pulling from library/busybox\n"
-    )
+    startable(engine)
+    said = "Unable to find image 'busybox:latest' locally\nlatest: Pulling from library/busybox\n"
+    assert sampan("run -d busybox") == (0, ID + "\n", said + "WARNING: careful\n")
     pull = engine.requests[1]
     assert pull.query == {"fromImage": "docker.io/library/busybox", "tag": "latest"}
     assert pull.headers["x-registry-auth"] == "e30="
 
 
 def test_run_never_pulls_when_told_so(sampan, engine):
-    engine.on("POST", "/containers/create", {"message": "No such image: b:latest"}, 404)
-    outcome = sampan("run", "--pull", "never", "b")
-    assert outcome.status == 125
+    engine.on("POST", "/containers/create", MISSING, 404)
+    sampan.refusal("run --pull never busybox", status=125)
     assert engine.paths() == ["POST /containers/create"]
 
 
-def test_run_refuses_a_terminal_that_is_not_there(sampan):
-    assert sampan.refusal("run", "-it", "busybox") == ("the input device is not a TTY\n")
-
-
-def test_run_refuses_a_bad_reference_before_any_request(sampan, engine):
+def test_run_refuses_a_missing_terminal_and_a_bad_reference_before_any_request(sampan, engine):
+    assert sampan.refusal("run -it busybox") == "the input device is not a TTY\n"
     said = sampan.refusal("run", "BadName", status=125)
     assert "repository name (library/BadName) must be lowercase" in said
     assert engine.requests == []
@@ -130,8 +113,7 @@ def test_cidfile_is_written_and_never_overwritten(sampan, runnable, tmp_path):
     cidfile = tmp_path / "cid"
     sampan("create", "--cidfile", str(cidfile), "busybox")
     assert cidfile.read_text() == ID
-    said = sampan.refusal("create", "--cidfile", str(cidfile), "busybox")
-    assert "container ID file found" in said
+    assert "container ID file found" in sampan.refusal("create --cidfile", cidfile, "busybox")
 
 
 def test_cidfile_of_a_failed_create_is_removed(sampan, engine, tmp_path):
@@ -141,7 +123,7 @@ def test_cidfile_of_a_failed_create_is_removed(sampan, engine, tmp_path):
 
 
 def test_exec_order_and_exit_status(sampan, engine):
-    engine.on("POST", "/exec/e1/start", hijack=lambda c, _: c.sendall(frame(1, b"hi\n")))
+    engine.on("POST", "/exec/e1/start", hijack=lambda c: c.sendall(frame(1, b"hi\n")))
     engine.on("GET", "/exec/e1/json", {"ExitCode": 17})
     outcome = sampan("exec", "-e", "A=1", "-w", "/w", "c1", "ls", "-l")
     assert (outcome.status, outcome.out) == (17, "hi\n")
@@ -159,27 +141,14 @@ def test_exec_detached(sampan, engine):
 
 def test_logs_are_split_into_the_two_streams(sampan, engine):
     engine.on("GET", f"/containers/{ID}/logs", frame(1, b"o\n") + frame(2, b"e\n"))
-    outcome = sampan("logs", "--tail", "5", "-t", "c1")
-    assert (outcome.out, outcome.err) == ("o\n", "e\n")
-    assert engine.requests[1].query == {
-        "stderr": "1",
-        "stdout": "1",
-        "tail": "5",
-        "timestamps": "1",
-    }
+    assert sampan("logs --tail 5 -t --since 0 c1") == (0, "o\n", "e\n")
+    streams = {"stderr": "1", "stdout": "1"}
+    assert engine.requests[1].query == {**streams, "tail": "5", "timestamps": "1", "since": "0"}
 
 
-def test_logs_since_0_are_all_logs(sampan, engine):
-    engine.on("GET", f"/containers/{ID}/logs", b"")
-    sampan("logs", "--since", "0", "c1")
-    assert engine.requests[1].query["since"] == "0"
-
-
-def test_logs_since_no_time_at_all_are_refused_before_any_is_read(sampan, engine):
-    said = sampan.refusal("logs", "--since", "soon", "c1")
-    assert said == (
-        'invalid value for "since": failed to parse value as time or duration: "soon"\n'
-    )
+def test_logs_since_no_time_at_all_are_refused_before_any_is_read(sampan):
+    said = sampan.refusal("logs --since soon c1")
+    assert said == 'invalid value for "since": failed to parse value as time or duration: "soon"\n'
 
 
 def test_an_error_inside_a_stream_ends_with_1(sampan, engine):
@@ -191,9 +160,8 @@ def test_several_names_print_what_worked_and_fail_once(sampan, engine):
     engine.on("POST", "/containers/a/stop", status=204)
     engine.on("POST", "/containers/no/stop", {"message": "No such container: no"}, 404)
     engine.on("POST", "/containers/b/stop", status=304)
-    outcome = sampan("stop", "-t", "3", "a", "no", "b")
-    assert (outcome.status, outcome.out) == (1, "a\nb\n")
-    assert outcome.err == "Error response from daemon: No such container: no\n"
+    said = "Error response from daemon: No such container: no\n"
+    assert sampan("stop -t 3 a no b") == (1, "a\nb\n", said)
     assert all(request.query == {"t": "3"} for request in engine.requests)
 
 
@@ -230,9 +198,8 @@ def test_port(sampan, engine):
 
 
 def test_diff_and_top(sampan, engine):
-    engine.on(
-        "GET", "/containers/c/changes", [{"Kind": 0, "Path": "/a"}, {"Kind": 2, "Path": "/b"}]
-    )
+    changes = [{"Kind": 0, "Path": "/a"}, {"Kind": 2, "Path": "/b"}]
+    engine.on("GET", "/containers/c/changes", changes)
     engine.on("GET", "/containers/c/top", {"Titles": ["PID", "CMD"], "Processes": [["1", "x"]]})
     assert sampan("diff", "c").out == "C /a\nD /b\n"
     outcome = sampan("top", "c", "-o", "pid,comm")

@@ -1,17 +1,14 @@
 """Contexts: the docker CLI's own files, read and written."""
 
-import io
 import json
-import tarfile
 
 import pytest
 
 from sampan.cli.contexts import StoredContext
+from tarballs import make_tar
 
-
-@pytest.fixture
-def home(tmp_path):
-    return tmp_path / "home"
+ENDPOINTS = (3, {"docker": 3}, {"docker": {"Host": 5}})
+WRONG = [{"Metadata": 3}, *({"Endpoints": one} for one in ENDPOINTS)]
 
 
 @pytest.fixture
@@ -22,10 +19,10 @@ def ship(sampan, engine):
     engine.on("GET", "/containers/json", [])
 
 
-def test_a_context_is_stored_as_the_docker_cli_stores_it(sampan, home):
+def test_a_context_is_stored_as_the_docker_cli_stores_it(sampan):
     sampan("context", "create", "foo", "--description", "a b", "--docker", "host=tcp://127.0.0.1:1")
     name = "2c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae"
-    assert (home / "contexts/meta" / name / "meta.json").read_text() == (
+    assert (sampan.home / "contexts/meta" / name / "meta.json").read_text() == (
         '{"Name":"foo","Metadata":{"Description":"a b"},'
         '"Endpoints":{"docker":{"Host":"tcp://127.0.0.1:1","SkipTLSVerify":false}}}'
     )
@@ -67,7 +64,7 @@ def test_the_listing_marks_the_current_one_and_says_what_is_wrong(sampan, ship, 
     assert (row["Name"], row["Current"], row["DockerEndpoint"]) == ("ship", False, engine.address)
 
 
-def test_tls_files_go_along_and_are_exported(sampan, tmp_path, home):
+def test_tls_files_go_along_and_are_exported(sampan, tmp_path):
     (tmp_path / "ca").write_text("certificate")
     archive = tmp_path / "saved"
     host = f"host=tcp://127.0.0.1:1,ca={tmp_path}/ca"
@@ -77,7 +74,7 @@ def test_tls_files_go_along_and_are_exported(sampan, tmp_path, home):
     assert sampan("context", "import", "two", str(archive)).out == "two\n"
     shown = json.loads(sampan("context", "inspect", "two").out)[0]
     assert (shown["Name"], shown["TLSMaterial"]) == ("two", {"docker": ["ca.pem"]})
-    stored = StoredContext(str(home), "two").tls / "docker/ca.pem"
+    stored = StoredContext(str(sampan.home), "two").tls / "docker/ca.pem"
     assert (stored.read_text(), stored.stat().st_mode & 0o777) == ("certificate", 0o600)
     sampan("context", "update", "two", "--description", "kept")
     assert stored.exists()
@@ -99,27 +96,12 @@ def test_what_is_wrong_is_said(sampan, words, message):
     assert message in sampan.refusal("context", *words)
 
 
-@pytest.mark.parametrize(
-    "values",
-    [
-        "[]",
-        "[" * 100_000,
-        '{"Metadata": 3}',
-        '{"Endpoints": 3}',
-        '{"Endpoints": {"docker": 3}}',
-        '{"Endpoints": {"docker": {"Host": 5}}}',
-    ],
-)
-def test_what_describes_no_context_is_neither_imported_nor_in_the_way(
-    sampan, tmp_path, home, values
-):
-    with tarfile.open(tmp_path / "saved", "w") as archive:
-        member = tarfile.TarInfo("meta.json")
-        member.size = len(values)
-        archive.addfile(member, io.BytesIO(values.encode()))
+@pytest.mark.parametrize("values", ["[]", "[" * 100_000, *map(json.dumps, WRONG)], ids=range(6))
+def test_what_describes_no_context_is_neither_imported_nor_in_the_way(sampan, tmp_path, values):
+    (tmp_path / "saved").write_bytes(make_tar({"meta.json": values.encode()}))
     outcome = sampan("context", "import", "one", str(tmp_path / "saved"))
     assert (outcome.status, outcome.err.startswith("invalid context: meta.json: ")) == (1, True)
-    folder = StoredContext(str(home), "one").meta
+    folder = StoredContext(str(sampan.home), "one").meta
     folder.mkdir(parents=True)
     (folder / "meta.json").write_text(values.replace("{", '{"Name": "one", ', 1))
     assert sampan("context", "ls", "-q").out == "default\n"

@@ -2,8 +2,11 @@ import base64
 import io
 import json
 import tarfile
+from pathlib import Path
 
 import pytest
+
+from tarballs import folder, make_tar, member, packed, symlink
 
 DIRECTORY = (1 << 31) | 0o755
 SYMLINK = (1 << 27) | 0o777
@@ -14,92 +17,59 @@ def stat_header(name, mode=0o644, link=""):
     return {"X-Docker-Container-Path-Stat": base64.b64encode(json.dumps(found).encode()).decode()}
 
 
-def archive(**files):
-    out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w") as tar:
-        for name, text in files.items():
-            info = tarfile.TarInfo(name)
-            if text == "/":
-                info.type, info.mode = tarfile.DIRTYPE, 0o755
-            elif text.startswith("->"):
-                info.type, info.linkname = tarfile.SYMTYPE, text[2:]
-            else:
-                info.size = len(text)
-            tar.addfile(info, io.BytesIO(text.encode()))
-    return out.getvalue()
-
-
 def names(data):
     with tarfile.open(fileobj=io.BytesIO(data)) as tar:
         return tar.getnames()
 
 
-def test_a_file_is_renamed_on_the_way_out(sampan, engine, tmp_path):
-    engine.on("GET", "/containers/c/archive", archive(g="hi"), headers=stat_header("g"))
-    assert sampan("cp", "c:/tmp/g", str(tmp_path / "back")).status == 0
-    assert (tmp_path / "back").read_text() == "hi"
-
-
-def test_a_directory_goes_into_an_existing_one_under_its_name(sampan, engine, tmp_path):
-    body = archive(**{"d": "/", "d/x": "1"})
-    engine.on("GET", "/containers/c/archive", body, headers=stat_header("d", DIRECTORY))
-    sampan("cp", "c:/d", str(tmp_path))
-    assert (tmp_path / "d" / "x").read_text() == "1"
-    sampan("cp", "c:/d", str(tmp_path / "new"))
-    assert (tmp_path / "new" / "x").read_text() == "1"
-
-
-def test_the_content_of_a_directory(sampan, engine, tmp_path):
-    body = archive(**{"./": "/", "./x": "1"})
-    engine.on("GET", "/containers/c/archive", body, headers=stat_header("d", DIRECTORY))
-    sampan("cp", "c:/d/.", str(tmp_path / "new"))
-    assert (tmp_path / "new" / "x").read_text() == "1"
-
-
 @pytest.mark.parametrize(
-    "files",
+    ("words", "files", "written"),
     [
-        {"d": "/", "d/../../evil": "1"},
-        {"d": "/", "d/out": "->..", "d/out/evil": "1"},
-        {"d": "/", "d/out": "->/tmp", "d/out/evil": "1"},
+        ("c:/tmp/g back", {"g": b"1"}, "back"),
+        ("c:/d .", {"d": None, "d/x": b"1"}, "d/x"),
+        ("c:/d new", {"d": None, "d/x": b"1"}, "new/x"),
+        ("c:/d/. new", {"./": None, "./x": b"1"}, "new/x"),
     ],
 )
-def test_an_archive_can_not_write_outside_the_target(sampan, engine, tmp_path, files):
+@pytest.mark.usefixtures("write")
+def test_what_comes_out_gets_its_name(sampan, engine, words, files, written):
+    header = stat_header("g") if "g" in files else stat_header("d", DIRECTORY)
+    engine.on("GET", "/containers/c/archive", make_tar(files), headers=header)
+    assert sampan(f"cp {words}").status == 0
+    assert Path(written).read_text() == "1"
+
+
+@pytest.mark.parametrize("link", ["", "..", "/tmp"])
+def test_an_archive_can_not_write_outside_the_target(sampan, engine, tmp_path, link):
     target = tmp_path / "inner" / "target"
     target.mkdir(parents=True)
-    engine.on("GET", "/containers/c/archive", archive(**files), headers=stat_header("d", DIRECTORY))
-    sampan("cp", "c:/d", str(target))
+    way = [symlink("d/out", link), member("d/out/evil")] if link else [member("d/../../evil")]
+    body = packed(folder("d"), *way)
+    engine.on("GET", "/containers/c/archive", body, headers=stat_header("d", DIRECTORY))
+    sampan("cp c:/d", target)
     assert [path.name for path in (tmp_path / "inner").iterdir()] == ["target"]
     assert not (tmp_path / "evil").exists()
 
 
-def test_to_a_directory_and_to_a_new_name(sampan, engine, tmp_path):
-    (tmp_path / "f").write_text("x")
-    engine.on("HEAD", "/containers/c/archive", headers=stat_header("tmp", DIRECTORY))
-    engine.on("PUT", "/containers/c/archive")
-    sampan("cp", str(tmp_path / "f"), "c:/tmp")
-    assert names(engine.requests[1].body) == ["f"]
-    assert engine.requests[1].query["path"] == "/tmp"
-
-
-def test_to_a_new_name(sampan, engine, tmp_path):
-    (tmp_path / "d").mkdir()
-    (tmp_path / "d" / "x").write_text("1")
+def test_to_a_new_name_but_not_into_a_directory_that_is_not_there(sampan, engine, write):
+    write("d/x", "1")
     engine.on("HEAD", "/containers/c/archive", {"message": "no"}, 404)
     engine.on("PUT", "/containers/c/archive")
-    sampan("cp", "-a", str(tmp_path / "d"), "c:/tmp/new")
+    sampan("cp -a d c:/tmp/new")
     put = engine.requests[-1]
     assert names(put.body) == ["new", "new/x"]
     assert put.query == {"copyUIDGID": "true", "noOverwriteDirNonDir": "true", "path": "/tmp"}
+    assert sampan.refusal("cp d/x c:/no/") == "no such directory\n"
 
 
-def test_a_link_in_the_container_is_resolved_before_copying_to_it(sampan, engine, tmp_path):
-    (tmp_path / "f").write_text("x")
+def test_to_a_directory_behind_a_link_and_to_one_without(sampan, engine, write):
+    write("f", "x")
     engine.on("HEAD", "/containers/c/archive", headers=stat_header("l", SYMLINK, "real"))
     engine.on("HEAD", "/containers/c/archive", headers=stat_header("real", DIRECTORY))
     engine.on("PUT", "/containers/c/archive")
-    sampan("cp", str(tmp_path / "f"), "c:/x/l")
-    assert engine.requests[-1].query["path"] == "/x/real"
+    for target, path in (("/x/l", "/x/real"), ("/real", "/real")):
+        sampan(f"cp f c:{target}")
+        assert (names(engine.requests[-1].body), engine.requests[-1].query["path"]) == (["f"], path)
 
 
 @pytest.mark.parametrize(
@@ -114,9 +84,3 @@ def test_a_link_in_the_container_is_resolved_before_copying_to_it(sampan, engine
 )
 def test_refused(sampan, words, message):
     assert sampan.refusal("cp", *words) == (message + "\n")
-
-
-def test_a_file_into_a_directory_that_is_not_there(sampan, engine, tmp_path):
-    (tmp_path / "f").write_text("x")
-    engine.on("HEAD", "/containers/c/archive", {"message": "no"}, 404)
-    assert sampan("cp", str(tmp_path / "f"), "c:/no/").err == "no such directory\n"

@@ -1,11 +1,15 @@
-"""login, logout and pull with a docker-credential-* program, a script that keeps files."""
+"""Logins: in config.json, in a variable, or with a docker-credential-* program (a script)."""
 
 import base64
 import json
 
 import pytest
 
-HELPER = """#!/bin/sh
+from programs import write_script
+
+MINE, ENTRY = ({"auth": base64.b64encode(pair).decode()} for pair in (b"me:secret", b"ci:token"))
+SENT = {"username": "me", "password": "secret", "serveraddress": "reg.example"}
+HELPER = """\
 # a credential helper in a directory; what it was asked goes to its log
 here=$(dirname "$0")/kept; mkdir -p "$here"
 input=$(cat); echo "$1 $input" >> "$here/../log"
@@ -25,41 +29,49 @@ esac
 def helper(tmp_path, monkeypatch):
     """Its log, as lines."""
     programs = tmp_path / "programs"
-    programs.mkdir()
     for name in ("box", "chest"):
-        program = programs / f"docker-credential-{name}"
-        program.write_text(HELPER)
-        program.chmod(0o755)
+        write_script(programs / f"docker-credential-{name}", HELPER)
     monkeypatch.setenv("PATH", f"{programs}:/usr/bin:/bin")
     return lambda: (programs / "log").read_text().splitlines()
 
 
-def login(sampan, server):
-    return sampan("login", "-u", "me", "--password-stdin", server, stdin=b"secret\n")
+def login(sampan, engine, token=""):
+    engine.on("POST", "/auth", {"Status": "Login Succeeded", "IdentityToken": token})
+    return sampan("login -u me --password-stdin reg.example", stdin=b"secret\n")
 
 
-def auth_header(request, name="x-registry-auth"):
-    return json.loads(base64.urlsafe_b64decode(request.headers[name]))
+def auth_header(request):
+    return json.loads(base64.urlsafe_b64decode(request.headers["x-registry-auth"]))
 
 
-def test_a_login_is_kept_by_the_helper_and_used(sampan, engine, tmp_path, helper):
+def test_login_and_logout_keep_credentials_in_the_file(sampan, engine):
+    sampan.configure(psFormat="x")
+    assert login(sampan, engine)[:2] == (0, "Login Succeeded\n")
+    assert engine.sent["password"] == "secret"
+    assert sampan.read_config() == {"psFormat": "x", "auths": {"reg.example": MINE}}
+    assert (sampan.home / "config.json").stat().st_mode & 0o777 == 0o600
+    assert sampan("logout reg.example").status == 0
+    assert sampan.read_config()["auths"] == {}
+
+
+def test_pull_sends_the_registrys_credentials(sampan, engine):
+    sampan.configure(auths={"https://reg.example/v1/": MINE})
+    sampan("pull reg.example/a/b")
+    assert auth_header(engine.requests[0]) == SENT
+
+
+def test_a_login_is_kept_by_the_helper_and_used(sampan, engine, helper):
     sampan.configure(credsStore="box")
-    engine.on("POST", "/auth", {"Status": "Login Succeeded", "IdentityToken": ""})
-    outcome = login(sampan, "reg.example")
+    outcome = login(sampan, engine)
     assert outcome.status == 0, outcome.err
     assert "unencrypted" not in outcome.err
     assert sampan.read_config() == {"credsStore": "box", "auths": {"reg.example": {}}}
-    assert "secret" not in (tmp_path / "home/config.json").read_text()
     kept = {"ServerURL": "reg.example", "Username": "me", "Secret": "secret"}
     assert json.loads(helper()[-1].removeprefix("store ")) == kept
 
     sampan("push", "reg.example/x:y")
     assert helper()[-1] == "get reg.example"
-    assert auth_header(engine.requests[-1]) == {
-        "username": "me",
-        "password": "secret",
-        "serveraddress": "reg.example",
-    }
+    assert auth_header(engine.requests[-1]) == SENT
     outcome = sampan("login", "reg.example")
     assert outcome.out == "Login Succeeded\n"
     assert "Authenticating with existing credentials" in outcome.err
@@ -74,8 +86,7 @@ def test_a_login_is_kept_by_the_helper_and_used(sampan, engine, tmp_path, helper
 
 def test_an_identity_token_is_marked(sampan, engine, helper):
     sampan.configure(credHelpers={"reg.example": "chest"}, credsStore="box")
-    engine.on("POST", "/auth", {"Status": "Login Succeeded", "IdentityToken": "tok"})
-    assert login(sampan, "reg.example").status == 0
+    assert login(sampan, engine, "tok").status == 0
     kept = {"ServerURL": "reg.example", "Username": "<token>", "Secret": "tok"}
     assert json.loads(helper()[-1].removeprefix("store ")) == kept
     sampan("push", "reg.example/x:y")
@@ -84,8 +95,7 @@ def test_an_identity_token_is_marked(sampan, engine, helper):
 
 def test_a_missing_helper_is_named(sampan, engine):
     sampan.configure(credHelpers={"reg.example": "nosuch"})
-    engine.on("POST", "/auth", {"Status": "Login Succeeded", "IdentityToken": ""})
-    outcome = login(sampan, "reg.example")
+    outcome = login(sampan, engine)
     assert outcome.status == 1
     assert (
         "error storing credentials - err: "
@@ -94,7 +104,7 @@ def test_a_missing_helper_is_named(sampan, engine):
 
 
 def test_search_shows_what_the_registry_found(sampan, engine):
-    sampan.configure(auths={"https://index.docker.io/v1/": {"auth": "bWU6c2VjcmV0"}})
+    sampan.configure(auths={"https://index.docker.io/v1/": MINE})
     found = [
         {"name": "me/boat", "description": "x" * 50, "star_count": 1, "is_official": False},
         {"name": "boat", "description": "", "star_count": 7, "is_official": True},
@@ -113,11 +123,8 @@ def test_search_shows_what_the_registry_found(sampan, engine):
     assert outcome.out == "boat 7\nme/boat 1\n"
 
 
-ENTRY = {"auth": base64.b64encode(b"ci:token").decode()}
-
-
 def test_credentials_of_the_environment_come_first(sampan, engine):
-    sampan.configure(auths={"reg.example": {"auth": base64.b64encode(b"me:old").decode()}})
+    sampan.configure(auths={"reg.example": MINE})
     engine.on("POST", "/images/create", {"status": "done"})
     variable = {"DOCKER_AUTH_CONFIG": json.dumps({"auths": {"reg.example": ENTRY}})}
     assert sampan("pull", "reg.example/x", **variable).status == 0
@@ -133,7 +140,7 @@ def test_credentials_of_the_environment_come_first(sampan, engine):
      json.dumps({"auths": {}, "credsStore": "secret"})],
 )  # fmt: skip
 def test_what_cant_be_read_there_is_said_without_showing_it(sampan, engine, value):
-    sampan.configure(auths={"reg.example": {"auth": base64.b64encode(b"me:pw").decode()}})
+    sampan.configure(auths={"reg.example": MINE})
     engine.on("POST", "/images/create", {"status": "done"})
     outcome = sampan("pull", "reg.example/x", DOCKER_AUTH_CONFIG=value)
     assert outcome.err.count("DOCKER_AUTH_CONFIG") == 1

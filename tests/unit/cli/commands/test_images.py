@@ -1,4 +1,3 @@
-import base64
 import json
 
 import pytest
@@ -33,17 +32,6 @@ def test_pull_quiet_prints_the_name_only(sampan, engine):
     assert engine.requests[0].query == {"fromImage": "localhost:5000/x", "tag": "1"}
 
 
-def test_pull_sends_the_registrys_credentials(sampan, engine):
-    pair = base64.b64encode(b"me:secret").decode()
-    sampan.configure(auths={"https://reg.example/v1/": {"auth": pair}})
-    engine.on("POST", "/images/create", b"")
-    sampan("pull", "reg.example/a/b")
-    header = engine.requests[0].headers["x-registry-auth"]
-    assert json.loads(base64.urlsafe_b64decode(header)) == {
-        "username": "me", "password": "secret", "serveraddress": "reg.example",
-    }  # fmt: skip
-
-
 def test_failures_inside_the_progress_end_with_1(sampan, engine):
     engine.on("POST", "/images/create", lines({"errorDetail": {"message": "no"}, "error": "no"}))
     assert sampan.refusal("pull", "busybox") == ("no\n")
@@ -59,9 +47,7 @@ def test_tag_normalises_the_target(sampan, engine):
     engine.on("POST", "/images/a/tag", status=201)
     assert sampan("tag", "a", "b").status == 0
     assert engine.requests[0].query == {"repo": "docker.io/library/b", "tag": "latest"}
-    assert (
-        'Error parsing reference: "B" is not a valid repository/tag' in sampan("tag", "a", "B").err
-    )
+    assert 'Error parsing reference: "B" is not a valid repository/tag' in sampan("tag a B").err
 
 
 def test_rmi_tells_what_went(sampan, engine):

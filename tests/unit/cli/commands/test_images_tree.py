@@ -6,30 +6,18 @@ LAPTOP, BOARD = "sha256:" + "a" * 64, "sha256:" + "b" * 64
 
 
 def manifest(identity, architecture, content, used=()):
-    return {
-        "ID": identity,
-        "Kind": "image",
-        "Available": True,
-        "ImageData": {
-            "Platform": {"os": "linux", "architecture": architecture},
-            "Containers": list(used),
-        },
-        "Size": {"Content": content, "Total": 2 * content},
-    }
+    facts = {"Platform": {"os": "linux", "architecture": architecture}, "Containers": list(used)}
+    size = {"Content": content, "Total": 2 * content}
+    return {"ID": identity, "Kind": "image", "Available": True, "ImageData": facts, "Size": size}
 
 
 @pytest.fixture(autouse=True)
 def images(engine):
     attestation = {"ID": "sha256:c", "Kind": "attestation", "Size": {"Content": 500, "Total": 500}}
     both = [manifest(LAPTOP, "amd64", 1000, ["c1"]), manifest(BOARD, "arm64", 2000), attestation]
-    engine.on(
-        "GET",
-        "/images/json",
-        [
-            {"Id": BOARD, "RepoTags": [], "Size": 10, "Manifests": [], "Containers": 0},
-            {"Id": LAPTOP, "RepoTags": ["b:2", "b:1"], "Size": 4000, "Manifests": both},
-        ],
-    )
+    untagged = {"Id": BOARD, "RepoTags": [], "Size": 10, "Manifests": [], "Containers": 0}
+    tagged = {"Id": LAPTOP, "RepoTags": ["b:2", "b:1"], "Size": 4000, "Manifests": both}
+    engine.on("GET", "/images/json", [untagged, tagged])
 
 
 def test_the_tree_has_names_platforms_and_who_is_used(sampan):

@@ -12,27 +12,20 @@ CONTAINER = {
 }
 
 
-@pytest.fixture
-def known(engine):
+@pytest.fixture(autouse=True)
+def _known(engine):
     engine.on("GET", "/containers/c1/json", CONTAINER)
     engine.on("GET", "/volumes/v", {"Name": "v", "Labels": None})
-    return engine
 
 
-def test_prints_the_engines_json_indented(sampan, known):
+def test_prints_the_engines_json_indented(sampan):
     out = sampan("inspect", "c1").out
     assert out.startswith('[\n    {\n        "Id": "aaa')
     assert '        "Empty": []\n    }\n]\n' in out
 
 
-def test_looks_for_every_kind(sampan, known):
-    assert sampan("inspect", "-f", "{{.Name}}", "v").out == "v\n"
-
-
-def test_what_is_not_there_leaves_an_empty_list(sampan, known):
-    outcome = sampan("inspect", "nope")
-    assert (outcome.status, outcome.out) == (1, "[]\n")
-    assert outcome.err == "Error: No such object: nope\n"
+def test_what_is_not_there_leaves_an_empty_list(sampan):
+    assert sampan("inspect nope") == (1, "[]\n", "Error: No such object: nope\n")
     assert sampan("inspect", "-f", "{{.Id}}", "nope").out == "\n"
 
 
@@ -47,9 +40,9 @@ def test_an_unknown_kind_is_told_those_that_there_are(sampan):
     assert outcome.err.startswith('unknown type: "pod": must be one of "config", "container", ')
 
 
-def test_what_is_there_is_printed_all_the_same(sampan, known):
-    outcome = sampan("inspect", "-f", "{{.Name}}", "c1", "nope")
-    assert (outcome.status, outcome.out) == (1, "/c1\n")
+def test_what_is_there_of_any_kind_is_printed_all_the_same(sampan):
+    assert sampan("inspect -f {{.Name}} v") == (0, "v\n", "")
+    assert sampan("inspect -f {{.Name}} c1 nope")[:2] == (1, "/c1\n")
 
 
 @pytest.mark.parametrize(
@@ -65,7 +58,7 @@ def test_what_is_there_is_printed_all_the_same(sampan, known):
         ("{{json .Config}}", '{"Entrypoint":null,"Labels":{},"Cmd":["x"]}'),
     ],
 )
-def test_templates_see_gos_types(sampan, known, text, expected):
+def test_templates_see_gos_types(sampan, text, expected):
     assert sampan("inspect", "-f", text, "c1").out == expected + "\n"
 
 
@@ -77,7 +70,7 @@ def test_the_config_of_an_image_is_what_it_sets(sampan, engine):
     assert out == '{"Env":["A=1"],"Cmd":["sh"]}  map[] \n'
 
 
-def test_template_errors(sampan, known):
+def test_template_errors(sampan):
     said = sampan.refusal("inspect", "-f", "{{.NoSuch}}", "c1")
     assert "template parsing error: template: :1:2: executing" in said
     assert sampan("inspect", "-f", "{{", "c1").status == 64

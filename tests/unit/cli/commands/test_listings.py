@@ -36,12 +36,8 @@ def test_ps_prints_dockers_columns(sampan, engine):
 def test_ps_sends_filters_sizes_and_limits(sampan, engine):
     engine.on("GET", "/containers/json", [])
     sampan("ps", "-a", "-s", "-n", "3", "-f", "label=a=b", "-f", "status=running")
-    assert engine.requests[0].query == {
-        "all": "1",
-        "size": "1",
-        "limit": "3",
-        "filters": '{"label":{"a=b":true},"status":{"running":true}}',
-    }
+    filters = '{"label":{"a=b":true},"status":{"running":true}}'
+    assert engine.requests[0].query == {"all": "1", "size": "1", "limit": "3", "filters": filters}
 
 
 def test_ps_formats(sampan, engine):
@@ -85,11 +81,7 @@ def test_ports_join_to_ranges():
 
 
 def test_images_have_a_row_per_tag_and_for_names_without_a_tag():
-    image = {
-        "Id": "sha256:1",
-        "RepoTags": ["a:1", "localhost:5000/a:2"],
-        "RepoDigests": ["b@sha256:2"],
-    }
+    image = {"Id": "1", "RepoTags": ["a:1", "localhost:5000/a:2"], "RepoDigests": ["b@sha256:2"]}
     assert [row["_name"] for row in list_rows([image])] == [
         ("a", "1", "<none>"),
         ("localhost:5000/a", "2", "<none>"),
@@ -111,11 +103,7 @@ def test_images_are_listed_newest_first(sampan, engine):
 
 
 def test_network_ls_sorts_numbers_as_numbers(sampan, engine):
-    networks = [
-        {"Id": str(n) * 64, "Name": f"net{n}", "Driver": "bridge", "Scope": "local"}
-        for n in (10, 9)
-    ]
-    engine.on("GET", "/networks", networks)
+    engine.on("GET", "/networks", [{"Id": str(n) * 64, "Name": f"net{n}"} for n in (10, 9)])
     assert sampan("network", "ls", "--format", "{{.Name}}").out == "net9\nnet10\n"
 
 

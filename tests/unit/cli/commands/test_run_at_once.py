@@ -1,16 +1,13 @@
 """`run` with an engine that does it all at one request (server/routers/run.py)."""
 
 import json
-import struct
 
 import pytest
 
-ID = "b" * 64
-MADE = {"Id": ID, "Warnings": ["careful"]}
+from sampan.wire.stdcopy import frame
+from unit.cli.commands.test_containers import ID, MADE, MISSING, startable
 
-
-def frame(stream, data):
-    return struct.pack(">BxxxL", stream, len(data)) + data
+SERVER = {"Server": "Docker/29 (linux) +sampan/1"}
 
 
 def news(**members):
@@ -20,15 +17,9 @@ def news(**members):
 @pytest.fixture
 def answering(engine):
     """`answering(pieces)`: the engine sends them, each on its own."""
-
-    def answer(*pieces: bytes) -> None:
-        def send(connection, _body):
-            for piece in pieces:
-                connection.sendall(piece)
-
-        engine.on("POST", "/sampan/run", hijack=send)
-
-    return answer
+    return lambda *pieces: engine.on(
+        "POST", "/sampan/run", hijack=lambda connection: list(map(connection.sendall, pieces))
+    )
 
 
 def test_one_request_has_everything(sampan, engine, answering):
@@ -38,19 +29,11 @@ def test_one_request_has_everything(sampan, engine, answering):
     assert engine.paths() == ["POST /sampan/run"]
     assert engine.requests[0].query == {"name": "web", "stderr": "1", "stdout": "1"}
     assert engine.requests[0].json["HostConfig"]["AutoRemove"]
-    assert (outcome.status, outcome.out) == (42, "out\n")
-    assert outcome.err == "WARNING: careful\nerr\n"
-
-
-def test_detached_it_ends_with_the_start(sampan, engine, answering):
-    answering(news(**MADE) + news(Started=True))
-    outcome = sampan("run", "-d", "busybox")
-    assert (outcome.status, outcome.out) == (0, ID + "\n")
-    assert engine.requests[0].query == {"detach": "1"}
+    assert outcome == (42, "out\n", "WARNING: careful\nerr\n")
 
 
 def test_input_is_sent_and_half_closed(sampan, engine):
-    def echo(connection, _body):
+    def echo(connection):
         connection.sendall(news(**MADE) + news(Started=True))
         with connection.makefile("rb") as file:
             connection.sendall(frame(1, file.read().upper()) + news(StatusCode=0))
@@ -78,41 +61,31 @@ def test_an_engine_that_breaks_off_is_an_error(sampan, answering):
     assert "the daemon closed the connection" in outcome.err
 
 
-def test_a_missing_image_is_pulled_and_the_request_made_again(sampan, engine):
-    server = {"Server": "Docker/29 (linux) +sampan/1"}
-    missing = {"message": "No such image: busybox:latest"}
-    engine.on("POST", "/sampan/run", missing, 404, headers=server)
-    engine.on(
-        "POST",
-        "/sampan/run",
-        hijack=lambda c, _: c.sendall(news(Id=ID, Warnings=None) + news(Started=True)),
-    )
+def test_a_missing_image_is_pulled_and_a_detached_run_ends_at_once(sampan, engine, answering):
+    engine.on("POST", "/sampan/run", MISSING, 404, headers=SERVER)
+    answering(news(Id=ID, Warnings=None) + news(Started=True))
     engine.on("POST", "/images/create", {"status": "Pulling from library/busybox", "id": "latest"})
-    assert sampan("run", "-d", "busybox").out == ID + "\n"
+    assert sampan("run -d busybox")[:2] == (0, ID + "\n")
     assert engine.paths() == ["POST /sampan/run", "POST /images/create", "POST /sampan/run"]
+    assert engine.requests[-1].query == {"detach": "1"}
 
 
 def test_what_the_engine_refuses_is_not_asked_again(sampan, engine):
-    server = {"Server": "Docker/29 (linux) +sampan/1"}
-    engine.on("POST", "/sampan/run", {"message": "no"}, 409, headers=server)
+    engine.on("POST", "/sampan/run", {"message": "no"}, 409, headers=SERVER)
     assert sampan("run", "busybox").status == 125
     assert engine.paths() == ["POST /sampan/run"]
 
 
 def test_a_proxy_that_does_not_let_it_through_gets_the_steps(sampan, engine):
     engine.on("POST", "/sampan/run", b"forbidden", 403)
-    engine.on("POST", "/containers/create", {"Id": ID}, 201)
-    engine.on("POST", f"/containers/{ID}/wait", {"StatusCode": 0})
-    engine.on("POST", f"/containers/{ID}/start", status=204)
+    startable(engine)
     assert sampan("run", "-d", "busybox").out == ID + "\n"
     assert engine.paths()[:2] == ["POST /sampan/run", "POST /containers/create"]
 
 
 def test_a_cidfile_is_there_before_the_start(sampan, engine, answering, tmp_path):
     answering()
-    engine.on("POST", "/containers/create", {"Id": ID}, 201)
-    engine.on("POST", f"/containers/{ID}/wait", {"StatusCode": 0})
-    engine.on("POST", f"/containers/{ID}/start", status=204)
+    startable(engine)
     assert sampan("run", "-d", "--cidfile", str(tmp_path / "cid"), "busybox").status == 0
     assert engine.paths()[0] == "POST /containers/create"
     assert (tmp_path / "cid").read_text() == ID

@@ -1,27 +1,28 @@
 """What people see while a service converges."""
 
 import json
+from copy import deepcopy
 
 import pytest
 
 from sampan.cli.commands.services import convergence
-from unit.cli.commands.service import NODE, SERVICE, TASK, variant
+from unit.cli.commands.service import NODE, SERVICE, TASK
 
 
-@pytest.fixture
-def quickly(monkeypatch):
+@pytest.fixture(autouse=True)
+def _quickly(engine, registry, monkeypatch):
     """A clock of its own for the display: a look takes a second."""
+    engine.on("GET", "/nodes", [NODE])
     now = [0.0]
     monkeypatch.setattr(convergence.time, "monotonic", lambda: now[0])
     monkeypatch.setattr(convergence.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
 
 
-def test_waiting_shows_how_far_the_service_is(sampan, engine, registry, quickly):
+def test_waiting_shows_how_far_the_service_is(sampan, engine):
     engine.on("GET", f"/services/{SERVICE['ID']}", SERVICE)
-    starting = variant(TASK, Status={"State": "starting"})
+    starting = TASK | {"Status": {"State": "starting"}}
     engine.on("GET", "/tasks", [starting])
     engine.on("GET", "/tasks", [TASK])
-    engine.on("GET", "/nodes", [NODE])
     lines = sampan("service", "create", "nginx").out.splitlines()
     assert lines[0] == SERVICE["ID"]
     assert lines[1] == "overall progress: 0 out of 1 tasks"
@@ -29,34 +30,27 @@ def test_waiting_shows_how_far_the_service_is(sampan, engine, registry, quickly)
     assert lines[3] == "verify: Waiting 6 seconds to verify that tasks are stable..."
     assert lines[-1] == f"verify: Service {SERVICE['ID']} converged"
     asked = [each for each in engine.requests if each.path == "/tasks"]
-    assert json.loads(asked[0].query["filters"]) == {
-        "_up-to-date": {"true": True},
-        "service": {SERVICE["ID"]: True},
-    }
+    filters = {"_up-to-date": {"true": True}, "service": {SERVICE["ID"]: True}}
+    assert json.loads(asked[0].query["filters"]) == filters
 
 
-def test_waiting_ends_when_an_update_is_paused(sampan, engine, registry, quickly):
+def test_waiting_ends_when_an_update_is_paused(sampan, engine):
     status = {"State": "paused", "Message": "update paused due to failure"}
-    engine.on("GET", f"/services/{SERVICE['ID']}", variant(SERVICE, UpdateStatus=status))
+    engine.on("GET", f"/services/{SERVICE['ID']}", SERVICE | {"UpdateStatus": status})
     said = sampan.refusal("service", "create", "nginx")
     assert "service update paused: update paused due to failure" in said
 
 
-@pytest.mark.usefixtures("registry", "quickly")
 @pytest.mark.parametrize("mode", [{"Replicated": {"Replicas": 1}}, {"Global": {}}])
 @pytest.mark.parametrize(("condition", "looks"), [("none", 0), ("on-failure", 0), ("any", 1)])
-def test_a_task_that_has_done_its_work_is_waited_for_only_if_it_restarts(
-    sampan, engine, mode, condition, looks
-):
-    service = variant(SERVICE)
+def test_a_complete_task_is_waited_for_only_if_it_restarts(sampan, engine, mode, condition, looks):
+    service = deepcopy(SERVICE)
     service["Spec"]["Mode"] = mode
     service["Spec"]["TaskTemplate"]["RestartPolicy"] = {"Condition": condition}
     engine.on("GET", f"/services/{SERVICE['ID']}", service)
-    engine.on(
-        "GET", "/tasks", [variant(TASK, Status={"State": "complete"}, DesiredState="shutdown")]
-    )
+    done = {"Status": {"State": "complete"}, "DesiredState": "shutdown"}
+    engine.on("GET", "/tasks", [TASK | done])
     if looks:
         engine.on("GET", "/tasks", [TASK])
-    engine.on("GET", "/nodes", [NODE])
     out = sampan("service", "create", "nginx").out
     assert (out.count("0 out of 1 tasks"), out.endswith(" converged\n")) == (looks, True)

@@ -1,10 +1,14 @@
 """Verbs of services: what they send, which columns they print."""
 
+from copy import deepcopy
+
 from sampan.cli.commands.services.listing import format_ports, format_replicas
-from unit.cli.commands.service import DIGEST, NODE, SERVICE, TASK, sent, variant
+from sampan.wire.stdcopy import frame
+from unit.cli.commands.service import DIGEST, NODE, SERVICE, TASK
 
 
 def test_service_create_sends_what_dockers_client_sends(create):
+    port = {"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 80, "PublishMode": "ingress"}
     assert create("--name web --replicas 2 -p 80:80") == {
         "Name": "web",
         "Labels": {},
@@ -15,12 +19,7 @@ def test_service_create_sends_what_dockers_client_sends(create):
             "ForceUpdate": 0,
         },
         "Mode": {"Replicated": {"Replicas": 2}},
-        "EndpointSpec": {
-            "Mode": "vip",
-            "Ports": [
-                {"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 80, "PublishMode": "ingress"}
-            ],
-        },
+        "EndpointSpec": {"Mode": "vip", "Ports": [port]},
     }
 
 
@@ -39,19 +38,9 @@ def test_service_create_knows_its_flags(engine, create):
     assert container["Args"] == ["sleep", "-1"]
     assert container["Hosts"] == ["10.0.0.9 db"]
     assert container["CapabilityAdd"] == ["CAP_NET_ADMIN"]
-    assert container["Secrets"] == [
-        {
-            "File": {"Name": "s1", "UID": "0", "GID": "0", "Mode": 292},
-            "SecretID": "sec1",
-            "SecretName": "s1",
-        }
-    ]
-    assert container["Configs"][0]["File"] == {
-        "Name": "/etc/k",
-        "UID": "0",
-        "GID": "0",
-        "Mode": 0o400,
-    }
+    file = {"Name": "s1", "UID": "0", "GID": "0", "Mode": 292}
+    assert container["Secrets"] == [{"File": file, "SecretID": "sec1", "SecretName": "s1"}]
+    assert container["Configs"][0]["File"] == file | {"Name": "/etc/k", "Mode": 0o400}
     task = body["TaskTemplate"]
     assert task["Resources"] == {
         "Limits": {"NanoCPUs": 500000000},
@@ -74,26 +63,17 @@ def test_service_create_knows_its_flags(engine, create):
 
 def test_a_secret_that_isnt_there_is_named(sampan, engine, registry):
     engine.on("GET", "/secrets", [])
-    outcome = sampan("service", "create", "-d", "--secret", "s1", "nginx")
-    assert (outcome.status, outcome.err.strip()) == (1, "secret not found: s1")
+    assert sampan.refusal("service create -d --secret s1 nginx") == "secret not found: s1\n"
 
 
-def test_an_image_without_registry_is_taken_with_a_warning(sampan, engine):
-    engine.on("GET", "/distribution/mine:latest/json", {"message": "no such host"}, 500)
-    engine.on("POST", "/services/create", {"ID": "x"}, 201)
-    outcome = sampan("service", "create", "-d", "mine")
-    assert outcome.status == 0
-    assert outcome.err.startswith(
-        "image mine:latest could not be accessed on a registry to record\nits digest."
-    )
-    assert sent(engine)["TaskTemplate"]["ContainerSpec"]["Image"] == "mine:latest"
-
-
-def test_a_refused_service_has_no_warning_of_its_image(sampan, engine):
+def test_an_image_without_registry_has_a_warning_unless_the_service_is_refused(sampan, engine):
     engine.on("GET", "/distribution/mine:latest/json", {"message": "no such host"}, 500)
     engine.on("POST", "/services/create", {"message": "no"}, 400)
-    refused = sampan("service", "create", "-d", "mine")
-    assert refused.err == "Error response from daemon: no\n"
+    engine.on("POST", "/services/create", {"ID": "x"}, 201)
+    assert sampan.refusal("service create -d mine") == "Error response from daemon: no\n"
+    status, _, said = sampan("service create -d mine")
+    assert said.startswith("image mine:latest could not be accessed on a registry to record\nits ")
+    assert (status, engine.sent["TaskTemplate"]["ContainerSpec"]["Image"]) == (0, "mine:latest")
 
 
 def test_service_update_changes_only_what_is_asked(engine, update):
@@ -119,12 +99,12 @@ def test_service_scale_posts_the_number(sampan, engine):
     engine.on("GET", "/services/web", SERVICE)
     engine.on("POST", f"/services/{SERVICE['ID']}/update", {"Warnings": None})
     assert sampan("service", "scale", "-d", "web=3").out == "web scaled to 3\n"
-    assert sent(engine)["Mode"] == {"Replicated": {"Replicas": 3}}
+    assert engine.sent["Mode"] == {"Replicated": {"Replicas": 3}}
 
 
 def test_service_ls_prints_dockers_columns(sampan, engine):
     status = {"RunningTasks": 1, "DesiredTasks": 3, "CompletedTasks": 0}
-    engine.on("GET", "/services", [variant(SERVICE, ServiceStatus=status)])
+    engine.on("GET", "/services", [SERVICE | {"ServiceStatus": status}])
     lines = sampan("service", "ls").out.splitlines()
     assert lines[0] == "ID             NAME      MODE         REPLICAS   IMAGE          PORTS"
     assert lines[1].split() == ["svc1aaaaaaaa", "web", "replicated", "1/3", "nginx:latest"]
@@ -149,21 +129,19 @@ def test_replicas_of_jobs_say_how_many_are_through():
 
 
 def test_service_ps_puts_older_tasks_below(sampan, engine):
-    older = variant(TASK, ID="old", CreatedAt="2026-01-01T00:00:01Z", DesiredState="shutdown")
-    older["Status"] |= {"State": "failed", "Err": "task: non-zero exit (1) and a long story"}
+    older = TASK | {"ID": "old", "CreatedAt": "2026-01-01T00:00:01Z", "DesiredState": "shutdown"}
+    failed = {"State": "failed", "Err": "task: non-zero exit (1) and a long story"}
     engine.on("GET", "/services", [SERVICE])
-    engine.on("GET", "/tasks", [older, TASK])
+    engine.on("GET", "/tasks", [older | {"Status": TASK["Status"] | failed}, TASK])
     engine.on("GET", f"/services/{SERVICE['ID']}", SERVICE)
     engine.on("GET", "/nodes/n1", NODE)
     lines = sampan("service", "ps", "web").out.splitlines()
     assert lines[0].split("  ")[0] == "ID"
-    assert lines[1].split()[:6] == ["tsk1aaaaaaaa", "web.1", "nginx:latest", "host1", "Running",
-                                    "Running"]  # fmt: skip
+    assert " ".join(lines[1].split()[:6]) == "tsk1aaaaaaaa web.1 nginx:latest host1 Running Running"
     assert " \\_ web.1 " in lines[2]
     assert '"task: non-zero exit (1) and a…"' in lines[2]
     assert sampan("service", "ps", "-q", "web").out == f"{TASK['ID']}\nold\n"
-    missing = sampan("service", "ps", "nope")
-    assert (missing.status, missing.err.strip()) == (1, "no such service: nope")
+    assert sampan.refusal("service ps nope") == "no such service: nope\n"
 
 
 PRETTY = """
@@ -215,7 +193,7 @@ Ports:
 
 def test_service_inspect_pretty_prints_what_docker_prints(sampan, engine):
     """The text is that of Docker's client 28.2.2 for such a service."""
-    service = variant(SERVICE)
+    service = deepcopy(SERVICE)
     port = {"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 9111, "PublishMode": "ingress"}
     service["Endpoint"]["Ports"] = [port]
     service["Spec"] |= {
@@ -248,11 +226,9 @@ def test_service_logs_names_the_tasks(sampan, engine):
         "com.docker.swarm.node.id=n1,com.docker.swarm.service.id="
         f"{SERVICE['ID']},com.docker.swarm.task.id={TASK['ID']}"
     )
-    record = f"{details} hello\n".encode()
-    frame = b"\x01\0\0\0" + len(record).to_bytes(4, "big") + record
     engine.on("GET", "/services/web", SERVICE)
     engine.on("GET", f"/services/{SERVICE['ID']}", SERVICE)
-    engine.on("GET", "/services/web/logs", frame)
+    engine.on("GET", "/services/web/logs", frame(1, f"{details} hello\n".encode()))
     engine.on("GET", "/nodes/n1", NODE)
     engine.on("GET", f"/tasks/{TASK['ID']}", TASK)
     assert sampan("service", "logs", "web").out == "web.1.tsk1aaaaaaaa@host1    | hello\n"

@@ -1,30 +1,19 @@
 import json
+from functools import partial
 
 import pytest
 
 from sampan.cli.commands import setup as command
-from sampan.cli.main import main
 from sampan.daemon.configuration.config import DEFAULT_DATA_ROOT, DaemonConfig
 from sampan.daemon.instance import derive
 from sampan.lib import needs
 from sampan.setup import service
 from sampan.setup.findings import Finding, FindingStatus
 
-RUNTIME = Finding(
-    name="crun",
-    status=FindingStatus.MISSING,
-    found="not installed",
-    why="containers",
-    need=needs.RUNTIME,
-)
-GIT = Finding(name="git", status=FindingStatus.OPTIONAL, found="-", why="builds", need=needs.GIT)
-VETH = Finding(
-    name="veth",
-    status=FindingStatus.MISSING,
-    found="-",
-    why="interfaces",
-    remedy="a kernel with it",
-)
+lacking = partial(Finding, status=FindingStatus.MISSING, found="-", why="containers")
+RUNTIME = lacking(name="crun", need=needs.RUNTIME)
+VETH = lacking(name="veth", remedy="a kernel with it")
+GIT = lacking(name="git", status=FindingStatus.OPTIONAL, need=needs.GIT)
 FINE = Finding(name="kernel", status=FindingStatus.OK, found="6.1", why="all")
 
 
@@ -50,73 +39,56 @@ def test_its_defaults_are_the_daemons():
     assert derive(DaemonConfig()).bridge == command.BRIDGE
 
 
-def test_a_machine_that_has_everything(machine, capsys):
+def test_a_machine_that_has_everything(machine, sampan):
     machine.append([FINE, GIT])
-    assert main(["setup"], {}) == 0
-    out = capsys.readouterr().out
-    assert "An engine runs here." in out
+    status, out, _ = sampan("setup")
+    assert (status, "An engine runs here." in out) == (0, True)
     assert "What is optional:\n  apt-get install -y --no-install-recommends git\n" in out
 
 
-def test_a_machine_that_lacks_something(machine, capsys):
+def test_a_machine_that_lacks_something(machine, sampan):
     machine.append([FINE, RUNTIME, VETH])
-    assert main(["setup"], {}) == 1
-    out = capsys.readouterr().out
-    assert "No engine runs here without: crun, veth." in out
+    status, out, _ = sampan("setup")
+    assert (status, "No engine runs here without: crun, veth." in out) == (1, True)
     assert "veth (missing): a kernel with it" in out
     assert "What is missing:\n  apt-get install -y --no-install-recommends crun\n" in out
 
 
-def test_json_has_one_object_a_line(machine, capsys):
+def test_json_has_one_object_a_line(machine, sampan):
     machine.append([FINE, RUNTIME])
-    assert main(["setup", "--format", "json"], {}) == 1
-    found = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
-    assert [(each["Name"], each["Status"]) for each in found] == [
-        ("kernel", "ok"),
-        ("crun", "missing"),
-    ]
+    status, out, _ = sampan("setup --format json")
+    found = {each["Name"]: each["Status"] for each in map(json.loads, out.splitlines())}
+    assert (status, found) == (1, {"kernel": "ok", "crun": "missing"})
 
 
-def test_installing_asks_and_looks_again(machine, ran, monkeypatch, capsys):
-    monkeypatch.setattr("sys.stdin.readline", lambda: "y\n", raising=False)
+@pytest.mark.parametrize(
+    ("answer", "packages"), [(b"y\n", ["crun"]), (b"\n", []), (b"", ["crun", "git"])]
+)
+def test_installing_asks_and_looks_again(machine, ran, sampan, answer, packages):
+    flags = "" if answer else "--all -y"
     machine += [[RUNTIME, GIT], [FINE]]
-    assert main(["setup", "--install"], {}) == 0
-    assert ran == [["apt-get", "install", "-y", "--no-install-recommends", "crun"]]
-    assert "This will run: apt-get install" in capsys.readouterr().out
+    status, out, _ = sampan(f"setup --install {flags}", stdin=answer)
+    words = ["apt-get", "install", "-y", "--no-install-recommends", *packages]
+    assert (status, ran) == ((0, [words]) if packages else (1, []))
+    assert flags or "This will run: apt-get install" in out
 
 
-def test_a_no_installs_nothing(machine, ran, monkeypatch):
-    monkeypatch.setattr("sys.stdin.readline", lambda: "\n", raising=False)
-    machine.append([RUNTIME])
-    assert main(["setup", "--install"], {}) == 1
-    assert ran == []
-
-
-def test_yes_does_not_ask_and_all_takes_what_is_optional(machine, ran):
-    machine += [[RUNTIME, GIT], [FINE]]
-    assert main(["setup", "--install", "--all", "-y"], {}) == 0
-    assert ran[0][-2:] == ["crun", "git"]
-
-
-def test_installing_needs_root(machine, ran, monkeypatch, capsys):
+def test_installing_needs_root(machine, ran, monkeypatch, sampan):
     monkeypatch.setattr(command.os, "geteuid", lambda: 1000)
     machine.append([RUNTIME])
-    assert main(["setup", "--install", "-y"], {}) == 1
-    assert "needs root" in capsys.readouterr().err
+    assert "needs root" in sampan.refusal("setup --install -y")
     assert ran == []
 
 
 @pytest.mark.parametrize("words", [["--yes"], []])
-def test_the_service_is_enabled_if_wanted(words, ran, monkeypatch, capsys):
+def test_the_service_is_enabled_if_wanted(words, ran, monkeypatch, sampan):
     steps = []
     monkeypatch.setattr(service, "detect", lambda: (service.SYSTEMD, True))
     monkeypatch.setattr(service, "ensure_group", lambda: True)
     monkeypatch.setattr(service, "write", lambda init, program: [])
     monkeypatch.setattr(service, "run", lambda words: steps.append(words[1]))
-    monkeypatch.setattr("sys.stdin.readline", lambda: "n\n", raising=False)
-    assert main(["setup", "--service", *words], {}) == 0
+    status, told, _ = sampan("setup --service", *words, stdin=b"n\n")
     assert steps == (["daemon-reload", "enable"] if words else ["daemon-reload"])
-    told = capsys.readouterr().out
-    assert "made the group sampan" in told
+    assert (status, "made the group sampan" in told) == (0, True)
     assert ("export DOCKER_HOST=unix:///run/sampan.sock" in told) == bool(words)
     assert words or "To enable it later:\n  systemctl enable --now sampan.socket" in told

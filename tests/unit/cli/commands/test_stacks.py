@@ -4,8 +4,9 @@ import base64
 
 import pytest
 
-from unit.cli.commands.service import DIGEST, SERVICE, variant
+from unit.cli.commands.service import DIGEST, SERVICE
 
+LABELS = {"com.docker.stack.namespace": "st"}
 STACK = """
 services:
   web:
@@ -17,14 +18,13 @@ secrets: {tok: {file: ./tok}}
 
 
 @pytest.fixture
-def stack(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    (tmp_path / "stack.yml").write_text(STACK)
-    (tmp_path / "tok").write_text("token")
+def stack(engine, write):
+    engine.on("GET", "/info", {"Swarm": {"ControlAvailable": True}})
+    write("stack.yml", STACK)
+    write("tok", "token")
 
 
 def test_stack_deploy_makes_what_isnt_there(sampan, engine, registry, stack):
-    engine.on("GET", "/info", {"Swarm": {"ControlAvailable": True}})
     for kind in ("networks", "services"):
         engine.on("GET", f"/{kind}", [])
     engine.on("POST", "/networks/create", {"Id": "net"}, 201)
@@ -37,13 +37,12 @@ def test_stack_deploy_makes_what_isnt_there(sampan, engine, registry, stack):
         "Creating secret st_tok",
         "Creating service st_web",
     ]
-    labels = {"com.docker.stack.namespace": "st"}
     bodies = {each.path: each.json for each in engine.requests if each.body}
-    assert bodies["/networks/create"]["Labels"] == labels
+    assert bodies["/networks/create"]["Labels"] == LABELS
     assert bodies["/secrets/create"]["Data"] == base64.b64encode(b"token").decode()
     service = bodies["/services/create"]
     assert service["Name"] == "st_web"
-    assert service["Labels"] == {**labels, "com.docker.stack.image": "nginx"}
+    assert service["Labels"] == {**LABELS, "com.docker.stack.image": "nginx"}
     assert service["Mode"] == {"Replicated": {"Replicas": 2}}
     assert service["TaskTemplate"]["Networks"] == [{"Target": "st_default", "Aliases": ["web"]}]
     container = service["TaskTemplate"]["ContainerSpec"]
@@ -63,18 +62,16 @@ def test_stack_deploy_refuses_with_file_and_line(sampan, engine, stack, tmp_path
 
 
 def test_stack_ls_counts_services(sampan, engine):
-    labels = {"com.docker.stack.namespace": "st"}
-    engine.on("GET", "/services", [{"Spec": {"Labels": labels}}] * 2)
+    engine.on("GET", "/services", [{"Spec": {"Labels": LABELS}}] * 2)
     assert sampan("stack", "ls").out == "NAME      SERVICES\nst        2\n"
     assert sampan("stack", "ls", "--format", "json").out == '{"Name":"st","Services":"2"}\n'
 
 
 def test_stack_deploy_foresees_and_changes_nothing(sampan, engine, registry, stack):
-    engine.on("GET", "/info", {"Swarm": {"ControlAvailable": True}})
     engine.on("GET", "/networks", [{"Id": "n", "Name": "st_default", "Scope": "swarm"}])
-    held = variant(SERVICE["Spec"], Name="st_gone", Labels={"com.docker.stack.namespace": "st"})
-    engine.on("GET", "/services", [variant(SERVICE, Spec=held)])
-    found = {"ID": "sec1", "Spec": {"Labels": {"com.docker.stack.namespace": "st"}}}
+    held = SERVICE["Spec"] | {"Name": "st_gone", "Labels": LABELS}
+    engine.on("GET", "/services", [SERVICE | {"Spec": held}])
+    found = {"ID": "sec1", "Spec": {"Labels": LABELS}}
     engine.on("GET", "/secrets/st_tok", found)
     engine.on("POST", "/secrets/sec1/update", {"message": "only updates to Labels"}, 400)
     outcome = sampan("stack", "deploy", "--dry-run", "-c", "stack.yml", "st")
@@ -84,6 +81,4 @@ def test_stack_deploy_foresees_and_changes_nothing(sampan, engine, registry, sta
         "create   service   st_web: it doesn't exist",
     ]
     assert outcome.status == 2
-    assert [each.path for each in engine.requests if each.method != "GET"] == [
-        "/secrets/sec1/update"
-    ]
+    assert [path for path in engine.paths() if path[:3] != "GET"] == ["POST /secrets/sec1/update"]

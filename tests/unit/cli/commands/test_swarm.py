@@ -3,7 +3,7 @@
 import base64
 import json
 
-from unit.cli.commands.service import NODE, sent
+from unit.cli.commands.service import NODE
 
 
 def test_node_ls_marks_this_node(sampan, engine):
@@ -20,7 +20,7 @@ def test_node_promote_posts_the_role_once(sampan, engine):
     engine.on("POST", "/nodes/n1/update", b"")
     out = sampan("node", "promote", "host1").out
     assert out == "Node host1 promoted to a manager in the swarm.\n"
-    assert sent(engine)["Role"] == "manager"
+    assert engine.sent["Role"] == "manager"
     assert engine.requests[-1].query == {"version": "9"}
     assert sampan("node", "demote", "host1").out == "Node host1 is already a worker.\n"
 
@@ -42,17 +42,15 @@ def test_secret_create_reads_standard_input(sampan, engine):
     outcome = sampan("secret", "create", "-l", "a=b", "s1", "-", stdin=b"hello")
     assert outcome.out == "sec1\n"
     data = base64.b64encode(b"hello").decode()
-    assert sent(engine) == {"Name": "s1", "Labels": {"a": "b"}, "Data": data}
+    assert engine.sent == {"Name": "s1", "Labels": {"a": "b"}, "Data": data}
 
 
-def test_a_secret_gets_new_content_and_tasks_a_signal(sampan, engine, tmp_path):
+def test_a_secret_gets_new_content_and_tasks_a_signal(sampan, engine, write):
     held = {"ID": "s1", "Version": {"Index": 7}, "Spec": {"Name": "key", "Labels": {"a": "b"}}}
     engine.on("GET", "/secrets/key", held)
     engine.on("POST", "/secrets/s1/update", None)
-    (tmp_path / "new").write_bytes(b"x")
-    assert (
-        sampan("secret", "update", "--signal", "HUP", "key", str(tmp_path / "new")).out == "key\n"
-    )
+    write("new", "x")
+    assert sampan("secret update --signal HUP key new").out == "key\n"
     sent = engine.requests[-1]
     assert sent.query == {"version": "7", "content": "new", "then": "HUP"}
     assert sent.json == {"Name": "key", "Labels": {"a": "b"}, "Data": "eA=="}

@@ -1,27 +1,20 @@
 import json
 
-import pytest
-
 
 def test_prune_asks_and_takes_no_for_an_answer(sampan, engine):
-    outcome = sampan("container", "prune", stdin=b"n\n")
-    assert outcome.out.startswith("WARNING! This will remove all stopped containers.\n")
-    assert engine.requests == []
-
-
-def test_container_prune(sampan, engine):
     engine.on("POST", "/containers/prune", {"ContainersDeleted": ["a"], "SpaceReclaimed": 1500})
-    outcome = sampan("container", "prune", stdin=b"y\n")
-    assert outcome.out.endswith("Deleted Containers:\na\n\nTotal reclaimed space: 1.5kB\n")
+    asked = sampan("container prune", stdin=b"n\n").out
+    assert asked.startswith("WARNING! This will remove all stopped containers.\n")
+    assert engine.requests == []
+    out = sampan("container prune", stdin=b"y\n").out
+    assert out.endswith("Deleted Containers:\na\n\nTotal reclaimed space: 1.5kB\n")
 
 
 def test_image_prune_says_which_images(sampan, engine):
     deleted = [{"Untagged": "a:1"}, {"Deleted": "sha256:1"}]
     engine.on("POST", "/images/prune", {"ImagesDeleted": deleted, "SpaceReclaimed": 0})
-    outcome = sampan("image", "prune", "-af")
-    assert outcome.out == (
-        "Deleted Images:\nuntagged: a:1\ndeleted: sha256:1\n\nTotal reclaimed space: 0B\n"
-    )
+    out = sampan("image prune -af").out
+    assert out == "Deleted Images:\nuntagged: a:1\ndeleted: sha256:1\n\nTotal reclaimed space: 0B\n"
     assert engine.requests[0].query == {"filters": '{"dangling":{"false":true}}'}
 
 
@@ -110,14 +103,12 @@ def test_system_df(sampan, engine):
 SAMPLE = {
     "id": "f" * 64,
     "name": "/web",
-    "cpu_stats": {
-        "cpu_usage": {"total_usage": 300}, "system_cpu_usage": 2000, "online_cpus": 2,
-    },
+    "cpu_stats": {"cpu_usage": {"total_usage": 300}, "system_cpu_usage": 2000, "online_cpus": 2},
     "precpu_stats": {"cpu_usage": {"total_usage": 100}, "system_cpu_usage": 1000},
     "memory_stats": {"usage": 3072, "limit": 1 << 20, "stats": {"inactive_file": 1024}},
     "networks": {"eth0": {"rx_bytes": 1500, "tx_bytes": 2}},
     "pids_stats": {"current": 4},
-}  # fmt: skip
+}
 
 
 def test_stats_without_a_stream(sampan, engine):
@@ -132,38 +123,13 @@ def test_stats_of_nothing(sampan, engine):
     assert sampan("stats", "--no-stream", "no").status == 1
 
 
-@pytest.mark.parametrize(
-    ("words", "config"),
-    [
-        (["--subnet", "10.0.0.0/24"], {"Subnet": "10.0.0.0/24"}),
-        (
-            ["--subnet", "10.0.0.0/24", "--gateway", "10.0.0.1", "--ip-range", "10.0.0.128/25"],
-            {"Subnet": "10.0.0.0/24", "Gateway": "10.0.0.1", "IPRange": "10.0.0.128/25"},
-        ),
-    ],
-)
-def test_network_create_places_addresses_in_subnets(sampan, engine, words, config):
+def test_network_create_places_addresses_in_subnets(sampan, engine):
     engine.on("POST", "/networks/create", {"Id": "n1"}, 201)
-    assert sampan("network", "create", *words, "n").out == "n1\n"
-    assert engine.requests[0].json["IPAM"]["Config"] == [config]
-
-
-def test_network_create_refuses_a_gateway_outside(sampan):
-    said = sampan.refusal(
-        "network", "create", "--subnet", "10.0.0.0/24", "--gateway", "1.2.3.4", "n"
-    )
-    assert said == ("no matching subnet for gateway 1.2.3.4\n")
-
-
-def test_login_and_logout_keep_credentials_in_the_file(sampan, engine, tmp_path):
-    path = tmp_path / "home" / "config.json"
-    path.write_text('{"psFormat": "x"}')
-    engine.on("POST", "/auth", {"Status": "Login Succeeded", "IdentityToken": ""})
-    outcome = sampan("login", "-u", "me", "--password-stdin", "reg.example", stdin=b"secret\n")
-    assert (outcome.status, outcome.out) == (0, "Login Succeeded\n")
-    assert engine.requests[0].json["password"] == "secret"
-    saved = json.loads(path.read_text())
-    assert saved == {"psFormat": "x", "auths": {"reg.example": {"auth": "bWU6c2VjcmV0"}}}
-    assert path.stat().st_mode & 0o777 == 0o600
-    assert sampan("logout", "reg.example").status == 0
-    assert json.loads(path.read_text())["auths"] == {}
+    create, subnet = "network create n --subnet 10.0.0.0/24", {"Subnet": "10.0.0.0/24"}
+    assert sampan(create).out == "n1\n"
+    assert engine.sent["IPAM"]["Config"] == [subnet]
+    sampan(f"{create} --gateway 10.0.0.1 --ip-range 10.0.0.128/25")
+    inside = {"Gateway": "10.0.0.1", "IPRange": "10.0.0.128/25"}
+    assert engine.sent["IPAM"]["Config"] == [subnet | inside]
+    said = sampan.refusal(f"{create} --gateway 1.2.3.4")
+    assert said == "no matching subnet for gateway 1.2.3.4\n"

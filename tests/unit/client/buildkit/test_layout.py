@@ -6,12 +6,7 @@ from base64 import b64encode
 
 import pytest
 
-from sampan.client.buildkit.layout import (
-    LayoutStores,
-    find_cache,
-    write_cache_index,
-    write_index,
-)
+from sampan.client.buildkit.layout import LayoutStores, find_cache, write_cache_index, write_index
 from sampan.errors import AlreadyExists, DataLoss, SampanError
 from sampan.oci.digest import sha256_of
 from sampan.wire.buildkit.content import EXPORT_STORE, STORE_HEADER, WriteContentRequest
@@ -19,6 +14,7 @@ from sampan.wire.buildkit.protobuf import encode
 
 DATA = b"content"
 DIGEST = sha256_of(DATA)
+TOP = {"mediaType": "application/vnd.oci.image.manifest.v1+json", "size": 1}
 
 
 class Sent:
@@ -58,25 +54,23 @@ def test_what_isnt_what_it_says_leaves_nothing(name, error, tmp_path):
 
 def test_names_move_and_other_images_stay(tmp_path):
     def put(digest, name):
-        top = {"mediaType": "application/vnd.oci.image.manifest.v1+json", "size": 1}
-        told = b64encode(json.dumps({**top, "digest": digest}).encode()).decode()
+        told = b64encode(json.dumps({**TOP, "digest": digest}).encode()).decode()
         write_index(str(tmp_path), {"containerimage.descriptor": told, "image.name": name})
 
     put(sha256_of(b"1"), "docker.io/a/b:1")
     put(sha256_of(b"2"), "")
     put(sha256_of(b"3"), "docker.io/a/b:1")
     found = json.loads((tmp_path / "index.json").read_text())["manifests"]
-    assert [
-        (one["digest"], one["annotations"]["org.opencontainers.image.ref.name"]) for one in found
-    ] == [(sha256_of(b"2"), "latest"), (sha256_of(b"3"), "1")]
+    names = [one["annotations"]["org.opencontainers.image.ref.name"] for one in found]
+    assert names == ["latest", "1"]
+    assert [one["digest"] for one in found] == [sha256_of(b"2"), sha256_of(b"3")]
 
 
 def test_a_cache_is_found_by_its_tag_or_without_any(tmp_path):
-    top = {"mediaType": "application/vnd.oci.image.manifest.v1+json", "size": 1}
     assert find_cache(str(tmp_path), "latest") == ""
-    older = {"schemaVersion": 2, "manifests": [{**top, "digest": sha256_of(b"older")}]}
+    older = {"schemaVersion": 2, "manifests": [{**TOP, "digest": sha256_of(b"older")}]}
     (tmp_path / "index.json").write_text(json.dumps(older))
     take(tmp_path, DIGEST, DATA)
-    write_cache_index(str(tmp_path), "a", json.dumps({**top, "digest": DIGEST}))
-    write_cache_index(str(tmp_path), "b", json.dumps({**top, "digest": sha256_of(b"absent")}))
+    write_cache_index(str(tmp_path), "a", json.dumps({**TOP, "digest": DIGEST}))
+    write_cache_index(str(tmp_path), "b", json.dumps({**TOP, "digest": sha256_of(b"absent")}))
     assert [find_cache(str(tmp_path), tag) for tag in "ab"] == [DIGEST, sha256_of(b"older")]

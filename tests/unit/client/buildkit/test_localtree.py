@@ -1,6 +1,7 @@
 """Which files of a directory go to a build."""
 
 import os
+import stat
 
 import pytest
 
@@ -59,10 +60,5 @@ def test_hard_links_name_the_first(root):
 
 
 def test_sockets_stay_behind(root):
-    import socket
-
-    with socket.socket(socket.AF_UNIX) as bound:
-        here = os.open(root, os.O_PATH)
-        bound.bind(f"/proc/self/fd/{here}/s")
-        os.close(here)
-        assert "s" not in names(root)
+    os.mknod(root / "s", stat.S_IFSOCK)
+    assert "s" not in names(root)

@@ -14,33 +14,31 @@ def sink(tmp_path):
     made.close()
 
 
+def announce(sink, name, **facts):
+    return sink.announce(TarEntry(name=name, **facts), b"")
+
+
 def test_files_get_content_mode_and_time(tmp_path):
     sink = DirectorySink(str(tmp_path / "out"))
-    sink.announce(
-        TarEntry(name="d", kind=TarKind.DIRECTORY, mode=0o700, mtime_ns=5_000_000_000), b""
-    )
-    index = sink.announce(
-        TarEntry(name="d/f", mode=0o640, size_bytes=3, mtime_ns=7_000_000_000), b""
-    )
+    announce(sink, "d", kind=TarKind.DIRECTORY, mode=0o700, mtime_ns=5 * 10**9)
+    index = announce(sink, "d/f", mode=0o640, size_bytes=3, mtime_ns=7_000_000_000)
     sink.data(index, b"abc")
     sink.end(index)
-    sink.announce(TarEntry(name="d/h", kind=TarKind.HARD_LINK, link="d/f"), b"")
-    sink.announce(TarEntry(name="d/l", kind=TarKind.SYMLINK, link="/etc/passwd"), b"")
+    announce(sink, "d/h", kind=TarKind.HARD_LINK, link="d/f")
+    announce(sink, "d/l", kind=TarKind.SYMLINK, link="/etc/passwd")
     sink.close()
     out = tmp_path / "out"
     assert (out / "d/f").read_bytes() == b"abc"
-    assert (out / "d/f").stat().st_mode & 0o7777 == 0o640
-    assert (out / "d/f").stat().st_mtime == 7
-    assert (out / "d/h").stat().st_ino == (out / "d/f").stat().st_ino
-    assert (out / "d").stat().st_mode & 0o7777 == 0o700
-    assert (out / "d").stat().st_mtime == 5
+    file, link, folder = ((out / name).stat() for name in ("d/f", "d/h", "d"))
+    assert (file.st_mode & 0o7777, file.st_mtime, file.st_ino) == (0o640, 7, link.st_ino)
+    assert (folder.st_mode & 0o7777, folder.st_mtime) == (0o700, 5)
 
 
 def test_a_link_is_never_followed(sink, tmp_path):
     (tmp_path / "outside").mkdir()
-    sink.announce(TarEntry(name="way", kind=TarKind.SYMLINK, link=str(tmp_path / "outside")), b"")
+    announce(sink, "way", kind=TarKind.SYMLINK, link=str(tmp_path / "outside"))
     with pytest.raises(OSError, match="way"):
-        sink.announce(TarEntry(name="way/f", size_bytes=1), b"")
+        announce(sink, "way/f", size_bytes=1)
     assert not list((tmp_path / "outside").iterdir())
 
 
@@ -48,7 +46,7 @@ def test_a_link_that_was_there_is_replaced_by_a_file(sink, tmp_path):
     victim = tmp_path / "victim"
     victim.write_text("untouched")
     (tmp_path / "out/f").symlink_to(victim)
-    index = sink.announce(TarEntry(name="f", size_bytes=3), b"")
+    index = announce(sink, "f", size_bytes=3)
     sink.data(index, b"new")
     sink.end(index)
     assert victim.read_text() == "untouched"
@@ -58,7 +56,7 @@ def test_a_link_that_was_there_is_replaced_by_a_file(sink, tmp_path):
 @pytest.mark.parametrize("name", ["../x", "a/../../x"])
 def test_names_that_climb_are_refused(name, sink):
     with pytest.raises(SampanError):
-        sink.announce(TarEntry(name=name, size_bytes=1), b"")
+        announce(sink, name, size_bytes=1)
 
 
 def test_content_that_nobody_asked_for(sink):
@@ -87,8 +85,8 @@ def test_what_was_there_besides_goes_away(sink, tmp_path):
     (out / "kept").mkdir()
     (out / "kept/x").touch()
     (out / "way").symlink_to(tmp_path / "outside")
-    sink.announce(TarEntry(name="kept", kind=TarKind.DIRECTORY), b"")
-    sink.announce(TarEntry(name="kept/new", kind=TarKind.SYMLINK, link="/"), b"")
+    announce(sink, "kept", kind=TarKind.DIRECTORY)
+    announce(sink, "kept/new", kind=TarKind.SYMLINK, link="/")
     sink.clear()
     assert [path.name for path in out.rglob("*")] == ["kept", "new"]
     assert (tmp_path / "outside").exists()

@@ -7,8 +7,8 @@ from sampan.compose.apply.batch import find_pairs, follow
 from sampan.compose.apply.containers import ProjectContainers
 from sampan.compose.model.attributes import DependsOn, FileReference
 from sampan.compose.model.model import FileObject
-from sampan.compose.plan.observe import ObservedContainer, ObservedProject
-from unit.compose.plan.test_plan import project_of, service_of, up
+from sampan.compose.plan.observe import ObservedProject
+from unit.compose.plan.test_plan import container_of, project_of, service_of, up
 
 STARTED = DependsOn(condition="service_started")
 
@@ -44,52 +44,32 @@ def test_who_needs_something_in_between_goes_step_by_step(changes):
 
 def test_containers_that_are_there_or_arent_started_go_step_by_step():
     project = project_of(service_of("web"))
-    stopped = ObservedContainer(
-        id="1", name="p-web-1", service="web", number=1, image="sha256:1", config_hash="other"
-    )
+    stopped = container_of(service_of("web"), state="exited", config_hash="other")
     assert not pairs_of(project, ObservedProject(containers=(stopped,)))
     assert not pairs_of(project, start=False)
 
 
-class Progress:
-    def __init__(self):
-        self.said = []
-
+class Progress(list):
     def report(self, event):
-        self.said.append(f"{event.subject.removeprefix('Container p-')} {event.text}")
+        self.append(f"{event.subject.removeprefix('Container p-')} {event.text}")
 
 
-def news_of(*rows):
-    for name, *what in rows:
-        match what:
-            case ["id"]:
-                yield {"Name": name, "Id": f"id of {name}", "Warnings": ["careful"]}
-            case ["error"]:
-                yield {"Name": name, "Error": {"Status": 409, "Message": "no"}}
-            case _:
-                yield {"Name": name, "Started": True}
+def made(name):
+    return {"Name": name, "Id": f"id of {name}", "Warnings": ["careful"]}
 
 
 def test_progress_is_told_as_step_by_step(pairs):
-    progress, containers = Progress(), ProjectContainers(())
-    rows = [("p-db-1", "id"), ("p-web-1", "id"), ("p-db-1",), ("p-web-1",)]
-    assert follow(news_of(*rows), pairs, progress, containers) == ["careful", "careful"]
-    assert progress.said == [
-        "db-1 Creating",
-        "web-1 Creating",
-        "db-1 Created",
-        "db-1 Starting",
-        "web-1 Created",
-        "db-1 Started",
-        "web-1 Starting",
-        "web-1 Started",
-    ]
+    progress, containers, names = Progress(), ProjectContainers(()), ("p-db-1", "p-web-1")
+    news = [*map(made, names), *({"Name": name, "Started": True} for name in names)]
+    assert follow(iter(news), pairs, progress, containers) == ["careful", "careful"]
+    assert progress[:4] == ["db-1 Creating", "web-1 Creating", "db-1 Created", "db-1 Starting"]
+    assert progress[4:] == ["web-1 Created", "db-1 Started", "web-1 Starting", "web-1 Started"]
     assert containers.ids() == {"db": ["id of p-db-1"], "web": ["id of p-web-1"]}
 
 
 def test_a_failure_is_raised_after_all_has_ended(pairs):
-    progress, containers = Progress(), ProjectContainers(())
-    rows = [("p-db-1", "id"), ("p-db-1", "error"), ("p-web-1", "id")]
+    progress, failure = Progress(), {"Name": "p-db-1", "Error": {"Status": 409, "Message": "no"}}
+    news = iter([made("p-db-1"), failure, made("p-web-1")])
     with pytest.raises(EngineError, match="no"):
-        follow(news_of(*rows), pairs, progress, containers)
-    assert progress.said[-2:] == ["db-1 Error", "web-1 Created"]
+        follow(news, pairs, progress, ProjectContainers(()))
+    assert progress[-2:] == ["db-1 Error", "web-1 Created"]

@@ -1,7 +1,5 @@
 """Waiting for dependencies: what holds, what can't hold any more, and what is only a warning."""
 
-from typing import Any
-
 import pytest
 
 from sampan.compose.apply.conditions import (
@@ -16,7 +14,7 @@ from sampan.compose.apply.conditions import (
     Unhealthy,
     is_condition_met,
 )
-from sampan.compose.apply.progress import StepEvent, StepPhase
+from sampan.compose.apply.progress import StepPhase
 from sampan.compose.model.attributes import DependsOn
 from sampan.errors import Conflict
 
@@ -24,12 +22,9 @@ DB = AwaitedContainer("id", "p-db-1", "db")
 
 
 def inspected(status, *, health="", code=0):
-    state: dict[str, Any] = {"Status": status, "ExitCode": code}
-    config: dict[str, Any] = {}
-    if health:
-        state["Health"] = {"Status": health}
-        config["Healthcheck"] = {"Test": ["CMD", "true"]}
-    return {"State": state, "Config": config}
+    state = {"Status": status, "ExitCode": code}
+    state |= {"Health": {"Status": health}} if health else {}
+    return {"State": state, "Config": {"Healthcheck": {"Test": ["CMD", "true"]}} if health else {}}
 
 
 @pytest.mark.parametrize(
@@ -63,78 +58,61 @@ def test_what_can_not_hold_any_more(found, condition, failure, told):
 
 
 class Answers:
-    """Inspects with one answer after another."""
+    """An engine that inspects with one answer after another, and the display of the waiting."""
 
     def __init__(self, *answers):
-        self.answers = list(answers)
+        self.answers, self.events = list(answers), []
+        self.report = self.events.append
 
     def inspect_container(self, _container):
         return self.answers.pop(0)
 
-
-class Seen:
-    def __init__(self):
-        self.events: list[StepEvent] = []
-
-    def report(self, event):
-        self.events.append(event)
-
-
-def waited(api, seen, **how):
-    wanted = {"db": DependsOn(**how)}
-    ConditionWaiter(api, seen).dependencies("web", wanted, {"db": [DB]})  # type: ignore[arg-type]
+    def wait(self, found=(DB,), **how):
+        ConditionWaiter(self, self).dependencies("web", {"db": DependsOn(**how)}, {"db": found})
+        return self.events
 
 
 def test_waits_until_healthy_and_reports_it():
-    seen = Seen()
     api = Answers(inspected("running", health="starting"), inspected("running", health="healthy"))
-    waited(api, seen, condition=HEALTHY)
-    assert [event.text for event in seen.events] == ["Waiting", "Healthy"]
+    assert [event.text for event in api.wait(condition=HEALTHY)] == ["Waiting", "Healthy"]
     assert api.answers == []
 
 
-def test_a_required_dependency_that_fails_is_a_failure():
-    api = Answers(inspected("running", health="unhealthy"))
-    told = "dependency failed to start: container p-db-1 is unhealthy"
-    with pytest.raises(DependencyFailed, match=told):
-        waited(api, Seen(), condition=HEALTHY)
-
-
-def test_one_without_a_health_check_that_is_just_ending_says_how_it_ended():
-    api = Answers(inspected("running"), inspected("exited", code=1))
-    with pytest.raises(DependencyFailed, match=r"failed to start: container p-db-1 exited \(1\)"):
-        waited(api, Seen(), condition=HEALTHY)
+@pytest.mark.parametrize(
+    ("answers", "told"),
+    [
+        ([inspected("running", health="unhealthy")], "is unhealthy"),
+        ([inspected("running"), inspected("exited", code=1)], r"exited \(1\)"),  # was just ending
+    ],
+)
+def test_a_required_dependency_that_fails_is_a_failure(answers, told):
+    with pytest.raises(DependencyFailed, match=f"failed to start: container p-db-1 {told}"):
+        Answers(*answers).wait(condition=HEALTHY)
 
 
 def test_one_that_is_not_required_only_warns():
-    seen = Seen()
-    waited(Answers(inspected("exited", code=1)), seen, condition=COMPLETED, required=False)
-    assert seen.events[-1].phase is StepPhase.WARNING
+    events = Answers(inspected("exited", code=1)).wait(condition=COMPLETED, required=False)
+    assert events[-1].phase is StepPhase.WARNING
 
 
 def test_a_started_dependency_is_not_asked_about():
-    waited(Answers(), Seen(), condition="service_started")
+    assert Answers().wait(condition="service_started") == []
 
 
 def test_a_dependency_without_containers_is_missing():
     with pytest.raises(Conflict, match="web is missing dependency db"):
-        ConditionWaiter(Answers(), Seen()).dependencies(  # type: ignore[arg-type]
-            "web", {"db": DependsOn(condition=HEALTHY)}, {}
-        )
+        Answers().wait([], condition=HEALTHY)
 
 
 class Crashing(Answers):
     """Ends once more each time that it is asked for; its clock goes on by 15 s."""
 
-    def __init__(self, health):
-        self.health = health
-        self.restarts = 4
-        self.clock = 0.0
+    restarts, clock = 4, 0.0
 
     def inspect_container(self, _container):
         self.restarts += 1
         self.clock += 15
-        found = inspected("restarting", health=self.health, code=7)
+        found = inspected("restarting", health=self.answers[0], code=7)
         found["Config"]["Tty"] = True
         return {**found, "RestartCount": self.restarts}
 
@@ -152,13 +130,11 @@ class Crashing(Answers):
         ("unhealthy", r"p-db-1 is unhealthy: it exited \(7\) and restarts", ["Error"]),
     ],
 )
-def test_a_container_that_keeps_exiting_ends_the_waiting_with_its_last_lines(
-    monkeypatch, health, told, words
-):
-    seen, api = Seen(), Crashing(health)
+def test_one_that_keeps_exiting_ends_the_wait_with_its_last_lines(monkeypatch, health, told, words):
+    api = Crashing(health)
     monkeypatch.setattr("time.sleep", lambda _: None)
     monkeypatch.setattr("time.monotonic", lambda: api.clock)
     with pytest.raises(DependencyFailed, match=told) as failure:
-        waited(api, seen, condition=HEALTHY)
+        api.wait(condition=HEALTHY)
     assert failure.value.message.endswith("Its last lines:\n  no password\n  I give up")
-    assert [event.text for event in seen.events] == ["Waiting", *words]
+    assert [event.text for event in api.events] == ["Waiting", *words]

@@ -3,15 +3,11 @@
 import io
 
 from sampan.compose.apply.logs import LogPrinter, read_lines
-from sampan.wire.stdcopy import Stream, frame
+from sampan.wire.stdcopy import frame
 
 
 def test_lines_of_both_streams_are_put_together_apart():
-    data = (
-        frame(Stream.STDOUT, b"one\ntw")
-        + frame(Stream.STDERR, b"err")
-        + frame(Stream.STDOUT, b"o\n")
-    )
+    data = frame(1, b"one\ntw") + frame(2, b"err") + frame(1, b"o\n")
     chunks = [data[:5], data[5:]]
     assert list(read_lines(chunks, framed=True)) == ["one", "two", "err"]
 

@@ -1,6 +1,7 @@
 """Steps on threads: order, limit, and what a failure stops."""
 
-from threading import Event, Lock
+import time
+from threading import Barrier, Semaphore
 
 import pytest
 
@@ -8,7 +9,7 @@ from sampan.compose.apply.parallel import ParallelStep, gather, run_steps
 
 
 def test_a_step_begins_when_those_before_it_have_ended():
-    done: list[str] = []
+    done = []
     steps = [
         ParallelStep("c", lambda: done.append("c"), frozenset({"a", "b"})),
         ParallelStep("a", lambda: done.append("a")),
@@ -19,46 +20,28 @@ def test_a_step_begins_when_those_before_it_have_ended():
 
 
 def test_independent_steps_run_at_the_same_time():
-    first, second = Event(), Event()
-
-    def one() -> bool:
-        first.set()
-        return second.wait(60)
-
-    def two() -> bool:
-        second.set()
-        return first.wait(60)
-
-    assert gather([one, two]) == [True, True]
+    assert sorted(gather([Barrier(2, timeout=60).wait] * 2)) == [0, 1]
 
 
 def test_the_limit_holds():
-    lock, running, most = Lock(), 0, 0
+    places, both = Semaphore(2), Barrier(2, timeout=60)
 
-    def work() -> None:
-        nonlocal running, most
-        with lock:
-            running += 1
-            most = max(most, running)
-        Event().wait(0.01)
-        with lock:
-            running -= 1
+    def work():
+        assert places.acquire(blocking=False)
+        both.wait()
+        time.sleep(0.01)
+        places.release()
 
     run_steps([ParallelStep(str(number), work) for number in range(6)], 2)
-    assert most == 2
 
 
 def test_after_a_failure_nothing_new_begins():
-    done: list[str] = []
-
-    def fail() -> None:
-        raise ValueError("broken")
-
-    steps = [ParallelStep("a", fail), ParallelStep("b", lambda: done.append("b"), frozenset({"a"}))]
-    with pytest.raises(ValueError, match="broken"):
-        run_steps(steps)
+    done = []
+    later = ParallelStep("b", lambda: done.append("b"), frozenset({"a"}))
+    with pytest.raises(ZeroDivisionError):
+        run_steps([ParallelStep("a", lambda: 1 / 0), later])
     assert done == []
 
 
 def test_results_keep_the_order_of_the_calls():
-    assert gather([lambda number=number: number for number in range(5)]) == [0, 1, 2, 3, 4]  # type: ignore[misc]
+    assert gather([lambda number=number: number for number in range(5)]) == [0, 1, 2, 3, 4]

@@ -12,6 +12,7 @@ from sampan.errors import NotFound, Unsupported
 from sampan.lib.records import replace
 
 AROUND = CreateInputs(name="p-web-1", config_hash="h", image="sha256:1")
+NO_RESTART = {"Name": "", "MaximumRetryCount": 0}
 REST = """
 name: p
 networks: {back: }
@@ -73,18 +74,10 @@ def test_labels_are_those_of_docker_compose():
         ("network_mode: host", "NetworkMode", "host"),
         ("network_mode: host", "NetworkingConfig", {"EndpointsConfig": {}}),
         ("restart: on-failure:3", "RestartPolicy", {"Name": "on-failure", "MaximumRetryCount": 3}),
-        (
-            "restart: unless-stopped",
-            "RestartPolicy",
-            {"Name": "unless-stopped", "MaximumRetryCount": 0},
-        ),
-        ("", "RestartPolicy", {"Name": "", "MaximumRetryCount": 0}),
+        ("restart: unless-stopped", "RestartPolicy", NO_RESTART | {"Name": "unless-stopped"}),
+        ("", "RestartPolicy", NO_RESTART),
         ("ulimits: {nofile: 5}", "Ulimits", [{"Name": "nofile", "Soft": 5, "Hard": 5}]),
-        (
-            "ulimits: {nproc: {soft: 1, hard: 2}}",
-            "Ulimits",
-            [{"Name": "nproc", "Soft": 1, "Hard": 2}],
-        ),
+        ("ulimits: {as: {soft: 1, hard: 2}}", "Ulimits", [{"Name": "as", "Soft": 1, "Hard": 2}]),
     ],
 )
 def test_keys_become_members(keys, member, value):

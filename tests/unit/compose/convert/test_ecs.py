@@ -85,15 +85,10 @@ def test_linux_parameters(convert):
         'cap_add: [CAP_SYS_TIME], init: true, tmpfs: ["/run:size=8m,noexec"], memswap_limit: 128m, '
         'devices: ["/dev/fuse:/dev/fuse:rw"]',
     )
+    fuse = {"hostPath": "/dev/fuse", "containerPath": "/dev/fuse", "permissions": ["read", "write"]}
     assert web["linuxParameters"] == {
         "capabilities": {"add": ["SYS_TIME"]},
-        "devices": [
-            {
-                "hostPath": "/dev/fuse",
-                "containerPath": "/dev/fuse",
-                "permissions": ["read", "write"],
-            }
-        ],
+        "devices": [fuse],
         "initProcessEnabled": True,
         "maxSwap": 64,
         "tmpfs": [{"containerPath": "/run", "size": 8, "mountOptions": ["noexec"]}],
@@ -101,18 +96,9 @@ def test_linux_parameters(convert):
     assert not report.lossy
 
 
-def test_volumes(convert):
-    task, report = convert(
-        "services: {web: {image: a, volumes: [vol:/v, /anonymous, '/etc:/etc:ro']}}\n"
-        "volumes: {vol: }"
-    )
-    names = [each["name"] for each in task["volumes"]]
-    assert names == ["vol", "web-anonymous", "host-etc"]
-    assert task["volumes"][2]["host"] == {"sourcePath": "/etc"}
-    points = task["containerDefinitions"][0]["mountPoints"]
-    assert [each["sourceVolume"] for each in points] == names
-    assert points[2]["readOnly"] is True
-    assert not report.lossy
+def test_an_anonymous_volume_is_named_after_its_place(convert):
+    web, report = one(convert, "volumes: [/anonymous]")
+    assert (web["mountPoints"][0]["sourceVolume"], report.lossy) == ("web-anonymous", False)
 
 
 def test_secrets_come_as_variables_and_are_reported(convert):

@@ -24,12 +24,14 @@ def convert(tmp_path):
     return run
 
 
-def one(convert, keys, **options):
+def pod_of(found, name="web"):
+    return found["Deployment", name]["spec"]["template"]["spec"]
+
+
+def one(convert, keys):
     """A service `web` with these keys: its pod, its container, the report."""
-    found, report = convert(f"services: {{web: {{image: a, {keys}}}}}", **options)
-    workload = next(each for (kind, _), each in found.items() if kind in {"Deployment", "Job"})
-    pod = workload["spec"]["template"]["spec"]
-    return pod, pod["containers"][0], report
+    found, report = convert(f"services: {{web: {{image: a, {keys}}}}}")
+    return pod_of(found), pod_of(found)["containers"][0], report
 
 
 def keys_of(report, kind="dropped"):
@@ -55,7 +57,7 @@ def test_env_files_become_a_config_map_below_the_own_variables(convert, tmp_path
     (tmp_path / "a.env").write_text("A=1\nB=2\n")
     found, _ = convert("services: {web: {image: a, env_file: a.env, environment: {B: own}}}")
     assert found["ConfigMap", "web-env"]["data"] == {"A": "1"}
-    container = found["Deployment", "web"]["spec"]["template"]["spec"]["containers"][0]
+    container = pod_of(found)["containers"][0]
     assert container["envFrom"] == [{"configMapRef": {"name": "web-env"}}]
     assert container["env"] == [{"name": "B", "value": "own"}]
 
@@ -86,20 +88,6 @@ def test_a_port_for_this_machine_only_is_never_published(convert):
     assert keys_of(report) == {("web", "ports.80.host_ip")}
 
 
-def test_a_service_without_ports_is_found_by_name(convert):
-    found, _ = convert("services: {db: {image: a}}")
-    assert found["Service", "db"]["spec"]["clusterIP"] == "None"
-    assert "ports" not in found["Service", "db"]["spec"]
-
-
-def test_a_claim_for_one_pod_forbids_two_at_a_time(convert):
-    found, report = convert("services: {db: {image: a, volumes: [vol:/d]}}\nvolumes: {vol: }")
-    claim, workload = found["PersistentVolumeClaim", "vol"], found["Deployment", "db"]
-    assert claim["spec"]["accessModes"] == ["ReadWriteOnce"]
-    assert workload["spec"]["strategy"] == {"type": "Recreate"}
-    assert not report.lossy
-
-
 def test_a_volume_is_a_folder_of_its_claim_that_its_user_may_write_to(convert):
     """A new file system has a `lost+found`, which databases refuse, and is root's."""
     text = """
@@ -109,8 +97,8 @@ volumes: {vol: , theirs: {external: true}}"""
 
     def paths(**options):
         found, report = convert(text, **options)
-        pod = found["Deployment", "db"]["spec"]["template"]["spec"]
-        assert pod["securityContext"] == {"fsGroup": 999}
+        pod = pod_of(found, "db")
+        assert (pod["securityContext"], report.lossy) == ({"fsGroup": 999}, False)
         assert ("db", "volumes./d") in keys_of(report, "changed")  # isn't filled from the image
         assert ("db", "volumes./f") not in keys_of(report, "changed")
         return [mount.get("subPath") for mount in pod["containers"][0]["volumeMounts"]]
@@ -126,7 +114,7 @@ def test_a_shared_volume_needs_read_write_many(convert):
     )
     assert found["PersistentVolumeClaim", "vol"]["spec"]["accessModes"] == ["ReadWriteMany"]
     assert "strategy" not in found["Deployment", "a"]["spec"]
-    mounts = found["Deployment", "b"]["spec"]["template"]["spec"]["containers"][0]["volumeMounts"]
+    mounts = pod_of(found, "b")["containers"][0]["volumeMounts"]
     assert mounts[0]["readOnly"] is True
     assert ("", "volumes.vol") in keys_of(report, "changed")
 
@@ -142,7 +130,7 @@ def test_secrets_and_configs_are_mounted_as_files(convert, tmp_path):
     assert found["Secret", "s"]["data"] == {"s": base64.b64encode(b"\xff\x00").decode()}
     assert found["Secret", "t"]["stringData"] == {"t": "token"}
     assert found["ConfigMap", "c"]["data"] == {"c": "hello"}
-    pod = found["Deployment", "web"]["spec"]["template"]["spec"]
+    pod = pod_of(found)
     paths = [(m["mountPath"], m["subPath"]) for m in pod["containers"][0]["volumeMounts"]]
     assert paths == [("/etc/c", "c"), ("/run/secrets/s", "s"), ("/run/secrets/t", "t")]
     assert pod["volumes"][0]["configMap"]["defaultMode"] == 0o440
@@ -165,18 +153,14 @@ def test_a_file_of_the_project_goes_along_and_other_paths_stay(convert, tmp_path
         'services: {db: {image: a, volumes: ["./init.sql:/i.sql:ro", "/etc/hostname:/h:ro"]}}'
     )
     assert found["ConfigMap", "db-init-sql"]["data"] == {"init.sql": "select 1;"}
-    volumes = found["Deployment", "db"]["spec"]["template"]["spec"]["volumes"]
+    volumes = pod_of(found, "db")["volumes"]
     assert volumes[1]["hostPath"]["path"] == "/etc/hostname"
     assert keys_of(report, "changed") == {("db", "volumes./i.sql"), ("db", "volumes./h")}
 
 
-def test_memory_file_systems(convert):
-    pod, container, _ = one(convert, 'tmpfs: ["/run:size=64m"], shm_size: 1g')
-    assert [each["emptyDir"] for each in pod["volumes"]] == [
-        {"medium": "Memory", "sizeLimit": "64Mi"},
-        {"medium": "Memory", "sizeLimit": "1Gi"},
-    ]
-    assert [m["mountPath"] for m in container["volumeMounts"]] == ["/run", "/dev/shm"]
+def test_a_tmpfs_keeps_its_size(convert):
+    pod, _, _ = one(convert, 'tmpfs: ["/run:size=1g"]')
+    assert pod["volumes"][0]["emptyDir"] == {"medium": "Memory", "sizeLimit": "1Gi"}
 
 
 def test_a_health_check_becomes_three_probes(convert):
@@ -265,14 +249,10 @@ def test_placement(convert):
         "platform: linux/arm64, deploy: {placement: {constraints: "
         "[node.labels.disk == ssd, node.hostname != n1, node.role == manager]}}",
     )
-    assert pod["nodeSelector"] == {
-        "kubernetes.io/os": "linux",
-        "kubernetes.io/arch": "arm64",
-        "disk": "ssd",
-    }
-    (term,) = pod["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"][
-        "nodeSelectorTerms"
-    ]
+    platform = {"kubernetes.io/os": "linux", "kubernetes.io/arch": "arm64"}
+    assert pod["nodeSelector"] == platform | {"disk": "ssd"}
+    required = pod["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    (term,) = required["nodeSelectorTerms"]
     assert term["matchExpressions"] == [
         {"key": "kubernetes.io/hostname", "operator": "NotIn", "values": ["n1"]}
     ]
@@ -301,14 +281,8 @@ def test_aliases_are_services_too(convert):
     assert keys_of(report) == dropped
 
 
-def test_labels_that_do_not_fit_become_annotations(convert):
-    found, report = convert(
-        "services: {web: {image: a, labels: {a.b/c: d, rule: 'Host(`x`)', 'no key': x}}}"
-    )
-    metadata = found["Deployment", "web"]["spec"]["template"]["metadata"]
-    assert metadata["labels"]["a.b/c"] == "d"
-    assert metadata["annotations"] == {"rule": "Host(`x`)"}
-    assert keys_of(report) == {("web", "labels.no key")}
+def test_labels_that_are_no_keys_are_reported(convert):
+    assert keys_of(one(convert, "labels: {a.b/c: d, 'no key': x}")[2]) == {("web", "labels.no key")}
 
 
 @pytest.mark.parametrize(

@@ -1,3 +1,5 @@
+"""Env files, beyond what tests/compat/compose/corpus/12-dot-env has."""
+
 import pytest
 
 from sampan.compose.load import dotenv
@@ -16,11 +18,6 @@ def read(text, form=""):
     ("text", "expected"),
     [
         ("A=1", {"A": "1"}),
-        ("A=1 # c\nB=x#y\n", {"A": "1", "B": "x#y"}),
-        ("  A  =  spaced out  \n", {"A": "spaced out"}),
-        ("export A=1\n", {"A": "1"}),
-        ("A: yaml\n", {"A": "yaml"}),
-        ("A='$B # x'\n", {"A": "$B # x"}),
         ('B=1\nA="<$B>\\n\\t\\"q\\" \\$B \\0101"\n', {"B": "1", "A": '<1>\n\t"q" $B A'}),
         ("A=\"one\ntwo\"\nB='three\nfour'\n", {"A": "one\ntwo", "B": "three\nfour"}),
         ("A=\nB=''\n", {"A": "", "B": ""}),

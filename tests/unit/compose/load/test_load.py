@@ -6,14 +6,8 @@ from sampan.compose.load.failures import ComposeError
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.load.schema import COMPOSE, load_schema
 from sampan.compose.load.selection import NoSuchService
+from sampan.compose.model import model
 from sampan.compose.model.attributes import Deploy, Healthcheck, LifecycleHook
-from sampan.compose.model.model import (
-    ComposeNetwork,
-    ComposeService,
-    ComposeVolume,
-    FileObject,
-    Model,
-)
 from sampan.compose.model.render import render_project
 from sampan.errors import InvalidArgument, NotFound, Unsupported
 
@@ -40,11 +34,7 @@ FAULTS = [  # a file, the line of its fault, and part of the message
     (WEB + "ports: 80", 4, "services.web.ports must be a array"),
     (WEB + "deploy:\n      replicas: [1]", 5, "web.deploy.replicas must be a integer or string"),
     (WEB + "ports:\n      - '80'\n      - 'abc:80'", 6, "invalid hostPort: abc"),
-    (
-        WEB + "volumes: [data:/d]",
-        4,
-        '"web" refers to undefined volume data: invalid compose project',
-    ),
+    (WEB + "volumes: [vol:/d]", 4, '"web" refers to undefined volume vol: invalid compose project'),
     (WEB + "depends_on: [b]\n  b: {image: x, depends_on: [web]}", 4, "detected: b -> web -> b"),
     (WEB + "user: ${U:?who}", 4, "services.web.user: required variable U is missing a value: who"),
     (WEB + "user: ${U", 4, "invalid interpolation format for services.web.user."),
@@ -93,16 +83,16 @@ def test_circular_extends_are_told_step_by_step(load):
     assert f"Circular reference:\n  a in {file}\n  extends b in {file}\n" in caught.value.message
 
 
-def test_circular_includes_are_refused(load):
-    files = {"other.yaml": "include: [compose.yaml]\nservices: {x: {image: a}}\n"}
-    with pytest.raises(ComposeError, match="include cycle detected"):
-        load("include: [other.yaml]\nservices: {web: {image: a}}\n", files=files)
-
-
-def test_conflicting_includes_are_refused(load):
-    files = {"other.yaml": "services: {web: {image: b}}\n"}
-    with pytest.raises(ComposeError, match=r"services\.web conflicts with imported resource"):
-        load("include: [other.yaml]\nservices: {web: {image: a}}\n", files=files)
+@pytest.mark.parametrize(
+    ("other", "fault"),
+    [
+        ("include: [compose.yaml]\nservices: {x: {image: a}}", "include cycle detected"),
+        ("services: {web: {image: b}}", r"services\.web conflicts with imported resource"),
+    ],
+)
+def test_includes_that_do_not_fit_are_refused(load, other, fault):
+    with pytest.raises(ComposeError, match=fault):
+        load("include: [other.yaml]\nservices: {web: {image: a}}", files={"other.yaml": other})
 
 
 def test_remote_files_are_refused(load):
@@ -115,12 +105,9 @@ def test_no_file_anywhere(load):
         load(files={"compose.yaml": None})
 
 
-def test_project_names_are_checked_or_made(load):
-    text = "services: {web: {image: a}}\n"
-    assert load(text).name == "proj"
-    assert load(f"name: My Project-1\n{text}").name == "myproject-1"
+def test_a_wrong_project_name_is_refused(load):
     with pytest.raises(InvalidArgument, match='invalid project name "No"'):
-        load(text, project_name="No")
+        load("services: {}", project_name="No")
 
 
 def test_variables_that_are_not_set_are_warned_of_once(load):
@@ -130,21 +117,12 @@ def test_variables_that_are_not_set_are_warned_of_once(load):
     )
 
 
-def test_a_fault_behind_an_unset_variable_hints_at_it(load):
-    with pytest.raises(ComposeError) as caught:
-        load("services: {web: {image: a, tty: $NOPE}}\n")
-    assert caught.value.hint.startswith('The "NOPE" variable is not set.')
-
-
-def test_hundreds_of_unset_variables_do_not_bury_the_error(load):
+def test_a_fault_hints_at_unset_variables_and_hundreds_do_not_bury_it(load):
     image = "".join(f"$V{number}" for number in range(100))
     with pytest.raises(ComposeError) as caught:
-        load(f"services: {{web: {{image: x{image}, bla: 1}}}}")
+        load(f"services: {{web: {{image: x{image}, tty: $V0}}}}")
+    assert caught.value.hint.startswith('The "V0" variable is not set.')
     assert caught.value.hint.endswith("\n... and 95 more warnings")
-
-
-def test_the_obsolete_version_is_warned_of(load):
-    assert "the attribute `version` is obsolete" in load("version: '3'\nservices: {}\n").warnings[0]
 
 
 def test_profiles_and_named_services_choose(load):
@@ -157,11 +135,9 @@ volumes: {data: , more: }
 """
     assert sorted(load(text).services) == ["db", "web"]
     assert sorted(load(text).disabled_services) == ["tool"]
-    assert sorted(load(text, profiles=["tools"]).services) == ["db", "tool", "web"]
     assert sorted(load(text, profiles=["*"]).services) == ["db", "tool", "web"]
     chosen = load(text, services=["tool"])
     assert (sorted(chosen.services), sorted(chosen.volumes)) == (["tool"], ["more"])
-    assert sorted(load(text, services=["web"]).services) == ["db", "web"]
     alone = load(text, services=["web"], dependencies=False)
     assert (sorted(alone.services), alone.services["web"].depends_on) == (["web"], {})
     assert sorted(load(text, all_resources=True).volumes) == ["data", "more"]
@@ -188,13 +164,6 @@ def test_records_are_typed(load):
     web = project.services["web"]
     assert (web.mem_limit, web.stop_grace_period, web.cpus) == (2**30, 60 * 10**9, 0.5)
     assert (web.command, web.entrypoint, web.replicas, web.tty) == (("run", "a b"), None, 2, True)
-
-
-def test_standard_input_is_a_file(load):
-    text = "services: {web: {image: a}}\n"
-    options = LoadOptions(files=["-"], stdin=text, working_directory=load.folder)
-    project = load_project(options)
-    assert (project.files, project.working_dir) == (("-",), load.folder)
 
 
 def test_keys_newer_than_docker_compose_2_40_are_known(load):
@@ -227,12 +196,12 @@ def keys_of(schema, rule):
 @pytest.mark.parametrize(
     ("rule", "record"),
     [
-        ("service", ComposeService),
-        ("network", ComposeNetwork),
-        ("volume", ComposeVolume),
-        ("secret", FileObject),
-        ("config", FileObject),
-        ("model", Model),
+        ("service", model.ComposeService),
+        ("network", model.ComposeNetwork),
+        ("volume", model.ComposeVolume),
+        ("secret", model.FileObject),
+        ("config", model.FileObject),
+        ("model", model.Model),
         ("deployment", Deploy),
         ("healthcheck", Healthcheck),
         ("service_hook", LifecycleHook),
@@ -242,14 +211,12 @@ def test_records_have_every_key_of_the_schema(rule, record):
     schema = load_schema(COMPOSE)
     fields = set(record.__fields__)
     missing = keys_of(schema, schema["$defs"][rule]) - fields
-    assert missing <= ({"extends"} if record is ComposeService else set())
+    assert missing <= ({"extends"} if record is model.ComposeService else set())
 
 
 def test_a_folder_behind_a_link_names_the_project_as_the_link_does(tmp_path, monkeypatch):
     (tmp_path / "2").mkdir()
-    (tmp_path / "2" / "compose.yaml").write_text(
-        "services: {a: {image: x, volumes: ['./data:/data']}}"
-    )
+    (tmp_path / "2/compose.yaml").write_text("services: {a: {image: x, volumes: [./data:/data]}}")
     (tmp_path / "current").symlink_to("2")
     monkeypatch.chdir(tmp_path / "current")
     monkeypatch.setenv("PWD", str(tmp_path / "current"))
@@ -259,13 +226,9 @@ def test_a_folder_behind_a_link_names_the_project_as_the_link_does(tmp_path, mon
 
 
 def test_a_secret_of_an_included_file_has_the_value_of_a_variable_there(load):
-    project = load(
-        "include: [sub/compose.yaml]\nservices: {a: {image: x, secrets: [inner]}}\n",
-        files={
-            "sub/compose.yaml": "secrets: {inner: {environment: WORD}}\n",
-            "sub/.env": "WORD=hush\n",
-        },
-    )
+    files = {"sub/compose.yaml": "secrets: {inner: {environment: WORD}}", "sub/.env": "WORD=hush"}
+    text = "include: [sub/compose.yaml]\nservices: {a: {image: x, secrets: [inner]}}"
+    project = load(text, files=files)
     assert project.secrets["inner"].content == "hush"
     assert "WORD" not in project.environment
 

@@ -1,7 +1,13 @@
+"""Rules of merging that tests/compat/compose/corpus (29 and 57) doesn't show."""
+
 import pytest
 
 from sampan.compose.load.failures import BadKey
 from sampan.compose.load.merge import drop_redefined, merge
+
+OTHER_LOG = {"driver": "b", "options": {"y": 2}}
+PORT = {"target": 80, "published": "80"}
+HOST_PORT, UDP_PORT = PORT | {"mode": "host"}, PORT | {"protocol": "udp"}
 
 
 def merged(base, over):
@@ -10,54 +16,18 @@ def merged(base, over):
 
 
 @pytest.mark.parametrize(
-    ("base", "over", "expected"),
+    ("key", "base", "over", "expected"),
     [
-        ({"image": "a"}, {"image": "b"}, {"image": "b"}),
-        ({"command": ["a"]}, {"command": "b"}, {"command": "b"}),
-        ({"cap_add": ["A"]}, {"cap_add": ["B", "A"]}, {"cap_add": ["A", "B"]}),
-        ({"environment": {"A": 1}}, {"environment": ["A=2", "B"]}, {"environment": ["A=2", "B"]}),
-        ({"dns": "1"}, {"dns": ["2"]}, {"dns": ["1", "2"]}),
-        ({"volumes": ["xx:/d", "/e"]}, {"volumes": ["yy:/d"]}, {"volumes": ["yy:/d", "/e"]}),
-        ({"build": "."}, {"build": {"target": "t"}}, {"build": {"context": ".", "target": "t"}}),
-        ({"networks": ["a"]}, {"networks": {"b": {}}}, {"networks": {"a": None, "b": {}}}),
-        (
-            {"logging": {"driver": "a", "options": {"x": 1}}},
-            {"logging": {"driver": "b", "options": {"y": 2}}},
-            {"logging": {"driver": "b", "options": {"y": 2}}},
-        ),
-        (
-            {"logging": {"driver": "a", "options": {"x": 1}}},
-            {"logging": {"options": {"y": 2}}},
-            {"logging": {"driver": "a", "options": {"x": 1, "y": 2}}},
-        ),
-        (
-            {"depends_on": ["a"]},
-            {"depends_on": {"a": {"condition": "service_healthy"}}},
-            {"depends_on": {"a": {"condition": "service_healthy", "required": True}}},
-        ),
-        ({"extra_hosts": ["a:1"]}, {"extra_hosts": {"a": "1"}}, {"extra_hosts": ["a:1", "a=1"]}),
-        ({"ports": ["80:80"]}, {"ports": ["80:80", "81:81"]}, {"ports": ["80:80", "81:81"]}),
-        ({"tty": True}, {"tty": None}, {"tty": True}),
-        ({"ulimits": {"a": {"soft": 1, "hard": 1}}}, {"ulimits": {"a": 2}}, {"ulimits": {"a": 2}}),
+        ("environment", {"A": 1}, ["A=2", "B"], ["A=2", "B"]),
+        ("networks", ["a"], {"b": {}}, {"a": None, "b": {}}),
+        ("logging", {"driver": "a", "options": {"x": 1}}, OTHER_LOG, OTHER_LOG),
+        ("extra_hosts", ["a:1"], {"a": "1"}, ["a:1", "a=1"]),
+        ("tty", True, None, True),
+        ("ports", [PORT], [HOST_PORT, UDP_PORT], [HOST_PORT, UDP_PORT]),
     ],
 )
-def test_each_key_merges_by_its_rule(base, over, expected):
-    assert merged(base, over) == expected
-
-
-def test_long_ports_are_one_by_address_and_target():
-    first = {"target": 80, "published": "80"}
-    second = {"target": 80, "published": "80", "mode": "host"}
-    third = {"target": 80, "published": "80", "protocol": "udp"}
-    assert merged({"ports": [first]}, {"ports": [second, third]})["ports"] == [second, third]
-
-
-def test_address_pools_merge_by_subnet():
-    base = {"networks": {"n": {"ipam": {"config": [{"subnet": "a", "gateway": "g"}]}}}}
-    over = {"networks": {"n": {"ipam": {"config": [{"subnet": "a", "ip_range": "r"}]}}}}
-    assert merge(base, over)["networks"]["n"]["ipam"]["config"] == [
-        {"subnet": "a", "gateway": "g", "ip_range": "r"}
-    ]
+def test_each_key_merges_by_its_rule(key, base, over, expected):
+    assert merged({key: base}, {key: over}) == {key: expected}
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,8 @@
 """Our walk of the schema against the jsonschema package's verdict."""
 
 import copy
+from functools import reduce
+from operator import getitem
 
 import jsonschema
 import pytest
@@ -30,23 +32,13 @@ GOOD = {
     "networks": {"n": {"ipam": {"config": [{"subnet": "10.0.0.0/8"}]}}, "m": None},
     "volumes": {"v": {"external": True}},
 }
-VALUES = st.one_of(
-    st.none(),
-    st.booleans(),
-    st.integers(-2, 5),
-    st.text("ab:/", max_size=3),
-    st.just(1.5),
-    st.just([]),
-    st.just({}),
-    st.just(["a", "a"]),
-    st.just([1, {"a": 2}]),
-    st.just({"a": None}),
-)
+SHAPES = st.sampled_from([None, 1.5, [], {}, ["a", "a"], [1, {"a": 2}], {"a": None}])
+VALUES = st.booleans() | st.integers(-2, 5) | st.text("ab:/", max_size=3) | SHAPES
 
 
-def verdict(tree):
+def verdict(tree, schema=COMPOSE):
     try:
-        check(tree)
+        check(tree, schema)
     except BadKey:
         return False
     return True
@@ -56,9 +48,7 @@ def verdict(tree):
 @given(st.sampled_from([path for path in places(GOOD) if path]), VALUES, st.booleans())
 def test_verdicts_are_those_of_a_full_validator(path, value, add):
     tree = copy.deepcopy(GOOD)
-    place = tree
-    for key in path[:-1]:
-        place = place[key]
+    place = reduce(getitem, path[:-1], tree)
     if add and isinstance(place, dict):
         place["added"] = value
     else:
@@ -84,9 +74,4 @@ def test_the_most_specific_fault_is_told():
     ],
 )
 def test_stacks_have_a_schema_of_their_own(service, good):
-    tree = {"version": "3.13", "services": {"web": service}}
-    if good:
-        check(tree, STACK)
-    else:
-        with pytest.raises(BadKey):
-            check(tree, STACK)
+    assert verdict({"version": "3.13", "services": {"web": service}}, STACK) is good

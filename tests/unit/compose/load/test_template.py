@@ -1,3 +1,5 @@
+"""The forms of a variable that tests/compat/compose/corpus/11-interpolation doesn't have."""
+
 import pytest
 
 from sampan.compose.load.template import (
@@ -8,29 +10,17 @@ from sampan.compose.load.template import (
 )
 
 VALUES = {"SET": "value", "EMPTY": "", "A1": "x"}
+DEEP = "${A:-" * 60 + "}" * 60
 
 
 @pytest.mark.parametrize(
     ("text", "result"),
     [
-        ("$SET", "value"),
-        ("${SET}", "value"),
-        ("a$SET.b", "avalue.b"),
-        ("$UNSET|${UNSET}", "|"),
         ("$$SET $$", "$SET $"),
-        ("${UNSET:-d}", "d"),
-        ("${EMPTY:-d}", "d"),
-        ("${EMPTY-d}", ""),
-        ("${UNSET-d}", "d"),
         ("${SET:-d}", "value"),
-        ("${SET:+r}", "r"),
-        ("${EMPTY:+r}", ""),
-        ("${EMPTY+r}", "r"),
         ("${UNSET+r}", ""),
-        ("${SET:?why}", "value"),
         ("${EMPTY?why}", ""),
         ("${UNSET:-${EMPTY:-${SET}}}", "value"),
-        ("${UNSET:-a:-b}", "a:-b"),
         ("${UNSET:-}", ""),
         ("${UNSET:-{}}", "{}"),
         ("cost 5$ or $5", "cost 5$ or $5"),
@@ -48,8 +38,8 @@ def test_unset_names_without_default_are_reported():
     assert names == ["A", "B", "E"]
 
 
-@pytest.mark.parametrize("text", ["${", "${}", "${A", "${A:}", "${A!b}", "${1}", "x${A b}"])
-def test_unfinished_references_are_refused(text):
+@pytest.mark.parametrize("text", ["${", "${}", "${A", "${A:}", "${A!b}", "${1}", "x${A b}", DEEP])
+def test_unfinished_and_bottomless_references_are_refused(text):
     with pytest.raises(BadInterpolation):
         substitute(text, VALUES.get)
 
@@ -69,12 +59,6 @@ def test_required_variables_say_why(text, message):
 
 
 def test_references_reach_into_defaults():
-    found = [(each.name, each.operator) for each in list_references("$A ${B:-${C:?x}} $$D ${E")]
-    assert found == []
+    assert not list(list_references("$A ${B:-${C:?x}} $$D ${E"))
     found = [(each.name, each.operator) for each in list_references("$A ${B:-${C:?x}} $$D")]
     assert found == [("A", ""), ("B", ":-"), ("C", ":?")]
-
-
-def test_depth_is_bounded():
-    with pytest.raises(BadInterpolation):
-        substitute("${A:-" * 60 + "}" * 60, VALUES.get)

@@ -2,21 +2,14 @@
 
 from sampan.compose.model.labels import SERVICE
 from sampan.compose.plan.down import DownOptions, Present, list_removable_images, plan_down
-from sampan.compose.plan.observe import ObservedContainer
 from sampan.lib.records import replace
 
-from .test_plan import project_of, service_of
+from .test_plan import container_of, project_of, service_of
 
 DEBUG = service_of("debug", profiles=("dev",))
 PROJECT = project_of(service_of("web", image=""), disabled_services={"debug": DEBUG})
-
-
-PRESENT = Present(
-    containers=tuple(
-        ObservedContainer(id=name, name=f"p-{name}-1", service=name)
-        for name in ("web", "debug", "gone")
-    )
-)
+NAMES = ("web", "debug", "gone")
+PRESENT = Present(containers=tuple(container_of(service_of(name), id=name) for name in NAMES))
 
 
 def removed(known, **options):
@@ -24,17 +17,11 @@ def removed(known, **options):
     return [action.container.id for action in plan.actions if action.container]
 
 
-def test_services_whose_profile_is_off_stay():
+def test_orphans_and_services_whose_profile_is_off_stay_unless_they_are_named():
     assert removed(PROJECT) == ["web"]
     assert removed(PROJECT, remove_orphans=True) == ["web", "gone"]
-
-
-def test_a_service_that_is_named_goes_whatever_its_profile():
     assert removed(PROJECT, services=frozenset({"debug"})) == ["debug"]
-
-
-def test_without_files_everything_goes():
-    assert removed(None) == ["web", "debug", "gone"]
+    assert removed(None) == ["web", "debug", "gone"]  # without files
 
 
 def test_the_last_services_that_are_named_take_the_network_along():

@@ -6,7 +6,6 @@ from sampan.compose.model.attributes import BuildSection, VolumeMount
 from sampan.compose.plan.images import ImageChoice, plan_images
 from sampan.compose.plan.observe import ObservedImage
 from sampan.errors import InvalidArgument
-from sampan.lib.records import replace
 
 from .test_plan import project_of, service_of
 
@@ -20,18 +19,15 @@ def planned(images, choice, **changes):
     return plan_images(project_of(service_of("web", **changes)), images, choice)
 
 
-def test_what_is_here_is_not_fetched():
+def test_what_is_here_or_never_pulled_is_not_fetched():
     assert planned(HERE, ImageChoice()) == []
+    for policy in ("never", "build"):
+        assert planned({}, ImageChoice(), pull_policy=policy) == []
 
 
 def test_what_is_missing_is_pulled_once_for_all_services():
     project = project_of(service_of("one"), service_of("two"))
     assert [a.id for a in plan_images(project, {}, ImageChoice())] == ["pull image busybox"]
-
-
-@pytest.mark.parametrize("policy", ["never", "build"])
-def test_policies_that_never_pull(policy):
-    assert planned({}, ImageChoice(), pull_policy=policy) == []
 
 
 def test_always_pulls_and_the_flag_wins_over_the_policy():
@@ -54,23 +50,14 @@ def test_unknown_policies_are_refused():
         planned(HERE, ImageChoice(), pull_policy="sometimes")
 
 
-def test_image_and_build_pulls_first_and_builds_when_that_fails():
-    pull, build = planned({}, ImageChoice(), build=BUILD)
-    assert (pull.optional, build.optional) == (True, True)
-    assert build.id == "build image busybox"
-
-
 def test_build_alone_gets_the_name_of_project_and_service():
     (build,) = planned({}, ImageChoice(), build=BUILD, image="")
     assert (build.id, build.optional) == ("build image p-web", False)
 
 
-def test_build_on_demand_and_not_at_all():
-    (build,) = planned(HERE, ImageChoice(build=True), build=BUILD)
-    assert build.id == "build image busybox"
+def test_only_what_has_a_build_is_built_on_demand():
+    assert [one.key for one in planned(HERE, ImageChoice(build=True), build=BUILD)] == ["web"]
     assert planned(HERE, ImageChoice(build=True)) == []
-    (pull,) = planned({}, ImageChoice(no_build=True), build=BUILD)
-    assert pull == replace(pull, optional=False)
 
 
 @pytest.mark.parametrize("names", [("celery", "web"), ("web", "celery")])
@@ -79,6 +66,7 @@ def test_what_one_service_builds_isnt_missing_for_another(names):
     project = project_of(*(known[name] for name in names))
     pull, build = plan_images(project, {}, ImageChoice())
     assert (pull.id, pull.optional, build.key) == ("pull image busybox", True, "web")
+    assert (build.id, build.optional) == ("build image busybox", True)  # when the pull fails
     (build,) = plan_images(project, {}, ImageChoice(build=True))
     assert build.id == "build image busybox"
     (pull,) = plan_images(project, {}, ImageChoice(no_build=True))

@@ -33,9 +33,8 @@ def project_of(*services, **changes):
 
 
 def service_of(name, **changes):
-    return ComposeService(
-        name=name, **{"image": "busybox", "networks": {"default": None}} | changes
-    )
+    usual = {"image": "busybox", "networks": {"default": None}}
+    return ComposeService(name=name, **usual | changes)
 
 
 def container_of(service, number=1, **changes):
@@ -81,12 +80,9 @@ WEB = service_of("web")
 def test_everything_is_created_before_anything_starts():
     web = service_of("web", depends_on={"db": DependsOn(condition="service_started")})
     plan = up(project_of(web, service_of("db")), ObservedProject())
-    assert (
-        steps(plan)
-        == "create p_default, create p-db-1, create p-web-1, start p-db-1, start p-web-1"
-    )
-    start = plan.actions[-1]
-    assert {"create container p-db-1", "start container p-db-1"} <= start.after
+    creations = "create p_default, create p-db-1, create p-web-1"
+    assert steps(plan) == f"{creations}, start p-db-1, start p-web-1"
+    assert {"create container p-db-1", "start container p-db-1"} <= plan.actions[-1].after
 
 
 def test_starts_wait_for_what_may_hold_their_ports():
@@ -103,39 +99,35 @@ def test_starts_wait_for_what_may_hold_their_ports():
         assert all(awaited in start.after for start in starts)
 
 
-def test_nothing_to_do_is_told_and_no_change():
-    plan = up(project_of(WEB), observed_of(container_of(WEB)))
-    assert steps(plan) == "keep p-web-1"
-    assert plan.changes == ()
-
-
-def test_a_stopped_container_is_started_as_it_is():
-    plan = up(project_of(WEB), observed_of(container_of(WEB, state="exited")))
-    assert steps(plan) == "keep p-web-1, start p-web-1"
-    assert reason(plan, ActionKind.START) == "it is exited"
-
-
 @pytest.mark.parametrize(
-    ("change", "told"),
+    ("change", "options", "kinds", "told"),
     [
-        ({"config_hash": "other"}, "its configuration changed"),
-        ({"image_label": "sha256:0"}, "its image changed"),
-        ({"networks": frozenset({"elsewhere"})}, "it isn't on network default"),
+        ({}, {}, "keep", ""),
+        ({"state": "exited"}, {}, "keep start", "it is exited"),
+        ({"config_hash": "other"}, {}, "recreate start", "its configuration changed"),
+        ({"image_label": "sha256:0"}, {}, "recreate start", "its image changed"),
+        ({"networks": frozenset({"x"})}, {}, "recreate start", "it isn't on network default"),
+        ({"config_hash": "other"}, {"recreate": Recreate.NEVER}, "keep", ""),
+        ({}, {"recreate": Recreate.FORCE}, "recreate start", "recreation is forced"),
+        ({"name": "0123456789ab_p-web-1"}, {}, "rename keep", None),  # a replacement broken off
     ],
 )
-def test_a_difference_recreates(change, told):
-    plan = up(project_of(WEB), observed_of(container_of(WEB, **change)))
-    assert steps(plan) == "recreate p-web-1, start p-web-1"
-    assert reason(plan, ActionKind.RECREATE) == told
+def test_what_happens_to_a_container_and_why(change, options, kinds, told):
+    plan = up(project_of(WEB), observed_of(container_of(WEB, **change)), **options)
+    assert steps(plan) == ", ".join(f"{kind} p-web-1" for kind in kinds.split())
+    assert told in {plan.changes[0].reason if plan.changes else "", None}
 
 
-def test_a_volume_that_is_not_mounted_recreates():
+def test_a_missing_mount_recreates_and_a_changed_volume_is_replaced_on_demand_only():
     mount = VolumeMount(type="volume", source="v", target="/v")
     web = service_of("web", volumes=(mount,))
     project = project_of(web, volumes={"v": ComposeVolume(name="p_v")})
-    volumes = {"p_v": ObservedVolume(name="p_v", labels={PROJECT: "p"})}
+    volumes = {"p_v": ObservedVolume(name="p_v", labels={PROJECT: "p", CONFIG_HASH: "old"})}
     plan = up(project, observed_of(container_of(web), volumes=volumes))
     assert reason(plan, ActionKind.RECREATE) == "volume v isn't mounted"
+    found = observed_of(container_of(web, volumes=frozenset({"p_v"})), volumes=volumes)
+    assert up(project, found).changes == ()
+    assert "recreate p_v" in steps(up(project, found, recreate_volumes=True))
 
 
 def test_a_container_is_replaced_when_an_image_that_it_mounts_was_built_anew():
@@ -149,15 +141,6 @@ def test_a_container_is_replaced_when_an_image_that_it_mounts_was_built_anew():
     assert reason(plan("sha256:0"), ActionKind.RECREATE) == "image site, which it mounts, changed"
     assert steps(plan(OTHER)) == "keep p-web-1"
     assert steps(plan("site")) == "keep p-web-1"  # its client didn't say which build
-
-
-def test_no_recreate_keeps_what_differs_and_force_replaces_what_does_not():
-    other = observed_of(container_of(WEB, config_hash="other"))
-    never = up(project_of(WEB), other, recreate=Recreate.NEVER)
-    assert steps(never) == "keep p-web-1"
-    same = observed_of(container_of(WEB))
-    forced = up(project_of(WEB), same, recreate=Recreate.FORCE)
-    assert reason(forced, ActionKind.RECREATE) == "recreation is forced"
 
 
 def test_force_spares_dependencies_of_the_services_named():
@@ -186,9 +169,7 @@ def test_scaling_up_goes_on_after_the_highest_number():
 
 def test_a_container_name_allows_one_container():
     web = service_of("web", scale=2, container_name="only")
-    with pytest.raises(
-        InvalidArgument, match='"web" service is using the custom container name "only"'
-    ):
+    with pytest.raises(InvalidArgument, match=r'"web" service .* custom container name "only"'):
         up(project_of(web), observed_of())
 
 
@@ -216,16 +197,6 @@ def test_restart_true_stops_before_and_starts_after_the_replacement():
     assert "stop container p-web-1" in plan.actions[1].after
 
 
-def test_orphans_are_told_of_or_removed():
-    web, gone = service_of("web"), service_of("gone")
-    found = observed_of(container_of(web), container_of(gone))
-    left = up(project_of(web), found)
-    assert [container.name for container in left.orphans] == ["p-gone-1"]
-    removed = up(project_of(web), found, remove_orphans=True)
-    assert "remove p-gone-1" in steps(removed)
-    assert removed.orphans == ()
-
-
 def test_a_service_of_another_profile_is_no_orphan():
     web, hidden = service_of("web"), service_of("hidden")
     project = project_of(web, disabled_services={"hidden": hidden})
@@ -241,26 +212,10 @@ def test_containers_stop_while_their_network_is_replaced():
     beside = replace(beside, config_hash=hash_resolved_service(shared))
     project = project_of(WEB, side, networks={"default": replace(DEFAULT, internal=True)})
     plan = up(project, observed_of(known, beside))
-    assert (
-        steps(plan)
-        == "stop p-web-1, stop p-side-1, recreate p_default, start p-web-1, start p-side-1"
-    )
+    stops = "stop p-web-1, stop p-side-1"
+    assert steps(plan) == f"{stops}, recreate p_default, start p-web-1, start p-side-1"
     assert plan.actions[2].after == {"stop container p-web-1", "stop container p-side-1"}
     assert plan.actions[2].id in plan.actions[3].after
-
-
-def test_a_changed_volume_is_replaced_on_demand_only():
-    mount = VolumeMount(type="volume", source="v", target="/v")
-    web = service_of("web", volumes=(mount,))
-    project = project_of(web, volumes={"v": ComposeVolume(name="p_v")})
-    labels = {PROJECT: "p", CONFIG_HASH: "old"}
-    found = observed_of(
-        container_of(web, volumes=frozenset({"p_v"})),
-        volumes={"p_v": ObservedVolume(name="p_v", labels=labels)},
-    )
-    assert up(project, found).changes == ()
-    plan = up(project, found, recreate_volumes=True)
-    assert "recreate p_v" in steps(plan)
 
 
 def test_foreign_networks_are_used_with_a_warning_and_wrong_ones_refused():
@@ -277,12 +232,6 @@ def test_external_networks_must_exist():
     project = project_of(service_of("web"), networks={"default": network})
     with pytest.raises(NotFound, match="network ext declared as external, but could not be"):
         up(project, ObservedProject())
-
-
-def test_a_replacement_broken_off_is_renamed():
-    found = observed_of(container_of(WEB, name="0123456789ab_p-web-1"))
-    plan = up(project_of(WEB), found)
-    assert "rename p-web-1" in steps(plan)
 
 
 def test_services_that_wait_for_each_other_are_refused():
@@ -348,10 +297,7 @@ def test_what_a_project_has_is_made_though_no_service_uses_it():
         networks={"lone": ComposeNetwork(name="p_lone")}, volumes={"v": ComposeVolume(name="v")}
     )
     plan = up(project, ObservedProject())
-    assert [(action.subject, action.name) for action in plan.actions] == [
-        (Subject.NETWORK, "p_lone"),
-        (Subject.VOLUME, "v"),
-    ]
+    assert [action.id for action in plan.actions] == ["create network p_lone", "create volume v"]
 
 
 ROLLING = PlanOptions(rolling=True)

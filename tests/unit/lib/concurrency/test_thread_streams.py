@@ -1,18 +1,11 @@
 import asyncio
 import gc
 import threading
-from collections.abc import AsyncIterator
 
 import pytest
 
 from sampan.errors import Cancelled
-from sampan.lib.concurrency.thread_streams import (
-    CHUNK_BYTES,
-    BlockingSink,
-    BlockingSource,
-    stream_from_thread,
-    stream_to_thread,
-)
+from sampan.lib.concurrency.thread_streams import CHUNK_BYTES, stream_from_thread, stream_to_thread
 
 
 async def _pieces(*pieces):
@@ -21,7 +14,7 @@ async def _pieces(*pieces):
 
 
 async def test_produced_gives_all_bytes_in_order():
-    def write(out: BlockingSink) -> None:
+    def write(out):
         for number in range(5000):
             out.write(str(number).encode() * 100)
 
@@ -30,7 +23,7 @@ async def test_produced_gives_all_bytes_in_order():
 
 
 async def test_produced_raises_the_writers_failure_after_its_bytes():
-    def write(out: BlockingSink) -> None:
+    def write(out):
         out.write(b"x" * 300_000)
         raise ValueError("broken")
 
@@ -44,7 +37,7 @@ async def test_produced_raises_the_writers_failure_after_its_bytes():
 async def test_a_reader_that_leaves_ends_the_writer():
     ended = []
 
-    def write(out: BlockingSink) -> None:
+    def write(out):
         try:
             while True:
                 out.write(b"x" * 100_000)
@@ -59,11 +52,11 @@ async def test_a_reader_that_leaves_ends_the_writer():
 
 
 def test_the_failure_of_a_writer_whose_reader_has_left_is_not_logged(caplog):
-    def write(out: BlockingSink) -> None:
+    def write(out):
         out.write(bytes(CHUNK_BYTES))
         raise BrokenPipeError
 
-    async def main() -> None:
+    async def main():
         stream = stream_from_thread(write)
         await anext(stream)
         while len(asyncio.all_tasks()) > 1:  # noqa: ASYNC110 - the writer's task is private
@@ -76,7 +69,7 @@ def test_the_failure_of_a_writer_whose_reader_has_left_is_not_logged(caplog):
 
 
 def read_to_end(source):
-    return b"".join(iter(lambda: source.read(1000), b""))
+    return b"".join(iter(lambda: source.read(30_000), b""))
 
 
 @pytest.mark.parametrize(("size", "count"), [(70_000, 40), (1 << 20, 12)])
@@ -113,14 +106,14 @@ async def test_a_broken_source_fails_the_reader_and_wins_over_its_failure(own_fa
 async def test_cancelling_consumed_ends_the_reading_thread():
     ended = []
 
-    def read(source: BlockingSource) -> None:
+    def read(source):
         try:
             read_to_end(source)
         except Cancelled:
             ended.append(True)
             raise
 
-    async def stalled() -> AsyncIterator[bytes]:
+    async def stalled():
         yield b"x"
         await asyncio.sleep(60)
 
@@ -133,17 +126,13 @@ async def test_cancelling_consumed_ends_the_reading_thread():
 
 
 async def test_no_stream_waits_for_the_end_of_others():
-    count = 40
-    all_have_begun = threading.Barrier(count)
+    all_have_begun = threading.Barrier(40)
 
-    def write(_: BlockingSink) -> None:
+    def meet(_):
         all_have_begun.wait()
 
-    def read(_: BlockingSource) -> None:
-        all_have_begun.wait()
-
-    writers = [anext(stream_from_thread(write), b"") for _ in range(count // 2)]
-    readers = [stream_to_thread(_pieces(), read) for _ in range(count // 2)]
+    writers = [anext(stream_from_thread(meet), b"") for _ in range(20)]
+    readers = [stream_to_thread(_pieces(), meet) for _ in range(20)]
     assert await asyncio.gather(*writers, *readers) == [b""] * 20 + [None] * 20
 
 

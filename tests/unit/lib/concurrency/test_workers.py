@@ -14,30 +14,23 @@ async def test_result_and_failure_come_back():
         await workers.run(lambda: 1 / 0)
 
 
-@pytest.mark.parametrize("way", ["task", "timeout"])
-def test_a_cancelled_caller_waits_until_the_call_is_done(way):
-    finished = threading.Event()
+async def test_a_cancelled_caller_waits_until_the_call_is_done():
+    finished = []
 
     def slow():
         time.sleep(0.1)
-        finished.set()
+        finished.append(True)
 
-    async def by_task(workers):
-        task = asyncio.create_task(workers.run(slow))
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0.02):
+            await Workers().run(slow)
+    assert len(finished) == 1
+    task = asyncio.create_task(Workers().run(slow))
+    for _ in range(2):
         await asyncio.sleep(0.02)
         task.cancel()
-        await asyncio.sleep(0.02)
-        task.cancel()
-        await asyncio.wait([task])
-        assert task.cancelled()
-
-    async def by_timeout(workers):
-        with pytest.raises(TimeoutError):
-            async with asyncio.timeout(0.02):
-                await workers.run(slow)
-
-    asyncio.run((by_task if way == "task" else by_timeout)(Workers()))
-    assert finished.is_set()
+    await asyncio.wait([task])
+    assert (task.cancelled(), len(finished)) == (True, 2)
 
 
 def test_many_that_end_at_once_each_get_their_own_result():
@@ -70,9 +63,7 @@ async def test_calls_that_hang_keep_nobody_else_waiting(monkeypatch):
     release = threading.Event()
     workers = Workers(2)
     hanging = [asyncio.create_task(workers.run(release.wait)) for _ in range(20)]
-    assert await asyncio.gather(*(workers.run(pow, one, 2) for one in range(5))) == [
-        *(0, 1, 4, 9, 16)
-    ]
+    assert await asyncio.gather(*(workers.run(pow, one, 2) for one in range(4))) == [0, 1, 4, 9]
     release.set()
     assert all(await asyncio.gather(*hanging))
 

@@ -17,15 +17,6 @@ def test_bad_durations_are_refused(text):
         parse_duration_ns(text)
 
 
-@pytest.mark.parametrize(
-    ("nanos", "text"),
-    [
-        (0, "0s"),
-        (1_500, "1.5µs"),
-        (-(10**9), "-1s"),
-        (90 * 10**9, "1m30s"),
-        (3600 * 10**9, "1h0m0s"),
-    ],
-)
-def test_durations_are_printed_as_go_does(nanos, text):
-    assert format_duration(nanos) == text
+def test_durations_are_printed_as_go_does():
+    texts = {0: "0s", 1_500: "1.5µs", -(10**9): "-1s", 90 * 10**9: "1m30s", 3600 * 10**9: "1h0m0s"}
+    assert {nanos: format_duration(nanos) for nanos in texts} == texts

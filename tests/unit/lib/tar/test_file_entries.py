@@ -13,17 +13,10 @@ def test_kinds_sizes_and_modes(tmp_path):
     (tmp_path / "file").chmod(0o4711)
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "link").symlink_to("file")
-    found = {}
-    for path in sorted(tmp_path.iterdir()):
-        facts = path.lstat()
-        kind = find_kind(facts)
-        assert kind is not None
-        found[path.name] = make_entry(path.name, facts, kind)
-    assert {name: entry.kind for name, entry in found.items()} == {
-        "file": TarKind.REGULAR,
-        "link": TarKind.SYMLINK,
-        "pipe": TarKind.FIFO,
-    }
+    facts = {path.name: path.lstat() for path in tmp_path.iterdir()}
+    found = {name: make_entry(name, one, find_kind(one)) for name, one in facts.items()}
+    kinds = {"file": TarKind.REGULAR, "link": TarKind.SYMLINK, "pipe": TarKind.FIFO}
+    assert {name: entry.kind for name, entry in found.items()} == kinds
     assert (found["file"].size_bytes, found["file"].mode) == (3, 0o4711)
     assert found["link"].size_bytes == 0  # a link's length is no content
 

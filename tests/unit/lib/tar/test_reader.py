@@ -6,6 +6,7 @@ import struct
 import subprocess
 import tarfile
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,15 +16,10 @@ from sampan.lib.tar.writer import TarWriter, encode_header
 from tarballs import bare, packed
 
 
-class Dribble:
-    """A source that gives a few bytes at a time, as a socket may."""
-
-    def __init__(self, data, step):
-        self._file = io.BytesIO(data)
-        self._step = step
-
-    def read(self, size):
-        return self._file.read(min(size, self._step))
+def dribble(data, step):
+    """Return a source that gives a few bytes at a time, as a socket may."""
+    source = io.BytesIO(data)
+    return SimpleNamespace(read=lambda size: source.read(min(size, step)))
 
 
 def entries(data):
@@ -61,7 +57,7 @@ def test_members_and_data_come_back(fmt, step):
         file("dir", type=tarfile.DIRTYPE, mode=0o1777),
         fmt=fmt,
     )
-    reader = TarReader(Dribble(data, step))
+    reader = TarReader(dribble(data, step))
     found = [(entry, reader.read_all(4096)) for entry in reader]
     assert [entry.name.rstrip("/") for entry, _ in found] == [
         "a", long, "link", "hard", "null", "pipe", "dir"
@@ -77,17 +73,10 @@ def test_members_and_data_come_back(fmt, step):
 
 
 @pytest.mark.parametrize("fmt", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
-def test_long_names_and_links_of_both_families(fmt):
-    name, link = "n" * 300, "l" * 300
-    data = packed(file(name, type=tarfile.SYMTYPE, linkname=link), fmt=fmt)
-    (found,) = entries(data)
-    assert (found.name, found.link) == (name, link)
-
-
-@pytest.mark.parametrize("fmt", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
-def test_owners_beyond_octal_fields(fmt):
-    (found,) = entries(packed(file("a", uid=3_000_000_000, gid=2**31), fmt=fmt))
-    assert (found.uid, found.gid) == (3_000_000_000, 2**31)
+def test_long_names_and_large_owners_of_both_families(fmt):
+    name, link, owners = "n" * 300, "l" * 300, {"uid": 3_000_000_000, "gid": 2**31}
+    (found,) = entries(packed(file(name, type=tarfile.SYMTYPE, linkname=link, **owners), fmt=fmt))
+    assert (found.name, found.link, found.uid, found.gid) == (name, link, *owners.values())
 
 
 def test_times_before_1970_and_fractions():
@@ -98,9 +87,7 @@ def test_times_before_1970_and_fractions():
 def test_names_that_are_not_utf8_survive(tmp_path):
     name = os.fsdecode(b"caf\xe9")
     (tmp_path / name).write_bytes(b"x")
-    data = subprocess.run(
-        ["tar", "-C", tmp_path, "-cf", "-", "."], check=True, capture_output=True
-    ).stdout
+    data = subprocess.check_output(["tar", "-cf", "-", "."], cwd=tmp_path)
     assert f"./{name}" in {entry.name for entry in entries(data)}
 
 
@@ -109,17 +96,9 @@ def test_xattrs_are_read():
     assert found.xattrs == {"user.note": b"v\n=1"}
 
 
-@pytest.mark.parametrize(
-    "options",
-    [
-        ["--format=gnu"],
-        ["--format=pax", "--sparse-version=0.0"],
-        ["--format=pax", "--sparse-version=0.1"],
-        ["--format=pax", "--sparse-version=1.0"],
-    ],
-)
+@pytest.mark.parametrize("version", ["", "0.0", "0.1", "1.0"])
 @pytest.mark.parametrize("pieces", [3, 60])
-def test_sparse_files_of_gnu_tar(tmp_path, options, pieces):
+def test_sparse_files_of_gnu_tar(tmp_path, version, pieces):
     path = tmp_path / "sparse"
     with path.open("wb") as out:
         for number in range(pieces):
@@ -127,10 +106,8 @@ def test_sparse_files_of_gnu_tar(tmp_path, options, pieces):
             out.write(b"%d" % number * 1000)
         out.truncate(pieces * 200_000 + 12345)
     (tmp_path / "after").write_bytes(b"after")
-    data = subprocess.run(
-        ["tar", "-C", tmp_path, "-cSf", "-", *options, "sparse", "after"],
-        check=True, capture_output=True,
-    ).stdout  # fmt: skip
+    options = ["--format=pax", f"--sparse-version={version}"] if version else ["--format=gnu"]
+    data = subprocess.check_output(["tar", "-cSf", "-", *options, "sparse", "after"], cwd=tmp_path)
     reader = TarReader(io.BytesIO(data))
     for entry in reader:
         target = tmp_path / f"{entry.name}.out"
@@ -142,12 +119,9 @@ def test_sparse_files_of_gnu_tar(tmp_path, options, pieces):
 
 def test_global_headers_and_data_not_read_are_passed_over():
     out = io.BytesIO()
-    with tarfile.open(
-        fileobj=out, mode="w", format=tarfile.PAX_FORMAT, pax_headers={"comment": "c"}
-    ) as archive:
+    with tarfile.open(fileobj=out, mode="w", pax_headers={"comment": "c"}) as archive:
         for name in "ab":
-            member = bare(name, size=70_000)
-            archive.addfile(member, io.BytesIO(bytes(70_000)))
+            archive.addfile(bare(name, size=70_000), io.BytesIO(bytes(70_000)))
     assert [entry.name for entry in entries(out.getvalue())] == ["a", "b"]
 
 
@@ -170,16 +144,26 @@ def test_an_archive_may_end_after_the_data_of_an_entry(cut):
     assert [entry.name for entry in entries(TWO_FILES[:cut])] == ["a", "b"]
 
 
-def test_garbage_is_an_invalid_header():
-    with pytest.raises(CorruptTar, match="invalid tar header"):
-        entries(b"garbage " * 200)
+def lying(runs):
+    records = {"GNU.sparse.map": runs, "GNU.sparse.size": "100"}
+    return packed(file("a", b"x" * 12, pax_headers=records))
 
 
-def test_a_changed_byte_fails_the_checksum():
-    data = bytearray(packed(file("a", b"x"), fmt=tarfile.USTAR_FORMAT))
-    data[3] = ord("b")
-    with pytest.raises(CorruptTar):
-        entries(bytes(data))
+NOT_OCTAL = (b"0_000644", b"+000644 ", b"-000644 ", b"0 000644")
+CORRUPT = {
+    "garbage": b"garbage " * 200,
+    "a changed byte": b"b" + TWO_FILES[1:],
+    "a name that fills the memory": patch_header(156, b"L", size=1 << 30),
+    "a negative size in base 256": patch_header(124, b"\xff" * 12),
+    **{f"sparse map {runs}": lying(runs) for runs in ("5,10,0,2", "0,600", "0,-1")},
+    **{f"mode {field}": patch_header(100, field) + bytes(1024) for field in NOT_OCTAL},
+}
+
+
+@pytest.mark.parametrize("fault", CORRUPT)
+def test_corrupt_headers_are_refused(fault):
+    with pytest.raises(CorruptTar, match="invalid tar header" if fault == "garbage" else None):
+        entries(CORRUPT[fault])
 
 
 @pytest.mark.parametrize(
@@ -189,24 +173,6 @@ def test_a_changed_byte_fails_the_checksum():
 def test_broken_pax_records_are_refused(body):
     with pytest.raises(CorruptTar):
         parse_pax_records(body)
-
-
-def test_a_special_entry_that_fills_memory_is_refused():
-    with pytest.raises(CorruptTar):
-        entries(patch_header(156, b"L", size=1 << 30))
-
-
-@pytest.mark.parametrize("runs", [(5, 10, 0, 2), (0, 600), (0, -1)])
-def test_sparse_maps_that_lie_are_refused(runs):
-    text = ",".join(str(number) for number in runs)
-    member = file("a", b"x" * 12, pax_headers={"GNU.sparse.map": text, "GNU.sparse.size": "100"})
-    with pytest.raises(CorruptTar):
-        entries(packed(member))
-
-
-def test_negative_base_256_sizes_are_refused():
-    with pytest.raises(CorruptTar):
-        entries(patch_header(124, b"\xff" * 12))
 
 
 def test_what_is_written_is_what_tarfile_reads():
@@ -234,12 +200,10 @@ def test_what_is_written_is_what_tarfile_reads():
     assert again[4].mtime_ns == 1500
 
 
-@pytest.mark.parametrize("length", range(80, 110))
-def test_pax_record_lengths_count_themselves(length):
-    value = b"v" * length
-    entry = TarEntry(name="a", xattrs={"user.k": value})
-    (found,) = entries(encode_header(entry) + bytes(1024))
-    assert found.xattrs["user.k"] == value
+def test_pax_record_lengths_count_themselves():
+    xattrs = {f"user.{length}": b"v" * length for length in range(70, 110)}
+    (found,) = entries(encode_header(TarEntry(name="a", xattrs=xattrs)) + bytes(1024))
+    assert found.xattrs == xattrs
 
 
 def test_a_file_that_shrinks_while_being_written_is_filled_up():
@@ -257,43 +221,21 @@ def test_headers_are_plain_ustar_where_that_suffices():
     assert struct.unpack_from("6s2s", block, 257) == (b"ustar\0", b"00")
 
 
-def made_pax(body):
-    return patch_header(156, b"x", size=len(body)) + body + bytes(-len(body) % 512)
-
-
-def record(key, value):
-    body = b" " + key + b"=" + value + b"\n"
-    length = len(body) + 1
-    while len(str(length)) + len(body) != length:
-        length += 1
-    return str(length).encode() + body
-
-
 def test_a_second_extended_header_replaces_the_first():
     """Else a stream of them would fill the memory before any member comes."""
-    first = made_pax(record(b"SCHILY.xattr.user.a", b"1"))
-    second = made_pax(record(b"path", b"named"))
-    (found,) = entries(first + second + encode_header(TarEntry(name="plain")) + bytes(1024))
+    first = packed(file("a", pax_headers={"SCHILY.xattr.user.a": "1"}))[:1024]  # without its member
+    (found,) = entries(first + packed(file("plain", pax_headers={"path": "named"})))
     assert (found.name, found.xattrs) == ("named", {})
 
 
-@pytest.mark.parametrize("field", [b"0_000644", b"+000644 ", b"-000644 ", b"0 000644"])
-def test_numbers_are_octal_digits_and_nothing_else(field):
-    with pytest.raises(CorruptTar):
-        entries(patch_header(100, field) + bytes(1024))
-
-
-@pytest.mark.parametrize("data", [b"1" * (8 << 20), b"65536\n" + b"7\n" * (4 << 20), b"9" * 600])
+@pytest.mark.parametrize(
+    "data", [b"1" * (8 << 20), b"65536\n" + b"7\n" * (4 << 20), b"9" * 600], ids=len
+)
 def test_sparse_maps_without_an_end_are_refused_at_once(data):
     start = time.process_time()
-    records = [
-        record(b"GNU.sparse.major", b"1"),
-        record(b"GNU.sparse.minor", b"0"),
-        record(b"GNU.sparse.realsize", b"10"),
-    ]
-    head = made_pax(b"".join(records)) + encode_header(TarEntry(name="s", size_bytes=len(data)))
+    records = {"GNU.sparse.major": "1", "GNU.sparse.minor": "0", "GNU.sparse.realsize": "10"}
     with pytest.raises(CorruptTar):
-        entries(head + data + bytes(1024))
+        entries(packed(file("s", data, pax_headers=records)))
     assert time.process_time() - start < 2
 
 

@@ -3,15 +3,9 @@
 import pytest
 
 from sampan.lib.dataclass import dataclass
+from sampan.wire.buildkit import control
 from sampan.wire.buildkit.common import Definition, Timestamp, timestamp
-from sampan.wire.buildkit.control import (
-    CacheOptions,
-    Exporter,
-    SolveRequest,
-    StatusResponse,
-    VertexLog,
-    VertexRecord,
-)
+from sampan.wire.buildkit.control import CacheOptions, Exporter, SolveRequest, StatusResponse
 from sampan.wire.buildkit.protobuf import BadMessage, Message, boolean, decode, encode, integer
 from sampan.wire.buildkit.session import Packet, PacketType, Stat
 
@@ -55,12 +49,8 @@ def test_a_request_survives():
 
 
 def test_progress_survives():
-    update = StatusResponse(
-        vertexes=[
-            VertexRecord("sha256:a", ["b"], "n", cached=True, started=timestamp(1_500_000_000))
-        ],
-        logs=[VertexLog("sha256:a", None, 2, b"\xff\n")],
-    )
+    step = control.VertexRecord("sha256:a", ["b"], "n", cached=True, started=timestamp(15 * 10**8))
+    update = StatusResponse(vertexes=[step], logs=[control.VertexLog("a", None, 2, b"\xff\n")])
     found = decode(StatusResponse, encode(update))
     assert found == update
     assert found.vertexes[0].started == Timestamp(1, 500_000_000)
@@ -70,7 +60,6 @@ def test_a_packet_of_a_real_client():
     data = bytes.fromhex("121b0a0a446f636b657266696c6510a4032865308098bcf5c6f9b0f518")
     packet = decode(Packet, data)
     assert packet.type == PacketType.STAT
-    assert packet.stat is not None
     assert (packet.stat.path, packet.stat.mode, packet.stat.size) == ("Dockerfile", 0o644, 101)
 
 

@@ -16,22 +16,11 @@ def record(**more):
     )
 
 
-@pytest.mark.parametrize(
-    ("text", "fits"),
-    [
-        ("ref=bcd", True),
-        ("ref!=abcdef", False),
-        ("status=completed", True),
-        ("status!=completed", False),
-        ("duration>4s", True),
-        ("duration<=4s", False),
-        ("startedAt<30s", True),
-        ("startedAt>2020-01-01T00:00:00Z", True),
-        ("completedAt>=10s", False),
-    ],
-)
-def test_a_filter_chooses_records(text, fits):
-    assert read_filter(text)(record()) == fits
+def test_a_filter_chooses_records():
+    fitting = "ref=bcd status=completed duration>4s startedAt<30s startedAt>2020-01-01T00:00:00Z"
+    others = "ref!=abcdef status!=completed duration<=4s completedAt>=10s repository=a/shop"
+    found = [text for text in f"{fitting} {others}".split() if read_filter(text)(record())]
+    assert found == fitting.split()
 
 
 def test_statuses_tell_failures_from_cancelled_builds():
@@ -43,7 +32,6 @@ def test_statuses_tell_failures_from_cancelled_builds():
 def test_a_repository_is_part_of_the_address():
     given = record(FrontendAttrs={"vcs:source": "https://example.org/a/shop.git"})
     assert read_filter("repository=a/shop")(given)
-    assert not read_filter("repository=a/shop")(record())
 
 
 @pytest.mark.parametrize(

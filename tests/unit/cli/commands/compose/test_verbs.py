@@ -1,7 +1,5 @@
 """Verbs on containers of a project that is known by its labels, against canned answers."""
 
-import pytest
-
 from sampan.compose.model import labels
 
 
@@ -34,15 +32,12 @@ def test_restart_goes_on_when_what_restarts_with_it_is_healthy_again(engine, sam
     ]
 
 
-def test_names_are_joined_as_compose_1_did_on_demand(engine, sampan, tmp_path):
-    (tmp_path / "compose.yaml").write_text("name: p\nservices: {web: {build: .}}\n")
+def test_names_are_joined_as_compose_1_did_on_demand(engine, sampan, write):
+    write("compose.yaml", "name: p\nservices: {web: {build: .}}\n")
     engine.on("GET", "/containers/json", [])
-    file = ("compose", "-f", str(tmp_path / "compose.yaml"))
-    plain = sampan(*file, "--dry-run", "up", "--no-build")
-    assert "p-web" in plain.out
-    assert "p_web_1" in sampan(*file, "--compatibility", "--dry-run", "up").out
-    old = sampan(*file, "--dry-run", "up", COMPOSE_COMPATIBILITY="1")
-    assert "p_web_1" in old.out
+    assert "p-web" in sampan("compose --dry-run up --no-build").out
+    assert "p_web_1" in sampan("compose --compatibility --dry-run up").out
+    assert "p_web_1" in sampan("compose --dry-run up", COMPOSE_COMPATIBILITY="1").out
 
 
 def test_columns_are_three_blanks_apart(engine, sampan):
@@ -50,26 +45,15 @@ def test_columns_are_three_blanks_apart(engine, sampan):
     assert sampan("compose", "ls").out.splitlines()[1].startswith("x" * 20 + "   running(1)")
 
 
-@pytest.mark.parametrize(
-    ("flags", "reason"),
-    [
-        (("--tty",), "the input device is not a TTY"),
-        (("--no-TTY=false",), "the input device is not a TTY"),
-        (("-t", "-T"), "--tty and --no-TTY can't be used together"),
-    ],
-)
-def test_a_terminal_that_is_asked_for_and_not_there(sampan, tmp_path, flags, reason):
-    (tmp_path / "compose.yaml").write_text("services: {web: {image: busybox}}\n")
-    done = sampan("compose", "-f", str(tmp_path / "compose.yaml"), "run", *flags, "web")
-    assert (done.status, done.err.strip()) == (1, reason)
+def test_a_terminal_that_is_asked_for_and_not_there(sampan, write):
+    write("compose.yaml", "services: {web: {image: busybox}}\n")
+    for flag in ("--tty", "--no-TTY=false"):
+        assert sampan.refusal(f"compose run {flag} web") == "the input device is not a TTY\n"
+    assert sampan.refusal("compose run -t -T web") == "--tty and --no-TTY can't be used together\n"
 
 
-def test_pulls_are_told_as_docker_compose_tells_them(engine, sampan, tmp_path):
-    (tmp_path / "compose.yaml").write_text("services: {web: {image: busybox}}\n")
+def test_pulls_are_told_as_docker_compose_tells_them(engine, sampan, write):
+    write("compose.yaml", "services: {web: {image: busybox}}\n")
     engine.on("POST", "/images/create", b'{"status":"Pulling from library/busybox","id":"latest"}')
-    done = sampan("compose", "-f", str(tmp_path / "compose.yaml"), "pull")
-    assert done.err.splitlines() == [
-        " web Pulling ",
-        " latest Pulling from library/busybox ",
-        " web Pulled ",
-    ]
+    told = sampan("compose pull").err
+    assert told == " web Pulling \n latest Pulling from library/busybox \n web Pulled \n"

@@ -10,33 +10,18 @@ from sampan.oci.digest import sha256_of
 from sampan.oci.mediatypes import DOCKER_INDEX, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST
 
 
-def image(architecture, kind=OCI_MANIFEST):
+def describe(data, kind, **more):
+    entry = {"mediaType": kind, "digest": sha256_of(data), "size": len(data), **more}
+    return IndexSource(entry, data)
+
+
+def image(architecture, kind=OCI_MANIFEST, **more):
     data = json.dumps({"config": architecture}).encode()
-    platform = {"os": "linux", "architecture": architecture}
-    return IndexSource(
-        {"mediaType": kind, "digest": sha256_of(data), "size": len(data), "platform": platform},
-        data,
-    )
+    return describe(data, kind, platform={"os": "linux", "architecture": architecture}, **more)
 
 
-def index(*sources, told=""):
-    entries = [source.entry for source in sources]
-    if told:
-        about = {"vnd.docker.reference.type": "attestation-manifest"}
-        about["vnd.docker.reference.digest"] = told
-        unknown = {"os": "unknown", "architecture": "unknown"}
-        data = b"attestation"
-        entries.append(
-            {
-                "mediaType": OCI_MANIFEST,
-                "digest": sha256_of(data),
-                "size": len(data),
-                "platform": unknown,
-                "annotations": about,
-            }
-        )
-    data = json.dumps({"manifests": entries}).encode()
-    return IndexSource({"mediaType": OCI_INDEX, "digest": sha256_of(data), "size": len(data)}, data)
+def index(*sources):
+    return describe(json.dumps({"manifests": [one.entry for one in sources]}).encode(), OCI_INDEX)
 
 
 AMD, ARM = image("amd64"), image("arm64")
@@ -49,11 +34,7 @@ def platforms(found):
 def test_images_become_one_index():
     found = combine([AMD, ARM])
     assert platforms(found) == ["amd64", "arm64"]
-    assert found.entry == {
-        "mediaType": OCI_INDEX,
-        "digest": sha256_of(found.data),
-        "size": len(found.data),
-    }
+    assert found.entry == describe(found.data, OCI_INDEX).entry
     assert [number for _, number in found.parts] == [0, 1]
 
 
@@ -72,7 +53,9 @@ def test_an_image_that_is_there_twice_is_listed_once():
 
 
 def test_attestations_stay_with_their_platform():
-    source = index(AMD, ARM, told=ARM.entry["digest"])
+    about = {"vnd.docker.reference.type": "attestation-manifest"}
+    about["vnd.docker.reference.digest"] = ARM.entry["digest"]
+    source = index(AMD, ARM, image("unknown", annotations=about))
     assert platforms(combine([source], platforms=["linux/arm64"])) == ["arm64", "unknown"]
     assert platforms(combine([source], platforms=["linux/amd64"])) == ["amd64"]
     with pytest.raises(NotFound, match="none of the manifests"):
@@ -83,10 +66,8 @@ def test_annotations_find_their_place():
     texts = ["index:a=1", "manifest-descriptor[linux/arm64]:b=2", "manifest-descriptor:c=x=y"]
     found = json.loads(combine([AMD, ARM], [read_annotation(text) for text in texts]).data)
     assert found["annotations"] == {"a": "1"}
-    assert [one["annotations"] for one in found["manifests"]] == [
-        {"c": "x=y"},
-        {"b": "2", "c": "x=y"},
-    ]
+    first, second = (one["annotations"] for one in found["manifests"])
+    assert (first, second) == ({"c": "x=y"}, {"b": "2", "c": "x=y"})
 
 
 @pytest.mark.parametrize("text", ["a=b", "manifest:a=b", "index:a", "index-descriptor:a=b"])

@@ -15,6 +15,7 @@ from sampan.compose.model.attributes import BuildSection, FileReference
 from sampan.compose.model.model import ComposeService, FileObject, Project
 from sampan.lib.records import replace
 
+INSECURE = "security.insecure"
 PROJECT = Project(
     name="p",
     working_dir=Path("/p"),
@@ -30,15 +31,18 @@ def service_of(**more):
     return ComposeService(name="web", build=BuildSection(context="/p", **more))
 
 
-def test_what_is_attested_reaches_the_build():
-    service = service_of(provenance="mode=max", sbom="true")
-    words = list_build_flags(PROJECT, service, "")
-    assert words[words.index("--provenance") :][:4] == [
-        "--provenance",
-        "mode=max",
-        "--sbom",
-        "true",
-    ]
+@pytest.mark.parametrize(
+    ("keys", "words", "count"),
+    [
+        ({"provenance": "mode=max", "sbom": "true"}, "--provenance mode=max --sbom true", 1),
+        ({"entitlements": ("network.host",)}, "--allow network.host", 1),
+        ({"entitlements": (INSECURE,), "privileged": True}, f"--allow {INSECURE}", 1),
+        ({"dockerfile": "Dockerfile"}, "--file", 0),  # the builder finds the usual one
+        ({"dockerfile": "docker/Other"}, "--file /p/docker/Other", 1),
+    ],
+)
+def test_keys_become_flags(keys, words, count):
+    assert " ".join(list_build_flags(PROJECT, service_of(**keys), "")).count(words) == count
 
 
 def test_variables_of_the_project_reach_arguments_and_secrets():
@@ -76,20 +80,6 @@ def test_platforms_are_built_or_refused(platforms, default, run, build):
             assert choose_platform(project, service, service.build, to_run=to_run) == expected
 
 
-def test_entitlements_are_asked_for():
-    assert "--allow network.host" in " ".join(
-        list_build_flags(PROJECT, service_of(entitlements=("network.host",)), "")
-    )
-    both = service_of(entitlements=("security.insecure",), privileged=True)
-    assert " ".join(list_build_flags(PROJECT, both, "")).count("--allow security.insecure") == 1
-
-
 def test_tags():
     names = ("a", "reg:5000/a", "a:1", "reg:5000/a:latest", "a@sha256:0")
     assert [get_image_tag(name) for name in names] == ["latest", "latest", "1", "latest", ""]
-
-
-def test_the_usual_dockerfile_is_left_to_the_builder_to_find():
-    assert "--file" not in list_build_flags(PROJECT, service_of(dockerfile="Dockerfile"), "")
-    words = list_build_flags(PROJECT, service_of(dockerfile="docker/Other"), "")
-    assert words[words.index("--file") + 1] == "/p/docker/Other"
