@@ -4,15 +4,17 @@ import json
 import os
 import signal
 import subprocess
-from typing import Any
+from urllib.parse import quote
 
 import pytest
 import yaml
 
 from integration.harness import ROOT, SAMPAN
+from sampan.compose.model.labels import HOOK
 
 REAL = ROOT / ".cache" / "tools" / "docker-compose"
 NAME = "proj"
+OWN = json.dumps({"label": [f"com.docker.compose.project={NAME}"]})
 
 
 class ComposeProject:
@@ -21,7 +23,7 @@ class ComposeProject:
     def __init__(self, engine, folder):
         self.engine = engine
         self.folder = folder
-        self._spawned: list[subprocess.Popen[str]] = []
+        self._spawned = []
         self.environment = {
             **os.environ,
             "DOCKER_HOST": engine.host,
@@ -80,15 +82,17 @@ class ComposeProject:
         for process in self._spawned:
             process.kill()
             process.wait(60)
-            if process.stdout is not None:
-                process.stdout.close()
-
-    def inspect(self, container):
-        found: dict[str, Any] = json.loads(self.engine.docker("inspect", container).stdout)[0]
-        return found
+            process.stdout.close()
 
     def ids(self):
-        return sorted(self.run("ps", "-aq").stdout.split())
+        found = self.list("containers/json")
+        return sorted(one["Id"] for one in found if HOOK not in one["Labels"])
+
+    def list(self, path):
+        """Return the engine's objects of the project, without starting a client."""
+        stopped = "&all=1" if path == "containers/json" else ""
+        found = self.engine.call("GET", f"/{path}?filters={quote(OWN)}{stopped}")
+        return found["Volumes"] if path == "volumes" else found
 
 
 @pytest.fixture
@@ -97,19 +101,15 @@ def project(engine, tmp_path):
     yield found
     found.end()
     found.run("-p", NAME, "down", "-v", "-t", "0", "--remove-orphans")
-    label = f"label=com.docker.compose.project={NAME}"
-    for kind in ("container", "network", "volume"):
-        every = ("-aq",) if kind == "container" else ("-q",)
-        assert engine.docker(kind, "ls", *every, "--filter", label).stdout == ""
+    assert not any(map(found.list, ("containers/json", "networks", "volumes")))
 
 
 @pytest.fixture
 def lines():
     """Reads a process's output up to the line that contains a text."""
 
-    def read(process: "subprocess.Popen[str]", wanted: str) -> list[str]:
-        assert process.stdout is not None
-        found: list[str] = []
+    def read(process, wanted):
+        found = []
         for line in process.stdout:
             found.append(line.rstrip("\n"))
             if wanted in line:

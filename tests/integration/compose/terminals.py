@@ -1,68 +1,47 @@
 """A program on a pseudo-terminal, as a user at a keyboard has it."""
 
-import fcntl
 import os
 import pty
 import select
-import signal
 import subprocess
-import termios
 import time
-from collections.abc import Mapping, Sequence
-from pathlib import Path
+from contextlib import AbstractContextManager, suppress
 
 WAIT_S = 60
-CHUNK = 65536
+# The terminal is its own, and it hears interrupts: a shell's background jobs begin without them.
+LOGIN = ("env", "--default-signal=INT", "setsid", "--ctty")
 
 
-def _take_terminal() -> None:
-    """Ours, and with interrupts heard: a shell's background jobs begin with them ignored."""
-    fcntl.ioctl(0, termios.TIOCSCTTY, 0)
-    signal.signal(signal.SIGINT, signal.SIG_DFL)
-
-
-class Terminal:
+class Terminal(AbstractContextManager):
     """`type` writes keys, `until` reads to a text, `end` waits for the status."""
 
-    def __init__(self, argv: Sequence[str], folder: Path, environment: Mapping[str, str]) -> None:
+    def __init__(self, argv, folder, environment):
         self._master, slave = pty.openpty()
-        self.process = subprocess.Popen(
-            argv,
-            cwd=folder,
-            env=environment,
-            stdin=slave,
-            stdout=slave,
-            stderr=slave,
-            start_new_session=True,
-            preexec_fn=_take_terminal,  # noqa: PLW1509
-        )
+        streams = dict.fromkeys(("stdin", "stdout", "stderr"), slave)
+        self.process = subprocess.Popen([*LOGIN, *argv], cwd=folder, env=environment, **streams)
         os.close(slave)
         self.seen = ""
 
-    def type(self, keys: str) -> None:
+    def type(self, keys):
         os.write(self._master, keys.encode())
 
-    def until(self, text: str) -> str:
-        """What was read since the text before."""
+    def until(self, text):
+        """Return what was read since the text before."""
         deadline = time.monotonic() + WAIT_S
         while text not in self.seen:
-            left = deadline - time.monotonic()
-            assert left > 0, f"{text!r} never came: {self.seen!r}"
-            if not select.select([self._master], [], [], left)[0]:
-                continue
-            try:
-                data = os.read(self._master, CHUNK)
-            except OSError:  # the other end is closed
-                data = b""
+            data = b""
+            if select.select([self._master], [], [], max(deadline - time.monotonic(), 0))[0]:
+                with suppress(OSError):  # the other end is closed
+                    data = os.read(self._master, 65536)
             assert data, f"{text!r} never came: {self.seen!r}"
             self.seen += data.decode(errors="replace")
         found, _, self.seen = self.seen.partition(text)
         return found + text
 
-    def end(self) -> int:
+    def end(self):
         return self.process.wait(WAIT_S)
 
-    def close(self) -> None:
+    def __exit__(self, *_):
         self.process.kill()
-        self.process.wait(WAIT_S)
+        self.end()
         os.close(self._master)

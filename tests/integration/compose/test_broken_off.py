@@ -5,7 +5,6 @@ The client is killed by whoever carries its requests, at one request of its own 
     create the interim container -> stop the old one -> remove it -> rename the new one -> start
 """
 
-import json
 import os
 import re
 import signal
@@ -17,24 +16,17 @@ from contextlib import closing, suppress
 import pytest
 
 from integration.harness import SAMPAN
+from turns import choose_by_turn
 
 from .conftest import NAME, REAL
 
-FILE = """
-services:
-  web:
-    image: busybox
-    init: true
-    command: sleep 600
-    environment: {{V: "{0}"}}
-    volumes: [/kept]
-"""
 MOMENTS = {
     "before the stop": rb"POST [^ ]*/containers/[0-9a-f]{64}/stop",
     "before the removal": rb"DELETE [^ ]*/containers/",
     "before the rename": rb"POST [^ ]*/rename",
     "before the start": rb"POST [^ ]*/containers/[0-9a-f]{64}/start",
 }
+WEB = "environment: {V: '%d'}, volumes: [/kept]"
 PROGRAMS = {"sampan": [str(SAMPAN), "compose"], "docker compose": [str(REAL)]}
 
 
@@ -79,24 +71,17 @@ class Carrier:
         target.close()
 
 
-@pytest.fixture(params=PROGRAMS)
-def program(request):
-    found = PROGRAMS[request.param]
-    assert os.access(found[0], os.X_OK), f"no {found[0]}: run scripts/setup --tests"
-    return found
-
-
-@pytest.fixture(params=MOMENTS)
-def broken(request, project, program, tmp_path):
+@pytest.fixture
+def broken(project, program, moment, tmp_path):
     """A project whose second `up` was killed."""
-    project.write(FILE.format(1))
+    project.define(web=WEB % 1)
     project.run("up", "-d")
-    project.engine.docker("exec", f"{NAME}-web-1", "touch", "/kept/here")
-    project.write(FILE.format(2))
+    project.engine.sampan("exec", f"{NAME}-web-1", "touch", "/kept/here")
+    project.define(web=WEB % 2)
     path = str(tmp_path / "c.sock")
-    with closing(Carrier(path, str(project.engine.socket), MOMENTS[request.param])) as carrier:
+    with closing(Carrier(path, str(project.engine.socket), MOMENTS[moment])) as carrier:
         client = subprocess.Popen(
-            [*program, "up", "-d", "-t", "0"],
+            [*PROGRAMS[program], "up", "-d", "-t", "0"],
             cwd=project.folder,
             env={**project.environment, "DOCKER_HOST": f"unix://{path}"},
             stdin=subprocess.DEVNULL,
@@ -111,27 +96,25 @@ def broken(request, project, program, tmp_path):
     # As with Docker, a volume that went from one container to the next isn't anonymous any more
     # for the second, so that `down -v` leaves it.
     project.run("down", "-t", "0")
-    project.engine.docker("volume", "prune", "-f")
+    project.engine.sampan("volume", "prune", "-f")
 
 
-def containers(project):
-    found = project.engine.docker("ps", "-a", "--format", "{{json .}}").stdout
-    return [json.loads(line) for line in found.splitlines()]
-
-
-def test_the_next_up_ends_what_was_begun(broken, program):
+@pytest.mark.parametrize(
+    ("moment", "program"), [(one, by) for one in MOMENTS for by in choose_by_turn([*PROGRAMS], one)]
+)
+def test_the_next_up_ends_what_was_begun(broken):
     """Begun by either program, ended by ours: one container, running, with its anonymous volume."""
     broken.run("up", "-d", "-t", "0")
-    (left,) = containers(broken)
-    assert (left["Names"], left["State"]) == (f"{NAME}-web-1", "running")
-    inside = broken.engine.docker("exec", f"{NAME}-web-1", "sh", "-c", "echo $V; ls /kept")
+    (left,) = broken.list("containers/json")
+    assert (left["Names"], left["State"]) == ([f"/{NAME}-web-1"], "running")
+    inside = broken.engine.sampan("exec", f"{NAME}-web-1", "sh", "-c", "echo $V; ls /kept")
     assert inside.stdout.split() == ["2", "here"]
     again = broken.run("up", "-d")
     assert "Recreate" not in again.stderr
 
 
-@pytest.mark.parametrize("program", ["docker compose"], indirect=True)
-def test_down_takes_all_that_is_left(broken, program):
+@pytest.mark.parametrize("program", ["docker compose"])
+@pytest.mark.parametrize("moment", choose_by_turn([*MOMENTS], "down"))
+def test_down_takes_all_that_is_left(broken):
     broken.run("down", "-t", "0")
-    assert containers(broken) == []
-    assert broken.engine.docker("network", "ls", "-q", "-f", f"name={NAME}").stdout == ""
+    assert broken.list("containers/json") == broken.list("networks") == []

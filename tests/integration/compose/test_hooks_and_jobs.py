@@ -46,13 +46,13 @@ def test_hooks_run_once_before_a_service_starts_and_a_failed_one_stays(project):
     project.write(HOOKS)
     failed = project.run("up", "-d", status=1, THEN="exit 4").stderr
     assert "web pre_start[1] hook exited with status 4. Its last lines:\n  last words" in failed
-    assert project.inspect("proj-web-pre_start-1")["State"]["ExitCode"] == 4
+    assert project.engine.read_state("proj-web-pre_start-1")["ExitCode"] == 4
     assert project.run("ps", "-a", "--format", "{{.State}}").stdout.split() == ["created"] * 2
     assert "orphan" not in project.run("up", "-d").stderr
     assert "pre_start" not in project.run("up", "-d", "--scale", "web=3").stderr
     said = project.run("exec", "web", "sh", "-c", "cat /data/log; umask").stdout
     assert said == "hook kept 1\n" * 2 + "0027\n"
-    (network,) = project.inspect("proj-web-1")["NetworkSettings"]["Networks"].values()
+    (network,) = project.engine.inspect("proj-web-1")["NetworkSettings"]["Networks"].values()
     assert {"web", "other"} & set(network["Aliases"]) == {"other"}
     assert project.run("port", "web").stdout.startswith("80/tcp -> 0.0.0.0:")
     words = ("stats", "--all-projects", "--aggregate", "--no-stream", "--format", "json")
@@ -60,7 +60,7 @@ def test_hooks_run_once_before_a_service_starts_and_a_failed_one_stays(project):
     assert int(rows["proj"]["PIDs"]) >= 3
     project.run("up", "-d", status=1, THEN="false")
     project.run("down")
-    assert "proj-web" not in project.engine.docker("ps", "-a").stdout
+    assert "proj-web" not in project.engine.sampan("ps", "-a").stdout
 
 
 def test_hooks_run_before_a_rolling_update_and_a_failed_one_leaves_the_old_version(project):
@@ -70,7 +70,7 @@ def test_hooks_run_before_a_rolling_update_and_a_failed_one_leaves_the_old_versi
     before = project.ids()
     project.define(rolling, web="pre_start: [{command: 'false'}]")
     project.run("up", "-d", status=1)
-    assert (project.ids(), project.inspect("proj-web-1")["State"]["Running"]) == (before, True)
+    assert (project.ids(), project.engine.read_state("proj-web-1")["Running"]) == (before, True)
     project.define(rolling, web="pre_start: [{command: echo}]")
     said = project.run("up", "-d").stderr
     assert said.index("pre_start-0  Exited") < said.index("proj-web-1  Replaced")
@@ -94,7 +94,7 @@ def test_an_interrupt_removes_the_running_hook(project, lines):
     lines(process, "| last words")
     process.send_signal(signal.SIGINT)
     assert process.wait(60) == 130
-    assert "pre_start" not in project.engine.docker("ps", "-a").stdout
+    assert "pre_start" not in project.engine.sampan("ps", "-a").stdout
 
 
 def test_a_manual_job_runs_after_its_dependencies_and_stays_if_it_fails(project):

@@ -22,37 +22,27 @@ def registry(tmp_path_factory):
 
 
 @pytest.fixture(autouse=True)
-def clean(project, engine):
+def clean(project):
     yield
     if (project.folder / "compose.yaml").exists():
         project.run("down", "-t", "0", "--rmi", "all")
-    engine.import_busybox()
 
 
-def test_push_and_pull(project, engine, registry):
+def test_push_and_pull_and_up_pulls_what_is_missing(project, engine, registry):
     image = f"{registry}/team/app:1"
-    project.write(
-        f"services: {{app: {{image: '{image}', command: cat /word, "
-        'build: {dockerfile_inline: "FROM busybox\\nRUN echo pulled > /word"}}}'
-    )
-    project.run("build")
-    pushed = project.run("push").stderr
-    assert "app Pushed" in pushed
-    engine.docker("rmi", "-f", image)
-    pulled = project.run("pull").stderr
-    assert "app Pulled" in pulled
-    assert "app-1  | pulled" in project.run("up", "--no-build").stdout
-
-
-def test_up_pulls_what_is_missing_and_says_what_it_can_not(project, engine, registry):
-    image = f"{registry}/team/base:1"
-    engine.docker("tag", "busybox", image)
-    engine.docker("push", "-q", image)
-    engine.docker("rmi", image)
-    project.write(f"services: {{app: {{image: '{image}', command: 'true'}}}}")
-    assert "app Pulled" in project.run("up", "-d").stderr
-    project.write(f"services: {{app: {{image: '{registry}/team/none:1', command: 'true'}}}}")
+    build = 'build: {dockerfile_inline: "FROM busybox\\nRUN echo pulled > /word"}'
+    project.define(app=f"image: '{image}', {build}")
+    assert 'no builder "other" found' in project.run("build", "--builder", "other", status=1).stderr
+    project.run("build", "--builder", "default")
+    assert "app Pushed" in project.run("push").stderr
+    engine.sampan("rmi", "-f", image)
+    assert "app Pulled" in project.run("pull").stderr
+    engine.sampan("rmi", image)
+    project.define(app=f"image: '{registry}/team/none:1'")
     assert "manifest unknown" in project.run("up", "-d", status=1).stderr
+    project.define(app=f"image: '{image}', command: cat /word")
+    done = project.run("up")
+    assert ("app Pulled" in done.stderr, "app-1  | pulled" in done.stdout) == (True, True)
 
 
 def test_builds_take_secrets_contexts_and_caches(project, engine):
@@ -88,7 +78,7 @@ secrets:
     assert said == "base\nfrom elsewherehush\n"
     again = project.run("build", **more)
     assert "CACHED" in again.stderr + again.stdout
-    history = engine.docker("history", "--no-trunc", "proj-app").stdout
+    history = engine.sampan("history", "--no-trunc", "proj-app").stdout
     assert "s3cret" not in history
     (project.folder / "token.txt").unlink()
     assert "token" in project.run("build", "--no-cache", "app", status=1, **more).stderr
@@ -109,12 +99,6 @@ def test_builds_reach_the_users_agent(project):
     finally:
         subprocess.run(["kill", variables["SSH_AGENT_PID"]], check=True)
     assert project.run("run", "--rm", "-T", "app").stdout == "there\n"
-
-
-def test_there_is_one_builder(project):
-    project.write('services: {app: {build: {dockerfile_inline: "FROM busybox"}}}')
-    assert 'no builder "other" found' in project.run("build", "--builder", "other", status=1).stderr
-    project.run("build", "--builder", "default")
 
 
 def test_the_bake_file_is_docker_composes(project):

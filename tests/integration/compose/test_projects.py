@@ -76,22 +76,15 @@ def test_recreation_keeps_anonymous_volumes_unless_they_are_renewed(project):
     project.run("up", "-d")
     project.run("exec", "-T", "one", "touch", "/data/kept")
     first = project.ids()
+    project.define(one="volumes: [/data], mac_address: nonsense")
+    project.run("up", "-d", status=1)  # a replacement that can't be created leaves the old one
+    assert (project.ids(), project.engine.read_state("proj-one-1")["Running"]) == (first, True)
     project.define(one="volumes: [/data], hostname: other")
     assert "proj-one-1  Recreated" in project.run("up", "-d").stderr
     assert project.ids() != first
     assert project.run("exec", "-T", "one", "ls", "/data").stdout == "kept\n"
     project.run("up", "-d", "-V")
     assert project.run("exec", "-T", "one", "ls", "/data").stdout == ""
-
-
-def test_a_replacement_that_can_not_be_created_leaves_the_old_one_running(project):
-    project.define(one="")
-    project.run("up", "-d")
-    before = project.ids()
-    project.define(one="mac_address: nonsense")
-    project.run("up", "-d", status=1)
-    assert project.ids() == before
-    assert project.inspect("proj-one-1")["State"]["Running"]
 
 
 def test_scaling_and_orphans(project):
@@ -111,11 +104,7 @@ def test_a_failed_dependency_fails_the_up(project):
     said = project.run("up", "-d", "app", status=1).stderr
     assert 'service "bad" didn\'t complete successfully: exit 4' in said
     assert "optional dependency" in project.run("up", "-d", "lax").stderr
-
-
-def test_waiting_sees_what_fails_at_once(project):
-    project.write("services: {one: {image: busybox, command: sh -c 'exit 4'}}")
-    assert "proj-one-1 exited (4)" in project.run("up", "--wait", status=1).stderr
+    assert "proj-bad-1 exited (4)" in project.run("up", "--wait", "bad", status=1).stderr
 
 
 def test_down_leaves_services_whose_profile_is_off(project):
@@ -131,7 +120,7 @@ def test_the_foreground_ends_with_the_status_of_the_service_named(project):
     done = project.run("up", "--exit-code-from", "t", status=9)
     assert "t-1      | testing" in done.stdout
     assert "t-1 exited with code 9" in done.stdout
-    assert not project.inspect("proj-other-1")["State"]["Running"]
+    assert not project.engine.read_state("proj-other-1")["Running"]
 
 
 def test_an_interrupt_stops_the_project(project, lines):
@@ -142,7 +131,7 @@ def test_an_interrupt_stops_the_project(project, lines):
     rest, _ = process.communicate(timeout=30)
     assert "Gracefully Stopping" in rest
     assert process.returncode == 130
-    assert not project.inspect("proj-one-1")["State"]["Running"]
+    assert not project.engine.read_state("proj-one-1")["Running"]
 
 
 def test_logs_are_followed_over_a_restart(project, lines):
@@ -158,21 +147,15 @@ def test_logs_are_followed_over_a_restart(project, lines):
     assert process.returncode == 0
 
 
-def test_run_starts_dependencies_and_returns_the_status(project):
+def test_run_starts_dependencies_and_like_exec_takes_variables_and_returns_the_status(project):
     project.define(db="", job="command: 'false', depends_on: [db], ports: ['1'], restart: always")
-    script = "echo $A; nslookup db 127.0.0.11 > /dev/null || exit 1; exit 5"
-    done = project.run("run", "--rm", "-e", "A=b", "job", "sh", "-c", script, status=5)
-    assert done.stdout == "b\n"
+    project.write("FROM_FILE=file\n", ".env")
+    words = ("-e", "FROM_FILE", "-e", "OURS", "-e", "G=given")
+    script = "echo $FROM_FILE $OURS $G; nslookup db 127.0.0.11 > /dev/null || exit 1; exit 5"
+    for verb in (("run", "--rm", *words, "job"), ("exec", *words, "db")):
+        done = project.run(*verb, "sh", "-c", script, status=5, OURS="ours")
+        assert done.stdout == "file ours given\n"
     assert project.run("ps", "-a", "--format", "{{.Service}}").stdout == "db\n"
-
-
-def test_hooks_run_after_the_start_and_before_the_stop(project):
-    hook = "[{command: sh -c 'echo %s >> /out/log'}]"
-    hooks = f"post_start: {hook % 'started'}, pre_stop: {hook % 'stopping'}"
-    project.define(one=f"volumes: ['./out:/out'], {hooks}")
-    project.run("up", "-d")
-    project.run("stop")
-    assert (project.folder / "out" / "log").read_text() == "started\nstopping\n"
 
 
 def test_build_names_labels_and_runs_the_image(project):
@@ -180,7 +163,7 @@ def test_build_names_labels_and_runs_the_image(project):
     project.write("services: {app: {build: {context: app, args: {WHO: me}}}}")
     done = project.run("up", "--abort-on-container-exit")
     assert "app-1  | built for me" in done.stdout
-    labels = project.inspect("proj-app")["Config"]["Labels"]
+    labels = project.engine.call("GET", "/images/proj-app/json")["Config"]["Labels"]
     assert labels["com.docker.compose.service"] == "app"
     assert "Image proj-app:latest  Removed" in project.run("down", "--rmi", "local").stderr
 
@@ -193,29 +176,21 @@ def test_kill_and_exec_reach_the_containers_of_run_and_rm_and_down_leave_them(pr
     assert project.run("rm", "-sf").stdout == "Going to remove proj-web-1\n"
     project.run("down")
     project.run("exec", "web", "true")
-    project.engine.docker("pause", "once")
+    project.engine.sampan("pause", "once")
     project.run("kill")
-    assert project.inspect("once")["State"]["Status"] == "exited"
+    assert project.engine.read_state("once")["Status"] == "exited"
 
 
-def test_a_variable_without_value_comes_from_the_surroundings_or_the_env_file(project):
-    project.define(web="")
-    project.write("FROM_FILE=file\n", ".env")
-    words = ("-e", "FROM_FILE", "-e", "OURS", "-e", "G=given")
-    script = ("sh", "-c", "echo $FROM_FILE $OURS $G")
-    project.run("up", "-d")
-    assert project.run("exec", *words, "web", *script, OURS="ours").stdout == "file ours given\n"
-    assert project.run("run", *words, "--rm", "web", *script, OURS="ours").stdout == (
-        "file ours given\n"
-    )
-
-
-def test_start_begins_with_what_a_service_needs(project):
-    project.define(db="", web="depends_on: [db]", other="")
+def test_start_begins_with_what_a_service_needs_and_hooks_frame_its_run(project):
+    hook = "[{command: sh -c 'echo %s >> /out/log'}]"
+    hooks = f"post_start: {hook % 'started'}, pre_stop: {hook % 'stopping'}"
+    project.define(db="", web="depends_on: [db]", other=f"volumes: ['./out:/out'], {hooks}")
     project.run("create")
     said = project.run("start", "web").stderr
     assert said.index("proj-db-1  Started") < said.index("proj-web-1  Starting")
     assert "proj-other-1" not in said
+    project.run("up", "-d")
     project.run("stop")
+    assert (project.folder / "out/log").read_text() == "started\nstopping\n"
     (project.folder / "compose.yaml").unlink()  # now the containers' labels say it
     assert "proj-db-1  Started" in project.run("start", "web").stderr

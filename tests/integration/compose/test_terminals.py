@@ -1,5 +1,7 @@
 """Verbs on a terminal: keys reach the program, its status comes back, so do Ctrl-C and Ctrl-P."""
 
+from contextlib import ExitStack
+
 import pytest
 
 from integration.harness import SAMPAN
@@ -12,27 +14,30 @@ STUBBORN = """command: sh -c "trap '' TERM; echo up; while true; do sleep 0.1; d
 @pytest.fixture
 def terminal(project):
     project.define(one="command: sh, tty: true, stdin_open: true")
-    opened = []
-
-    def start(*words: str) -> Terminal:
-        argv = [str(SAMPAN), "compose", *words]
-        opened.append(Terminal(argv, project.folder, {**project.environment, "TERM": "xterm"}))
-        return opened[-1]
-
-    yield start
-    for each in opened:
-        each.close()
+    place = (project.folder, {**project.environment, "TERM": "xterm"})
+    with ExitStack() as stack:
+        yield lambda *words: stack.enter_context(Terminal([SAMPAN, "compose", *words], *place))
 
 
-def test_exec_has_a_terminal_and_returns_the_status(project, terminal):
-    project.run("up", "-d")
+def test_up_draws_in_place_and_exec_and_attach_have_a_terminal(project, terminal):
+    up = terminal("up", "-d")
+    up.until("[+] Running 2/2")
+    up.until("Started")
+    assert up.end() == 0
+
     shell = terminal("exec", "one", "sh")
     shell.until("# ")
-    shell.type("tty; echo a''b\n")
-    said = shell.until("ab")
-    assert "/dev/pts/" in said
-    shell.type("exit 7\n")
-    assert shell.end() == 7
+    shell.type("tty; echo a''b; exit 7\n")
+    assert ("/dev/pts/" in shell.until("ab"), shell.end()) == (True, 7)
+
+    shell = terminal("attach", "one")
+    shell.type("echo he''re\n")
+    shell.until("here")
+    shell.type("\x10\x11")  # Ctrl-P, Ctrl-Q
+    assert (shell.end(), project.engine.read_state("proj-one-1")["Running"]) == (0, True)
+    shell = terminal("attach", "one")
+    shell.type("exit 9\n")
+    assert shell.end() == 9
 
 
 def test_run_has_a_terminal_and_removes_its_container(project, terminal):
@@ -42,30 +47,6 @@ def test_run_has_a_terminal_and_removes_its_container(project, terminal):
     shell.until("terminal")
     assert shell.end() == 5
     assert project.run("ps", "-aq", "--all").stdout == ""
-
-
-def test_attach_detaches_and_leaves_the_program_running(project, terminal):
-    project.run("up", "-d")
-    shell = terminal("attach", "one")
-    shell.type("echo he''re\n")
-    shell.until("here")
-    shell.type("\x10\x11")  # Ctrl-P, Ctrl-Q
-    assert shell.end() == 0
-    assert project.inspect("proj-one-1")["State"]["Running"]
-
-
-def test_attach_ends_with_the_programs_status(project, terminal):
-    project.run("up", "-d")
-    shell = terminal("attach", "one")
-    shell.type("exit 9\n")
-    assert shell.end() == 9
-
-
-def test_progress_is_drawn_in_place(project, terminal):
-    up = terminal("up", "-d")
-    up.until("[+] Running 2/2")
-    up.until("Started")
-    assert up.end() == 0
 
 
 def test_a_second_interrupt_kills_what_would_not_stop(project, terminal):
@@ -78,4 +59,4 @@ def test_a_second_interrupt_kills_what_would_not_stop(project, terminal):
     up.type("\x03")
     up.until("Killed")
     assert up.end() == 130
-    assert project.inspect("proj-one-1")["State"]["ExitCode"] == 137
+    assert project.engine.read_state("proj-one-1")["ExitCode"] == 137

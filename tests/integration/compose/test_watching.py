@@ -5,6 +5,7 @@ import signal
 import pytest
 
 from integration.harness import eventually
+from turns import choose_by_turn
 
 BUILD = 'image: "", build: {context: ., dockerfile_inline: "FROM busybox\\nCOPY src /app\\n"}'
 ACTING = "target: /app, exec: {command: cp /app/a /b}"
@@ -24,7 +25,7 @@ def watch(project, lines):
 
 
 def read(project, script):
-    return project.run("exec", "-T", "app", "sh", "-c", f"{script} || true").stdout
+    return project.engine.sampan("exec", "proj-app-1", "sh", "-c", f"{script} || true").stdout
 
 
 def interrupt(process):
@@ -33,13 +34,7 @@ def interrupt(process):
     return rest
 
 
-def dangling(project):
-    label = "label=com.docker.compose.project=proj"
-    words = ("images", "-q", "--filter", "dangling=true", "--filter", label)
-    return project.engine.docker(*words).stdout.split()
-
-
-@pytest.mark.parametrize("prune", [True, False])
+@pytest.mark.parametrize("prune", choose_by_turn([True, False], "prune"))
 def test_rebuild_makes_image_and_container_new(project, watch, lines, prune):
     process, _ = watch("action: rebuild", "watch", f"--prune={str(prune).lower()}", keys=BUILD)
     before = project.ids()
@@ -48,9 +43,9 @@ def test_rebuild_makes_image_and_container_new(project, watch, lines, prune):
     interrupt(process)
     assert project.ids() != before
     assert read(project, "cat /app/a") == "two"
-    assert bool(dangling(project)) is not prune
+    assert any(not one["RepoTags"] for one in project.list("images/json")) is not prune
     project.run("down", "--rmi", "local")
-    project.engine.docker("image", "prune", "-f")
+    project.engine.sampan("image", "prune", "-f")
 
 
 def test_sync_copies_changed_files_and_removes_those_that_are_gone(project, watch, lines):
@@ -61,14 +56,18 @@ def test_sync_copies_changed_files_and_removes_those_that_are_gone(project, watc
     eventually(lambda: read(project, "find /app -type f") == "/app/sub/b\n")
 
 
-def test_a_new_folder_is_synced_through_a_link_of_its_name(project, watch, lines):
+def test_a_new_folder_is_synced_through_a_link_of_its_name_before_the_restart(
+    project, watch, lines
+):
     process, _ = watch(f"action: sync+restart, {ACTING}")
+    before = project.engine.read_state("proj-app-1")["StartedAt"]
     project.write("two", "staged/sub/b")
     project.run("exec", "-T", "app", "sh", "-c", "mkdir -p /app /real; ln -s /real /app/sub")
     (project.folder / "staged/sub").rename(project.folder / "src/sub")
     lines(process, "restarted")
     interrupt(process)
-    assert project.run("exec", "-T", "app", "cat", "/real/b").stdout == "two"
+    assert project.engine.read_state("proj-app-1")["StartedAt"] > before
+    assert read(project, "cat /real/b") == "two"
 
 
 def test_sync_and_exec_runs_the_command_there(project, watch):
@@ -77,21 +76,12 @@ def test_sync_and_exec_runs_the_command_there(project, watch):
     eventually(lambda: read(project, "cat /b") == "two")
 
 
-def test_sync_and_restart_restarts_the_container(project, watch, lines):
-    process, _ = watch(f"action: sync+restart, {ACTING}")
-    before = project.inspect("proj-app-1")["State"]["StartedAt"]
-    project.write("two", "src/a")
-    lines(process, "restarted")
-    interrupt(process)
-    assert project.inspect("proj-app-1")["State"]["StartedAt"] > before
-    assert read(project, "cat /app/a") == "two"
-
-
 def test_up_watches_beside_the_logs(project, watch, lines):
     process, seen = watch(f"action: sync+restart, {ACTING}", "up", "--watch")
     if not any("begun" in line for line in seen):
         lines(process, "begun")
     project.write("two", "src/a")
     lines(process, "begun")  # again, after the restart
+    assert read(project, "cat /app/a") == "two"
     assert "Gracefully Stopping" in interrupt(process)
     assert process.returncode == 130

@@ -4,8 +4,6 @@ Both are ours: the one in Docker's part is spoken to by Docker's API alone, its 
 answers say, and it's switched off by its socket, as dockerd is.
 """
 
-import json
-
 import pytest
 
 from integration.harness import BUSYBOX, running_engine
@@ -41,7 +39,7 @@ def client_of(engine):
 
 def facts(engine, name):
     """Of a container, without what every engine gives anew."""
-    found = json.loads(engine.docker("inspect", name).stdout)[0]
+    found = engine.inspect(name)
     endpoints = found["NetworkSettings"]["Networks"]
     networks = {
         network: {key: value for key, value in endpoint.items() if key not in OWN}
@@ -51,15 +49,15 @@ def facts(engine, name):
 
 
 def fill(old):
-    old.docker("network", "create", "--subnet", "10.213.7.0/24", "--label", "a=b", "apps")
-    old.docker("volume", "create", "--label", "c=d", "data")
-    old.docker("volume", "create", "mine")
+    old.sampan("network", "create", "--subnet", "10.213.7.0/24", "--label", "a=b", "apps")
+    old.sampan("volume", "create", "--label", "c=d", "data")
+    old.sampan("volume", "create", "mine")
     volume = ("-v", "data:/data", "--restart", "unless-stopped")
     place = ("--network", "apps", "--ip", "10.213.7.9", "--network-alias", "database")
-    old.docker("run", "-d", "--name", "db", "-e", "A=b", *volume, *place, *LIVES)
+    old.sampan("run", "-d", "--name", "db", "-e", "A=b", *volume, *place, *LIVES)
     changes = "echo 1 > /data/rows; echo changed > /etc/passwd; rm /etc/group; mkdir /new"
-    old.docker("exec", "db", "sh", "-c", f"{changes}; echo said > /proc/1/fd/1")
-    old.docker("create", "--name", "idle", "--network", "container:db", BUSYBOX, "true")
+    old.sampan("exec", "db", "sh", "-c", f"{changes}; echo said > /proc/1/fd/1")
+    old.sampan("create", "--name", "idle", "--network", "container:db", BUSYBOX, "true")
 
 
 def test_everything_moves_and_goes_back(pair):
@@ -70,20 +68,20 @@ def test_everything_moves_and_goes_back(pair):
     journal = JournalFile.below(new.home / "data")
 
     moving = MovingIn(docker, ours, journal, Silence())
-    new.docker("volume", "create", "mine")
+    new.sampan("volume", "create", "mine")
     assert moving.prepare(read_inventory(docker)) == 0
-    assert old.docker("ps", "-q").stdout, "nothing stops for the first half"
+    assert old.sampan("ps", "-q").stdout, "nothing stops for the first half"
     assert "mine" not in journal.data.volumes, "a volume that was here is the user's"
     here = read_inventory(ours)
     assert find_conflicts(read_inventory(docker), here, journal) == ["volume mine"]
     assert find_new(read_inventory(docker), journal).images == []
     with pytest.raises(DockerRuns):  # and writes to what would be copied
         MovingBack(docker, ours, journal, Silence()).leave()
-    old.docker("exec", "db", "sh", "-c", "echo 2 >> /data/rows")
+    old.sampan("exec", "db", "sh", "-c", "echo 2 >> /data/rows")
     moving.stop_docker()  # and the run ends
-    assert not old.docker("ps", "-q").stdout
+    assert not old.sampan("ps", "-q").stdout
     assert MovingBack(docker, ours, journal, Silence()).cancel()
-    assert old.docker("ps", "-q").stdout
+    assert old.sampan("ps", "-q").stdout
     moving.leave_docker()
     assert old.process.wait(60) == 0
     moving = MovingIn(docker, ours, JournalFile.below(new.home / "data"), Silence())  # a new run
@@ -93,24 +91,24 @@ def test_everything_moves_and_goes_back(pair):
     after = facts(new, "db")
     assert after == before
     look = "cat /data/rows /etc/passwd; ls -d /etc/group /new 2>/dev/null"
-    assert new.docker("exec", "db", "sh", "-c", look, check=False).stdout == "1\n2\nchanged\n/new\n"
-    assert new.docker("logs", "db").stdout == "said\n"
-    shared = new.docker("inspect", "-f", "{{.HostConfig.NetworkMode}}", "idle").stdout.strip()
-    assert shared == f"container:{new.docker('inspect', '-f', '{{.Id}}', 'db').stdout.strip()}"
-    assert new.docker("volume", "inspect", "-f", "{{.Labels}}", "data").stdout == "map[c:d]\n"
-    assert "10.213.7.0/24" in new.docker("network", "inspect", "apps").stdout
+    assert new.sampan("exec", "db", "sh", "-c", look, check=False).stdout == "1\n2\nchanged\n/new\n"
+    assert new.sampan("logs", "db").stdout == "said\n"
+    shared = new.inspect("idle")["HostConfig"]["NetworkMode"]
+    assert shared == f"container:{new.inspect('db')['Id']}"
+    assert new.sampan("volume", "inspect", "-f", "{{.Labels}}", "data").stdout == "map[c:d]\n"
+    assert "10.213.7.0/24" in new.sampan("network", "inspect", "apps").stdout
 
     go_back(old, new, docker, ours)
     assert facts(old, "db")[::3] == before[::3]
-    assert old.docker("exec", "db", "cat", "/data/rows", "/srv-new").stdout == "1\n2\n3\nnew\n"
-    assert old.docker("exec", "later", "cat", "/own/file").stdout == "own\n"
+    assert old.sampan("exec", "db", "cat", "/data/rows", "/srv-new").stdout == "1\n2\n3\nnew\n"
+    assert old.sampan("exec", "later", "cat", "/own/file").stdout == "own\n"
 
 
 def go_back(old, new, docker, ours):
-    new.docker("exec", "db", "sh", "-c", "echo 3 >> /data/rows; echo new > /srv-new")
-    new.docker("run", "-d", "--name", "later", "-v", "own:/own", *LIVES)
-    new.docker("exec", "later", "sh", "-c", "echo own > /own/file")
-    new.docker("tag", BUSYBOX, "renamed:1")
+    new.sampan("exec", "db", "sh", "-c", "echo 3 >> /data/rows; echo new > /srv-new")
+    new.sampan("run", "-d", "--name", "later", "-v", "own:/own", *LIVES)
+    new.sampan("exec", "later", "sh", "-c", "echo own > /own/file")
+    new.sampan("tag", BUSYBOX, "renamed:1")
     journal = JournalFile.below(new.home / "data")
     assert journal.data.stage is TakeOverStage.MOVED
     back = MovingBack(docker, ours, journal, Silence())
@@ -122,14 +120,14 @@ def go_back(old, new, docker, ours):
     back = MovingBack(docker, ours, JournalFile.below(new.home / "data"), Silence())
     back.hand_over()
     assert back.arrive() == 0
-    assert old.docker("image", "inspect", "renamed:1").stdout
+    assert old.sampan("image", "inspect", "renamed:1").stdout
 
 
 def test_what_does_not_start_here_runs_there_again(pair):
     old, new = pair
     fill(old)
     new.import_busybox()
-    new.docker("run", "-d", "--name", "own", *LIVES)
+    new.sampan("run", "-d", "--name", "own", *LIVES)
     new.options = ("--add-runtime", "broken=/bin/false", "--default-runtime", "broken")
     new.restart()
     docker, ours = client_of(old), client_of(new)
@@ -148,6 +146,6 @@ def test_what_does_not_start_here_runs_there_again(pair):
     old.start()
     back.hand_over()
     assert back.arrive() == 0
-    assert old.docker("ps", "--format", "{{.Names}}").stdout == "db\n"
+    assert old.sampan("ps", "--format", "{{.Names}}").stdout == "db\n"
     new.start()
-    assert new.docker("ps", "--format", "{{.Names}}").stdout == "own\n"
+    assert new.sampan("ps", "--format", "{{.Names}}").stdout == "own\n"

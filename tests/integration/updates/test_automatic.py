@@ -58,7 +58,7 @@ def registry():
 
 def run(engine, name, image, **labels):
     words = [f"--label=org.sampan.{key.replace('_', '-')}={text}" for key, text in labels.items()]
-    engine.docker("run", "-d", "--name", name, *QUICK, *words, image, "sh", "/main")
+    engine.sampan("run", "-d", "--name", name, *QUICK, *words, image, "sh", "/main")
 
 
 def await_word(engine, name, word):
@@ -137,7 +137,7 @@ def test_an_owner_and_its_sharer_are_updated_together(engine, registry):
     image = registry.release("pair:latest", "one")
     run(engine, "vpn", image, update="digest")
     shared = ("--network", "container:vpn", "-l", "org.sampan.update=digest", *QUICK)
-    engine.docker("run", "-d", "--name", "app", *shared, image, "sh", "/main")
+    engine.sampan("run", "-d", "--name", "app", *shared, image, "sh", "/main")
     registry.release("pair:latest", "two")
 
     def read(name):

@@ -35,8 +35,8 @@ def test_a_chain_follows_a_restart_and_stopped_sharers_stay_stopped(engine):
     run(engine, "vpn")
     for name, owner in (("app", "vpn"), ("last", "app"), ("off", "vpn")):
         run(engine, name, "--network", f"container:{owner}")
-    engine.docker("stop", "off")
-    engine.docker("restart", "vpn")
+    engine.sampan("stop", "off")
+    engine.sampan("restart", "vpn")
     await_network(engine, "last", "vpn")
     await_network(engine, "app", "vpn")
     assert inspect(engine, "off", "{{.State.Status}}") == "exited"
@@ -45,14 +45,14 @@ def test_a_chain_follows_a_restart_and_stopped_sharers_stay_stopped(engine):
 def test_sharers_follow_a_namesake_across_a_killed_daemon(engine):
     run(engine, "vpn")
     run(engine, "app", "--network", "container:vpn")
-    engine.docker("create", "--name", "later", "--network", "container:vpn", *IDLE)
-    engine.docker("rm", "-f", "vpn")
+    engine.sampan("create", "--name", "later", "--network", "container:vpn", *IDLE)
+    engine.sampan("rm", "-f", "vpn")
     engine.restart()
     heir = run(engine, "vpn")
     engine.restart()
     await_network(engine, "app", "vpn")
     assert inspect(engine, "app", "{{.HostConfig.NetworkMode}}") == f"container:{heir}"
-    engine.docker("start", "later")
+    engine.sampan("start", "later")
     await_network(engine, "later", "vpn")
 
 
@@ -62,7 +62,7 @@ def test_a_sharer_follows_its_service_only_when_the_owner_is_removed(engine):
     run(engine, "oneoff", *SERVICE, "-l", "com.docker.compose.oneoff=True")
     run(engine, "two", *SERVICE)
     assert inspect(engine, "app", "{{.HostConfig.NetworkMode}}") == f"container:{first}"
-    engine.docker("rm", "-f", "one")
+    engine.sampan("rm", "-f", "one")
     await_network(engine, "app", "two")
 
 

@@ -1,6 +1,5 @@
 """`compose up --rolling`, `history` and `rollback` against a real engine."""
 
-import json
 import subprocess
 import sys
 import time
@@ -10,6 +9,7 @@ import pytest
 
 from integration.reliability.outcome import eventually
 from integration.updates.rounds import Site, connect, fetch, kill_during_updates, update_under_load
+from turns import choose_by_turn
 
 DYING = """import os, runpy, sampan.compose.api
 sampan.compose.api.EngineApi.{} = lambda *_: os._exit(9)
@@ -23,10 +23,6 @@ def make_site(file_engine, tmp_path):
     file_engine.remove_containers()
 
 
-def inspect(engine, name):
-    return json.loads(engine.sampan("inspect", name).stdout)[0]
-
-
 def test_no_request_fails_during_good_and_broken_updates(make_site):
     site = make_site(update="monitor: 200ms, drain: 3s")
     outcome = update_under_load(site, ["2", "crash", "3"], rate=10, long_s=1)
@@ -37,8 +33,9 @@ def test_no_request_fails_during_good_and_broken_updates(make_site):
     assert eventually(lambda: site.ask()[1] == "3", 30)
 
 
-def test_a_killed_daemon_leaves_one_of_the_versions(make_site):
-    assert kill_during_updates(make_site(), 2, seed=1).faults == []
+@pytest.mark.parametrize("seed", choose_by_turn([0, 1], "kill"))  # late in the update, and early
+def test_a_killed_daemon_leaves_one_of_the_versions(make_site, seed):
+    assert kill_during_updates(make_site(), 1, seed).faults == []
 
 
 def test_a_successor_is_hidden_until_it_takes_over(make_site):
@@ -48,12 +45,12 @@ def test_a_successor_is_hidden_until_it_takes_over(make_site):
     )
     site = make_site(more=hook)
     engine, (port, _) = site.engine, site.begin()
-    old = inspect(engine, "site-web-1")
+    old = engine.inspect("site-web-1")
     interim = f"{old['Id'][:12]}_site-web-1"
     site.release("2")
     with site.spawn("up", "-d") as client, closing(connect(port)) as kept:
         assert eventually(lambda: not engine.sampan("top", interim, check=False).returncode, 60)
-        new = inspect(engine, interim)["Id"]
+        new = engine.inspect(interim)["Id"]
         events = ("events", "--since", "1", "-f", f"container={new}", "--until")
         assert new not in engine.docker("ps", "-aq", "--no-trunc").stdout
         assert engine.docker(*events, str(time.time())).stdout == ""
@@ -76,13 +73,13 @@ def test_a_writable_volume_means_stop_first_and_a_failure_brings_the_old_one_bac
     site = make_site(more="healthcheck: {test: '/bin/wget -qO- 127.0.0.1'}")
     site.file.write_text(site.file.read_text().replace("volumes: [", "volumes: [/data, ", 1))
     site.begin()
-    old = inspect(site.engine, "site-web-1")["Id"]
+    old = site.engine.inspect("site-web-1")["Id"]
     site.engine.sampan("exec", old, "touch", "/data/kept")
     site.release("crash")
     failed = site.compose("up", "-d", check=False)
     assert failed.returncode == 1
     assert "exited with status 1; its last log lines:\n  no database" in failed.stderr
-    assert inspect(site.engine, "site-web-1")["Id"] == old
+    assert site.engine.inspect("site-web-1")["Id"] == old
     assert eventually(lambda: site.ask()[1] == "1", 30)
     assert len(site.compose("history").stdout.splitlines()) == 1
 
@@ -162,13 +159,13 @@ def test_a_stop_that_a_kill_broke_off_ends_with_the_old_container_running(make_s
     write_sleeper(site, f"{lingering}, volumes: [/data]")
     site.compose("up", "-d")
     assert eventually(lambda: "up" in site.compose("logs").stdout, 30)
-    old = inspect(site.engine, "site-web-1")
+    old = site.engine.inspect("site-web-1")
     write_sleeper(site, "command: sleep 999, volumes: [/data], healthcheck: {test: 'false'}")
     with site.spawn("up", "-d"):
         assert eventually(lambda: "ending" in site.engine.sampan("logs", old["Id"]).stdout, 30)
         site.engine.restart()
     assert eventually(lambda: site.count_containers() == 1, 30)
-    state = inspect(site.engine, old["Id"])["State"]
+    state = site.engine.inspect(old["Id"])["State"]
     assert state["Running"]
     assert state["StartedAt"] != old["State"]["StartedAt"]
 
@@ -182,7 +179,7 @@ def test_a_failed_update_doesnt_keep_other_services_down(make_site):
         site.file.write_text(site.file.read_text() + job % seconds)
         done = site.compose("up", "-d", check=False)
     assert "was undone: the new container isn't healthy" in done.stderr
-    assert inspect(site.engine, "site-job-1")["State"]["Running"]
+    assert site.engine.inspect("site-job-1")["State"]["Running"]
     assert site.compose("history").stdout.splitlines()[1].split()[-4:-2] == ["up", "job"]
 
 
