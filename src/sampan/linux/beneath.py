@@ -165,12 +165,7 @@ def bind_beneath(source: Path, root: Path, path: str, *, readonly: bool = False)
     The mount point is held by a descriptor: a link that somebody puts in its place leads nowhere.
     Mounts on top of this one don't spread to where `source` comes from.
     """
-    tree = libc.open_tree(
-        libc.AT_FDCWD,
-        source,
-        libc.OPEN_TREE_CLONE | libc.OPEN_TREE_CLOEXEC | libc.AT_RECURSIVE,
-    )
-    try:
+    with libc.clone_tree(source, libc.AT_RECURSIVE) as tree:
         libc.mount_setattr(
             tree,
             "",
@@ -185,5 +180,3 @@ def bind_beneath(source: Path, root: Path, path: str, *, readonly: bool = False)
             libc.move_mount(tree, "", target, "", flags)
         finally:
             os.close(target)
-    finally:
-        os.close(tree)

@@ -61,8 +61,8 @@ def read_stats(layout: CgroupLayout, group: str) -> GroupStats:
             memory=_read_memory_v2(folder),
             pids=_read_number(folder / "pids.current"),
             pids_limit=_read_number(folder / "pids.max"),
-            io_bytes=_read_io_v2(folder, {"rbytes": "read", "wbytes": "write"}),
-            io_operations=_read_io_v2(folder, {"rios": "read", "wios": "write"}),
+            io_bytes=tuple(_read_io_v2(folder, {"rbytes": "read", "wbytes": "write"})),
+            io_operations=tuple(_read_io_v2(folder, {"rios": "read", "wios": "write"})),
         )
     pids = layout.folder(group, "pids")
     blkio = layout.folder(group, "blkio")
@@ -71,27 +71,29 @@ def read_stats(layout: CgroupLayout, group: str) -> GroupStats:
         memory=_read_memory_v1(layout.folder(group, "memory")),
         pids=_read_number(pids / "pids.current") if pids else 0,
         pids_limit=_read_number(pids / "pids.max") if pids else 0,
-        io_bytes=_read_io_v1(blkio, "io_service_bytes"),
-        io_operations=_read_io_v1(blkio, "io_serviced"),
+        io_bytes=tuple(_read_io_v1(blkio, "io_service_bytes")),
+        io_operations=tuple(_read_io_v1(blkio, "io_serviced")),
     )
 
 
-def _read_number(path: Path) -> int:
-    """Return the number in a file; 0 for "max" or no such file."""
+def _read_text(path: Path) -> str:
+    """Return a file's text; "" where the controller has no such file."""
     try:
-        text = path.read_text().strip()
+        return path.read_text().strip()
     except FileNotFoundError:
-        return 0
+        return ""
+
+
+def _read_number(path: Path) -> int:
+    """Return the number in a file; 0 for "max"."""
+    text = _read_text(path)
     return int(text) if text.isdecimal() else 0
 
 
 def _read_rows(path: Path) -> dict[str, int]:
-    """Parse a cgroup file of `name number` lines; a missing file gives an empty result."""
-    try:
-        rows = (row.split() for row in path.read_text().splitlines())
-        return {row[0]: int(row[1]) for row in rows if len(row) == 2}
-    except FileNotFoundError:
-        return {}
+    """Parse a cgroup file of `name number` lines."""
+    rows = (row.split() for row in _read_text(path).splitlines())
+    return {row[0]: int(row[1]) for row in rows if len(row) == 2}
 
 
 def _read_cpu_v1(layout: CgroupLayout, group: str) -> CgroupCpuStats:
@@ -147,38 +149,22 @@ def _read_memory_v2(folder: Path) -> CgroupMemoryStats:
     )
 
 
-def _read_io_v1(folder: Path | None, name: str) -> tuple[IoEntry, ...]:
-    if folder is None:
-        return ()
-    for prefix in ("blkio.throttle.", "blkio."):
-        path = folder / f"{prefix}{name}_recursive"
-        if path.exists():
-            return tuple(_parse_io_rows(path.read_text()))
-    return ()
-
-
-def _parse_io_rows(text: str) -> Iterator[IoEntry]:
-    for line in text.splitlines():
+def _read_io_v1(folder: Path | None, name: str) -> Iterator[IoEntry]:
+    names = (f"blkio.throttle.{name}_recursive", f"blkio.{name}_recursive")
+    path = next((folder / one for one in names if folder and (folder / one).exists()), None)
+    for line in path.read_text().splitlines() if path else ():
         row = line.split()
         if len(row) == 3:  # the last one is the total over all devices
             major, _, minor = row[0].partition(":")
             yield IoEntry(int(major), int(minor), row[1], int(row[2]))
 
 
-def _read_io_v2(folder: Path, wanted: dict[str, str]) -> tuple[IoEntry, ...]:
+def _read_io_v2(folder: Path, wanted: dict[str, str]) -> Iterator[IoEntry]:
     """Read the counters of `io.stat` by device; `wanted` maps their keys to operation names."""
-    try:
-        lines = (folder / "io.stat").read_text().splitlines()
-    except FileNotFoundError:
-        return ()
-    found = []
-    for line in lines:
+    for line in _read_text(folder / "io.stat").splitlines():
         device, *pairs = line.split()
         major, _, minor = device.partition(":")
         values = dict(pair.split("=", 1) for pair in pairs if "=" in pair)
-        found += [
-            IoEntry(int(major), int(minor), operation, int(values[key]))
-            for key, operation in wanted.items()
-            if key in values
-        ]
-    return tuple(found)
+        for key, operation in wanted.items():
+            if key in values:
+                yield IoEntry(int(major), int(minor), operation, int(values[key]))

@@ -13,6 +13,7 @@ machine like the others and stays.
 import math
 import os
 import posixpath
+from contextlib import suppress
 from enum import StrEnum
 from pathlib import Path
 from typing import Self
@@ -22,7 +23,6 @@ from sampan.lib.dataclass import dataclass
 from sampan.linux import libc
 
 ROOT = Path("/sys/fs/cgroup")
-_V1_DEVICES = "devices"
 _V1_DEVICE_FILES = {
     "rbps": "blkio.throttle.read_bps_device",
     "wbps": "blkio.throttle.write_bps_device",
@@ -162,15 +162,10 @@ class CgroupLayout:
     def processes(self, group: str) -> list[int]:
         """Return the pids in the group and below it."""
         found: set[int] = set()
-        anchor = "" if self.version is CgroupVersion.V2 else _V1_DEVICES
-        folder = self.folder(group, anchor)
-        if folder is None:
-            return []
-        for below, _, _ in os.walk(folder):
-            try:
+        folder = self.folder(group, "devices")  # version 1 has every container there
+        for below, _, _ in os.walk(folder) if folder else ():
+            with suppress(OSError):
                 found.update(map(int, (Path(below) / "cgroup.procs").read_text().split()))
-            except OSError:
-                continue
         return sorted(found)
 
     def remove(self, group: str) -> None:
@@ -274,7 +269,8 @@ def render_v2_settings(limits: CgroupLimits) -> dict[str, str]:
         settings["cpuset.mems"] = limits.cpuset_mems
     limit("pids.max", limits.pids)
     if limits.blkio_weight:
-        settings["io.weight"] = str(convert_blkio_weight(limits.blkio_weight))
+        # from 10..1000 to 1..10000, as the OCI runtimes do
+        settings["io.weight"] = str(1 + (limits.blkio_weight - 10) * 9999 // 990)
     return settings
 
 
@@ -290,11 +286,6 @@ def convert_cpu_shares(shares: int) -> int:
         return 10000
     exponent = math.log2(shares)
     return math.ceil(10 ** ((exponent**2 + 125 * exponent) / 612 - 7 / 34))
-
-
-def convert_blkio_weight(weight: int) -> int:
-    """Convert a weight of 10..1000 to 1..10000, as the OCI runtimes do."""
-    return 1 + (weight - 10) * 9999 // 990
 
 
 def find_own_procs_file(layout: CgroupLayout) -> Path | None:
@@ -321,11 +312,9 @@ def mount_missing(layout: CgroupLayout) -> tuple[CgroupLayout, tuple[str, ...]]:
         return layout, ()
     for controller in missing:
         target = ROOT / controller
-        try:
+        with suppress(OSError):
             target.mkdir(exist_ok=True)
             flags = libc.MS_NOSUID | libc.MS_NODEV | libc.MS_NOEXEC
             libc.mount("cgroup", target, "cgroup", flags, controller)
-        except OSError:
-            continue
     found = CgroupLayout.detect()
     return found, found.list_unified_controllers()

@@ -10,6 +10,8 @@ ctypes drops the interpreter lock during a call: all of this is safe from any th
 import ctypes
 import os
 import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 # <linux/mount.h>: mount(2) flags
 MS_RDONLY = 1
@@ -78,13 +80,7 @@ _NR_MOUNT_SETATTR = 442
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.syscall.restype = ctypes.c_long
-_libc.mount.argtypes = [
-    ctypes.c_char_p,
-    ctypes.c_char_p,
-    ctypes.c_char_p,
-    ctypes.c_ulong,
-    ctypes.c_char_p,
-]
+_libc.mount.argtypes = [*[ctypes.c_char_p] * 3, ctypes.c_ulong, ctypes.c_char_p]
 
 StrPath = str | os.PathLike[str]
 
@@ -177,6 +173,16 @@ def open_tree(dirfd: int, path: StrPath, flags: int) -> int:
     return _syscall("open_tree", path, _NR_OPEN_TREE, dirfd, os.fsencode(path), flags)
 
 
+@contextmanager
+def clone_tree(path: StrPath, flags: int = 0) -> Iterator[int]:
+    """Hold a detached copy of the mount at `path`; with AT_RECURSIVE, of those below it too."""
+    tree = open_tree(AT_FDCWD, path, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | flags)
+    try:
+        yield tree
+    finally:
+        os.close(tree)
+
+
 def move_mount(from_fd: int, from_path: str, to_fd: int, to_path: StrPath, flags: int) -> None:
     source, target = os.fsencode(from_path), os.fsencode(to_path)
     _syscall("move_mount", to_path, _NR_MOVE_MOUNT, from_fd, source, to_fd, target, flags)
@@ -207,17 +213,10 @@ def fsmount(descriptor: int, attributes: int) -> int:
 
 
 def mount_setattr(
-    dirfd: int,
-    path: StrPath,
-    flags: int,
-    *,
-    set_: int = 0,
-    clear: int = 0,
-    propagation: int = 0,
-    userns: int = 0,
+    dirfd: int, path: StrPath, flags: int, *, set_: int = 0, propagation: int = 0, userns: int = 0
 ) -> None:
     """Change a mount's attributes; MOUNT_ATTR_IDMAP needs the descriptor `userns`."""
-    attributes = struct.pack("=QQQQ", set_, clear, propagation, userns)
+    attributes = struct.pack("=QQQQ", set_, 0, propagation, userns)
     name = os.fsencode(path)
     _syscall("mount_setattr", path, _NR_MOUNT_SETATTR, dirfd, name, flags, attributes, 32)
 

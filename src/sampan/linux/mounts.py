@@ -162,26 +162,18 @@ def bind(
     propagation: str = "",
 ) -> None:
     """Bind `source` at `target`; read-only covers the mounts below as well when recursive."""
-    options = ("rbind" if recursive else "bind", *(("ro",) if readonly else ()))
-    mount_one(
-        KernelMount("bind", str(source), (*options, *((propagation,) if propagation else ()))),
-        target,
-    )
+    options = ("rbind" if recursive else "bind", "ro" if readonly else "rw", propagation)
+    _bind(str(source), target, parse_options(filter(None, options)))
 
 
 def _bind(source: str, target: Path, parsed: ParsedOptions) -> None:
     """Bind-mount `source`; its attributes are set first, so that it's never seen writable."""
     recursive = libc.AT_RECURSIVE if parsed.flags & libc.MS_REC else 0
-    tree = libc.open_tree(
-        libc.AT_FDCWD, source, libc.OPEN_TREE_CLONE | libc.OPEN_TREE_CLOEXEC | recursive
-    )
-    try:
+    with libc.clone_tree(source, recursive) as tree:
         attributes = _convert_flags(parsed.flags)
         if attributes:
             libc.mount_setattr(tree, "", libc.AT_EMPTY_PATH | recursive, set_=attributes)
         libc.move_mount(tree, "", libc.AT_FDCWD, target, libc.MOVE_MOUNT_F_EMPTY_PATH)
-    finally:
-        os.close(tree)
     if parsed.propagation:
         libc.mount("", target, "", parsed.propagation)
 
@@ -283,11 +275,6 @@ def unmount(target: Path, *, lazy: bool = False) -> None:
     except OSError as error:
         if error.errno not in {errno.EINVAL, errno.ENOENT}:
             raise
-
-
-def make_private(target: Path, *, recursive: bool = True) -> None:
-    """Keep mounts made below `target` from spreading, and those of others from arriving."""
-    libc.mount("", target, "", libc.MS_PRIVATE | (libc.MS_REC if recursive else 0))
 
 
 def list_mounts_below(path: Path) -> list[str]:

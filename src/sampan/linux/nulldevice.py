@@ -15,11 +15,7 @@ _PATH = "/dev/null"
 
 def open_null() -> int:
     """Open /dev/null so that nobody can change its owner or mode; before Linux 5.12, plainly."""
-    with suppress(OSError):
-        tree = libc.open_tree(libc.AT_FDCWD, _PATH, libc.OPEN_TREE_CLONE | libc.OPEN_TREE_CLOEXEC)
-        try:
-            libc.mount_setattr(tree, "", libc.AT_EMPTY_PATH, set_=libc.MOUNT_ATTR_RDONLY)
-            return os.open(f"/proc/self/fd/{tree}", os.O_RDWR | os.O_CLOEXEC)
-        finally:
-            os.close(tree)
+    with suppress(OSError), libc.clone_tree(_PATH) as tree:
+        libc.mount_setattr(tree, "", libc.AT_EMPTY_PATH, set_=libc.MOUNT_ATTR_RDONLY)
+        return os.open(f"/proc/self/fd/{tree}", os.O_RDWR | os.O_CLOEXEC)
     return os.open(_PATH, os.O_RDWR | os.O_CLOEXEC)

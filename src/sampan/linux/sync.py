@@ -7,6 +7,7 @@ _SYNC_FILE_RANGE_WRITE = 2  # <linux/fs.h>
 _SYNC_FILE_RANGE_ALL = 7  # what is being written, the rest, and the end of it
 
 _libc = ctypes.CDLL(None, use_errno=True)
+_libc.sync_file_range.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint]
 
 
 def syncfs(descriptor: int) -> None:
@@ -18,20 +19,10 @@ def syncfs(descriptor: int) -> None:
 
 def start_writeback(descriptor: int, offset: int, length: int) -> None:
     """Ask the kernel to begin writing a range out. Only a hint: its failure means nothing."""
-    _libc.sync_file_range(
-        ctypes.c_int(descriptor),
-        ctypes.c_int64(offset),
-        ctypes.c_int64(length),
-        ctypes.c_uint(_SYNC_FILE_RANGE_WRITE),
-    )
+    _libc.sync_file_range(descriptor, offset, length, _SYNC_FILE_RANGE_WRITE)
 
 
 def write_back(descriptor: int) -> None:
     """Write a file's dirty pages out and wait. Whoever has it mapped and writes to it from now on
     changes its times, which the kernel leaves alone while a page is dirty."""
-    _libc.sync_file_range(
-        ctypes.c_int(descriptor),
-        ctypes.c_int64(0),
-        ctypes.c_int64(0),
-        ctypes.c_uint(_SYNC_FILE_RANGE_ALL),
-    )
+    _libc.sync_file_range(descriptor, 0, 0, _SYNC_FILE_RANGE_ALL)

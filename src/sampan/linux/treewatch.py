@@ -10,6 +10,7 @@ import os
 import select
 import struct
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
@@ -113,8 +114,6 @@ class TreeWatch:
         path = folder / name
         found = {path}
         if mask & IN_ISDIR and mask & (IN_CREATE | IN_MOVED_TO):
-            try:
+            with suppress(FileNotFoundError):  # it has gone again
                 found |= set(self._add(path))
-            except FileNotFoundError:
-                return found  # it has gone again
         return found

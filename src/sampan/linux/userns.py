@@ -130,18 +130,10 @@ class UserNamespace:
 
         Without what is mounted below. Raises NoShiftedOwners.
         """
-        flags = libc.OPEN_TREE_CLONE | libc.OPEN_TREE_CLOEXEC
-        tree = libc.open_tree(libc.AT_FDCWD, source, flags)
-        try:
-            libc.mount_setattr(
-                tree,
-                "",
-                libc.AT_EMPTY_PATH,
-                set_=libc.MOUNT_ATTR_IDMAP,
-                userns=self._descriptor,
-            )
-            libc.move_mount(tree, "", libc.AT_FDCWD, target, libc.MOVE_MOUNT_F_EMPTY_PATH)
-        except OSError as error:
-            raise NoShiftedOwners(source, os.strerror(error.errno or 0).lower()) from error
-        finally:
-            os.close(tree)
+        with libc.clone_tree(source) as tree:
+            try:
+                shifted, userns = libc.MOUNT_ATTR_IDMAP, self._descriptor
+                libc.mount_setattr(tree, "", libc.AT_EMPTY_PATH, set_=shifted, userns=userns)
+                libc.move_mount(tree, "", libc.AT_FDCWD, target, libc.MOVE_MOUNT_F_EMPTY_PATH)
+            except OSError as error:
+                raise NoShiftedOwners(source, os.strerror(error.errno or 0).lower()) from error

@@ -131,11 +131,6 @@ def _pack_text(text: bytes) -> bytes:
     return b"\xdb" + struct.pack(">I", size) + text
 
 
-def _pack_fields(fields: dict[str, str]) -> bytes:
-    """Encode the keys and values as MessagePack strings, without the map's header."""
-    return b"".join(_pack_text(k.encode()) + _pack_text(v.encode()) for k, v in fields.items())
-
-
 class FluentdDestination(SocketDestination):
     async def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
         """Send the lines, yielding each once it is written or, if required, acknowledged."""
@@ -170,5 +165,6 @@ class FluentdDestination(SocketDestination):
             moment = b"\xd7\x00" + struct.pack(">II", second, nanos)
         else:
             moment = b"\xce" + struct.pack(">I", second)
-        record = b"\xde" + struct.pack(">H", len(fields)) + _pack_fields(fields)
+        texts = (_pack_text(text.encode()) for pair in fields.items() for text in pair)
+        record = b"\xde" + struct.pack(">H", len(fields)) + b"".join(texts)
         return b"\x94" + _pack_text(self.settings["tag"].encode()) + moment + record + options

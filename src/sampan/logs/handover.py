@@ -14,7 +14,7 @@ import secrets
 import shutil
 from pathlib import Path
 
-from sampan.logs.segments import Segment, close_all
+from sampan.logs.segments import Segment, close_all, find_segment
 
 _TAKE = 16  # files at a time: a follower may be thousands of them behind
 
@@ -57,7 +57,7 @@ class Handover:
         if last.is_file(self._path):
             return []
         # what was rotated between `last` and the file that is current now has been linked by now
-        current = _open(self._path)
+        current = find_segment(self._path)
         waiting = self._list_waiting()
         found: list[Segment] = []
         while waiting and not found:
@@ -76,7 +76,7 @@ class Handover:
         """Open the files that come after `last`, and unlink all `names`."""
         found: list[Segment] = []
         for name in names:
-            segment = _open(name)
+            segment = find_segment(name)
             if segment is not None:
                 found.append(segment)
                 name.unlink(missing_ok=True)
@@ -94,13 +94,6 @@ class Handover:
             return sorted(self._folder.iterdir())
         except OSError:  # the container was removed
             return []
-
-
-def _open(path: Path) -> Segment | None:
-    try:
-        return Segment(path)
-    except FileNotFoundError:
-        return None
 
 
 def _sweep(path: Path) -> None:

@@ -96,14 +96,9 @@ class JsonLogParser:
 def find_highest_number(path: Path) -> int:
     """Return the highest number among the log's rotated files; 0 if there are none."""
     prefix = f"{path.name}."
-    found = 0
     try:
-        entries = list(path.parent.iterdir())
+        names = [entry.name for entry in path.parent.iterdir() if entry.name.startswith(prefix)]
     except FileNotFoundError:
         return 0
-    for entry in entries:
-        name = entry.name
-        number = name[len(prefix) :].removesuffix(".gz")
-        if name.startswith(prefix) and number.isdecimal():
-            found = max(found, int(number))
-    return found
+    numbers = (name.removeprefix(prefix).removesuffix(".gz") for name in names)
+    return max(map(int, filter(str.isdecimal, numbers)), default=0)

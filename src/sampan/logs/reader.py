@@ -29,27 +29,19 @@ class _Selection:
     stdout: bool
     stderr: bool
 
-    def is_wanted(self, record: JsonLogRecord) -> bool:
-        """Return whether the record is of a requested stream and not before `since_ns`."""
-        if self.since_ns and record.time_ns < self.since_ns:
-            return False
-        return self.stdout if record.stream == "stdout" else self.stderr
-
     def select(self, records: list[JsonLogRecord]) -> tuple[list[JsonLogRecord], bool]:
         """Return the wanted records, and whether `until_ns` has been passed."""
         if self.stdout and self.stderr and not self.since_ns and not self.until_ns:
             return records, False
         wanted: list[JsonLogRecord] = []
         for record in records:
-            if self.is_wanted(record):
-                if self.is_over(record):
-                    return wanted, True
-                wanted.append(record)
+            is_early = self.since_ns and record.time_ns < self.since_ns
+            if is_early or not (self.stdout if record.stream == "stdout" else self.stderr):
+                continue
+            if self.until_ns and record.time_ns > self.until_ns:
+                return wanted, True
+            wanted.append(record)
         return wanted, False
-
-    def is_over(self, record: JsonLogRecord) -> bool:
-        """Return whether the record is later than the requested end, `until_ns`."""
-        return bool(self.until_ns) and record.time_ns > self.until_ns
 
 
 def read(
@@ -160,19 +152,14 @@ def _watch(folder: Path) -> contextlib.AbstractContextManager[FolderWatch | None
 
 async def _wait(watch: FolderWatch | None, stop: "asyncio.Future[Any]") -> None:
     """Wait until the folder changes, `stop` is done, or the polling interval is over."""
-    waits: set[asyncio.Future[Any]] = {stop}
-    changed = asyncio.ensure_future(watch.changed()) if watch else None
-    if changed is not None:
-        waits.add(changed)
+    if watch is None:
+        await asyncio.wait([stop], timeout=POLL_ALONE_S)
+        return
+    changed = asyncio.ensure_future(watch.changed())
     try:
-        await asyncio.wait(
-            waits,
-            timeout=POLL_S if watch else POLL_ALONE_S,
-            return_when=asyncio.FIRST_COMPLETED,
-        )
+        await asyncio.wait([stop, changed], timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        if changed is not None:
-            changed.cancel()
+        changed.cancel()
 
 
 class _Follower:

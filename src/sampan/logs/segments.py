@@ -150,19 +150,12 @@ class Segment:
 
     def read_first_time_ns(self) -> int | None:
         """Return the time of the first record; None if the first bytes don't hold a record."""
-        record = JsonLogParser().parse(self._read_first_line())
+        if self.compressed:
+            lines = next(self.lines(), [])
+        else:
+            lines = os.pread(self._fd, BLOCK_BYTES, 0).split(b"\n")[:-1]
+        record = JsonLogParser().parse(lines[0]) if lines else None
         return None if record is None else record.time_ns
-
-    def _read_first_line(self) -> bytes:
-        for batch in self.lines() if self.compressed else self._read_first_lines():
-            return batch[0]
-        return b""
-
-    def _read_first_lines(self) -> Iterator[list[bytes]]:
-        """Yield the whole lines of the file's first block as one batch, if there are any."""
-        whole = os.pread(self._fd, BLOCK_BYTES, 0).split(b"\n")[:-1]
-        if whole:
-            yield whole
 
     def seek_time(self, since_ns: int) -> None:
         """Move `offset` to shortly before the first record of `since_ns` or later, by bisection."""
@@ -192,7 +185,9 @@ def open_segments(path: Path) -> list[Segment]:
     opened: list[Segment] = []
     try:
         for number in range(find_highest_number(path) + 2):
-            segment = _open(path.with_name(f"{path.name}.{number}") if number else path)
+            name = f"{path}.{number}" if number else str(path)
+            # the compressed file exists before the plain one is removed
+            segment = find_segment(Path(name)) or find_segment(Path(f"{name}.gz"))
             if segment is None:
                 continue
             if opened and segment.is_same_text(opened[-1]):
@@ -205,14 +200,12 @@ def open_segments(path: Path) -> list[Segment]:
     return opened[::-1]
 
 
-def _open(path: Path) -> Segment | None:
-    """Open the plain or the compressed file; the latter exists before the former is removed."""
-    for name in (path, path.with_name(f"{path.name}.gz")):
-        try:
-            return Segment(name)
-        except FileNotFoundError:
-            continue
-    return None
+def find_segment(path: Path) -> Segment | None:
+    """Open the file, if it exists."""
+    try:
+        return Segment(path)
+    except FileNotFoundError:
+        return None
 
 
 def close_all(segments: list[Segment]) -> None:

@@ -19,9 +19,9 @@ log = logging.getLogger(__name__)
 class LogSenderProcess:
     """The daemon's side of the sender for the queues in `root`; it joins the control `groups`."""
 
-    def __init__(self, root: Path, python: str, groups: Sequence[Path]) -> None:
+    def __init__(self, root: Path, groups: Sequence[Path]) -> None:
         self.root = root
-        self._argv = [python, "-P", "-m", "sampan.logs.sender", str(root), *map(str, groups)]
+        self._argv = [sys.executable, "-P", "-m", "sampan.logs.sender", *map(str, (root, *groups))]
         self._watch: asyncio.Task[None] | None = None
 
     def resume(self) -> None:

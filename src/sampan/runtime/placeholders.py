@@ -126,10 +126,7 @@ def _is_our_mtab(path: Path) -> bool:
 
 def _find_in_lowers(lowers: Sequence[Path], path: str) -> os.stat_result | None:
     """Return the path's status in the uppermost lower layer that has it."""
-    for lower in lowers:
-        if (there := _lstat(lower / path)) is not None:
-            return there
-    return None
+    return next(filter(None, (_lstat(lower / path) for lower in lowers)), None)
 
 
 def _lstat(path: Path) -> os.stat_result | None:

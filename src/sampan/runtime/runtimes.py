@@ -101,13 +101,7 @@ class RuntimeProgram:
     """A runtime with the state folder of this daemon."""
 
     def __init__(
-        self,
-        path: str,
-        args: tuple[str, ...],
-        root: Path,
-        workers: Workers,
-        *,
-        group: str = "",
+        self, path: str, args: tuple[str, ...], root: Path, workers: Workers, *, group: str = ""
     ) -> None:
         """Build the command line; `group` is the container's cgroup, which may need systemd."""
         self.name = Path(path).name

@@ -72,14 +72,12 @@ def find_ids_of_root(uid: int, gid: int, etc: Path = ETC) -> IdMap:
     found = []
     for name, first in (("subuid", uid), ("subgid", gid)):
         owners = [owner for owner, start, _ in _read_rows(etc / name) if start == first]
-        try:
-            found.append(
-                _read_ranges(etc / name, [_list_user_names(owners[0])]) if owners else None
-            )
-        except NotFound:
-            found.append(None)
-    usual = [(IdRange(0, first, USUAL_COUNT),) for first in (uid, gid)]
-    return IdMap(found[0] or usual[0], found[1] or usual[1])
+        ranges: tuple[IdRange, ...] = (IdRange(0, first, USUAL_COUNT),)
+        if owners:
+            with suppress(NotFound):
+                ranges = _read_ranges(etc / name, [_list_user_names(owners[0])])
+        found.append(ranges)
+    return IdMap(*found)
 
 
 def find_own_ids(etc: Path = ETC) -> IdMap:
@@ -129,18 +127,13 @@ def _map_range(text: str, first: int, last: int) -> IdMap:
     return IdMap(ranges, ranges)
 
 
-def _has_account(user: str) -> bool:
-    with suppress(KeyError):
-        return bool(pwd.getpwnam(user))
-    return False
-
-
 def _ensure_default_user(make_user: MakeUser, etc: Path) -> list[str]:
     """Create the user dockremap and its ranges if they are missing, and return its names."""
-    known = _has_account(DEFAULT_USER)
-    if not known:
+    try:
+        names = _list_user_names(DEFAULT_USER)
+    except NoSuchAccount:
         make_user(DEFAULT_USER)
-    names = _list_user_names(DEFAULT_USER) if known else [DEFAULT_USER]
+        names = [DEFAULT_USER]
     for file in ("subuid", "subgid"):
         _ensure_range(etc / file, names)
     return names

@@ -12,7 +12,6 @@ import json
 import logging
 import shutil
 import subprocess
-import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -59,7 +58,6 @@ class TaskService:
         *,
         layout: CgroupLayout | None = None,
         workers: Workers | None = None,
-        python: str = sys.executable,
         monitors: str = "",
         log_queues: Path | None = None,
     ) -> None:
@@ -70,8 +68,8 @@ class TaskService:
         self._sealed = SealedPrograms()
         self._monitors = self._layout.list_tracking_folders(monitors) if monitors else []
         groups = [folder / "cgroup.procs" for folder in self._monitors]
-        self._zygote = Zygote(python, groups)
-        self._log_sender = LogSenderProcess(log_queues or root / "log-queues", python, groups)
+        self._zygote = Zygote(groups)
+        self._log_sender = LogSenderProcess(log_queues or root / "log-queues", groups)
         self._warmth = GroupWarmth(find_own_procs_file(self._layout))
         self._patience_s = PATIENCE_S
         self._delete_patience_s = DELETE_PATIENCE_S
@@ -309,13 +307,14 @@ def _render_log_settings(
     if target is None:
         return None
     if isinstance(target, RemoteLog):
-        buffering = {
+        return {
+            "driver": target.driver,
+            "cache": _render_log_settings(target.cache, queue),
             "queue": str(queue),
             "buffer_bytes": target.buffer_bytes,
             "drops": target.drops,
+            **target.settings,
         }
-        cache = _render_log_settings(target.cache, queue)
-        return {"driver": target.driver, "cache": cache, **buffering, **target.settings}
     return {
         "path": str(target.path),
         "max_size_bytes": target.max_size_bytes or 0,

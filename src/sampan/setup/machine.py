@@ -46,11 +46,6 @@ def _check_kernel_version(release: str) -> Finding:
     )
 
 
-def is_machines_root(uid_map: str) -> bool:
-    """Return whether `uid_map` is the host's, not a user namespace's (unprivileged LXC, say)."""
-    return uid_map.split() == ["0", "0", "4294967295"]
-
-
 def check_privileges(status: str, uid_map: str) -> Finding:
     """Check that root has the capabilities that an engine needs; `status` is /proc/self/status."""
     held = parse_capabilities(status)
@@ -68,7 +63,7 @@ def check_privileges(status: str, uid_map: str) -> Finding:
             why=why,
             remedy="a machine of its own, or a privileged container",
         )
-    if not is_machines_root(uid_map):
+    if uid_map.split() != ["0", "0", "4294967295"]:  # unprivileged LXC, say
         found = "root of a user namespace: no limit can be raised, no device made"
         return Finding(name=name, status=FindingStatus.OPTIONAL, found=found, why=why)
     limits = "CAP_SYS_RESOURCE" in held

@@ -55,7 +55,7 @@ def enter_namespaces() -> None:
         rootless.create_namespaces()
     is_rootless = read_privileges().is_rootless
     libc.unshare(libc.CLONE_NEWNS | libc.CLONE_NEWNET)
-    mounts.make_private(Path("/"))
+    libc.mount("", "/", "", libc.MS_PRIVATE | libc.MS_REC)
     for kind in (_CLONE_NEWUTS, _CLONE_NEWIPC):
         libc.unshare(kind)
     if is_rootless:  # it couldn't return from the next one
@@ -105,11 +105,6 @@ def try_overlay(folder: Path) -> None:
             raise OSError(errno.EOPNOTSUPP, "the file system doesn't show whiteouts (d_type)")
     finally:
         mounts.unmount(merged)
-
-
-def try_bridge(netlink: Netlink) -> None:
-    """Test the kernel's support for bridges by creating one; raise if that fails."""
-    netlink.execute(rt.set_up(1), rt.create_bridge("trial0", mac=_MAC))
 
 
 def try_veth(netlink: Netlink) -> None:
@@ -223,11 +218,6 @@ def _render_config(name: str) -> dict[str, object]:
     }
 
 
-def try_pids() -> None:
-    """Create a pid namespace for the children of this process."""
-    libc.unshare(_CLONE_NEWPID)
-
-
 def try_seccomp() -> None:
     """Install a filter of system calls that allows everything, for good."""
     prctl = ctypes.CDLL(None, use_errno=True).prctl
@@ -246,7 +236,7 @@ def _list_steps(folder: Path, runtime: str, netlink: Netlink) -> dict[str, Calla
     return {
         "mounts": partial(try_mount_calls, folder),
         "overlay": partial(try_overlay, folder),
-        "bridge": partial(try_bridge, netlink),
+        "bridge": partial(netlink.execute, rt.set_up(1), rt.create_bridge("trial0", mac=_MAC)),
         "veth": partial(try_veth, netlink),
         "vxlan": partial(try_vxlan, netlink),
         "macvlan": partial(try_interface, "macvlan", netlink),
@@ -256,7 +246,7 @@ def _list_steps(folder: Path, runtime: str, netlink: Netlink) -> dict[str, Calla
         "nat6": try_nat6,
         "balancing": try_balancing,
         **({"container": partial(try_container, folder, runtime)} if runtime else {}),
-        "pids": try_pids,
+        "pids": partial(libc.unshare, _CLONE_NEWPID),
         "seccomp": try_seccomp,
     }
 

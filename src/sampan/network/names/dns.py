@@ -117,18 +117,12 @@ def answer(packet: bytes, question: DnsQuestion, names: NameTable, view: View) -
             return reply(packet, question, code=NOERROR, records=[(PTR, _encode_dns_name(found))])
     else:
         endpoints = names.resolve(view, question.name)
-        if endpoints:
-            pairs = [(end.virtual or end.ipv4, end.virtual6 or end.ipv6) for end in endpoints]
-            texts = [text for pair in pairs for text in pair]
-            return reply(
-                packet, question, code=NOERROR, records=_make_records(texts, question.kind)
-            )
-        host = view.hosts.get(question.name.lower())
-        if host:
-            return reply(packet, question, code=NOERROR, records=_make_records(host, question.kind))
-    if view.forwards:
-        return None
-    return reply(packet, question, code=NXDOMAIN)
+        pairs = [(end.virtual or end.ipv4, end.virtual6 or end.ipv6) for end in endpoints]
+        texts = [text for pair in pairs for text in pair] or view.hosts.get(question.name.lower())
+        if texts:
+            records = _make_records(texts, question.kind)
+            return reply(packet, question, code=NOERROR, records=records)
+    return None if view.forwards else reply(packet, question, code=NXDOMAIN)
 
 
 def is_failure(answer: bytes) -> bool:

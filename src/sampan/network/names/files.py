@@ -61,24 +61,15 @@ def change_lines(text: str, *, add: Sequence[str] = (), remove: Sequence[str] = 
     return "".join([*lines, *(line for line in add if line not in lines)])
 
 
-def _read_values(text: str, keyword: str) -> list[str]:
-    """Return the words after `keyword` in all lines that start with it."""
-    found: list[str] = []
-    for line in text.splitlines():
-        words = line.split("#")[0].split(";")[0].split()
-        if words and words[0] == keyword:
-            found += words[1:]
-    return found
+def _read_lines(text: str, keyword: str) -> list[list[str]]:
+    """Return the words after `keyword` of each line that starts with it."""
+    lines = (line.split("#")[0].split(";")[0].split() for line in text.splitlines())
+    return [words[1:] for words in lines if words[:1] == [keyword]]
 
 
 def _read_last_values(text: str, keyword: str) -> list[str]:
     """Return the words after `keyword` in the last line that starts with it, as resolvers do."""
-    found: list[str] = []
-    for line in text.splitlines():
-        words = line.split("#")[0].split(";")[0].split()
-        if words and words[0] == keyword:
-            found = words[1:]
-    return found
+    return next(reversed(_read_lines(text, keyword)), [])
 
 
 def _is_loopback(server: str) -> bool:
@@ -90,7 +81,7 @@ def _is_loopback(server: str) -> bool:
 
 def list_nameservers(text: str) -> list[str]:
     """Return the servers that a resolv.conf names, in order."""
-    return _read_values(text, "nameserver")
+    return [server for words in _read_lines(text, "nameserver") for server in words]
 
 
 def list_reachable_nameservers(text: str) -> list[str]:

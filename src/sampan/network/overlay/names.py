@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from functools import lru_cache
 
 from sampan.network.model import OVERLAY, SandboxEndpoint
-from sampan.network.overlay.model import OverlayService, OverlayState
+from sampan.network.overlay.model import OverlayState
 
 Meanings = tuple[Mapping[str, tuple[SandboxEndpoint, ...]], Mapping[str, SandboxEndpoint]]
 
@@ -43,19 +43,14 @@ def _list_names(state: OverlayState) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Yield each DNS name of the network's services and tasks with its addresses."""
     for service in state.services:
         backends = (*service.backends, *service.backends6)
-        meant = _list_vips(service) if service.vip else backends
+        lacks_ipv6 = service.backends and not service.backends6  # none of its tasks has it
+        meant = (service.vip, "" if lacks_ipv6 else service.vip6) if service.vip else backends
         for name in dict.fromkeys((service.name, *service.aliases)):
             yield name, meant
             yield f"tasks.{name}", backends
     for task in state.tasks:
         for name in task.names:
             yield name, (task.address, task.address6)
-
-
-def _list_vips(service: OverlayService) -> tuple[str, ...]:
-    """Return a service's virtual addresses, without the IPv6 one if none of its tasks has IPv6."""
-    lame = service.backends and not service.backends6
-    return (service.vip,) if lame else (service.vip, service.vip6)
 
 
 @lru_cache(maxsize=1 << 14)  # of a large network's names few change at a time

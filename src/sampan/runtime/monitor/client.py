@@ -43,8 +43,7 @@ class Zygote:
     `groups` are the `cgroup.procs` of the control groups that it and the monitors join.
     """
 
-    def __init__(self, python: str = sys.executable, groups: Sequence[Path] = ()) -> None:
-        self._python = python
+    def __init__(self, groups: Sequence[Path] = ()) -> None:
         self._groups = list(map(str, groups))
         self._process: subprocess.Popen[bytes] | None = None
         self._channel: socket.socket | None = None
@@ -60,7 +59,7 @@ class Zygote:
         null = open_null()
         try:
             self._process = subprocess.Popen(
-                [self._python, "-I", "-S", zygote.__file__, str(theirs.fileno()), *self._groups],
+                [sys.executable, "-I", "-S", zygote.__file__, str(theirs.fileno()), *self._groups],
                 env={"PATH": os.defpath},
                 cwd="/",
                 pass_fds=[theirs.fileno()],

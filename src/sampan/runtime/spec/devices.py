@@ -54,25 +54,20 @@ def list_mapped_devices(mappings: Iterable[DeviceMapping]) -> tuple[Device, ...]
         source = Path(mapping.PathOnHost)
         target = mapping.PathInContainer or mapping.PathOnHost
         access = mapping.CgroupPermissions or "rwm"
-        try:
-            facts = source.stat()
-        except OSError as error:
-            raise NoSuchDevice(str(source), os.strerror(error.errno or 0).lower()) from error
+        facts = _stat(str(source))
         if stat.S_ISDIR(facts.st_mode):
-            below = list(_list_below(source, target, access))
-            if not below:
-                raise NoSuchDevice(str(source), "not a device node")
-            found += below
-        elif device := _make_device(str(source), target, facts, access):
-            found.append(device)
+            nodes = list(_list_below(source, target, access))
         else:
+            nodes = list(filter(None, [_make_device(str(source), target, facts, access)]))
+        if not nodes:
             raise NoSuchDevice(str(source), "not a device node")
+        found += nodes
     return tuple(found)
 
 
-def list_host_devices(root: Path = Path("/dev")) -> tuple[Device, ...]:
+def list_host_devices() -> tuple[Device, ...]:
     """Return all device nodes of the machine, for privileged containers."""
-    return tuple(_list_below(root, "/dev", "rwm"))
+    return tuple(_list_below(Path("/dev"), "/dev", "rwm"))
 
 
 def _list_below(folder: Path, target: str, access: str) -> Iterator[Device]:
@@ -115,22 +110,18 @@ def build_block_io_limits(host: Resources) -> dict[str, Any]:
     for name, field in BLOCK_IO_FIELDS.items():
         devices: list[WeightDevice | ThrottleDevice] = getattr(host, field) or []
         if devices:
-            found[name] = [
-                {**_read_numbers(device.Path), **_render_limit(device)} for device in devices
-            ]
+            found[name] = list(map(_render_limit, devices))
     return found
 
 
 def _render_limit(device: WeightDevice | ThrottleDevice) -> dict[str, int]:
-    if isinstance(device, WeightDevice):
-        return {"weight": device.Weight}
-    return {"rate": device.Rate}
+    number = _stat(device.Path).st_rdev
+    limit = {"weight": device.Weight} if isinstance(device, WeightDevice) else {"rate": device.Rate}
+    return {"major": os.major(number), "minor": os.minor(number), **limit}
 
 
-def _read_numbers(path: str) -> dict[str, int]:
-    """Return the major and minor numbers of the device at `path`, or raise NoSuchDevice."""
+def _stat(path: str) -> os.stat_result:
     try:
-        facts = Path(path).stat()
+        return Path(path).stat()
     except OSError as error:
         raise NoSuchDevice(path, os.strerror(error.errno or 0).lower()) from error
-    return {"major": os.major(facts.st_rdev), "minor": os.minor(facts.st_rdev)}

@@ -60,24 +60,11 @@ CAPABILITIES = (  # <linux/capability.h>, in the order of their bits
     "CAP_BPF",
     "CAP_CHECKPOINT_RESTORE",
 )
-RLIMITS = {
-    "as": "RLIMIT_AS",
-    "core": "RLIMIT_CORE",
-    "cpu": "RLIMIT_CPU",
-    "data": "RLIMIT_DATA",
-    "fsize": "RLIMIT_FSIZE",
-    "locks": "RLIMIT_LOCKS",
-    "memlock": "RLIMIT_MEMLOCK",
-    "msgqueue": "RLIMIT_MSGQUEUE",
-    "nice": "RLIMIT_NICE",
-    "nofile": "RLIMIT_NOFILE",
-    "nproc": "RLIMIT_NPROC",
-    "rss": "RLIMIT_RSS",
-    "rtprio": "RLIMIT_RTPRIO",
-    "rttime": "RLIMIT_RTTIME",
-    "sigpending": "RLIMIT_SIGPENDING",
-    "stack": "RLIMIT_STACK",
-}
+_RESOURCES = (
+    *("as", "core", "cpu", "data", "fsize", "locks", "memlock", "msgqueue", "nice", "nofile"),
+    *("nproc", "rss", "rtprio", "rttime", "sigpending", "stack"),
+)
+RLIMITS = {name: f"RLIMIT_{name.upper()}" for name in _RESOURCES}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

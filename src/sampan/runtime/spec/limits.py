@@ -182,9 +182,8 @@ def choose_capabilities(
     if host.Privileged:
         wanted = set(facts.capabilities)
     else:
-        base = set(CAPABILITIES) if "ALL" in added else set(default)
-        if "ALL" in dropped:
-            base = set(CAPABILITIES) if "ALL" in added else set()
+        kept = () if "ALL" in dropped else default
+        base = set(CAPABILITIES if "ALL" in added else kept)
         wanted = (base - dropped) | (added - {"ALL"})
     return [name for name in CAPABILITIES if name in wanted and name in facts.capabilities]
 
@@ -247,24 +246,19 @@ def choose_oom_score_adj(host: HostSettings, facts: HostLimits) -> int:
 def build_resources(host: Resources, facts: HostLimits) -> dict[str, Any]:
     """Return OCI's `linux.resources`, without devices and without unsupported limits."""
     host, _ = discard(host, facts.unsupported)
-    found: dict[str, Any] = {}
-    memory = _drop_none(
-        limit=host.Memory or None,
-        reservation=host.MemoryReservation or None,
-        swap=host.MemorySwap or None,
-        swappiness=None if host.MemorySwappiness in {None, -1} else host.MemorySwappiness,
-    )
-    if host.OomKillDisable:
-        memory["disableOOMKiller"] = True
-    if memory:
-        found["memory"] = memory
-    if cpu := _build_cpu(host):
-        found["cpu"] = cpu
-    if host.PidsLimit is not None and host.PidsLimit != 0:
-        found["pids"] = {"limit": host.PidsLimit}
-    if block := _build_block_io(host):
-        found["blockIO"] = block
-    return found
+    parts = {
+        "memory": _drop_none(
+            limit=host.Memory or None,
+            reservation=host.MemoryReservation or None,
+            swap=host.MemorySwap or None,
+            swappiness=None if host.MemorySwappiness == -1 else host.MemorySwappiness,
+            disableOOMKiller=host.OomKillDisable or None,
+        ),
+        "cpu": _build_cpu(host),
+        "pids": _drop_none(limit=host.PidsLimit or None),
+        "blockIO": _drop_none(weight=host.BlkioWeight or None),
+    }
+    return {name: part for name, part in parts.items() if part}
 
 
 def compute_cpu_quota(host: Resources) -> tuple[int, int]:
@@ -286,10 +280,6 @@ def _build_cpu(host: Resources) -> dict[str, Any]:
         realtimePeriod=host.CpuRealtimePeriod or None,
         realtimeRuntime=host.CpuRealtimeRuntime or None,
     )
-
-
-def _build_block_io(host: Resources) -> dict[str, Any]:
-    return _drop_none(weight=host.BlkioWeight or None)
 
 
 def _drop_none(**values: Any) -> dict[str, Any]:

@@ -151,12 +151,10 @@ def _is_applicable(
         return False
     if wanted.get("minKernel") and kernel < _parse_kernel_version(wanted["minKernel"]):
         return False
-    if architecture in (unwanted.get("arches") or ()):
-        return False
-    if any(name in capabilities for name in unwanted.get("caps") or ()):
-        return False
     return not (
-        unwanted.get("minKernel") and kernel >= _parse_kernel_version(unwanted["minKernel"])
+        architecture in (unwanted.get("arches") or ())
+        or any(name in capabilities for name in unwanted.get("caps") or ())
+        or (unwanted.get("minKernel") and kernel >= _parse_kernel_version(unwanted["minKernel"]))
     )
 
 
@@ -189,9 +187,8 @@ class SeccompPrograms:
         annotations = spec.setdefault("annotations", {})
         if profile is None or CRUN_ANNOTATION in annotations:
             return
-        program = self._program(msgspec.json.encode(profile))
-        if program:
-            annotations[CRUN_ANNOTATION] = program
+        if compiled := self.annotations(profile):
+            annotations |= compiled
             write_atomic(config, msgspec.json.encode(spec), durable=False)
 
     def annotations(self, profile: dict[str, Any]) -> Mapping[str, str]:

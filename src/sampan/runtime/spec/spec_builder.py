@@ -14,7 +14,7 @@ from functools import cache
 from importlib import resources as package_files
 from typing import Any
 
-from sampan.lib.dataclass import dataclass, field, replace
+from sampan.lib.dataclass import asdict, dataclass, field, replace
 from sampan.linux import scopes
 from sampan.linux.idmap import IdMap, IdRange
 from sampan.runtime.spec import limits, security_options
@@ -150,12 +150,9 @@ def _merge_ulimits(wanted: SpecInput) -> Iterable[Ulimit]:
     """Merge built-in, daemon and container ulimits. Open files are always limited: under the
     daemon's high limit, programs that close every possible file take minutes.
     """
-    found = {
-        limit.Name: limit for limit in limits.list_default_ulimits(load_defaults(), wanted.facts)
-    }
-    found.update({limit.Name: limit for limit in wanted.default_ulimits})
-    found.update({limit.Name: limit for limit in wanted.host.Ulimits or ()})
-    return found.values()
+    built_in = limits.list_default_ulimits(load_defaults(), wanted.facts)
+    given = (*built_in, *wanted.default_ulimits, *(wanted.host.Ulimits or ()))
+    return {limit.Name: limit for limit in given}.values()
 
 
 def list_capabilities(host: HostSettings, facts: HostLimits) -> list[str]:
@@ -217,23 +214,19 @@ def _build_shm(wanted: SpecInput, mount: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _render_mount(mount: SpecMount) -> dict[str, Any]:
-    return {
-        "destination": mount.destination,
-        "type": mount.type,
-        "source": mount.source,
-        "options": list(mount.options),
-    }
+    return asdict(mount) | {"options": list(mount.options)}
 
 
 def _build_linux(wanted: SpecInput) -> dict[str, Any]:
     host = wanted.host
+    masked = [*load_defaults()["masked_paths"], *wanted.facts.thermal_paths]
     linux: dict[str, Any] = {
         "cgroupsPath": scopes.format_cgroups_path(wanted.cgroup_path),
         "namespaces": _build_namespaces(wanted.namespaces),
         "resources": _build_resources(wanted),
         "devices": [_render_device(device) for device in wanted.devices],
-        "maskedPaths": _choose_masked(wanted),
-        "readonlyPaths": _choose_readonly(host),
+        "maskedPaths": _choose_paths(host, host.MaskedPaths, masked),
+        "readonlyPaths": _choose_paths(host, host.ReadonlyPaths, load_defaults()["readonly_paths"]),
     }
     if wanted.ids:
         linux["uidMappings"] = _render_id_ranges(wanted.ids.uids)
@@ -314,22 +307,9 @@ def _render_device(device: Device) -> dict[str, Any]:
     }
 
 
-def _choose_masked(wanted: SpecInput) -> list[str]:
-    """Return the paths to hide in the container: none if privileged, else own or default."""
-    if wanted.host.Privileged:
-        return []
-    if wanted.host.MaskedPaths is not None:
-        return list(wanted.host.MaskedPaths)
-    return [*load_defaults()["masked_paths"], *wanted.facts.thermal_paths]
-
-
-def _choose_readonly(host: HostSettings) -> list[str]:
-    """Return the container's read-only paths: none if privileged, else own or default."""
-    if host.Privileged:
-        return []
-    return list(
-        load_defaults()["readonly_paths"] if host.ReadonlyPaths is None else host.ReadonlyPaths
-    )
+def _choose_paths(host: HostSettings, own: list[str] | None, default: list[str]) -> list[str]:
+    """Return the paths to mask or to make read-only: none if privileged, else own or default."""
+    return [] if host.Privileged else list(default if own is None else own)
 
 
 def build_default_sysctls(ids: IdMap | None) -> dict[str, str]:

@@ -68,21 +68,13 @@ def resolve_user(
     additional = [gid, *additional, *(_resolve_group(groups, group) for group in group_add)]
     if max(uid, *additional) > _MAX_ID:
         raise IdOutOfRange
-    return ProcessUser(
-        uid=uid, gid=gid, additional_gids=_drop_repeats(additional), home=home, name=name
-    )
-
-
-def _drop_repeats(numbers: list[int]) -> tuple[int, ...]:
-    return tuple(dict.fromkeys(numbers))
+    gids = tuple(dict.fromkeys(additional))
+    return ProcessUser(uid=uid, gid=gid, additional_gids=gids, home=home, name=name)
 
 
 def _find(rows: list[list[str]], wanted: str) -> list[str] | None:
     """Return the first row with this name or, for a number, with this id."""
-    for row in rows:
-        if row[0] == wanted or (wanted.isdecimal() and row[2] == wanted):
-            return row
-    return None
+    return next((row for row in rows if wanted in {row[0], row[2]}), None)
 
 
 def _resolve_group(groups: list[list[str]], wanted: str) -> int:
