@@ -63,7 +63,6 @@ class RawStream(asyncio.Protocol):
         self._changed = asyncio.Event()  # input, its end, or the loss of the client
         self._writable = asyncio.Event()
         self._writable.set()
-        self._reading_paused = False
         self._discarding = False
         self._transport, early, self._eof = connection.take_over(self)
         self._descriptor: int = self._transport.get_extra_info("socket").fileno()
@@ -80,8 +79,7 @@ class RawStream(asyncio.Protocol):
             return
         self._buffer += data
         self._changed.set()
-        if len(self._buffer) >= BUFFER_BYTES and not self._reading_paused:
-            self._reading_paused = True
+        if len(self._buffer) >= BUFFER_BYTES:
             self._transport.pause_reading()
 
     def eof_received(self) -> bool:
@@ -115,7 +113,7 @@ class RawStream(asyncio.Protocol):
             await self._changed.wait()
         data = bytes(self._buffer)
         self._buffer.clear()
-        self._resume_reading()
+        self._transport.resume_reading()
         return data
 
     async def write(self, data: bytes) -> None:
@@ -129,7 +127,7 @@ class RawStream(asyncio.Protocol):
         """Drop all input from now on, but keep reading, so that its end is still seen."""
         self._discarding = True
         self._buffer.clear()
-        self._resume_reading()
+        self._transport.resume_reading()
 
     async def finish(self) -> None:
         """End the output: shut down our side, wait briefly for the client to close, and close."""
@@ -146,12 +144,6 @@ class RawStream(asyncio.Protocol):
 
     def close(self) -> None:
         self._transport.close()
-
-    def _resume_reading(self) -> None:
-        if self._reading_paused:
-            self._reading_paused = False
-            if not self._transport.is_closing():
-                self._transport.resume_reading()
 
 
 def choose_content_type(call: EngineCall, *, tty: bool) -> str:

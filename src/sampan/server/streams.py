@@ -23,14 +23,10 @@ Result = TypeVar("Result")
 log = logging.getLogger(__name__)
 
 
-class ClientGone(ConnectionError):
-    """The client has left before the end of the response; aiohttp drops the connection quietly."""
-
-
 async def run_while_connected(
     gone: "asyncio.Future[None]", work: Coroutine[Any, Any, Result]
 ) -> Result:
-    """Await `work`; if `gone` is done first, cancel the work and raise ClientGone."""
+    """Await `work`; if `gone` is done first, cancel the work and raise ConnectionError."""
     task = asyncio.ensure_future(work)
     try:
         waited: set[asyncio.Future[Any]] = {task, gone}
@@ -41,35 +37,28 @@ async def run_while_connected(
             task.cancel()
             await asyncio.wait({task})
     if task.cancelled():
-        raise ClientGone
+        raise ConnectionResetError("client went away")
     return task.result()
 
 
 async def send_progress(call: EngineCall, items: AsyncIterator[Progress]) -> web.StreamResponse:
     """Send each item as a JSON object; a failure after the first becomes an error object."""
-    return await run_while_connected(call.gone, _write_progress(call, items))
 
-
-async def _write_progress(call: EngineCall, items: AsyncIterator[Progress]) -> web.StreamResponse:
-    """Stream the items as JSON; an error after the first item is sent as a last message."""
-    try:
-        first = await anext(items, None)
-        response = call.stream(JSON)
-        await response.prepare(call.request)
-        if first is None:
-            return response
-        await response.write(wire.encode(first))
+    async def encode() -> AsyncIterator[bytes]:
+        has_begun = False
         try:
             async for item in items:
-                await response.write(wire.encode(item))
-        except ConnectionError:
-            raise
-        except Exception as error:  # noqa: BLE001 - told to the client, logged by expected()
+                has_begun = True
+                yield wire.encode(item)
+        except Exception as error:
+            if not has_begun or isinstance(error, ConnectionError):
+                raise
             failure = convert_error(error, what=f"{call.request.method} {call.request.path}")
-            await response.write(wire.encode(wire.failure(describe_error(failure))))
-        return response
-    finally:
-        await _close(items)
+            yield wire.encode(wire.failure(describe_error(failure)))
+        finally:
+            await _close(items)
+
+    return await send_bytes(call, encode(), JSON)
 
 
 async def send_bytes(
@@ -88,33 +77,26 @@ async def send_bytes(
     response = call.stream(content_type, **(headers or {}))
     if outlet is not None:
         outlet.response = response
-    return await run_while_connected(
-        call.gone, _write_chunks(call, chunks, response, at_once=at_once)
-    )
 
+    async def send() -> web.StreamResponse:
+        try:
+            first = b"" if at_once else await anext(chunks, b"")
+            await response.prepare(call.request)
+            if first:
+                await response.write(first)
+            async for chunk in chunks:
+                await response.write(chunk)
+            return response
+        except Exception as error:
+            if not response.prepared or isinstance(error, ConnectionError):
+                raise
+            # The status is spent: an unfinished chunked body is what tells the client.
+            log.exception("stream broken what=%s %s", call.request.method, call.request.path)
+            raise ConnectionAbortedError("stream broken") from error
+        finally:
+            await _close(chunks)
 
-async def _write_chunks(
-    call: EngineCall, chunks: AsyncIterator[bytes], response: web.StreamResponse, *, at_once: bool
-) -> web.StreamResponse:
-    """Stream the chunks; `at_once` sends the headers without waiting for the first chunk."""
-    try:
-        first = b"" if at_once else await anext(chunks, b"")
-        await response.prepare(call.request)
-        if first:
-            await response.write(first)
-        async for chunk in chunks:
-            await response.write(chunk)
-        return response
-    except ConnectionError:
-        raise
-    except Exception as error:
-        if not response.prepared:
-            raise
-        # The status is spent: an unfinished chunked body is what tells the client.
-        log.exception("stream broken what=%s %s", call.request.method, call.request.path)
-        raise ConnectionAbortedError("stream broken") from error
-    finally:
-        await _close(chunks)
+    return await run_while_connected(call.gone, send())
 
 
 async def _close(items: AsyncIterator[Any]) -> None:

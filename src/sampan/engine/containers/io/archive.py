@@ -56,7 +56,7 @@ class Archives(ContainerVerb):
     async def get(
         self, text: str, path: str, outlet: ThreadOutlet | None = None
     ) -> tuple[PathStat, AsyncIterator[bytes]]:
-        """Return a path's description and a tar stream of it (see bridge.produced).
+        """Return a path's description and a tar stream of it.
 
         Raises NoSuchContainer and NoSuchPath at once. If the container is removed meanwhile, the
         stream ends with NoSuchContainer.
