@@ -56,6 +56,11 @@ def test_verdicts_are_those_of_a_full_validator(path, value, add):
     assert verdict(tree) == VALIDATOR.is_valid(tree)
 
 
+def test_items_with_the_same_values_under_other_keys_are_no_duplicates():
+    mounts = [{"type": "bind", "source": a, "target": b} for a, b in (("/a", "/b"), ("/b", "/a"))]
+    assert verdict({"services": {"web": {"volumes": mounts}}})
+
+
 def test_the_most_specific_fault_is_told():
     tree = {"services": {"web": {"build": {"contxt": "."}}}}
     with pytest.raises(BadKey) as caught:

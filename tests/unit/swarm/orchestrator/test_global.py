@@ -58,7 +58,9 @@ async def test_a_failed_one_is_restarted_on_its_own_node(swarm):
 async def test_a_node_without_room_says_so(swarm):
     asked = {"Reservations": {"MemoryBytes": 1 << 40}}
     web = await swarm.create(nodes=1, Mode=GLOBAL, Resources=asked)
-    await sleep(2)
+    await sleep(1)
+    await swarm.change_node(swarm.nodes[0], Labels={"zone": "a"})  # rejects no task that waits
+    await sleep(1)
     [task] = web.tasks()
     assert task.status.state == TaskState.PENDING
     assert task.status.err == "no suitable node (insufficient resources on 1 node)"
