@@ -101,12 +101,9 @@ def test_a_full_disk_leaves_nothing_and_what_was_there_works_on(small_disk):
         ImageLoader(**store.stores).load(io.BytesIO(archive(1)))
         with pytest.raises(Internal, match="no space left on device"):
             ImageLoader(**store.stores).load(io.BytesIO(archive(2, size=3_000_000)))
-        assert len(store.images.list()) == 1
-        for digest in list(store.content.list()):  # what gc does
-            if digest not in {layer.digest for layer in store.images.list()[0].layers} | {
-                store.images.list()[0].id
-            }:
-                store.content.remove(digest)
+        (image,) = store.images.list()
+        for digest in {*store.content.list()} - {image.id, *(one.digest for one in image.layers)}:
+            store.content.remove(digest)  # what gc does
         check(store, small_disk)
         (loaded,) = ImageLoader(**store.stores).load(io.BytesIO(archive(3, layers=1)))
         assert store.images.resolve("app:3").id == loaded.image.id

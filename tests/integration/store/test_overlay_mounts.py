@@ -41,20 +41,12 @@ def mounted(snapshotter, tmp_path):
 
 def stack(snapshotter, *layers):
     """Commit layers given as {name: data}; returns the chain id of the uppermost."""
-    staged, names = [], []
-    for files in layers:
-        stage = snapshotter.stage()
-        found = extract(io.BytesIO(make_tar(files)), stage.path)
-        names.append(found.diff_id)
-        staged.append(stage)
-    chain = chain_ids(names)
-    parents = [None, *chain[:-1]]
-    snapshotter.commit_stages(
-        [
-            StagedLayer(stage, name, parent)
-            for stage, name, parent in zip(staged, chain, parents, strict=True)
-        ]
+    stages = [snapshotter.stage() for _ in layers]
+    tars = [io.BytesIO(make_tar(files)) for files in layers]
+    chain = chain_ids(
+        [extract(tar, one.path).diff_id for tar, one in zip(tars, stages, strict=True)]
     )
+    snapshotter.commit_stages(list(map(StagedLayer, stages, chain, [None, *chain])))
     return chain[-1]
 
 
@@ -91,15 +83,8 @@ def test_what_a_container_does_becomes_a_layer_that_does_the_same(snapshotter, m
     (root / "srv").mkdir()
     (root / "moved").rename(root / "new")
     upper, lowers = snapshotter.upper("c"), snapshotter.lowers("c")
-    assert [("CAD"[change.kind], change.path) for change in list_changes(upper, lowers)] == [
-        ("C", "/etc"),
-        ("C", "/etc/a"),
-        ("D", "/etc/b"),
-        ("D", "/moved"),
-        ("A", "/new"),
-        ("C", "/srv"),
-        ("D", "/srv/x"),
-    ]
+    changes = [f"{'CAD'[change.kind]} {change.path}" for change in list_changes(upper, lowers)]
+    assert changes == ["C /etc", "C /etc/a", "D /etc/b", "D /moved", "A /new", "C /srv", "D /srv/x"]
     out = io.BytesIO()
     write_layer(upper, out)
     unmount(root)

@@ -13,3 +13,10 @@ def store(tmp_path):
 @pytest.fixture
 def database(store):
     return store.database
+
+
+@pytest.fixture
+def stages(tmp_path):
+    """stages() names the snapshots' directories, and blobs that are being written."""
+    folders = (tmp_path / "snapshots", tmp_path / "content/ingest")
+    return lambda: {path.name for folder in folders for path in folder.iterdir()} - {"empty"}

@@ -1,5 +1,6 @@
 import sqlite3
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
@@ -43,37 +44,26 @@ def counted():
     found.connection.close()
 
 
-def write_beside(counted, names):
-    """One write that is being committed, and the others behind it; the failures by name."""
-    shared, failures = SharedCommits(counted.transaction), {}
-
-    def write(name):
-        try:
-            shared.write(PUT, [(name,)])
-        except sqlite3.IntegrityError as error:
-            failures[name] = error
-
-    threads = [threading.Thread(target=write, args=(name,)) for name in names]
-    threads[0].start()
-    assert counted.begun.wait(10)
-    for thread in threads[1:]:
-        thread.start()
-    while len(shared._waiting) < len(names) - 1:
-        pass
-    counted.goes_on.set()
-    for thread in threads:
-        thread.join()
-    return failures
-
-
 def test_those_who_waited_share_a_commit(counted):
-    assert write_beside(counted, ["a", "b", "c", "d"]) == {}
-    assert counted.commits == 2
-    assert counted.names() == {"a", "b", "c", "d"}
+    assert write_beside(counted, ["a", "b", "c", "d"]) == [None] * 4
+    assert (counted.commits, counted.names()) == (2, {"a", "b", "c", "d"})
 
 
 def test_a_write_that_fails_takes_no_other_with_it(counted):
-    counted.connection.execute("INSERT INTO things VALUES ('taken')")
-    failures = write_beside(counted, ["a", "b", "taken", "c"])
-    assert list(failures) == ["taken"]
+    counted.connection.execute(PUT, ["taken"])
+    *others, failure, last = write_beside(counted, ["a", "b", "taken", "c"])
+    assert (others, type(failure), last) == ([None, None], sqlite3.IntegrityError, None)
     assert counted.names() == {"a", "b", "c", "taken"}
+
+
+def write_beside(counted, names):
+    """One write that is being committed, and the others behind it; the failure of each."""
+    shared = SharedCommits(counted.transaction)
+    with ThreadPoolExecutor(len(names)) as pool:
+        writes = [pool.submit(shared.write, PUT, [(names[0],)])]
+        assert counted.begun.wait(10)
+        writes += [pool.submit(shared.write, PUT, [(name,)]) for name in names[1:]]
+        while len(shared._waiting) < len(names) - 1:
+            pass
+        counted.goes_on.set()
+    return [one.exception() for one in writes]

@@ -1,6 +1,6 @@
 """The content store shows a blob only when it is whole and has the right digest."""
 
-import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -25,28 +25,19 @@ def test_what_is_put_can_be_read_by_its_digest(content):
     assert list(content.list()) == [info.digest]
 
 
-def test_commit_rejects_wrong_digest(content):
-    other = sha256_of(b"other")
-    with content.writer() as writer:
+@pytest.mark.parametrize("expected", [(sha256_of(b"other"),), (None, 5)])
+def test_commit_rejects_a_wrong_digest_or_size(content, expected):
+    with content.writer() as writer, pytest.raises(DataLoss):
         writer.write(b"data")
-        with pytest.raises(DataLoss):
-            writer.commit(other)
-    with pytest.raises(DataLoss):
-        content.put(b"data", other)
-    assert list(content.list()) == []
-
-
-def test_commit_rejects_wrong_size(content):
-    with content.writer() as writer:
-        writer.write(b"data")
-        with pytest.raises(DataLoss):
-            writer.commit(None, 5)
+        writer.commit(*expected)
     assert list(content.list()) == []
 
 
 def test_leaving_without_commit_leaves_nothing(content):
     with content.writer() as writer:
         writer.write(b"data")
+    with pytest.raises(DataLoss):
+        content.put(b"data", sha256_of(b"other"))
     assert list(content.list()) == []
 
 
@@ -82,17 +73,12 @@ def test_two_writers_of_one_blob_both_succeed(content):
 
 
 def test_many_threads(content):
-    def work(number):
-        for count in range(5):
-            content.put(b"%d" % (number * count))
-
-    threads = [threading.Thread(target=work, args=(number,)) for number in range(8)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    for digest in content.list():
-        assert sha256_of(content.read(digest)) == digest
+    blobs = [b"%d" % (number * count) for number in range(8) for count in range(5)]
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(content.put, blobs))
+    assert {one: content.read(one) for one in content.list()} == {
+        sha256_of(one): one for one in blobs
+    }
 
 
 def test_what_a_dead_process_left_is_cleaned_at_start(content, tmp_path):
@@ -101,6 +87,5 @@ def test_what_a_dead_process_left_is_cleaned_at_start(content, tmp_path):
     content.put(b"whole")
     content.clean_ingest()
     writer.__exit__(None, None, None)
-    assert [path for path in tmp_path.rglob("*") if path.is_file()] == [
-        content.path(sha256_of(b"whole"))
-    ]
+    files = [path for path in tmp_path.rglob("*") if path.is_file()]
+    assert files == [content.path(sha256_of(b"whole"))]

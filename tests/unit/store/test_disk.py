@@ -7,8 +7,7 @@ from sampan.store.disk import measure_allocated
 
 
 def du(path):
-    done = subprocess.run(["du", "-s", "-B1", path], capture_output=True, text=True, check=True)
-    return int(done.stdout.split()[0])
+    return int(subprocess.check_output(["du", "-s", "-B1", path]).split()[0])
 
 
 def test_agrees_with_du_on_a_tree_of_all_kinds(tmp_path):
@@ -21,16 +20,10 @@ def test_agrees_with_du_on_a_tree_of_all_kinds(tmp_path):
     with (tmp_path / "sparse").open("wb") as sparse:
         sparse.truncate(1 << 30)
     os.mkfifo(tmp_path / "fifo")
-    os.sync()
+    subprocess.run(["sync", tmp_path / "deep/file", *tmp_path.glob("small*")], check=True)
     assert measure_allocated(tmp_path) == du(tmp_path)
+    assert measure_allocated(tmp_path / "small0") == du(tmp_path / "small0")
 
 
-def test_empty_directory_counts_nothing_below(tmp_path):
-    assert measure_allocated(tmp_path, below_only=True) == 0
-
-
-def test_file_is_measured_alone_and_a_missing_one_is_nothing(tmp_path):
-    (tmp_path / "file").write_bytes(b"x" * 5000)
-    os.sync()
-    assert measure_allocated(tmp_path / "file") == du(tmp_path / "file")
-    assert measure_allocated(tmp_path / "none") == 0
+def test_an_empty_directory_has_nothing_below_and_a_missing_one_is_nothing(tmp_path):
+    assert measure_allocated(tmp_path, below_only=True) == measure_allocated(tmp_path / "no") == 0

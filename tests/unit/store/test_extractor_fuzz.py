@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 
 from sampan.errors import SampanError
 from sampan.store.trees.apply import extract, plain_extract
+from tarballs import member, packed
 from turns import count_examples
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="device nodes need root")
@@ -29,10 +30,12 @@ NAMES = st.lists(
     max_size=5,
 ).map("/".join)
 LINKS = st.one_of(NAMES, st.sampled_from(["/", "/outside", "../outside", "../../outside/secret"]))
-KINDS = st.sampled_from(
+KINDS = st.sampled_from([bytes([flag]) for flag in b"052163SV"])  # tar's types, and one unknown
+PAX_KEYS = st.sampled_from(
     [
-        *(tarfile.REGTYPE, tarfile.DIRTYPE, tarfile.SYMTYPE, tarfile.LNKTYPE),
-        *(tarfile.FIFOTYPE, tarfile.CHRTYPE, tarfile.GNUTYPE_SPARSE, b"V"),
+        *("SCHILY.xattr.user.a", "SCHILY.xattr.trusted.overlay.redirect"),
+        *("SCHILY.xattr.security.capability", "SCHILY.xattr.bad"),
+        *("GNU.sparse.major", "GNU.sparse.map", "GNU.sparse.realsize", "size"),
     ]
 )
 PACK = [
@@ -58,34 +61,27 @@ class Archive(bytes):
 
 
 @st.composite
+def members(draw):
+    def one_of(*choices):
+        return draw(st.sampled_from(choices))
+
+    kind = draw(KINDS)
+    return member(
+        draw(NAMES),
+        one_of(b"", b"x", b"y" * 1000) if kind == tarfile.REGTYPE else b"",
+        kind=kind,
+        link=draw(LINKS),
+        mode=one_of(0o644, 0o755, 0o6777, 0),
+        mtime=one_of(0, 1, 1 << 33, -1),
+        uid=one_of(0, 1000, 1 << 20, 1 << 40),
+        pax_headers=one_of({}, {draw(PAX_KEYS): one_of("1", "0,1", "../x", "9" * 19)}),
+    )
+
+
+@st.composite
 def archives(draw):
-    out = io.BytesIO()
     fmt = draw(st.sampled_from([tarfile.GNU_FORMAT, tarfile.PAX_FORMAT]))
-    with tarfile.open(fileobj=out, mode="w", format=fmt) as tar:
-        for _ in range(draw(st.integers(1, 6))):
-            info = tarfile.TarInfo(draw(NAMES))
-            info.type = draw(KINDS)
-            info.linkname = draw(LINKS)
-            info.mode = draw(st.sampled_from([0o644, 0o755, 0o6777, 0]))
-            info.mtime = draw(st.sampled_from([0, 1, 1 << 33, -1]))
-            info.uid = draw(st.sampled_from([0, 1000, 1 << 20, 1 << 40]))
-            body = b""
-            if info.type == tarfile.REGTYPE:
-                body = draw(st.sampled_from([b"", b"x", b"y" * 1000]))
-            if fmt == tarfile.PAX_FORMAT and draw(st.booleans()):
-                key = draw(
-                    st.sampled_from(
-                        [
-                            *("SCHILY.xattr.user.a", "SCHILY.xattr.trusted.overlay.redirect"),
-                            *("SCHILY.xattr.security.capability", "SCHILY.xattr.bad"),
-                            *("GNU.sparse.major", "GNU.sparse.map", "GNU.sparse.realsize", "size"),
-                        ]
-                    )
-                )
-                info.pax_headers = {key: draw(st.sampled_from(["1", "0,1", "../x", "9" * 19]))}
-            info.size = len(body)
-            tar.addfile(info, io.BytesIO(body))
-    data = bytearray(out.getvalue())
+    data = bytearray(packed(*draw(st.lists(members(), min_size=1, max_size=6)), fmt=fmt))
     for _ in range(draw(st.integers(0, 3))):
         data[draw(st.integers(0, min(len(data), 4096) - 1))] = draw(st.integers(0, 255))
     mend(data, draw(st.booleans()))

@@ -1,6 +1,3 @@
-# ruff: noqa: PTH208 - names are what is compared
-import os
-
 import pytest
 
 from sampan.oci import image_config
@@ -55,7 +52,7 @@ def test_what_images_refer_to_stays(store, collector, image):
     assert (set(store.content.list()), keys(store)) == before
 
 
-def test_what_only_a_removed_image_used_goes(store, collector, image, tmp_path):
+def test_what_only_a_removed_image_used_goes(store, collector, image, stages):
     kept, gone = image(b"base", b"1"), image(b"base", b"two")
     store.images.remove(gone.id)
     done = collector.collect()
@@ -65,7 +62,7 @@ def test_what_only_a_removed_image_used_goes(store, collector, image, tmp_path):
     store.images.remove(kept.id)
     collector.collect()
     assert list(store.content.list()) == []
-    assert os.listdir(tmp_path / "snapshots") == ["empty"]
+    assert not stages()
 
 
 def test_active_snapshots_in_use_keep_their_layers(store, collector, image, active):

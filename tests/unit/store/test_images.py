@@ -54,9 +54,8 @@ def test_an_image_that_users_removed_is_theirs_again_with_a_name(store, add):
 
 
 def test_the_newest_is_listed_first(store, add):
-    old = add("old", created="2020-01-01T00:00:00Z")
-    new = add("new")
-    assert [image.id for image in store.images.list()] == [new.id, old.id]
+    old, new = add("old", created="2020-01-01T00:00:00Z"), add("new")
+    assert store.images.list() == [new, old]
 
 
 def test_names_point_to_one_image_at_a_time(store, add):
@@ -117,12 +116,9 @@ def test_what_is_not_there_is_named_as_docker_names_it(store, text, shown):
 
 
 def test_beginnings_that_fit_two_images_fit_none(store, add):
-    for number in range(40):
-        add(str(number))
-    ids = [image.id.removeprefix("sha256:") for image in store.images.list()]
-    doubled = next(text[0] for text in ids if sum(other[0] == text[0] for other in ids) > 1)
+    beginnings = [add(str(number)).id[7] for number in range(17)]
     with pytest.raises(NotFound):
-        store.images.resolve(doubled)
+        store.images.resolve(max(beginnings, key=beginnings.count))
 
 
 def test_malformed_names_are_invalid(store):
@@ -159,21 +155,13 @@ def test_an_image_may_be_removed_while_it_is_pushed(store, add):
 
 
 def test_layers_are_shared_from_the_lowest_on(store):
-    def add_layers(*letters):
-        layers = tuple(f"sha256:{letter * 64}" for letter in letters)
-        spec = ImageSpec(created="2024-01-01T00:00:00Z", rootfs=RootFS(diff_ids=layers))
-        store.images.add(image_config.encode(spec), [LAYER] * len(layers), size_bytes=1)
-        return spec
+    def spec(letters):
+        return ImageSpec(rootfs=RootFS(diff_ids=tuple(f"sha256:{one * 64}" for one in letters)))
 
-    gone = ImageSpec(rootfs=RootFS(diff_ids=tuple(f"sha256:{one * 64}" for one in "abc")))
-    assert store.images.count_shared_layers(gone) == 0
-    add_layers("b", "c")  # the same layers on another base are others
-    assert store.images.count_shared_layers(gone) == 0
-    add_layers("a", "b", "d")
-    add_layers("a", "e")
-    assert store.images.count_shared_layers(gone) == 2
-    add_layers("a", "b", "c", "d")
-    assert store.images.count_shared_layers(gone) == 3
+    assert store.images.count_shared_layers(spec("abc")) == 0
+    for letters, shared in {"bc": 0, "abd": 2, "ae": 2, "abcd": 3}.items():
+        store.images.add(image_config.encode(spec(letters)), [LAYER] * len(letters), size_bytes=1)
+        assert store.images.count_shared_layers(spec("abc")) == shared
 
 
 def test_all_names_are_what_each_image_says(store, add):
@@ -194,6 +182,4 @@ def test_images_that_are_made_here_share_their_parts(store):
         for name in ("anna", "bert")
     ]
     assert found[0].spec.history[0] is found[1].spec.history[0]
-    assert [image_config.decode(store.content.read(one.id)) for one in found] == [
-        one.spec for one in found
-    ]
+    assert all(image_config.decode(store.content.read(one.id)) == one.spec for one in found)

@@ -1,4 +1,3 @@
-# ruff: noqa: PTH208 - names are what is compared
 import gzip
 import os
 import threading
@@ -24,17 +23,16 @@ def ingest_whole(ingest, *pieces):
     ingest.finish()
 
 
-@pytest.fixture
-def nothing_left(store, tmp_path):
+@pytest.fixture(autouse=True)
+def nothing_left(store, stages):
     threads = threading.active_count()
     yield
-    assert os.listdir(tmp_path / "snapshots") == ["empty"]
-    assert os.listdir(tmp_path / "content/ingest") == []
+    assert not stages()
     assert threading.active_count() == threads
 
 
-@pytest.mark.parametrize("pack", [bytes, gzip.compress])
-def test_a_layer_is_stored_hashed_and_extracted_in_one_go(store, ingest, pack):
+@pytest.mark.parametrize(("pack", "kind"), [(bytes, "PLAIN"), (gzip.compress, "GZIP")])
+def test_a_layer_is_stored_hashed_and_extracted_in_one_go(store, ingest, pack, kind):
     plain = make_tar({"a": os.urandom(2_000_000), "b/c": b"x"})
     data = pack(plain)
     for start in range(0, len(data), 10_000):
@@ -42,7 +40,7 @@ def test_a_layer_is_stored_hashed_and_extracted_in_one_go(store, ingest, pack):
     layer = ingest.finish(sha256_of(data), len(data))
     assert (layer.digest, layer.diff_id) == (sha256_of(data), sha256_of(plain))
     assert (layer.size_bytes, layer.usage.size_bytes) == (len(data), 2_000_001)
-    assert store.content.read(layer.digest) == data
+    assert (store.content.read(layer.digest), layer.compression) == (data, Compression[kind])
     assert (layer.stage.path / "b/c").read_text() == "x"
     ingest.abort()  # too late to change anything
     assert (layer.stage.path / "b/c").exists()
@@ -50,34 +48,29 @@ def test_a_layer_is_stored_hashed_and_extracted_in_one_go(store, ingest, pack):
 
 
 def test_try_write_says_no_instead_of_waiting(ingest):
-    data = make_tar({"a": bytes(64 << 20)})
-    taken = at = 0
-    while at < len(data):
-        chunk = data[at : at + (1 << 20)]
-        if ingest.try_write(chunk):
+    data, taken = make_tar({"a": bytes(64 << 20)}), 0
+    for at in range(0, len(data), 1 << 20):
+        if ingest.try_write(chunk := data[at : at + (1 << 20)]):
             taken += 1
         else:
             ingest.write(chunk)
-        at += len(chunk)
     assert taken
     assert ingest.finish().usage.size_bytes == 64 << 20
+    ingest.discard()
 
 
-@pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("data", [b"garbage" * 1000, gzip.compress(b"x" * 9000), b"\x1f\x8b\x08xx"])
 def test_bad_layers_leave_nothing(ingest, data):
     with pytest.raises((InvalidArgument, DataLoss)):
         ingest_whole(ingest, data)
 
 
-@pytest.mark.usefixtures("nothing_left")
 def test_a_truncated_layer_leaves_nothing(ingest):
     data = gzip.compress(make_tar({"a": os.urandom(100_000)}))[:50_000]
     with pytest.raises(DataLoss, match="unexpected EOF"):
         ingest_whole(ingest, data)
 
 
-@pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("wrong", [{"expected": sha256_of(b"")}, {"expected_size": 1}])
 def test_a_wrong_digest_or_size_leaves_nothing(store, ingest, wrong):
     ingest.write(make_tar({"a": b"x"}))
@@ -86,7 +79,6 @@ def test_a_wrong_digest_or_size_leaves_nothing(store, ingest, wrong):
     assert list(store.content.list()) == []
 
 
-@pytest.mark.usefixtures("nothing_left")
 def test_a_failed_layer_does_not_block_who_goes_on_writing(ingest):
     with pytest.raises(InvalidArgument):
         for _ in range(1000):
@@ -95,7 +87,6 @@ def test_a_failed_layer_does_not_block_who_goes_on_writing(ingest):
         ingest.try_write(b"more")
 
 
-@pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("in_one_go", [True, False])
 def test_a_bad_archive_stops_its_decompression(ingest, in_one_go):
     """Whether that waits for the extraction, with more than fits in between, or for the network."""
@@ -105,18 +96,11 @@ def test_a_bad_archive_stops_its_decompression(ingest, in_one_go):
         ingest_whole(ingest, *pieces)
 
 
-@pytest.mark.usefixtures("nothing_left")
 def test_leaving_early_leaves_nothing(ingest):
     ingest.write(make_tar({"a": b"x" * 100_000})[:50_000])
     ingest.abort()  # and once more, when the fixture ends
 
 
-def test_the_kind_of_compression_is_told(store, ingest):
-    ingest.write(gzip.compress(make_tar({})))
-    assert ingest.finish().compression is Compression.GZIP
-
-
-@pytest.mark.usefixtures("nothing_left")
 def test_a_finished_layer_that_nobody_got_can_still_be_discarded(ingest):
     ingest_whole(ingest, make_tar({"a": b"x"}))
     ingest.discard()

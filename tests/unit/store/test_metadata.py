@@ -1,5 +1,5 @@
 import sqlite3
-import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -10,17 +10,13 @@ from sampan.store.metadata import Database, Documents
 
 
 def test_documents_are_kept_by_kind_and_id(tmp_path):
-    database = Database(tmp_path / "db")
-    one, two = Documents(database, "container"), Documents(database, "network")
-    one.put("a", b"1")
-    one.put("a", b"2")
-    two.put_many({"a": b"n", "b": b"m"})
-    database.close()
-
-    database = Database(tmp_path / "db")
-    assert Documents(database, "container").all() == [("a", b"2")]
-    assert Documents(database, "network").get("b") == b"m"
-    database.close()
+    with closing(Database(tmp_path / "db")) as database:
+        Documents(database, "container").put("a", b"1")
+        Documents(database, "container").put("a", b"2")
+        Documents(database, "network").put_many({"a": b"n", "b": b"m"})
+    with closing(Database(tmp_path / "db")) as database:
+        assert Documents(database, "container").all() == [("a", b"2")]
+        assert Documents(database, "network").get("b") == b"m"
 
 
 def test_removing_is_idempotent_and_what_is_gone_is_not_found(database):
@@ -46,16 +42,8 @@ def test_a_failing_transaction_changes_nothing(database):
 
 def test_threads_may_write_at_the_same_time(database):
     documents = Documents(database, "k")
-
-    def write(start):
-        for number in range(start, start + 20):
-            documents.put(str(number), b"x")
-
-    threads = [threading.Thread(target=write, args=(start,)) for start in (0, 100, 200)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    with ThreadPoolExecutor(3) as pool:
+        list(pool.map(documents.put, map(str, range(60)), [b"x"] * 60))
     assert len(documents.all()) == 60
 
 
@@ -88,38 +76,30 @@ def test_readers_see_the_last_commit_while_another_is_underway(database):
 
 def test_a_file_of_a_newer_program_is_refused(tmp_path):
     Database(tmp_path / "db").close()
-    connection = sqlite3.connect(tmp_path / "db")
-    connection.execute("PRAGMA user_version = 99")
-    connection.close()
+    with closing(sqlite3.connect(tmp_path / "db")) as connection:
+        connection.execute("PRAGMA user_version = 99")
     with pytest.raises(Unsupported, match="newer version"):
         Database(tmp_path / "db")
 
 
 def test_the_log_has_its_blocks_from_the_start(tmp_path):
     """On a full disk things can still be removed."""
-    path = tmp_path / "sampan.db"
-    database = Database(path)
-    log = tmp_path / "sampan.db-wal"
-    assert log.stat().st_blocks * 512 >= RESERVED_BYTES
-    for number in range(2000):
-        Documents(database, "kind").put("id", b"%d" % number)
-    assert log.stat().st_size <= 2 * RESERVED_BYTES
-    database.close()
-    again = Database(path)
-    assert Documents(again, "kind").get("id") == b"1999"
-    again.close()
+    with closing(Database(tmp_path / "db")) as database:
+        assert (tmp_path / "db-wal").stat().st_blocks * 512 >= RESERVED_BYTES
+        for number in range(100):  # ten times what is reserved
+            Documents(database, "kind").put("id", bytes([number]) * (RESERVED_BYTES // 10))
+        assert (tmp_path / "db-wal").stat().st_size <= 2 * RESERVED_BYTES
+    with closing(Database(tmp_path / "db")) as database:
+        assert Documents(database, "kind").get("id")[0] == 99
 
 
-def test_the_file_has_free_pages_for_a_full_disk(tmp_path):
+def test_the_file_has_free_pages_for_a_full_disk(database, tmp_path):
     """Written back from the log, records take pages that are there already."""
-    path = tmp_path / "db"
-    database = Database(path)
+    path = tmp_path / "sampan.db"
     size = path.stat().st_size
     assert size > 1 << 20
-    documents = Documents(database, "k")
     for number in range(400):
-        documents.put(str(number % 20), b"x" * 5000)
+        Documents(database, "k").put(str(number % 20), b"x" * 5000)
     with closing(sqlite3.connect(path)) as other:
         assert other.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0] == 0
     assert path.stat().st_size == size
-    database.close()

@@ -31,11 +31,11 @@ def leave(content, data, digest=DIGEST, size=SIZE):
 def test_a_download_goes_on_where_it_stopped(store, partial):
     leave(store.content, DATA[: 2 << 20])
     assert partial() == {encoded(DIGEST)}
-    with store.content.resume(DIGEST, len(DATA)) as writer:
+    with store.content.resume(DIGEST, SIZE) as writer:
         assert writer.kept_bytes == 2 << 20
         writer.take_kept(lambda: False)
         writer.write(DATA[2 << 20 :])
-        assert writer.commit(DIGEST, len(DATA)).digest == DIGEST
+        assert writer.commit(DIGEST, SIZE).digest == DIGEST
     assert store.content.read(DIGEST) == DATA
     assert partial() == set()
 
@@ -48,7 +48,7 @@ def test_little_isnt_worth_keeping(store, partial, size):
 
 def test_what_isnt_kept_is_gone(store, partial):
     leave(store.content, DATA[: 2 << 20])
-    with store.content.resume(DIGEST, len(DATA)) as writer:
+    with store.content.resume(DIGEST, SIZE) as writer:
         writer.take_kept(lambda: False)
         writer.write(bytes(1 << 20))
         with pytest.raises(DataLoss):
@@ -63,15 +63,15 @@ def test_more_than_the_blob_has_is_dropped(store):
 
 
 def test_a_second_writer_has_a_file_of_its_own(store, partial):
-    with store.content.resume(DIGEST, len(DATA)) as one:
+    with store.content.resume(DIGEST, SIZE) as one:
         one.write(DATA[: 2 << 20])
-        with store.content.resume(DIGEST, len(DATA)) as two:
+        with store.content.resume(DIGEST, SIZE) as two:
             assert two.kept_bytes == 0
             two.write(DATA)
             two.keep()  # which means nothing here
         one.keep()
     assert partial() == {encoded(DIGEST)}
-    with store.content.resume(DIGEST, len(DATA)) as writer:
+    with store.content.resume(DIGEST, SIZE) as writer:
         assert writer.kept_bytes == 2 << 20
 
 
@@ -93,7 +93,7 @@ def test_old_ones_and_too_many_are_cleaned(store, partial, tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize("pack", [bytes, lambda data: gzip.compress(data, 1)])
-def test_a_suspended_layer_is_finished_by_the_next(store, partial, tmp_path, pack):
+def test_a_suspended_layer_is_finished_by_the_next(store, partial, stages, pack):
     plain = make_tar({"a": os.urandom(6 << 20), "b": b"x"})
     data = pack(plain)
     digest, half = sha256_of(data), len(data) // 2
@@ -103,7 +103,7 @@ def test_a_suspended_layer_is_finished_by_the_next(store, partial, tmp_path, pac
         first.write(data[:half])
         first.suspend()
         assert partial() == {encoded(digest)}
-        assert [path.name for path in (tmp_path / "snapshots").iterdir()] == ["empty"]
+        assert not stages()
         second = LayerIngest(store.content, store.snapshots, lease, (digest, len(data)))
         assert second.kept_bytes == half
         second.write(data[half:])

@@ -1,4 +1,3 @@
-# ruff: noqa: PTH208 - names are what is compared
 import os
 
 import pytest
@@ -19,7 +18,7 @@ def test_trees_deeper_than_any_path_are_removed(tmp_path):
         current = below
     os.close(current)
     remove_tree(root)
-    assert os.listdir(tmp_path) == []
+    assert not root.exists()
 
 
 def test_links_are_removed_and_not_followed(tmp_path):

@@ -27,11 +27,6 @@ OTHER = parse_platform("linux/s390x")
 
 
 @pytest.fixture
-def writer(store):
-    return IndexWriter(**store.stores)
-
-
-@pytest.fixture
 def add(store):
     def make(platform, text="x"):
         blob = store.content.put(make_tar({"file": text.encode()}))
@@ -45,15 +40,17 @@ def add(store):
 
 
 @pytest.fixture
-def publish(store, writer):
-    def run(*images, tags=("app:1",), attestations=()):
+def publish(store):
+    writer = IndexWriter(**store.stores)
+
+    def run(*images, tags=(APP,), attestations=()):
         with store.leases.hold() as lease:
             parts = [
                 IndexPart(image, writer.write_manifest(image, lease), attestations)
                 for image in images
             ]
             top = writer.write_index(parts, lease, {"made": "here"})
-            writer.publish(top, parts, tags=[parse_reference(tag) for tag in tags])
+            writer.publish(top, parts, tags=tags)
         return top
 
     return run
@@ -64,9 +61,7 @@ def collect(store):
     return GarbageCollector(**store.stores, active=lambda: ()).collect
 
 
-def test_a_name_means_the_image_for_this_machine_and_any_platform_that_is_asked_for(
-    store, add, publish
-):
+def test_a_name_means_the_image_for_this_machine_or_the_one_asked_for(store, add, publish):
     foreign, own = add(OTHER), add(HOST)
     top = publish(foreign, own)
     images = store.images
@@ -113,7 +108,7 @@ def test_all_of_an_index_outlives_gc_as_long_as_it_has_a_name(store, add, publis
     assert all(store.content.has(digest) for digest in reachable)
     assert not store.content.has(plain)  # compressed now: no layer is there twice
     assert store.images.get(own.id).layers[0].digest in reachable
-    store.images.untag(parse_reference("app:1"))
+    store.images.untag(APP)
     collect()
     assert store.images.tops.of_image(own.id) == top.digest  # as long as there is no newer one
     publish(own)
@@ -128,7 +123,7 @@ def test_an_index_is_kept_by_whatever_name_it_gets(store, add, publish, collect)
     top = publish(own, add(OTHER))
     found = store.images.resolve_named("app:1")
     store.images.tag(parse_reference("copy"), found.image.id, top=found.top)
-    store.images.untag(parse_reference("app:1"))
+    store.images.untag(APP)
     collect()
     assert store.images.resolve_named("copy").top == top.digest
     assert len(store.images.tops.members(top.digest)) == 2
@@ -137,7 +132,7 @@ def test_an_index_is_kept_by_whatever_name_it_gets(store, add, publish, collect)
     assert store.images.tops.companions() == set()  # nobody hides the other one now
 
 
-def test_a_document_that_is_no_manifest_stops_no_gc(store, collect):
+def test_a_document_that_is_no_manifest_stops_no_gc(store):
     wrong = store.content.put(b'{"manifests": 5}').digest
     with store.leases.hold():
         assert list(store.images.tops.walk([wrong])) == [wrong]

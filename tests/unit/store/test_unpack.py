@@ -1,7 +1,5 @@
-# ruff: noqa: PTH208 - names are what is compared
 import gzip
-import os
-import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -10,88 +8,57 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import chain_ids, sha256_of
 from tarballs import make_tar
 
-
-@pytest.fixture
-def put(store):
-    """Store a layer's blob; returns its descriptor and diff id."""
-
-    def make(plain):
-        packed = gzip.compress(plain)
-        digest = store.content.put(packed).digest
-        return Descriptor(mediaType="l", digest=digest, size=len(packed)), sha256_of(plain)
-
-    return make
+PLAINS = make_tar({"a": b"1"}), make_tar({"b": b"22"})
+FIRST, SECOND = map(sha256_of, PLAINS)
+BLOBS = [gzip.compress(plain) for plain in PLAINS]
+ONE, TWO, GONE = (
+    Descriptor(mediaType="l", digest=sha256_of(blob), size=len(blob)) for blob in (*BLOBS, b"gone")
+)
 
 
 @pytest.fixture
 def unpack(store):
-    def run(diff_ids, layers, **facts):
+    for blob in BLOBS:
+        store.content.put(blob)
+
+    def run(diff_ids, layers):
         with store.leases.hold() as lease:
-            return store.unpacker.ensure_unpacked(diff_ids, layers, lease=lease, **facts)
+            return store.unpacker.ensure_unpacked(diff_ids, layers, lease=lease).size_bytes
 
     return run
 
 
-def test_missing_layers_are_extracted_and_present_ones_reused(store, unpack, put):
-    one, first = put(make_tar({"a": b"1"}))
-    two, second = put(make_tar({"b": b"22"}))
-    assert unpack([first], [one]).size_bytes == 1
-    store.content.remove(one.digest)  # nobody reads it again
-    assert unpack([first, second], [one, two]).size_bytes == 3
-    top = chain_ids([first, second])[-1]
+def test_missing_layers_are_extracted_and_present_ones_reused(store, unpack):
+    assert unpack([], []) == 0
+    assert unpack([FIRST], [ONE]) == 1
+    store.content.remove(ONE.digest)  # nobody reads it again
+    assert unpack([FIRST, SECOND], [ONE, TWO]) == 3
+    top = chain_ids([FIRST, SECOND])[-1]
     assert [path.name for path in store.snapshots.lowers(top)] == ["fs"]
     assert (store.snapshots.upper(top) / "b").read_text() == "22"
 
 
-def test_equal_layers_in_one_stack(store, unpack, put):
-    layer, diff_id = put(make_tar({"a": b"1"}))
-    unpack([diff_id] * 3, [layer] * 3)
-    assert len(store.snapshots.lowers(chain_ids([diff_id] * 3)[-1])) == 2
+def test_equal_layers_in_one_stack(store, unpack):
+    unpack([FIRST] * 3, [ONE] * 3)
+    assert len(store.snapshots.lowers(chain_ids([FIRST] * 3)[-1])) == 2
 
 
-def test_a_wrong_diff_id_commits_nothing(store, unpack, put, tmp_path):
-    one, first = put(make_tar({"a": b"1"}))
-    two, _ = put(make_tar({"b": b"2"}))
-    with pytest.raises(DataLoss, match="diff id"):
-        unpack([first, sha256_of(b"other")], [one, two])
+@pytest.mark.parametrize(
+    ("layers", "error", "said"),
+    [
+        ([ONE, ONE], DataLoss, "diff id"),
+        ([ONE, GONE], NotFound, None),
+        ([ONE], InvalidArgument, "don't match image configuration"),
+    ],
+)
+def test_wrong_layers_commit_nothing(store, unpack, stages, *, layers, error, said):
+    with pytest.raises(error, match=said):
+        unpack([FIRST, SECOND], layers)
     assert list(store.snapshots.walk()) == []
-    assert os.listdir(tmp_path / "snapshots") == ["empty"]
+    assert not stages()
 
 
-def test_a_missing_blob_commits_nothing(store, unpack, put, tmp_path):
-    one, first = put(make_tar({"a": b"1"}))
-    gone = Descriptor(mediaType="l", digest=sha256_of(b"gone"), size=1)
-    with pytest.raises(NotFound):
-        unpack([first, sha256_of(b"x")], [one, gone])
-    assert os.listdir(tmp_path / "snapshots") == ["empty"]
-
-
-def test_counts_must_agree(unpack, put):
-    one, first = put(make_tar({}))
-    with pytest.raises(InvalidArgument, match="don't match image configuration"):
-        unpack([first, first], [one])
-
-
-def test_an_image_without_layers_has_nothing_to_unpack(unpack):
-    assert unpack([], []).size_bytes == 0
-
-
-def test_many_callers_of_one_chain_make_one(store, put, tmp_path):
-    parts = [put(make_tar({str(number): bytes(5000)})) for number in range(4)]
-    layers, diff_ids = [part[0] for part in parts], [part[1] for part in parts]
-    failures = []
-
-    def work():
-        try:
-            with store.leases.hold() as lease:
-                store.unpacker.ensure_unpacked(diff_ids, layers, lease=lease)
-        except BaseException as error:  # noqa: BLE001
-            failures.append(error)
-
-    threads = [threading.Thread(target=work) for _ in range(6)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    assert not failures
-    assert len(os.listdir(tmp_path / "snapshots")) == 5
+def test_many_callers_of_one_chain_make_one(unpack, stages):
+    with ThreadPoolExecutor(6) as pool:
+        sizes = list(pool.map(unpack, [[FIRST, SECOND] * 2] * 6, [[ONE, TWO] * 2] * 6))
+    assert (sizes, len(stages())) == ([6] * 6, 4)

@@ -62,20 +62,15 @@ def test_a_flipped_bit_is_data_loss(kind):
         read_all(io.BytesIO(bytes(packed)))
 
 
-def test_a_wrong_gzip_checksum_is_data_loss():
-    packed = bytearray(gzip.compress(b"sampan"))
-    packed[-8] ^= 1
-    with pytest.raises(DataLoss):
-        read_all(io.BytesIO(bytes(packed)))
-
-
-def test_garbage_behind_the_end_is_data_loss():
-    with pytest.raises(DataLoss):
-        read_all(io.BytesIO(gzip.compress(b"x") + b"garbage"))
+def test_a_wrong_gzip_checksum_and_garbage_behind_the_end_are_data_loss():
+    packed = gzip.compress(b"sampan")
+    for wrong in (packed[:-8] + bytes(4) + packed[-4:], packed + b"garbage"):
+        with pytest.raises(DataLoss):
+            read_all(io.BytesIO(wrong))
 
 
 def test_bombs_come_out_in_bounded_pieces():
-    packed = gzip.compress(bytes(64 << 20))
+    packed = gzip.compress(bytes(8 << 20))
     _, plain = open_decompressed(io.BytesIO(packed))
     assert len(plain.read(1 << 16)) <= 1 << 16
 
@@ -86,6 +81,7 @@ def test_short_and_empty_streams_are_plain():
 
 
 def test_a_zstd_bomb_comes_in_bearable_pieces():
-    bomb = zstandard.ZstdCompressor(level=1).compress(bytes(1 << 30))
+    packer, zeros = zstandard.ZstdCompressor(level=1).compressobj(), bytes(1 << 20)
+    bomb = b"".join(packer.compress(zeros) for _ in range(1024)) + packer.flush()
     _, plain = open_decompressed(io.BytesIO(bomb))
     assert max(len(plain.read(10_000)) for _ in range(16)) <= 64 << 20

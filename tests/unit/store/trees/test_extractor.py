@@ -17,29 +17,29 @@ from sampan.errors import InvalidArgument, SampanError
 from sampan.store.trees.apply import extract, plain_extract
 from tarballs import bare, make_tar
 
-SYMLINK, HARD, DIR = tarfile.SYMTYPE, tarfile.LNKTYPE, tarfile.DIRTYPE
+DIR = tarfile.DIRTYPE
 
 
 @pytest.fixture
 def world(tmp_path):
     """A tree to fill, and a secret outside that nobody may touch."""
-    root = tmp_path / "root"
+    root, outside = tmp_path / "root", tmp_path / "outside"
     root.mkdir()
-    outside = tmp_path / "outside"
     outside.mkdir()
     (outside / "secret").write_text("secret")
-    return root
-
-
-@pytest.fixture(autouse=True)
-def untouched(world):
-    yield
-    outside = world.parent / "outside"
-    assert [path.name for path in outside.iterdir()] == ["secret"]
+    yield root
+    assert os.listdir(outside) == ["secret"]
     assert (outside / "secret").read_text() == "secret"
-    assert outside.stat().st_nlink == 2
-    assert (outside / "secret").stat().st_nlink == 1
-    assert sorted(path.name for path in world.parent.iterdir()) == ["outside", "root"]
+    assert (outside.stat().st_nlink, (outside / "secret").stat().st_nlink) == (2, 1)
+    assert sorted(os.listdir(tmp_path)) == ["outside", "root"]
+
+
+def soft(name, target, **facts):
+    return bare(name, tarfile.SYMTYPE, linkname=str(target), **facts)
+
+
+def hard(name, target):
+    return bare(name, tarfile.LNKTYPE, linkname=target)
 
 
 def file(name, content):
@@ -66,7 +66,7 @@ def plain(root, *members, files=None, **options):
 )
 def test_names_that_climb_stop_at_the_root(world, name, place):
     """As in dockerd, which works in a chroot."""
-    for member in (bare(name), bare(name, SYMLINK, linkname="x")):
+    for member in (bare(name), soft(name, "x")):
         layer(world, member)
         assert os.path.lexists(world / place)
         (world / place).unlink()
@@ -86,7 +86,7 @@ def test_the_root_above_the_root_is_the_root(world, name):
 
 
 def test_a_hard_link_that_climbs_finds_what_is_in_the_root(world):
-    layer(world, file("f", b"x"), bare("d/h", HARD, linkname="../../f"))
+    layer(world, file("f", b"x"), hard("d/h", "../../f"))
     assert (world / "d/h").stat().st_ino == (world / "f").stat().st_ino
 
 
@@ -99,11 +99,7 @@ def test_absolute_names_are_relative_to_the_tree(world):
 @pytest.mark.parametrize("extractor", [layer, plain])
 def test_links_never_lead_out(world, target, extractor):
     target = target.format(tmp=world.parent)
-    members = [
-        bare("way", SYMLINK, linkname=target),
-        file("way/secret", b"evil"),
-        file("way/new/deep", b"evil"),
-    ]
+    members = [soft("way", target), file("way/secret", b"evil"), file("way/new/deep", b"evil")]
     with pytest.raises(InvalidArgument, match="open /way/secret: no such file or directory"):
         extractor(world, *members)
     # where a process chrooted to the tree finds the target, it is that one
@@ -117,74 +113,76 @@ def test_links_never_lead_out(world, target, extractor):
 
 def test_a_link_is_replaced_and_not_written_through(world):
     outside = world.parent / "outside" / "secret"
-    layer(world, bare("file", SYMLINK, linkname=str(outside)), file("file", b"evil"))
+    layer(world, soft("file", str(outside)), file("file", b"evil"))
     assert (world / "file").read_text() == "evil"
     assert not (world / "file").is_symlink()
 
 
 def test_a_link_planted_before_a_directory_is_replaced(world):
-    layer(
-        world,
-        bare("outside", DIR),
-        bare("dir", SYMLINK, linkname="../outside"),
-        file("dir/one", b"1"),
-        bare("dir", DIR, mode=0o777),
-        file("dir/two", b"2"),
-    )
+    planted = bare("outside", DIR), soft("dir", "../outside"), file("dir/one", b"1")
+    layer(world, *planted, bare("dir", DIR, mode=0o777), file("dir/two", b"2"))
     assert not (world / "dir").is_symlink()
     assert os.listdir(world / "dir") == ["two"]
+
+
+def test_a_hard_link_to_a_link_links_the_link(world):
+    secret = world.parent / "outside/secret"
+    layer(world, soft("soft", secret), hard("hard", "soft"), file("hard", b"evil"))
+    assert (world / "hard").read_text() == "evil"
+
+
+def test_whiteouts_behind_a_link_stay_inside(world):
+    whiteouts = bare("way/.wh.secret"), bare("way/.wh..wh..opq")
+    layer(world, bare("outside", DIR), soft("way", "../outside"), *whiteouts)
+    assert (world / "outside/secret").is_char_device()
+
+
+def test_later_members_replace_earlier_ones(world):
+    earlier = file("a/deep/file", b"1"), file("a", b"2"), bare("a", DIR), file("a/file", b"3")
+    layer(world, *earlier, file("a/file", b"33"))
+    assert [str(path.relative_to(world)) for path in world.rglob("*")] == ["a", "a/file"]
+    assert (world / "a/file").read_text() == "33"
 
 
 @pytest.mark.parametrize("target", ["../outside/secret", "{tmp}/outside/secret", "way/secret"])
 def test_hard_links_out_of_the_tree_are_refused(world, target):
     with pytest.raises(InvalidArgument):
-        layer(
-            world,
-            bare("way", SYMLINK, linkname="../outside"),
-            bare("hard", HARD, linkname=target.format(tmp=world.parent)),
-        )
+        layer(world, soft("way", "../outside"), hard("hard", target.format(tmp=world.parent)))
 
 
-def test_a_hard_link_to_a_link_links_the_link(world):
-    layer(
-        world,
-        bare("soft", SYMLINK, linkname=str(world.parent / "outside/secret")),
-        bare("hard", HARD, linkname="soft"),
-        file("hard", b"evil"),
-    )
-    assert (world / "hard").read_text() == "evil"
+@pytest.mark.parametrize(
+    ("members", "said"),
+    [
+        *(([bare(name)], None) for name in (".wh...", ".wh..", ".wh.", "a/.wh...")),
+        *(([soft(root, "x")], None) for root in (".", "/", "a/..")),
+        *(([hard("h", root)], None) for root in (".", "/", "a/..")),
+        ([bare("n" * 300)], None),
+        ([bare("file"), bare("file/below")], None),
+        ([bare("a", DIR), hard("b", "a")], "operation not permitted"),
+        ([bare("x", b"Z")], "unhandled tar header type"),
+    ],
+)
+def test_bad_members_are_refused(world, members, said):
+    with pytest.raises(InvalidArgument, match=said):
+        layer(world, *members)
 
 
-@pytest.mark.parametrize("name", [".wh...", ".wh..", ".wh.", "a/.wh..."])
-def test_whiteouts_of_the_parent_are_refused(world, name):
-    with pytest.raises(InvalidArgument):
-        layer(world, files={name: b""})
-
-
-def test_whiteouts_behind_a_link_stay_inside(world):
-    layer(
-        world,
-        bare("outside", DIR),
-        bare("way", SYMLINK, linkname="../outside"),
-        bare("way/.wh.secret"),
-        bare("way/.wh..wh..opq"),
-    )
-    assert stat.S_ISCHR((world / "outside/secret").stat().st_mode)
-
-
-def test_link_loops_end(world):
+@pytest.mark.parametrize(
+    "members",
+    [
+        [soft("a", "b"), soft("b", "a"), bare("a/file")],
+        [bare("a", pax_headers={"SCHILY.xattr.security.capability": "nonsense"})],
+        [bare("a", pax_headers={"SCHILY.xattr.user." + "k" * 300: "nonsense"})],
+    ],
+)
+def test_what_the_kernel_refuses_is_told_in_our_words(world, members):
     with pytest.raises(SampanError):
-        layer(
-            world,
-            bare("a", SYMLINK, linkname="b"),
-            bare("b", SYMLINK, linkname="a"),
-            bare("a/file"),
-        )
+        layer(world, *members)
 
 
 @pytest.mark.parametrize("target", ["..", "/", "../.."])
 def test_a_link_to_the_tree_itself_is_followed_and_ends(world, target):
-    layer(world, bare("d", DIR), bare("d/up", SYMLINK, linkname=target), file("d/up/file", b"text"))
+    layer(world, bare("d", DIR), soft("d/up", target), file("d/up/file", b"text"))
     assert (world / "file").read_text() == "text"
 
 
@@ -195,29 +193,10 @@ def test_the_marks_of_overlay_itself_are_dropped(world):
     assert os.listxattr(world / "dir") == ["user.note"]
 
 
-def test_the_tree_itself_cannot_become_a_file(world):
-    for name in (".", "/", "a/.."):
-        with pytest.raises(InvalidArgument):
-            layer(world, bare(name, SYMLINK, linkname="x"))
-        with pytest.raises(InvalidArgument):
-            layer(world, bare("h", HARD, linkname=name))
-
-
-def test_names_that_the_kernel_refuses_are_bad_members(world):
-    for name in ("n" * 300, "file/below"):
-        with pytest.raises(InvalidArgument):
-            layer(world, files={"file": b"", name: b""})
-
-
 def test_very_deep_paths_are_refused_or_made_but_never_overflow(world):
     layer(world, files={"d/" * 1500 + "f": b"x"})
     layer(world, files={"d": b"x"})  # and it can be replaced again
     assert (world / "d").read_text() == "x"
-
-
-def test_unknown_kinds_are_refused(world):
-    with pytest.raises(InvalidArgument, match="unhandled tar header type"):
-        extract(io.BytesIO(make_tar(None, [bare("x", b"Z")], fmt=tarfile.USTAR_FORMAT)), world)
 
 
 def test_attributes_come_out_as_they_went_in(world):
@@ -225,26 +204,24 @@ def test_attributes_come_out_as_they_went_in(world):
         world,
         bare("dir", DIR, mode=0o1777, uid=5, gid=6, mtime=1000),
         bare("dir/suid", mode=0o6755, uid=7, gid=8, mtime=1.25),
-        bare("dir/link", SYMLINK, linkname="no/where", uid=9, gid=9, mtime=5),
+        soft("dir/link", "no/where", uid=9, gid=9, mtime=5),
         bare("dir/null", tarfile.CHRTYPE, devmajor=1, devminor=3, mode=0o622),
         bare("dir/pipe", tarfile.FIFOTYPE, mode=0o600),
-        bare("dir/hard", HARD, linkname="dir/suid"),
+        hard("dir/hard", "dir/suid"),
     )
-    found = (world / "dir").stat()
-    assert (stat.S_IMODE(found.st_mode), found.st_uid, found.st_gid) == (0o1777, 5, 6)
-    assert found.st_mtime_ns == 1000 * 10**9
-    found = (world / "dir/suid").stat()
-    assert (stat.S_IMODE(found.st_mode), found.st_uid, found.st_mtime_ns) == (
-        0o6755, 7, 1_250_000_000
-    )  # fmt: skip
-    assert found.st_nlink == 2
-    link = (world / "dir/link").lstat()
-    assert (os.readlink(world / "dir/link"), link.st_uid, link.st_mtime) == ("no/where", 9, 5)
-    null = (world / "dir/null").stat()
-    assert (stat.S_ISCHR(null.st_mode), null.st_rdev) == (True, os.makedev(1, 3))
-    assert stat.S_IMODE(null.st_mode) == 0o622
-    assert stat.S_ISFIFO((world / "dir/pipe").stat().st_mode)
-    assert done.inodes == 6
+    names = ("dir", "dir/suid", "dir/link", "dir/null", "dir/pipe")
+    found = [(world / name).lstat() for name in names]
+    assert [
+        (stat.filemode(one.st_mode), one.st_uid, one.st_gid, one.st_mtime) for one in found
+    ] == [
+        ("drwxrwxrwt", 5, 6, 1000),
+        ("-rwsr-sr-x", 7, 8, 1.25),
+        ("lrwxrwxrwx", 9, 9, 5),
+        ("crw--w--w-", 0, 0, 0),
+        ("prw-------", 0, 0, 0),
+    ]
+    assert (found[1].st_nlink, found[3].st_rdev, done.inodes) == (2, os.makedev(1, 3), 6)
+    assert os.readlink(world / "dir/link") == "no/where"
 
 
 def test_capabilities_survive_the_change_of_owner(world):
@@ -252,19 +229,6 @@ def test_capabilities_survive_the_change_of_owner(world):
     headers = {"SCHILY.xattr.security.capability": value.decode("latin-1")}
     layer(world, bare("ping", uid=5, pax_headers=headers))
     assert os.getxattr(world / "ping", "security.capability") == value
-
-
-def test_later_members_replace_earlier_ones(world):
-    layer(
-        world,
-        file("a/deep/file", b"1"),
-        file("a", b"2"),
-        bare("a", DIR),
-        file("a/file", b"3"),
-        file("a/file", b"33"),
-    )
-    assert [str(path.relative_to(world)) for path in world.rglob("*")] == ["a", "a/file"]
-    assert (world / "a/file").read_text() == "33"
 
 
 def test_a_directory_over_a_directory_merges_and_takes_the_new_mode(world):
@@ -328,23 +292,8 @@ def test_many_directories_do_not_exhaust_descriptors(world):
     assert len(os.listdir("/proc/self/fd")) == before
 
 
-def test_a_hard_link_to_a_directory_is_a_bad_member(world):
-    members = [bare("a", DIR), bare("b", HARD, linkname="a")]
-    with pytest.raises(InvalidArgument, match="operation not permitted"):
-        layer(world, *members)
-
-
-@pytest.mark.parametrize(
-    "key", ["SCHILY.xattr.security.capability", "SCHILY.xattr.user." + "k" * 300]
-)
-def test_attributes_that_the_kernel_refuses_are_bad_members(world, key):
-    member = bare("a", pax_headers={key: "nonsense"})
-    with pytest.raises(SampanError):
-        layer(world, member)
-
-
 def test_a_directory_that_a_link_loop_replaced_has_no_times(world):
-    members = [bare("d/e", DIR), bare("d", SYMLINK, linkname="d")]
+    members = [bare("d/e", DIR), soft("d", "d")]
     plain(world, *members)
     assert os.readlink(world / "d") == "d"
 
