@@ -6,17 +6,17 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from integration.build.test_llb import IMAGE, define, program
 from sampan.client.api import Client
 from sampan.client.buildkit.calls import open_upgraded
 from sampan.client.buildkit.transport import Switched
 from sampan.client.transport import EngineAddress
+from sampan.oci.digest import sha256_of
 from sampan.rpc.calls import CallFailed
 from sampan.rpc.connection import GrpcConnection
 from sampan.wire.buildkit import gateway
-from sampan.wire.buildkit.common import Empty
+from sampan.wire.buildkit.common import Definition, Empty, OpInput, SourceOp
 from sampan.wire.buildkit.control import SolveRequest
-from sampan.wire.buildkit.llb import ExecMeta, ExecMount
+from sampan.wire.buildkit.llb import ExecMeta, ExecMount, ExecOp, LlbOp
 from sampan.wire.buildkit.processes import ExecMessage, InitMessage, NewContainerRequest
 from sampan.wire.buildkit.protobuf import decode, encode
 
@@ -24,10 +24,27 @@ BRIDGE = "/moby.buildkit.v1.frontend.LLBBridge/"
 BUILD = [("buildkit-controlapi-buildid", "looks")]
 ALL = bytes([0, 1, 2])
 
+IMAGE = LlbOp(source=SourceOp("docker-image://docker.io/library/busybox:latest"))
+
+
+def define(*ops):
+    """Each is (LlbOp without inputs, its inputs); an input is a place, or (place, output)."""
+    encoded = []
+    for op, inputs in (*ops, (LlbOp(), [len(ops) - 1])):
+        places = [one if isinstance(one, tuple) else (one, 0) for one in inputs]
+        op.inputs = [OpInput(sha256_of(encoded[place]), output) for place, output in places]
+        encoded.append(encode(op))
+    return Definition(encoded)
+
+
+def shell(script, *mounts):
+    meta = ExecMeta(args=["sh", "-c", script], env=["NAME=llb"], cwd="/made")
+    return LlbOp(exec=ExecOp(meta=meta, mounts=[ExecMount(input=0, dest="/", output=0), *mounts]))
+
 
 @asynccontextmanager
-async def connected(client):
-    hijacked = open_upgraded(client, "/grpc", {})
+async def connected(engine):
+    hijacked = open_upgraded(Client(EngineAddress(engine.host)), "/grpc", {})
     control = GrpcConnection(Switched(hijacked), calls_out=True, methods={})
     running = asyncio.ensure_future(control.run())
     try:
@@ -56,16 +73,21 @@ class Driver:
         request = gateway.FrontendRequest(definition=define(*ops))
         return (await self.ask("Solve", request, gateway.FrontendResponse)).result.ref.id
 
-    async def fail(self, script, **more):
+    async def fail(self, script, *mounts):
         """Run a script that fails, and return the failure's details."""
-        result = await self.solve((IMAGE, []), (program("sh", "-c", script, **more), [0]))
+        result = await self.solve((IMAGE, []), (shell(script, *mounts), [0]))
         with pytest.raises(CallFailed, match=r"exit code: [13]") as told:
             await self.ask("Evaluate", gateway.EvaluateRequest(result))
         return json.loads(told.value.status.details[-1].value)
 
-    async def container(self, result, name="c", **more):
-        mounts = [ExecMount(dest="/", resultID=result)]
+    async def container(self, result=None, name="c", **more):
+        """Make a container of a result, or of busybox."""
+        mounts = [ExecMount(dest="/", resultID=result or await self.solve((IMAGE, [])))]
         await self.ask("NewContainer", NewContainerRequest(name, mounts, **more))
+
+    async def read(self, container, path):
+        request = gateway.ReadFileRequest(container, path)
+        return (await self.ask("ReadFileContainer", request, gateway.ReadFileResponse)).Data
 
     async def say(self, name, **what):
         await self._programs.send(encode(ExecMessage(name, **what)))
@@ -97,9 +119,8 @@ class Driver:
 
 @asynccontextmanager
 async def driving(engine):
-    client = Client(EngineAddress(engine.host))
     async with (
-        connected(client) as control,
+        connected(engine) as control,
         control.call("/moby.buildkit.v1.Control/Solve") as solving,
     ):
         await solving.send(encode(SolveRequest(Ref="looks")))

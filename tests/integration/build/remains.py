@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-from integration.harness import Engine
+from integration.harness import Engine, eventually
 
 
 def processes(command: str) -> list[bytes]:
@@ -19,3 +19,11 @@ def left(engine: Engine, command: str) -> list[object]:
     ]
     scratch = [*(data / "tmp").glob("build-*"), *(engine.home / "exec/build/steps").glob("*")]
     return [*mounts, *scratch, *processes(command)]
+
+
+def wait_for_processes(command: str, count: int = 1) -> None:
+    eventually(lambda: len(processes(command)) >= count)
+
+
+def check_gone(engine: Engine, command: str) -> None:
+    eventually(lambda: not left(engine, command))

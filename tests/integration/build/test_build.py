@@ -1,6 +1,4 @@
-"""`docker build` with the real client: what comes out, what is said, what is left."""
-
-import gzip
+"""Builds with the real clients: what comes out, what is said, what is left."""
 
 import pytest
 
@@ -10,18 +8,15 @@ from tarballs import member, packed
 
 def test_steps_cache_and_tags(built, engine):
     dockerfile = 'FROM busybox\nCOPY f /dst/\nRUN cat /dst/f > /out\nCMD ["cat", "/out"]\n'
-    first = built(dockerfile, "-t", "t-basic", "-t", "t-basic:two", files={"f": b"ctx\n"})
-    assert "Step 4/4 : CMD" in first.stdout
-    assert "Using cache" not in first.stdout
-    assert first.stdout.endswith(
-        "Successfully tagged t-basic:latest\nSuccessfully tagged t-basic:two\n"
-    )
+    first = built(dockerfile, "-t", "t-basic", "-t", "t-basic:two", files={"f": "ctx\n"}).stdout
+    assert "Step 4/4 : CMD" in first
+    assert "Using cache" not in first
+    assert first.endswith("Successfully tagged t-basic:latest\nSuccessfully tagged t-basic:two\n")
     assert engine.docker("run", "--rm", "t-basic").stdout == "ctx\n"
-    second = built(dockerfile, "-t", "t-basic", files={"f": b"ctx\n"})
-    assert second.stdout.count("---> Using cache") == 3
-    changed = built(dockerfile, "-q", files={"f": b"other\n"})
-    assert changed.stdout.startswith("sha256:")
-    assert engine.docker("run", "--rm", changed.stdout.strip()).stdout == "other\n"
+    assert built(dockerfile, "-t", "t-basic").stdout.count("---> Using cache") == 3
+    changed = built(dockerfile, "-q", files={"f": "other\n"}).stdout
+    assert changed.startswith("sha256:")
+    assert engine.docker("run", "--rm", changed.strip()).stdout == "other\n"
 
 
 def test_every_instruction_counts_for_the_cache(built):
@@ -55,7 +50,7 @@ def test_arguments_environment_labels(built, engine):
     assert history.startswith("/bin/sh -c #(nop)  LABEL extra=1\n")
 
 
-def test_a_new_working_directory_belongs_to_the_user(built, engine):
+def test_a_new_working_directory_belongs_to_the_user(built):
     """So that it can write there; also a number or a name that the image doesn't know."""
     done = built(
         "FROM busybox\nUSER 1000:50\nWORKDIR /w/x\nRUN touch f\nUSER 7\nWORKDIR /seven\n"
@@ -64,27 +59,23 @@ def test_a_new_working_directory_belongs_to_the_user(built, engine):
     assert "\n1000:50\n1000:50\n7:7\n0:0\n" in done.stdout
 
 
-def test_what_a_step_writes_to_a_declared_volume_stays(built, engine):
+def test_what_a_step_writes_to_a_declared_volume_stays(made):
     """Images of databases declare theirs, and images on top of them fill it."""
-    built("FROM busybox\nVOLUME /v\nRUN echo data > /v/f\n", "-t", "t-volume")
-    assert engine.docker("run", "--rm", "t-volume", "cat", "/v/f").stdout == "data\n"
+    assert made("FROM busybox\nVOLUME /v\nRUN echo data > /v/f\n", "cat /v/f") == "data\n"
 
 
-def test_stages(built, engine):
+def test_stages(made, engine):
     dockerfile = (
         "FROM busybox AS one\nRUN echo made > /artifact\nFROM busybox AS unused\nRUN false\n"
         "FROM busybox\nCOPY --from=one /artifact /got\nCOPY --from=busybox:latest /etc/passwd /pw\n"
     )
-    built(dockerfile, "-t", "t-stages")
-    assert engine.docker("run", "--rm", "t-stages", "cat", "/got").stdout == "made\n"
+    assert made(dockerfile, "cat /got", "-t", "t-stages") == "made\n"
     history = engine.docker("history", "--no-trunc", "t-stages").stdout
     assert " COPY --from=one /artifact /got # file:" in history
-    built(dockerfile, "-t", "t-stages:one", "--target", "ONE")
-    found = engine.docker("run", "--rm", "t-stages:one", "ls", "/got", check=False)
-    assert found.returncode == 1
+    assert made(dockerfile, "ls /artifact /got; true", "--target", "ONE") == "/artifact\n"
 
 
-def test_a_stage_goes_on_with_the_arguments_of_the_one_below(built, engine):
+def test_a_stage_goes_on_with_the_arguments_of_the_one_below(built, shown):
     """Also when two stages have one name: then the later one is meant."""
     done = built(
         "FROM busybox AS a\nARG V=no\nFROM busybox AS a\nARG V=cli\nARG W=$V-w\n"
@@ -92,34 +83,29 @@ def test_a_stage_goes_on_with_the_arguments_of_the_one_below(built, engine):
         *("--build-arg", "V=1.2", "-t", "t-inherited"),
     )
     assert "DuplicateStageName" in done.stdout
-    assert engine.docker("run", "--rm", "t-inherited", "cat", "/v").stdout == "1.2 1.2-w\nenv\n"
+    assert shown("t-inherited", "cat /v") == "1.2 1.2-w\nenv\n"
 
 
-def test_triggers_run_in_the_child_only(built, engine):
+def test_triggers_run_in_the_child_only(built, shown, inspected):
     built("FROM busybox\nONBUILD RUN echo triggered > /trig\n", "-t", "t-onbuild")
-    done = built("FROM t-onbuild\n", "-t", "t-child")
-    assert "# Executing 1 build trigger\n" in done.stdout
-    assert engine.docker("run", "--rm", "t-child", "cat", "/trig").stdout == "triggered\n"
-    image = engine.docker("inspect", "-f", "{{json .Config.OnBuild}}", "t-child").stdout
-    assert image == "null\n"
+    assert "# Executing 1 build trigger\n" in built("FROM t-onbuild\n", "-t", "t-child").stdout
+    assert shown("t-child", "cat /trig") == "triggered\n"
+    assert inspected("t-child")["Config"].get("OnBuild") is None
 
 
-def test_copy_add_owner_mode_and_ignored_files(built):
-    done = built(
-        "FROM busybox\nADD a.tar.gz /unpacked/\nCOPY a.tar.gz /kept\n"
-        "COPY --chown=7:8 --chmod=640 f /o\n"
-        "COPY <<EOF /here\nhello\nEOF\nCOPY . /ctx\n"
-        "RUN stat -c '%u:%g %a' /o; ls /unpacked; test -f /kept; cat /here; "
-        "find /ctx -type f | sort\n",
-        files={
-            "a.tar.gz": gzip.compress(packed(member("inner"))),
-            "f": b"",
-            "x.log": b"",
-            "sub/y.log": b"",
-            ".dockerignore": b"*.log\nDockerfile\n.dockerignore\na.tar.gz\n!a.tar.gz\n",
-        },
+def test_copy_add_owner_mode_and_ignored_files(made):
+    files = dict.fromkeys(("f", "x.log", "sub/y.log"), "")
+    files["a.tar.gz"] = packed(member("inner"), compression="gz")
+    files[".dockerignore"] = "*.log\nDockerfile\n.dockerignore\na.tar.gz\n!a.tar.gz\n"
+    assert (
+        made(
+            "FROM busybox\nADD a.tar.gz /unpacked/\nCOPY a.tar.gz /kept\n"
+            "COPY --chown=7:8 --chmod=640 f /o\nCOPY . /ctx\n",
+            "stat -c '%u:%g %a' /o; ls /unpacked; test -f /kept && find /ctx -type f | sort",
+            files=files,
+        )
+        == "7:8 640\ninner\n/ctx/a.tar.gz\n/ctx/f\n/ctx/sub/y.log\n"
     )
-    assert "7:8 640\ninner\nhello\n/ctx/a.tar.gz\n/ctx/f\n/ctx/sub/y.log\n" in done.stdout
 
 
 def test_step_sees_hosts_shm_and_no_network(built):
@@ -132,44 +118,113 @@ def test_step_sees_hosts_shm_and_no_network(built):
     assert "eth0" not in done.stdout
 
 
-def test_mount_points_do_not_become_layers(built, engine):
+def test_mount_points_do_not_become_layers(built, engine, inspected):
     built("FROM busybox\nRUN true\nRUN echo x > /x\n", "-t", "t-layers", "--no-cache")
-    sizes = engine.docker("history", "--format", "{{.Size}} {{.CreatedBy}}", "t-layers").stdout
-    assert sizes.splitlines()[0].startswith("2B ")
-    layers = engine.docker("inspect", "-f", "{{len .RootFS.Layers}}", "t-layers").stdout
-    base = engine.docker("inspect", "-f", "{{len .RootFS.Layers}}", "busybox").stdout
-    assert int(layers) == int(base) + 1
+    assert engine.call("GET", "/images/t-layers/history")[0]["Size"] == 2
+    assert len(inspected("t-layers")["RootFS"]["Layers"]) == 2, "busybox has the other one"
 
 
-def test_deletions_and_replaced_directories(built):
-    done = built(
+def test_deletions_and_replaced_directories(made):
+    dockerfile = (
         "FROM busybox\nRUN echo a > /a; mkdir /d; echo b > /d/x\n"
-        "RUN rm /a; rm -r /d; mkdir /d; echo c > /d/y\nRUN ls -d /a /d/*; true\n"
+        "RUN rm /a; rm -r /d; mkdir /d; echo c > /d/y\n"
     )
-    assert "/d/y\n" in done.stdout
-    assert "\n/d/x\n" not in done.stdout
+    assert made(dockerfile, "ls -d /a /d/*; true") == "/d/y\n"
 
 
-FAILURES = [
-    (
-        "FROM busybox\nRUN exit 9\n",
-        9,
-        "The command '/bin/sh -c exit 9' returned a non-zero code: 9",
-    ),
-    ("FROM busybox\nBOGUS x\n", 1, "dockerfile parse error on line 2: unknown instruction: BOGUS"),
-    ("FROM busybox\nCOPY missing /\n", 1, "stat missing: file does not exist"),
-    ('FROM busybox\nRUN ["nosuch"]\n', 1, "executable file not found in $PATH"),
-    ("FROM busybox\nUSER nosuch\nRUN true\n", 1, "unable to find user nosuch"),
-    ("FROM scratch\n", 1, "No image was generated. Is your Dockerfile empty?"),
-]
-
-
-@pytest.mark.parametrize(("dockerfile", "code", "text"), FAILURES)
-def test_failure_says_why_and_leaves_nothing(built, engine, dockerfile, code, text):
-    before = engine.docker("images", "-aq").stdout
-    done = built(dockerfile, "--no-cache", check=False)
+@pytest.mark.parametrize(
+    ("steps", "code", "text"),
+    [
+        ("RUN exit 9", 9, "The command '/bin/sh -c exit 9' returned a non-zero code: 9"),
+        ("BOGUS x", 1, "dockerfile parse error on line 2: unknown instruction: BOGUS"),
+        ("COPY missing /", 1, "stat missing: file does not exist"),
+        ("COPY --link --chown=daemon Dockerfile /x", 1, "no such user: daemon"),
+        ('RUN ["nosuch"]', 1, "executable file not found in $PATH"),
+        ("USER nosuch\nRUN true", 1, "unable to find user nosuch"),
+        ("FROM scratch", 1, "No image was generated. Is your Dockerfile empty?"),
+        ("RUN --network=host true", 1, "network.host is not allowed"),
+        ("RUN --security=insecure true", 1, "security.insecure is not allowed"),
+        ("RUN --mount=type=secret,id=x,required true", 1, "secret x: not found"),
+        ("RUN --mount=type=ssh,id=x,required true", 1, 'no SSH key "x" forwarded from the client'),
+    ],
+)
+def test_failure_says_why_and_leaves_nothing(built, engine, steps, code, text):
+    before = engine.call("GET", "/images/json?all=1")
+    done = built(f"FROM busybox\n{steps}\n", "--no-cache", check=False)
     assert done.returncode == code
     assert text in done.stderr
-    if "USER" not in dockerfile:  # steps before the failure stay, as the cache
-        assert engine.docker("images", "-aq").stdout == before
+    if "USER" not in steps:  # steps before the failure stay, as the cache
+        assert engine.call("GET", "/images/json?all=1") == before
     assert left(engine, "exit 9") == []
+
+
+def test_a_script_runs_in_the_interpreter_that_it_names(built):
+    dockerfile = "FROM busybox\nRUN <<'EOT'\n#!/bin/cat\n$HOME \\x\nEOT\nRUN <<EOT\ntrue $0\nEOT\n"
+    done = built(dockerfile, "-t", "t-script")
+    assert "$HOME \\x" in done.stdout
+    again = built(dockerfile.replace("$HOME", "$PATH"), "-t", "t-script")
+    assert "$PATH \\x" in again.stdout, "another script is another step"
+
+
+def test_run_of_nothing_is_the_images_own_command(built):
+    done = built('FROM busybox\nCMD ["echo", "by itself"]\nRUN []\n')
+    assert "\nby itself\n" in done.stdout
+
+
+def test_commands_can_be_taken_away(built, inspected):
+    built('FROM busybox\nMAINTAINER "A $B"\nCMD []\nENTRYPOINT []\n', "-t", "t-no-command")
+    found = inspected("t-no-command")
+    assert (found["Config"].get("Cmd"), found["Config"].get("Entrypoint")) == (None, None)
+    assert found["Author"] == '"A $B"'
+
+
+@pytest.mark.parametrize(
+    "trigger", ["COPY --from=made /f /f", "RUN --mount=from=made,target=/m cp /m/f /f"]
+)
+def test_a_stage_that_only_a_trigger_names(built, made, trigger):
+    built(f"FROM busybox\nONBUILD {trigger}\n", "-t", "t-trigger")
+    dockerfile = "FROM busybox AS a\nRUN echo there > /f\nFROM a AS made\nFROM t-trigger\nRUN true"
+    assert made(dockerfile, "cat /f") == "there\n"
+
+
+def test_files_at_any_depth(buildkit, shown):
+    files = {name: name for name in ("s/a.txt", "s/x/b.txt", "s/x/y/c.txt", "s/no")}
+    dockerfile = "FROM busybox\nCOPY --parents ./s/**/*.txt /p/\nCOPY **/c.txt /c\n"
+    buildkit(dockerfile, "-t", "t-depth", files=files)
+    found = shown("t-depth", "find /p -type f | sort; cat /c").split()
+    assert found == ["/p/s/a.txt", "/p/s/x/b.txt", "/p/s/x/y/c.txt", "s/x/y/c.txt"]
+
+
+def test_the_tag_is_the_name_of_an_archive_for_the_engine(engine, buildkit):
+    buildkit("FROM busybox\nENV n=1\n", "-t", "t-by-flag", "-o", "type=docker,name=t-by-output")
+    names = engine.docker("images", "--format", "{{.Repository}}", "t-by-*").stdout.split()
+    assert ("t-by-flag" in names, "t-by-output" in names) == (True, False)
+
+
+@pytest.mark.parametrize("client", ["docker", "sampan"])
+def test_an_event_tells_of_the_image(engine, context, client):
+    since = engine.docker("info", "-f", "{{.SystemTime}}").stdout.strip()
+    (context / "Dockerfile").write_text("FROM busybox\nENV A=b\nRUN echo told > /f\n")
+    getattr(engine, client)("build", "--iidfile", context / "iid", context)
+    image = (context / "iid").read_text()
+    until = engine.docker("info", "-f", "{{.SystemTime}}").stdout.strip()
+    window = ("--since", since, "--until", until, "--filter", "type=image")
+    told = engine.docker("events", *window, "--format", "{{.Action}} {{.Actor.ID}}").stdout
+    assert told == f"create {image}\n"
+
+
+def test_the_host_name_of_steps(buildkit):
+    dockerfile = "FROM busybox\nRUN echo I am $(hostname)\n"
+    assert "I am buildkitsandbox" in buildkit(dockerfile, "--no-cache").stderr
+    assert "I am mine" in buildkit(dockerfile, "--build-arg=BUILDKIT_SANDBOX_HOSTNAME=mine").stderr
+
+
+def test_steps_in_a_containers_network(engine, built):
+    engine.start_idle("t-net", "--network", "none")
+    dockerfile = "FROM busybox\nRUN ls /sys/class/net; cat /etc/hosts\n"
+    done = built(dockerfile, "--network", "container:t-net", "--no-cache")
+    assert "\nlo\n" in done.stdout
+    assert "eth0" not in done.stdout
+    engine.docker("rm", "-f", "t-net")
+    done = built(dockerfile, "--network", "container:t-net", "--no-cache", check=False)
+    assert "No such container: t-net" in done.stderr

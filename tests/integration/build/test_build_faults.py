@@ -1,117 +1,106 @@
 """Builds that end in the middle: the daemon is killed, the disk is full. Nothing half stays."""
 
-import json
 import os
+import shutil
 import socket
 
 import pytest
 
-from integration.build.remains import left, processes
-from integration.killing import wait_until
-from integration.small_disk import MIB, engine_on_small_disk
-from integration.wholeness import flaws
+from integration.build.remains import check_gone, left, wait_for_processes
+from integration.harness import eventually
+from integration.killing import check_whole, wait_until
+from integration.small_disk import FULL, MIB, engine_on_small_disk
 
 SLEEP = "sleep 6431"
-DOCKERFILE = (
-    "FROM busybox AS other\nRUN touch /tmp/other; sleep 6431\n"
-    "FROM busybox\nRUN echo first > /first\nCOPY big /big\nRUN sleep 6431\nCOPY --from=other / /o\n"
+MOUNTS = (
+    "--mount=target=/a --mount=type=cache,target=/c,id=kept --mount=type=tmpfs,target=/t "
+    "--mount=from=busybox,target=/i"
 )
+DOCKERFILE = (
+    f"FROM busybox AS other\nRUN {MOUNTS} echo x > /c/f; {SLEEP}\n"
+    f"FROM busybox\nRUN echo first > /first\nCOPY big /big\nRUN {SLEEP}\nCOPY --from=other / /o\n"
+)
+FINE = "FROM busybox\nRUN echo fine > /fine\n"
 
 
-@pytest.fixture(scope="module")
-def context(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("context")
-    with (folder / "big").open("wb") as out:
-        for _ in range(96):
-            out.write(os.urandom(MIB))
-    return folder
+@pytest.fixture
+def begin(file_engine, put):
+    """begin(size_mib) starts a client that builds with a file of that size."""
+
+    def start(size_mib=0):
+        context = put(DOCKERFILE, {"big": os.urandom(MIB) * size_mib})
+        return file_engine.client("build", "-t", "t-broken", context)
+
+    return start
 
 
-def begin(engine, context, dockerfile):
-    (context / "Dockerfile").write_text(dockerfile)
-    return engine.client("build", "-t", "t-broken", context)
-
-
-def large(folder):
-    return any(path.stat().st_size > MIB for path in folder.glob("*") if path.is_file())
-
-
-def while_uploading(engine, context):
+def while_uploading(engine, begin):
     """Half of the context is there; the rest never comes."""
     client = socket.socket(socket.AF_UNIX)
     client.connect(str(engine.socket))
     client.sendall(b"POST /v1.41/build HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999\r\n\r\n")
     client.sendall(b"\0" * 100)
-    tmp = engine.home / "data" / "tmp"
-    wait_until(lambda: list(tmp.glob("build-*")), "the build doesn't begin")
+    eventually(lambda: list(engine.home.glob("data/tmp/build-*")))
     return client
 
 
-def while_running(engine, context):
-    client = begin(engine, context, DOCKERFILE)
-    wait_until(lambda: len(processes(SLEEP)) >= 2, "the steps don't run")
+def while_running(engine, begin):
+    client = begin()
+    wait_for_processes(f"^{SLEEP}", 2)
     return client
 
 
-def while_placing(engine, context):
+def while_placing(engine, begin):
     """Files of a COPY go into the writable layer."""
-    client = begin(engine, context, DOCKERFILE)
-    snapshots = engine.home / "data" / "snapshots"
-    wait_until(lambda: list(snapshots.rglob("big")), "nothing is copied")
+    client = begin(96)
+    wait_until(lambda: list(engine.home.glob("data/snapshots/*/fs/big")), "nothing is copied")
     return client
 
 
-def while_committing(engine, context):
+def while_committing(engine, begin):
     """The step's layer becomes a blob."""
-    client = begin(engine, context, DOCKERFILE)
-    ingest = engine.home / "data" / "content" / "ingest"
-    wait_until(lambda: large(ingest), "no layer is written")
+    client, ingest = begin(96), engine.home / "data/content/ingest"
+    wait_until(lambda: any(one.stat().st_size > MIB for one in ingest.iterdir()), "no layer")
     return client
 
 
-def after_a_step(engine, context):
+def after_a_step(engine, begin):
     """Images of finished steps are there, and the cache doesn't know them yet."""
-    client = begin(engine, context, DOCKERFILE)
-    wait_until(
-        lambda: len(engine.docker("images", "-aq").stdout.split()) > 2, "no step is finished"
-    )
+    before = len(engine.call("GET", "/images/json?all=1"))
+    client = begin(1)
+    eventually(lambda: len(engine.call("GET", "/images/json?all=1")) > before)
     return client
 
 
-PHASES = [while_uploading, while_running, while_placing, while_committing, after_a_step]
-
-
-@pytest.mark.parametrize("phase", PHASES)
-def test_killed_daemon_leaves_nothing_of_a_build(file_engine, context, phase):
+@pytest.mark.parametrize(
+    "phase", [while_uploading, while_running, while_placing, while_committing, after_a_step]
+)
+def test_killed_daemon_leaves_nothing_of_a_build(file_engine, begin, put, inspected, phase):
     engine = file_engine
-    client = phase(engine, context)
+    client = phase(engine, begin)
     engine.restart()
-    client.close() if isinstance(client, socket.socket) else client.wait(60)
-    wait_until(lambda: left(engine, SLEEP) == [], "something is left")
-    assert engine.docker("images", "-q", "t-broken").stdout == ""
-    for identifier in engine.docker("images", "-aq", "--no-trunc").stdout.split():
-        document = json.loads(engine.docker("inspect", identifier).stdout)[0]
-        assert document["RootFS"]["Layers"]
-    engine.docker("image", "prune", "-f")
-    wait_until(lambda: flaws(engine) == [], "the store is not whole")
-    (context / "Dockerfile").write_text("FROM busybox\nRUN echo fine > /fine\n")
-    assert engine.docker("build", "-q", context).stdout.startswith("sha256:")
+    client.close() if phase is while_uploading else client.wait(60)
+    images = engine.call("GET", "/images/json?all=1")  # answered once nothing of builds is left
+    assert left(engine, SLEEP) == []
+    assert "t-broken" not in str(images)
+    assert all(inspected(image["Id"], on=engine)["RootFS"]["Layers"] for image in images)
+    if phase is while_running:
+        assert [one.read_text() for one in engine.home.glob("data/cache-mounts/*/0/f")] == ["x\n"]
+    check_whole(engine)
+    assert engine.docker("build", "-q", put(FINE, {"big": ""})).stdout.startswith("sha256:")
 
 
-def test_client_that_leaves_ends_all_stages(file_engine, context):
-    client = while_running(file_engine, context)
-    client.kill()
-    client.wait()
-    wait_until(lambda: left(file_engine, SLEEP) == [], "something is left")
-    file_engine.docker("image", "prune", "-f")
-    wait_until(lambda: flaws(file_engine) == [], "the store is not whole")
+def test_client_that_leaves_ends_all_stages(file_engine, begin):
+    with while_running(file_engine, begin) as client:
+        client.kill()
+    check_gone(file_engine, SLEEP)
+    check_whole(file_engine)
 
 
-@pytest.fixture
-def small_engine():
-    """Its disk has room for little more than busybox."""
-    with engine_on_small_disk(size_mib=48) as engine:
-        yield engine
+def test_nothing_stays_mounted(built, engine):
+    built(f"FROM busybox\nRUN {MOUNTS} true\n")
+    assert built(f"FROM busybox\nRUN {MOUNTS} false\n", check=False).returncode != 0
+    assert left(engine, SLEEP) == []
 
 
 STEPS = {
@@ -121,25 +110,29 @@ STEPS = {
 }
 
 
-def test_full_disk_is_told_and_leaves_nothing(small_engine, tmp_path):
-    (tmp_path / "half").write_bytes(os.urandom(20 * MIB))
-    data = small_engine.home / "data"
-    for what, step in STEPS.items():
-        before = _used(data)
-        (tmp_path / "Dockerfile").write_text(f"FROM busybox\n{step}\n")
-        failed = small_engine.docker("build", tmp_path, check=False)
-        assert failed.returncode != 0, what
-        assert "no space left on device" in (failed.stdout + failed.stderr).lower(), what
-        assert "Successfully built" not in failed.stdout
-        small_engine.docker("image", "prune", "-f")
-        small_engine.docker("builder", "prune", "-af")
-        wait_until(lambda: left(small_engine, SLEEP) == [], what)
-        wait_until(lambda: flaws(small_engine) == [], what)
-        assert _used(data) < before + MIB, what
-    (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN echo fine > /fine\n")
-    assert small_engine.docker("build", "-q", tmp_path).stdout.startswith("sha256:")
+def test_full_disk_is_told_and_leaves_nothing(put):
+    put("", {"half": os.urandom(20 * MIB)})
+    with engine_on_small_disk(size_mib=48) as engine:
+        for what, step in STEPS.items():
+            before = shutil.disk_usage(engine.home / "data").used
+            failed = engine.docker("build", put(f"FROM busybox\n{step}\n"), check=False)
+            assert failed.returncode != 0, what
+            assert FULL in (failed.stdout + failed.stderr).lower(), what
+            assert "Successfully built" not in failed.stdout
+            engine.docker("image", "prune", "-f")
+            engine.docker("builder", "prune", "-af")
+            check_gone(engine, SLEEP)
+            check_whole(engine)
+            assert shutil.disk_usage(engine.home / "data").used < before + MIB, what
+        assert engine.docker("build", "-q", put(FINE)).stdout.startswith("sha256:")
 
 
-def _used(folder):
-    facts = os.statvfs(folder)
-    return (facts.f_blocks - facts.f_bfree) * facts.f_frsize
+def test_a_file_that_the_host_holds_open_doesnt_end_the_build(engine, put, shown):
+    """Other programs read the files of a step: backup, virus scanner, updatedb."""
+    step = "RUN mkdir /read && until [ -e /read/go ]; do usleep 20000; done"
+    client = engine.client("build", "-t", "t-held", put(f"FROM busybox\n{step}\nCOPY . /copied"))
+    [found] = eventually(lambda: list(engine.home.glob("data/tmp/build-*/rootfs-*/read")))
+    with (found.parent / "bin/busybox").open("rb"):
+        (found / "go").touch()
+        assert client.wait(60) == 0
+    assert shown("t-held", "ls /read") == "go\n"

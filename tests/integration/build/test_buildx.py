@@ -21,19 +21,33 @@ services:
       extra_hosts: ["gw:host-gateway"]
 """
 
+BAKE = """
+target "base" { dockerfile-inline = "FROM busybox\\nRUN echo from the base > /word" }
+target "web" {
+  context = "%s"
+  contexts = { first = "target:base" }
+  tags = ["t-bake:1"]
+}
+group "default" { targets = ["web"] }
+"""
 
-def test_a_project_whose_services_share_their_context(docker, context, shown):
-    (context / "Dockerfile").write_text("FROM busybox\nCOPY f /f\n")
-    (context / "f").write_text("shared\n")
-    (context / "compose.yaml").write_text(COMPOSE)
+
+def test_a_target_of_bake_takes_another_as_its_context(engine, put, shown):
+    context = put("FROM first\nRUN cat /word > /copy\n")
+    (context / "bake.hcl").write_text(BAKE % context)
+    engine.sampan("buildx", "bake", "-f", context / "bake.hcl")
+    assert shown("t-bake:1", "cat /copy") == "from the base\n"
+
+
+def test_a_project_whose_services_share_their_context(docker, put, shown):
+    put("FROM busybox\nCOPY f /f\n", {"f": "shared\n", "compose.yaml": COMPOSE})
     docker("compose", "-p", "t-buildx", "build")
-    assert shown("t-buildx-api", "cat", "/g") == "shared\n"
+    assert shown("t-buildx-api", "cat /g") == "shared\n"
     assert docker("buildx", "bake", "--check").count("Check complete") == 3
 
 
-def test_several_platforms_and_what_is_kept_of_a_build(docker, context):
-    (context / "Dockerfile").write_text(BOTH)
-    (context / "f").write_bytes(b"x" * 100_000)
+def test_several_platforms_and_what_is_kept_of_a_build(docker, put):
+    context = put(BOTH, {"f": "x" * 100_000})
     both = ("build", "--platform", "linux/amd64,linux/arm64")
     first = docker(*both, "-t", "t-both", "--provenance=mode=max", "--sbom=true", ".")
     assert re.search(r"transferring context: 100\.\d\dkB", first)

@@ -10,31 +10,22 @@ from contextlib import suppress
 
 import pytest
 
-from integration.build.driver import ALL, driving
-from integration.build.remains import processes
-from integration.build.test_llb import IMAGE, program
-from integration.harness import ROOT
-from integration.killing import wait_until
+from integration.build.driver import ALL, IMAGE, driving, shell
+from integration.build.remains import check_gone, processes, wait_for_processes
+from programs import program
 from sampan.errors import SampanError
 from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit import gateway
+from sampan.wire.buildkit import processes as wire
 from sampan.wire.buildkit.llb import ExecMeta, ExecMount
-from sampan.wire.buildkit.processes import (
-    FdMessage,
-    InitMessage,
-    ReleaseContainerRequest,
-    ResizeMessage,
-    SignalMessage,
-)
 from sampan.wire.buildkit.protobuf import decode
 
-BUILDX = ROOT / ".cache/tools/cli-plugins/docker-buildx"
 SLEEP = "sleep 98765"
 
 
 async def test_programs_in_a_result(engine):
     async with driving(engine) as build:
-        result = await build.solve((IMAGE, []), (program("sh", "-c", "echo made > /f"), [0]))
+        result = await build.solve((IMAGE, []), (shell("echo made > /f"), [0]))
         await build.container(result, hostname="here")
         await build.begin("cat")  # the container's own
         out, err, ended = await build.run(
@@ -44,13 +35,13 @@ async def test_programs_in_a_result(engine):
         assert (ended.Code, ended.Error.message) == (7, "exit code: 7")
         await build.begin("sh", "-c", "trap 'echo hup; exit' HUP; sleep 30 & wait", name="t")
         await asyncio.sleep(0.3)
-        await build.say("t", Signal=SignalMessage("HUP"))
+        await build.say("t", Signal=wire.SignalMessage("HUP"))
         assert (await build.end())[0] == b"hup\n"
         _, _, ended = await build.run("/nosuch", name="none")
         assert ended.Code == 255
         assert "nosuch" in ended.Error.message
-        await build.say("p", File=FdMessage(0, Data=b"typed"))
-        await build.say("p", File=FdMessage(0, EOF=True))
+        await build.say("p", File=wire.FdMessage(0, Data=b"typed"))
+        await build.say("p", File=wire.FdMessage(0, EOF=True))
         assert await build.end() == (b"typed", b"", decode(type(ended), b""))
         _, _, ended = await build.run("true", name="late")
         assert "first program has ended" in ended.Error.message
@@ -58,11 +49,11 @@ async def test_programs_in_a_result(engine):
 
 async def test_a_terminal(engine):
     async with driving(engine) as build:
-        await build.container(await build.solve((IMAGE, [])), Network=2)
+        await build.container(Network=2)
         await build.begin("sh", "-c", "read x; stty size; tty; ls /sys/class/net", Tty=True)
-        await build.say("p", Resize=ResizeMessage(33, 77))
+        await build.say("p", Resize=wire.ResizeMessage(33, 77))
         await asyncio.sleep(0.3)
-        await build.say("p", File=FdMessage(0, Data=b"\n"))
+        await build.say("p", File=wire.FdMessage(0, Data=b"\n"))
         out, _, _ = await build.end()
         assert out.split() == [b"33", b"77", b"/dev/pts/0", b"lo"]
 
@@ -77,9 +68,7 @@ async def test_what_a_failed_step_left(engine):
                 "sh", "-c", "cat /f; echo more >> /f", name=name, container=name
             )
             assert out == b"half\n"
-        request = gateway.ReadFileRequest("two", "/f")
-        found = await build.ask("ReadFileContainer", request, gateway.ReadFileResponse)
-        assert found.Data == b"half\nmore\n"
+        assert await build.read("two", "/f") == b"half\nmore\n"
         await build.container(detail["inputIDs"][0])
         _, err, _ = await build.run("cat", "/f")
         assert b"No such file" in err
@@ -88,38 +77,33 @@ async def test_what_a_failed_step_left(engine):
 async def test_programs_joined_by_a_pipe_of_the_client(engine):
     """It hears of the second one's start before the first one's output, which it reads later."""
     async with driving(engine) as build:
-        await build.container(await build.solve((IMAGE, [])))
+        await build.container()
         await build.begin("cat")
         for name in ("one", "two"):
-            init = InitMessage("c", ExecMeta(args=["echo", name], cwd="/"), ALL)
+            init = wire.InitMessage("c", ExecMeta(args=["echo", name], cwd="/"), ALL)
             await build.say(name, Init=init)
         heard = [await build.hear() for _ in range(2)]
-        assert [(one.ProcessID, one.Started is not None) for one in heard] == [
-            ("one", True),
-            ("two", True),
-        ]
+        assert [one.ProcessID for one in heard if one.Started is not None] == ["one", "two"]
 
 
 async def test_what_a_failed_step_wrote_to_its_mounts(engine):
     async with driving(engine) as build:
         mount = ExecMount(dest="/m", input=-1, output=-1)
-        detail = await build.fail("echo half > /m/f; false", mounts=[mount])
+        detail = await build.fail("echo half > /m/f; false", mount)
         await build.container(detail["mountIDs"][1])
         await build.begin("/nothing/there")
-        request = gateway.ReadFileRequest("c", "/f")
-        found = await build.ask("ReadFileContainer", request, gateway.ReadFileResponse)
-        assert found.Data == b"half\n"
+        assert await build.read("c", "/f") == b"half\n"
 
 
 async def test_links_of_a_container_lead_nowhere_else(engine, tmp_path):
     (tmp_path / "secret").write_text("the machine's")
     async with driving(engine) as build:
-        await build.container(await build.solve((IMAGE, [])))
+        await build.container()
         link = f"ln -s {tmp_path} /out; ln -s /../../../..{tmp_path}/secret /up; mkfifo /pipe"
         await build.run("sh", "-c", link)
         for path in ("/out/secret", "/up", "/pipe"):
             with pytest.raises(CallFailed):
-                await build.ask("ReadFileContainer", gateway.ReadFileRequest("c", path))
+                await build.read("c", path)
         request = gateway.ReadDirRequest("c", "/", "out")
         listed = await build.ask("ReadDirContainer", request, gateway.ReadDirResponse)
         assert [one.linkname for one in listed.entries] == [str(tmp_path)]
@@ -137,17 +121,17 @@ async def test_what_is_refused(engine):
             await build.container(result)
         _, _, ended = await build.run("true", Security=1)
         assert ended.Error.message == "security.insecure is not allowed"
-        await build.ask("ReleaseContainer", ReleaseContainerRequest("c"))
+        await build.ask("ReleaseContainer", wire.ReleaseContainerRequest("c"))
         with pytest.raises(CallFailed, match="previously released"):
-            await build.ask("ReleaseContainer", ReleaseContainerRequest("c"))
+            await build.ask("ReleaseContainer", wire.ReleaseContainerRequest("c"))
 
 
 async def test_nothing_runs_on_without_its_client(engine):
     async with driving(engine) as build:
-        await build.container(await build.solve((IMAGE, [])))
+        await build.container()
         await build.begin("sleep", "98765")
-        wait_until(lambda: processes(SLEEP), "nothing runs")
-    wait_until(lambda: not processes(SLEEP), "it runs on")
+        wait_for_processes(SLEEP)
+    check_gone(engine, SLEEP)
 
 
 def test_a_killed_daemon_ends_them_at_its_next_start(own_engine):
@@ -156,7 +140,7 @@ def test_a_killed_daemon_ends_them_at_its_next_start(own_engine):
             detail = await build.fail("echo half > /f; false")
             await build.container(detail["mountIDs"][0])
             await build.begin("sleep", "98765")
-            wait_until(lambda: processes(SLEEP), "nothing runs")
+            wait_for_processes(SLEEP)
             own_engine.stop(signal.SIGKILL)
 
     with suppress(SampanError):  # the connection has ended
@@ -167,35 +151,25 @@ def test_a_killed_daemon_ends_them_at_its_next_start(own_engine):
     assert not list((own_engine.home / "exec" / "build" / "tasks").iterdir())
 
 
-def test_buildx_debugs_a_failed_step(engine, context, tmp_path):
-    (context / "Dockerfile").write_text(
+def test_buildx_debugs_a_failed_step(engine, put, tmp_path):
+    context = put(
         "FROM busybox AS one\nRUN echo one > /one\n"
         "FROM busybox\n"
         "RUN --mount=from=one,target=/m --mount=target=/ctx echo half > /f; false\n"
     )
     near, far = pty.openpty()
+    env = {"PATH": "/usr/bin:/bin", "HOME": str(tmp_path), "DOCKER_HOST": engine.host}
+    env |= {"BUILDX_EXPERIMENTAL": "1", "TERM": "dumb"}
+    words = [program("docker-buildx"), "debug", "--invoke", "/bin/sh", "build", context]
     client = subprocess.Popen(
-        [BUILDX, "debug", "--invoke", "/bin/sh", "build", context],
-        env={
-            "PATH": "/usr/bin:/bin",
-            "HOME": str(tmp_path),
-            "DOCKER_HOST": engine.host,
-            "BUILDX_EXPERIMENTAL": "1",
-            "TERM": "dumb",
-        },
-        stdin=far,
-        stdout=far,
-        stderr=far,
-        start_new_session=True,
+        words, env=env, stdin=far, stdout=far, stderr=far, start_new_session=True
     )
     os.close(far)
-    shown = b""
 
     def see(pattern):
-        nonlocal shown
+        shown = b""
         while not re.search(pattern, shown):
             shown += os.read(near, 65536)
-        shown = b""
 
     try:
         see(rb"/ # ")

@@ -1,126 +1,97 @@
 """`docker compose build` with the real program, which builds over BuildKit's protocol only."""
 
+import hashlib
 import os
 import re
-import shutil
 import signal
 import subprocess
 
 import pytest
 
-from integration.build.conftest import PROGRAMS
-from integration.build.remains import left
-from integration.killing import wait_until
+from integration.build.remains import check_gone, left
+from integration.harness import ROOT
 from programs import program
 
+COMPOSE = ROOT / ".cache/tools/docker-compose"
+PLAIN = "app: {build: .}"
 
-class Project:
-    """One compose project in a directory of its own."""
 
-    def __init__(self, engine, path):
-        self.engine = engine
-        self.path = path
+@pytest.fixture
+def start(engine, put, tmp_path):
+    """start(dockerfile, *words, services=YAML, files={...}) starts it on a project."""
 
-    def write(self, **files):
-        for name, content in files.items():
-            path = self.path / name.replace("__", "/").replace("_", ".")
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(content)
-
-    def start(self, *args):
+    def run(dockerfile, *words, services=PLAIN, files=None):
+        project = f"name: t-compose\nservices:\n  {services}\n"
         return subprocess.Popen(
-            [PROGRAMS["docker-compose"], "--progress=plain", *args],
-            cwd=self.path,
-            env={
-                "PATH": os.environ["PATH"],
-                "HOME": str(self.path),
-                "DOCKER_HOST": self.engine.host,
-                "DOCKER_CONFIG": str(self.path / ".docker"),
-                "COMPOSE_PROJECT_NAME": self.name,
-            },
+            [COMPOSE, "--progress=plain", *(words or ["build"])],
+            cwd=put(dockerfile, {"compose.yaml": project, **(files or {})}),
+            env={"PATH": os.environ["PATH"], "HOME": str(tmp_path), "DOCKER_HOST": engine.host},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
         )
 
-    @property
-    def name(self):
-        return f"p{self.path.name[-20:].lower()}".replace("_", "-").replace("]", "")
-
-    def run(self, *args, check=True):
-        """(exit status, what it said)"""
-        process = self.start(*args)
-        said = process.communicate(timeout=60)[0]
-        assert not check or process.returncode == 0, said
-        return process.returncode, said
-
-    def dockerfile(self, text):
-        self.write(Dockerfile=text, compose_yaml="services:\n  app:\n    build: .\n")
-
-    def build(self, text, *, check=True):
-        self.dockerfile(text)
-        return self.run("build", check=check)
-
-    def show(self, *command, service="app"):
-        return self.engine.docker("run", "--rm", f"{self.name}-{service}", *command).stdout
+    return run
 
 
 @pytest.fixture
-def project(engine, tmp_path):
-    return Project(engine, tmp_path)
+def compose(start):
+    """As `start`, to the end; returns what it said."""
+
+    def run(*given, statuses=(0,), **more):
+        process = start(*given, **more)
+        said = process.communicate()[0]
+        assert process.returncode in statuses, said
+        return said
+
+    return run
 
 
-def test_arguments_labels_and_the_context_arrive(project, engine):
-    project.write(
-        compose_yaml="""
-services:
-  app:
+def test_arguments_labels_and_the_context_arrive(compose, shown, inspected):
+    services = """app:
     build:
       context: ./app
       dockerfile: My.Dockerfile
       target: one
       args: {A: two}
       labels: {l: 'yes'}
-      extra_hosts: ["h.test:1.2.3.4"]
-      tags: ["other:tag"]
-""",
-        app__msg="from build\n",
-        app__junk_log="junk\n",
-        app___dockerignore="*.log\n",
-    )
-    project.path.joinpath("app/My.Dockerfile").write_text(
+      extra_hosts: ["h.test:1.2.3.4", "gw:host-gateway"]
+      tags: ["other:tag"]"""
+    files = {"app/msg": "from build\n", "app/junk.log": "junk\n", "app/.dockerignore": "*.log\n"}
+    files["app/My.Dockerfile"] = (
         "FROM busybox AS one\nARG A\nENV A=$A\nCOPY . /x/\nRUN cp /etc/hosts /hosts\n"
-        "CMD echo $(cat /x/msg) $A\nFROM one\nRUN false\n"
+        "FROM one\nRUN false\n"
     )
-    said = project.run("build")[1]
+    said = compose("", services=services, files=files)
     assert re.search(r"\[app one 1/3\] FROM busybox AS one", said)
     assert re.search(r"#\d+ \[app one 3/3\] RUN cp", said)
     assert re.search(r"naming to \S*other:tag done", said)
-    assert project.show() == "from build two\n"
-    assert project.show("ls", "/x") == "My.Dockerfile\nmsg\n"
-    assert "1.2.3.4\th.test" in project.show("cat", "/hosts")
-    labels = engine.docker("inspect", "-f", "{{.Config.Labels.l}}", "other:tag").stdout
-    assert labels == "yes\n"
+    found = shown("t-compose-app", "echo $(cat /x/msg) $A; ls /x; cat /hosts")
+    assert found.startswith("from build two\nMy.Dockerfile\nmsg\n127.")
+    assert "1.2.3.4\th.test" in found
+    assert "\tgw\n" in found
+    assert inspected("other:tag")["Config"]["Labels"]["l"] == "yes"
 
 
-def test_a_second_build_is_cached(project):
-    text = "FROM busybox\nRUN echo once > /once\nCOPY Dockerfile /\n"
-    project.build(text)
-    assert project.build(text)[1].count(" CACHED") == 2
-    assert " CACHED" not in project.run("build", "--no-cache")[1]
+def test_warnings_come_by_rule_and_a_second_build_is_cached(compose):
+    text = "FROM busybox AS Base\nRUN echo once > /once\nLABEL a=$nosuch\nCOPY Dockerfile /\n"
+    said = compose(text)
+    assert "StageNameCasing: Stage name 'Base' should be lowercase (line 1)" in said
+    assert "UndefinedVar: Usage of undefined variable '$nosuch' (line 3)" in said
+    assert compose(text).count(" CACHED") == 2
+    assert " CACHED" not in compose(text, "build", "--no-cache")
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
-def test_a_cancelled_build_leaves_nothing(project, engine, number):
-    project.dockerfile(f"FROM busybox\nRUN echo {number} >&2 && sleep 61.{number}\n")
-    process = project.start("build")
+def test_a_cancelled_build_leaves_nothing(start, engine, number):
+    process = start(f"FROM busybox\nRUN echo {number} >&2 && sleep 61.{number}\n")
     for line in process.stdout:
         if re.search(rf"^#\d+ [\d.]+ {int(number)}$", line):
             break
     process.send_signal(number)
     process.communicate(timeout=20)
     assert process.returncode != 0
-    wait_until(lambda: not left(engine, f"sleep 61.{number}"), "something is left")
+    check_gone(engine, f"sleep 61.{number}")
 
 
 @pytest.mark.parametrize(
@@ -138,213 +109,112 @@ def test_a_cancelled_build_leaves_nothing(project, engine, number):
         ("FROM busybox AS a\nRUN x ${d:?needed}\nENV c=${d:?needed}\n", "d: needed"),
         ("", "failed to solve: the Dockerfile (Dockerfile) cannot be empty"),
         ("FROM 127.0.0.1:1/nope\n", "connection refused"),
+        ("FROM busybox\nRUN --mount=type=secret,id=nope,required true\n", "nope: not found"),
+        ("FROM busybox\nRUN --network=host true\n", "network.host"),
     ],
 )
-def test_failures_are_told_in_buildkits_words(project, engine, dockerfile, message):
-    status, said = project.build(dockerfile, check=False)
-    assert status in {1, 17}
-    assert message in said
+def test_failures_are_told_in_buildkits_words(compose, engine, dockerfile, message):
+    assert message in compose(dockerfile, statuses={1, 17})
     assert not left(engine, "exit 3")
 
 
-def test_a_missing_dockerfile(project):
-    project.write(compose_yaml="services:\n  app:\n    build: .\n")
-    status, said = project.run("build", check=False)
-    assert status in {1, 17}
+def test_a_missing_dockerfile(compose):
+    said = compose("", services="app: {build: sub}", files={"sub/f": ""}, statuses={1, 17})
     assert "failed to read dockerfile: open Dockerfile: no such file or directory" in said
 
 
-def test_only_named_paths_are_sent(project):
-    project.write(wanted__f="x\n", unwanted="y" * 3_000_000)
-    said = project.build("FROM busybox\nCOPY wanted /w\n")[1]
+def test_only_named_paths_are_sent(compose, shown):
+    files = {"wanted/f": "x\n", "unwanted": "y" * 3_000_000}
+    said = compose("FROM busybox\nCOPY wanted /w\n", files=files)
     assert re.search(r"transferring context: \d+B", said), said
-    assert project.show("cat", "/w/f") == "x\n"
+    assert shown("t-compose-app", "cat /w/f") == "x\n"
 
 
-def test_all_kinds_of_files_survive(project):
-    files = project.path / "in"
-    files.mkdir()
-    (files / "big").write_bytes(os.urandom(3_000_000))
-    (files / "empty").touch()
-    (files / "exec").write_text("#!/bin/sh\n")
+def test_all_kinds_of_files_survive(compose, put, shown):
+    big = os.urandom(3_000_000)
+    files = put("", {"in/big": big, "in/empty": "", "in/exec": "#!", "in/ünï code": "u\n"}) / "in"
     (files / "exec").chmod(0o4755)
     (files / "link").symlink_to("exec")
     (files / "hard").hardlink_to(files / "big")
-    (files / "ünï code").write_text("u\n")
     os.utime(files / "empty", (1_000_000_000, 1_000_000_000))
-    project.build("FROM busybox\nCOPY in /in\n")
-    listed = project.show("sh", "-c", "cd /in; stat -c '%n %a %F %Y' empty exec; readlink link")
-    assert listed == (
-        "empty 644 regular empty file 1000000000\n"
-        f"exec 4755 regular file {int((files / 'exec').stat().st_mtime)}\nexec\n"
-    )
-    assert project.show("sh", "-c", "cmp /in/big /in/hard && cat '/in/ünï code'") == "u\n"
-    digest = subprocess.run(
-        ["sha256sum", files / "big"], capture_output=True, text=True, check=True
-    ).stdout.split()[0]
-    assert project.show("sha256sum", "/in/big").split()[0] == digest
-
-
-def test_other_contexts_and_other_builds_as_inputs(project):
-    project.write(
-        compose_yaml="""
-services:
-  base: {build: ./base}
-  app:
-    build:
-      context: .
-      additional_contexts:
-        base: service:base
-        extra: ./extra
-        busy: docker-image://busybox
-""",
-        base__Dockerfile="FROM busybox\nENV FROM_BASE=1\nRUN echo base > /based\n",
-        extra__file="extra\n",
-        Dockerfile="FROM base\nCOPY --from=extra file /f\nCOPY --from=busy /bin/busybox /b\n"
-        "COPY --from=base /based /g\nCMD cat /f /g; echo $FROM_BASE\n",
-    )
-    project.run("build")
-    assert project.show() == "extra\nbase\n1\n"
-
-
-def test_up_builds(project):
-    project.write(
-        compose_yaml="""
-services:
-  app:
-    build:
-      dockerfile_inline: |
-        FROM busybox
-        RUN echo built > /f
-        CMD ["cat", "/f"]
-"""
-    )
-    status, said = project.run("up", "--build", "--abort-on-container-exit")
-    assert status == 0
-    assert "built" in said
-    project.run("down", "--rmi", "local")
-
-
-def test_many_services_at_once(project):
-    services = "".join(
-        f"  s{number}: {{build: {{context: ., args: {{N: '{number}'}}}}}}\n" for number in range(5)
-    )
-    project.write(
-        compose_yaml=f"services:\n{services}",
-        Dockerfile="FROM busybox\nARG N\nCOPY Dockerfile /\nRUN echo $N > /n\nCMD cat /n\n",
-    )
-    project.run("build")
-    assert [project.show(service=f"s{number}") for number in range(5)] == [
-        f"{number}\n" for number in range(5)
+    compose("FROM busybox\nCOPY in /in\n")
+    script = "cd /in; stat -c '%n %a %F %Y' empty exec; readlink link; cmp big hard && cat *code"
+    assert shown("t-compose-app", f"{script}; sha256sum big; echo *code").splitlines() == [
+        "empty 644 regular empty file 1000000000",
+        f"exec 4755 regular file {int((files / 'exec').stat().st_mtime)}",
+        *("exec", "u", f"{hashlib.sha256(big).hexdigest()}  big", "ünï code"),
     ]
 
 
-def test_the_connections_need_an_upgrade(engine):
-    for path in ("/session", "/grpc"):
-        reply = subprocess.run(
-            ["curl", "-s", "--unix-socket", engine.socket, "-X", "POST", f"http://x{path}"],
-            capture_output=True,
-            text=True,
-            check=True,
-        )
-        assert "no upgrade proto in request" in reply.stdout
+def test_other_contexts_and_other_builds_as_inputs(compose, shown):
+    contexts = "{base: 'service:base', extra: ./extra, busy: 'docker-image://busybox'}"
+    base = "FROM busybox\nENV FROM_BASE=1\nRUN echo base > /based\n"
+    compose(
+        "FROM base\nCOPY --from=extra file /f\nCOPY --from=busy /bin/busybox /b\n"
+        "COPY --from=base /based /g\n",
+        services=f"base: {{build: base}}\n  app:\n    build: {{additional_contexts: {contexts}}}",
+        files={"base/Dockerfile": base, "extra/file": "extra\n"},
+    )
+    assert shown("t-compose-app", "cat /f /g; echo $FROM_BASE") == "extra\nbase\n1\n"
 
 
-def test_mounts_of_steps(project):
+def test_up_builds(compose):
+    services = (
+        r'app: {build: {dockerfile_inline: "FROM busybox\nRUN expr 6 + 36 > /f\nCMD cat /f"}}'
+    )
+    assert "| 42" in compose("", "up", "--build", "--abort-on-container-exit", services=services)
+    compose("", "down", "--rmi", "local", services=services)
+
+
+def test_many_services_at_once(compose, shown):
+    services = "\n  ".join(f"s{one}: {{build: {{args: [N={one}]}}}}" for one in "01234")
+    compose("FROM busybox\nARG N\nCOPY Dockerfile /\nRUN echo -n $N > /n\n", services=services)
+    assert [shown(f"t-compose-s{one}", "cat /n") for one in "01234"] == list("01234")
+
+
+@pytest.mark.parametrize("path", ["/session", "/grpc"])
+def test_the_connections_need_an_upgrade(engine, path):
+    assert b"no upgrade proto in request" in engine.request("POST", path)[1]
+
+
+def test_mounts_of_steps(compose, shown):
     """Only what instructions name is fetched: a mount's source is such a name."""
-    project.write(d__f="ctx\n", unnamed="x\n")
-    project.build(
+    compose(
         "FROM busybox AS one\nRUN echo made > /m\n"
         "FROM busybox\n"
         "RUN --mount=source=d/f,target=/f cat /f > /out\n"
         "RUN --mount=from=one,source=/m,target=/m --mount=type=cache,target=/c,id=compose "
         "cat /m >> /out; echo x >> /c/x\n"
-        "RUN --mount=target=/all ls /all > /all-names\nCOPY --parents --link d/./f /l/\n"
+        "RUN --mount=target=/all cat /all/unnamed >> /out\nCOPY --parents --link d/./f /l/\n",
+        files={"d/f": "ctx\n", "unnamed": "x\n"},
     )
-    assert project.show("cat", "/out", "/l/f") == "ctx\nmade\nctx\n"
-    assert "unnamed" in project.show("cat", "/all-names")
+    assert shown("t-compose-app", "cat /out /l/f") == "ctx\nmade\nx\nctx\n"
 
 
-def test_warnings_by_rule(project):
-    _, said = project.build("FROM busybox AS Base\nMAINTAINER me\nLABEL a=$nosuch\n")
-    assert "StageNameCasing: Stage name 'Base' should be lowercase (line 1)" in said
-    assert "UndefinedVar: Usage of undefined variable '$nosuch' (line 3)" in said
-
-
-def test_secrets_from_files_and_variables(project, engine):
-    project.write(
-        compose_yaml="""
-services:
-  app:
-    build:
-      context: .
-      secrets:
-        - token
-        - source: other
-          target: named
-secrets:
-  token: {file: ./token.txt}
-  other: {environment: PATH}
-""",
-        token_txt="s3cret-value",
-        Dockerfile="FROM busybox\n"
-        "RUN --mount=type=secret,id=token,required=true md5sum /run/secrets/token > /sum\n"
-        "RUN --mount=type=secret,id=named,env=NAMED test -n $NAMED && echo $NAMED | wc -l > /n\n"
-        "RUN ls -A /run > /left; cat /run/secrets/token 2>> /left || true\n",
+def test_secrets_from_files_and_variables(compose, engine, shown):
+    compose(
+        "FROM busybox\n"
+        "RUN --mount=type=secret,id=token,required=true rev /run/secrets/token > /out\n"
+        "RUN --mount=type=secret,id=named,env=NAMED echo $NAMED >> /out\n",
+        services="app: {build: {secrets: [token, {source: other, target: named}]}}\n"
+        "secrets: {token: {file: ./token.txt}, other: {environment: DOCKER_HOST}}",
+        files={"token.txt": "s3cret\n"},
     )
-    project.run("build", "--no-cache")
-    assert project.show("cut", "-c1-32", "/sum").strip() == "dfe5e226b6e19e8fb9d764084d02923a"
-    assert project.show("cat", "/n") == "1\n"
-    history = engine.docker("history", "--no-trunc", f"{project.name}-app").stdout
-    assert "s3cret" not in history
+    assert shown("t-compose-app", "cat /out") == f"terc3s\n{engine.host}\n"
+    assert "s3cret" not in engine.docker("history", "--no-trunc", "t-compose-app").stdout
 
 
-def test_a_required_secret_that_is_missing(project):
-    status, said = project.build(
-        "FROM busybox\nRUN --mount=type=secret,id=nope,required=true true\n", check=False
-    )
-    assert status != 0
-    assert "nope" in said
-    assert "not found" in said
-
-
-def test_an_ssh_agent_of_the_user(project):
-    key = project.path / "key"
+def test_an_ssh_agent_of_the_user(compose, context, shown):
+    key, tool = context / "key", program("ssh-add")
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     fingerprint = subprocess.check_output(["ssh-keygen", "-l", "-f", key], text=True).split()[1]
-    copy_with_libraries("ssh-add", project.path / "tools")
-    project.write(
-        compose_yaml="services:\n  app:\n    build: {context: ., ssh: ['mine=./key']}\n",
-        Dockerfile="FROM busybox\nCOPY tools /\n"
+    libraries = re.findall(r"\s(/\S+)", subprocess.check_output(["ldd", tool], text=True))
+    (context / "tools").mkdir()
+    subprocess.run(["cp", "--parents", tool, *libraries, context / "tools"], check=True)
+    compose(
+        "FROM busybox\nCOPY tools /\n"
         "RUN --mount=type=ssh,id=mine,required=true ssh-add -l > /listed\n"
         'RUN test -z "$SSH_AUTH_SOCK"\n',
+        services="app: {build: {ssh: ['mine=./key']}}",
     )
-    project.run("build")
-    assert fingerprint in project.show("cat", "/listed")
-
-
-def copy_with_libraries(name, root):
-    """A dynamic program of this machine, with what it needs, below `root`."""
-    path = program(name)
-    listed = subprocess.run(["ldd", path], capture_output=True, text=True, check=True).stdout
-    wanted = [word for word in listed.split() if word.startswith("/")]
-    for source in (path, *wanted):
-        target = root / source.removeprefix("/")
-        target.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(source, target)
-
-
-def test_no_host_network_without_the_entitlement(project):
-    project.dockerfile("FROM busybox\nRUN --network=host true\n")
-    status, said = project.run("build", check=False)
-    assert status != 0
-    assert "network.host" in said
-
-
-def test_the_hosts_gateway_by_name(project):
-    project.write(
-        compose_yaml="services: {app: {build: {context: ., extra_hosts: ['gw:host-gateway']}}}\n",
-        Dockerfile="FROM busybox\nRUN grep gw /etc/hosts > /h\n",
-    )
-    project.run("build")
-    assert project.show("cat", "/h").split()[1] == "gw"
+    assert fingerprint in shown("t-compose-app", "cat /listed")

@@ -18,46 +18,37 @@ CMD ["/scan"]
 
 
 @pytest.fixture
-def generator(built):
-    """By name, with a statement in it."""
+def scan(built, buildkit):
+    """scan(statement, more, *options) builds a generator, then something for it to look at."""
 
-    def make(name, statement, env=""):
-        files = {"statement": json.dumps(statement).encode()}
-        built(GENERATOR + env, "-t", name, files=files)
-        return name
+    def run(statement, more, *options, **how):
+        files = {"statement": json.dumps(statement), "f": "scanned\n"}
+        built(GENERATOR + more, "-t", "t-scanner", files=files)
+        attest = "--attest=type=sbom,generator=t-scanner,DEPTH=3"
+        return buildkit("FROM scratch\nCOPY f /\n", attest, *options, **how)
 
-    return make
-
-
-def scan(engine, context, name, *options):
-    (context / "Dockerfile").write_text("FROM scratch\nCOPY f /\n")
-    (context / "f").write_text("scanned\n")
-    attest = f"type=sbom,generator={name},DEPTH=3"
-    return engine.sampan("build", "--attest", attest, *options, str(context), check=False)
+    return run
 
 
-def test_a_generator_sees_the_result_and_tells_of_it(engine, context, generator, tmp_path):
-    name = generator("t-scanner", STATEMENT)
-    done = scan(engine, context, name, "-o", str(tmp_path / "out"))
-    assert done.returncode == 0, done.stderr
-    told = json.loads((tmp_path / "out/sbom.spdx.json").read_text())
+def test_a_generator_sees_the_result_and_tells_of_it(scan, context):
+    scan(STATEMENT, "", "-o", "out")
+    told = json.loads((context / "out/sbom.spdx.json").read_text())
     assert told["predicate"] == {"name": "by hand"}
     assert [one["name"] for one in told["subject"]] == ["f"]
-    done = scan(engine, context, name, "-o", f"type=oci,dest={tmp_path}/image.tar")
-    assert done.returncode == 0, done.stderr
-    assert b'"name":"by hand"' in (tmp_path / "image.tar").read_bytes()
+    scan(STATEMENT, "", "-o", "type=oci,dest=image.tar")
+    assert b'"name":"by hand"' in (context / "image.tar").read_bytes()
 
 
 @pytest.mark.parametrize(
-    ("made", "why"),
+    ("statement", "more", "why"),
     [
-        (({**STATEMENT, "predicateType": "other"},), "is of type 'other'"),
-        ((STATEMENT, "ENV NAME=provenance.json\n"), "doesn't end with .spdx.json"),
-        ((STATEMENT, "CMD true\n"), "it wrote no scan"),
-        ((STATEMENT, "CMD exit 4\n"), "exit code: 4"),
+        ({**STATEMENT, "predicateType": "other"}, "", "is of type 'other'"),
+        (STATEMENT, "ENV NAME=provenance.json\n", "doesn't end with .spdx.json"),
+        (STATEMENT, "CMD true\n", "it wrote no scan"),
+        (STATEMENT, "CMD exit 4\n", "exit code: 4"),
     ],
 )
-def test_what_is_no_generator_ends_the_build(engine, context, generator, made, why):
-    done = scan(engine, context, generator("t-no-scanner", *made))
+def test_what_is_no_generator_ends_the_build(scan, statement, more, why):
+    done = scan(statement, more, check=False)
     assert done.returncode == 1
     assert why in done.stderr

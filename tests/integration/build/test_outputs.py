@@ -1,37 +1,37 @@
 """What CI files ask of a build's outputs, with Docker's own buildx and with ours."""
 
 import json
+import re
 import tarfile
+from uuid import uuid4
 
 import pytest
 
-from integration.hub.hubs import Hub
-from integration.registry.registry_parts import Server
+from integration.hub.hubs import running_hub
 
 DOCKERFILE = "FROM scratch\nARG TARGETARCH\nCOPY $TARGETARCH common* /\n"
 PLATFORMS = "linux/amd64,linux/arm64"
 
 
-@pytest.fixture(params=["registry", "hub"])
-def home(request, tmp_path):
+@pytest.fixture(scope="module", params=["registry", "hub"])
+def server(request, registry, tmp_path_factory):
+    if request.param == "registry":
+        yield registry
+        return
+    with running_hub(tmp_path_factory.mktemp("hub")) as hub:
+        yield hub.address
+
+
+@pytest.fixture
+def home(server):
     """Where images are pushed to."""
-    if request.param == "hub":
-        hub = Hub(tmp_path)
-        hub.start()
-        yield f"{hub.address}/captain/app"
-        hub.stop()
-    else:
-        server = Server(tmp_path)
-        yield f"{server.host}/captain/app"
-        server.close()
+    return f"{server}/captain/app-{uuid4().hex[:8]}"
 
 
 @pytest.fixture(params=["docker", "sampan"])
-def buildx(request, engine, context, monkeypatch, tmp_path):
+def buildx(request, engine, put, monkeypatch, tmp_path):
     """buildx(*args) -> what it printed."""
-    for name in ("amd64", "arm64"):
-        (context / name).write_text(f"for {name}\n")
-    (context / "Dockerfile").write_text(DOCKERFILE)
+    context = put(DOCKERFILE, {"amd64": "for amd64\n", "arm64": "for arm64\n"})
     if request.param == "docker":
         docker = request.getfixturevalue("docker")
         docker("buildx", "create", "--name", "it", "--use", "--driver", "remote", engine.host)
@@ -55,10 +55,7 @@ def test_platforms_that_are_built_apart_are_joined_by_digest(buildx, engine, hom
         assert engine.docker("image", "inspect", "-f", "{{.RepoTags}}", pushed[-1]).stdout == "[]\n"
     buildx("imagetools", "create", "-t", f"{home}:latest", *pushed)
     shown = buildx("imagetools", "inspect", f"{home}:latest")
-    assert [line.split()[1] for line in shown.splitlines() if "Platform:" in line] == [
-        "linux/amd64",
-        "linux/arm64",
-    ]
+    assert re.findall(r"Platform: +(\S+)", shown) == PLATFORMS.split(",")
 
 
 def test_an_image_that_is_only_pushed_leaves_no_name(buildx, engine, home):

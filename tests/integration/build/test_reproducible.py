@@ -1,11 +1,8 @@
 """Equal contexts on equal bases, built by two daemons at different times: equal digests."""
 
 import os
-import subprocess
 
-import pytest
-
-from integration.harness import SAMPAN, Engine
+from tarballs import make_tar
 
 DOCKERFILE = """\
 FROM busybox AS made
@@ -22,19 +19,6 @@ LABEL a=b
 EPOCH = 1_600_000_000
 
 
-@pytest.fixture
-def other(engine):
-    """A second machine, as far as a build can tell, with the same base image."""
-    second = Engine()
-    second.start()
-    saved = subprocess.run(
-        [SAMPAN, "-H", engine.host, "save", "busybox"], capture_output=True, check=True
-    )
-    second.sampan("load", stdin=saved.stdout)
-    yield second
-    second.destroy()
-
-
 def lay_out(folder):
     """The files of a checkout: equal but for the times."""
     (folder / "d").mkdir(parents=True)
@@ -43,16 +27,16 @@ def lay_out(folder):
         (folder / "d" / name).write_text(name)
     (folder / "d/a").chmod(0o755)
     (folder / "d/link").symlink_to("a")
-    subprocess.run(
-        ["tar", "-cf", folder / "inner.tar", "--mtime=@1", "-C", folder, "Dockerfile"], check=True
-    )
+    (folder / "inner.tar").write_bytes(make_tar({"inner": b"x"}))
     return folder
 
 
-def test_two_daemons_give_one_digest(engine, other, tmp_path, monkeypatch):
+def test_two_daemons_give_one_digest(engine, other_engine, shown, tmp_path, monkeypatch):
+    engine.docker("save", "-o", tmp_path / "base.tar", "busybox")
+    other_engine.docker("load", "-i", tmp_path / "base.tar")
     monkeypatch.setenv("SOURCE_DATE_EPOCH", str(EPOCH))
     found = []
-    for number, one in enumerate((engine, other)):
+    for number, one in enumerate((engine, other_engine)):
         folder = lay_out(tmp_path / f"checkout{number}")
         os.utime(folder / "d/a", (EPOCH + 1000 * number + 1, EPOCH + 1000 * number + 1))
         argument = ("--build-arg", f"SOURCE_DATE_EPOCH={EPOCH}")
@@ -62,22 +46,13 @@ def test_two_daemons_give_one_digest(engine, other, tmp_path, monkeypatch):
         archive = (folder / "o.tar").read_bytes()
         found.append((classic, archive, (folder / "files.tar").read_bytes()))
     assert found[0] == found[1]
-    created = engine.docker("inspect", "-f", "{{.Created}}", "same").stdout.strip()
-    assert created == "2020-09-13T12:26:40Z"
-    times = engine.docker(
-        "run", "--rm", "same", "sh", "-c", "stat -c %Y /app/a /app/b /srv/deep/two"
-    ).stdout
+    assert engine.call("GET", "/images/same/json")["Created"] == "2020-09-13T12:26:40Z"
+    times = shown("same", "stat -c %Y /app/a /app/b /srv/deep/two")
     assert max(map(int, times.split())) >= EPOCH
-    loaded = other.docker("load", "-i", tmp_path / "checkout0/o.tar").stdout
-    assert found[0][0] in loaded
+    assert found[0][0] in other_engine.docker("load", "-i", tmp_path / "checkout0/o.tar").stdout
 
 
 def test_the_epoch_is_part_of_the_cache_key(engine, tmp_path):
     folder = lay_out(tmp_path / "c")
-    digests = {
-        engine.docker(
-            "build", "-q", "--build-arg", f"SOURCE_DATE_EPOCH={epoch}", folder
-        ).stdout.strip()
-        for epoch in (EPOCH, EPOCH + 1, EPOCH)
-    }
-    assert len(digests) == 2
+    arguments = [f"--build-arg=SOURCE_DATE_EPOCH={epoch}" for epoch in (EPOCH, EPOCH + 1, EPOCH)]
+    assert len({engine.docker("build", "-q", one, folder).stdout for one in arguments}) == 2

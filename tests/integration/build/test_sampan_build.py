@@ -1,6 +1,5 @@
 """`sampan build` over BuildKit's protocol: outputs, displays, contexts, secrets."""
 
-import gzip
 import io
 import json
 import os
@@ -9,14 +8,15 @@ import re
 import subprocess
 import tarfile
 import urllib.request
-from itertools import starmap
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from integration.harness import SAMPAN
 from integration.registry.registry_parts import Server
-from tarballs import member, packed
+from tarballs import make_tar
 
 DOCKER_MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
 TWO_FILES = "FROM scratch\nCOPY a /a\nCOPY sub /sub\n"
@@ -24,35 +24,29 @@ TWO_FILES = "FROM scratch\nCOPY a /a\nCOPY sub /sub\n"
 
 @pytest.fixture
 def two_files(buildkit):
-    files = {"a": b"A\n", "sub/b": b"B" * 3_000_000}
-
-    def run(*options):
-        return buildkit(TWO_FILES, *options, files=files)
-
-    return run
+    return partial(buildkit, TWO_FILES, files={"a": b"A\n", "sub/b": b"B" * 3_000_000})
 
 
-# --- outputs --------------------------------------------------------------------------------
+def read_output(engine, *words):
+    return subprocess.check_output([SAMPAN, "-H", engine.host, *words])
 
 
-def test_files_into_a_directory(two_files, tmp_path):
+def test_files_into_a_directory_and_an_image_with_two_names_at_once(engine, two_files, tmp_path):
     (tmp_path / "out").mkdir()
     (tmp_path / "out/kept").write_text("kept")
     (tmp_path / "out/a").write_text("old")
-    two_files("-o", tmp_path / "out")
+    two_files("-t", "many:1", "-t", "many:2", "--load", "-o", tmp_path / "out")
     assert (tmp_path / "out/a").read_text() == "A\n"
     assert (tmp_path / "out/sub/b").stat().st_size == 3_000_000
     assert (tmp_path / "out/kept").exists()
+    assert engine.docker("images", "-q", "many").stdout.count("\n") == 2
 
 
-def test_files_as_an_archive(engine, two_files, buildkit, tmp_path):
+def test_files_as_an_archive(engine, two_files, tmp_path):
     two_files("--output", f"type=tar,dest={tmp_path}/x.tar")
     with tarfile.open(tmp_path / "x.tar") as archive:
         assert sorted(archive.getnames()) == ["a", "sub", "sub/b"]
-    done = subprocess.run(
-        [SAMPAN, "-H", engine.host, "build", "-q", "-o", "-", "."], capture_output=True, check=True
-    )
-    with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
+    with tarfile.open(fileobj=io.BytesIO(read_output(engine, "build", "-qo-", "."))) as archive:
         assert archive.extractfile("a").read() == b"A\n"
 
 
@@ -64,12 +58,6 @@ def test_the_image_as_an_archive(kind, engine, two_files, tmp_path):
     assert f"Loaded image: archived:{kind}" in loaded
 
 
-def test_several_outputs_and_names_at_once(engine, two_files, tmp_path):
-    two_files("-t", "many:1", "-t", "many:2", "--load", "-o", tmp_path / "o")
-    assert engine.docker("images", "-q", "many").stdout.count("\n") == 2
-    assert (tmp_path / "o/a").exists()
-
-
 def test_only_the_cache(engine, two_files):
     before = engine.docker("images", "-q").stdout
     two_files("-o", "type=cacheonly")
@@ -77,11 +65,8 @@ def test_only_the_cache(engine, two_files):
     assert two_files("--progress", "plain").stderr.count(" CACHED") == 2
 
 
-def test_push_with_the_users_credentials(engine, buildkit, tmp_path):
-    root = tmp_path / "registry"
-    root.mkdir()
-    server = Server(root, locked=True)
-    try:
+def test_push_with_the_users_credentials(engine, buildkit, inspected, tmp_path):
+    with closing(Server(tmp_path, locked=True)) as server:
         name = f"{server.host}/pushed:1"
         refused = buildkit("FROM scratch\nLABEL a=b\n", "--push", "-t", name, check=False)
         assert refused.returncode == 1
@@ -90,13 +75,10 @@ def test_push_with_the_users_credentials(engine, buildkit, tmp_path):
         buildkit("FROM scratch\nLABEL a=b\n", "--push", "-t", name, "--metadata-file", "m.json")
         engine.docker("rmi", name)
         engine.docker("pull", name)
-        found = json.loads(Path("m.json").read_text())
-        digests = engine.docker("inspect", "-f", "{{.RepoDigests}}", name).stdout
-        assert found["containerimage.digest"] in digests
-        assert found["image.name"] == name
-    finally:
         engine.sampan("logout", server.host)
-        server.close()
+    found = json.loads(Path("m.json").read_text())
+    assert found["containerimage.digest"] in str(inspected(name)["RepoDigests"])
+    assert found["image.name"] == name
 
 
 def test_annotations_are_in_what_is_pushed_and_saved(engine, buildkit, registry, tmp_path):
@@ -119,15 +101,14 @@ def test_annotations_are_in_what_is_pushed_and_saved(engine, buildkit, registry,
     assert "annotations" not in pushed()
 
 
-def test_files_about_the_result(engine, buildkit):
-    buildkit("FROM scratch\nLABEL x=y\n", "--iidfile", "iid", "--metadata-file", "m.json", "-q")
+def test_quiet_prints_the_image_only_and_files_tell_of_it(buildkit, inspected):
+    files = ("--iidfile", "iid", "--metadata-file", "m.json", "--secret", "id=x,env=HOME")
+    done = buildkit("FROM busybox\nRUN echo some; echo error >&2\n", "-q", *files)
     image = Path("iid").read_text()
-    assert engine.docker("inspect", "-f", "{{.Id}}", image).stdout.strip() == image
-    found = json.loads(Path("m.json").read_text())
-    assert found["containerimage.config.digest"] == image
+    assert (done.stdout, done.stderr) == (f"{image}\n", "")
+    assert inspected(image)["Id"] == image
+    assert json.loads(Path("m.json").read_text())["containerimage.config.digest"] == image
 
-
-# --- displays -------------------------------------------------------------------------------
 
 STEPS = "FROM busybox\nRUN echo some; echo error >&2\nCOPY a /a\n"
 
@@ -150,26 +131,16 @@ def test_raw_json(buildkit):
     assert "[2/3] RUN echo some; echo error >&2" in [vertex["name"] for vertex in ended]
 
 
-def test_quiet_prints_the_image_only(engine, buildkit):
-    done = buildkit(STEPS, "-q", "--secret", "id=x,env=HOME", files={"a": b"1"})
-    assert done.stderr == ""
-    assert engine.docker("inspect", "-f", "{{.Id}}", done.stdout.strip()).stdout == done.stdout
-
-
-def test_a_terminal_gets_the_live_display(engine, buildkit):
-    buildkit("FROM busybox\n")
-    Path("Dockerfile").write_text("FROM busybox\nRUN echo from within; sleep 0.5\n")
+def test_a_terminal_gets_the_live_display(engine, put):
+    context = put("FROM busybox\nRUN echo from within; sleep 0.5\n")
+    words = [SAMPAN, "-H", engine.host, "build", "--no-cache", context]
     ours, theirs = pty.openpty()
-    process = subprocess.Popen(
-        [SAMPAN, "-H", engine.host, "build", "--no-cache", "."],
-        stdin=subprocess.DEVNULL,
-        stdout=theirs,
-        stderr=theirs,
-    )
+    process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=theirs, stderr=theirs)
     os.close(theirs)
     said = b""
-    while piece := _read(ours):
-        said += piece
+    with suppress(OSError):  # the terminal's end
+        while piece := os.read(ours, 65536):
+            said += piece
     os.close(ours)
     assert process.wait(60) == 0
     text = said.decode()
@@ -178,27 +149,15 @@ def test_a_terminal_gets_the_live_display(engine, buildkit):
     assert "# from within" not in text.rpartition("FINISHED")[2]  # and collapsed when done
 
 
-def _read(descriptor):
-    try:
-        return os.read(descriptor, 65536)
-    except OSError:
-        return b""
-
-
 def test_failures_show_output_and_lines(buildkit):
     done = buildkit("FROM busybox\nRUN echo why; exit 3\n", "--progress", "plain", check=False)
     assert done.returncode == 1
-    assert re.search(
-        r"^ > \[2/2\] RUN echo why; exit 3:\n\d+\.\d+ why\n", done.stderr, re.MULTILINE
-    )
+    assert re.search(r"\n > \[2/2\] RUN echo why; exit 3:\n\d+\.\d+ why\n", done.stderr)
     assert "   2 | >>> RUN echo why; exit 3\n" in done.stderr
     assert done.stderr.endswith(
         'ERROR: failed to solve: process "/bin/sh -c echo why; exit 3" '
         "did not complete successfully: exit code: 3\n"
     )
-
-
-# --- explaining and checking ----------------------------------------------------------------
 
 
 def test_explain_names_the_input_that_changed(buildkit):
@@ -216,11 +175,9 @@ def test_explain_names_the_input_that_changed(buildkit):
     assert re.search(r"RUN true \$V: the instruction changed", said)
 
 
-def test_explain_knows_what_the_classic_builder_built(engine, buildkit):
+def test_explain_knows_what_the_classic_builder_built(built, buildkit):
     text = "FROM busybox\nCOPY a /classic/\n"
-    Path("Dockerfile").write_text(text)
-    Path("a").write_bytes(b"1")
-    engine.docker("build", "-q", "-t", "both:one", ".")
+    built(text, "-t", "both:one", files={"a": b"1"})
     said = buildkit(text, "-q", "--explain", "-t", "both:two", files={"a": b"2"}).stderr
     assert re.search(r"COPY a /classic/: file a changed", said)
 
@@ -242,62 +199,31 @@ def test_check_builds_nothing(engine, buildkit):
     assert engine.docker("images", "-aq").stdout == before
 
 
-# --- where things come from -----------------------------------------------------------------
-
-
-def test_a_secret_reaches_its_step_and_nothing_else(engine, buildkit):
-    text = (
+def test_a_secret_reaches_its_step_and_nothing_else(engine, buildkit, shown):
+    buildkit(
         "FROM busybox\nRUN --mount=type=secret,id=t cat /run/secrets/t | rev > /r\n"
-        "RUN --mount=type=secret,id=e,env=E echo $E | rev >> /r\n"
-    )
-    buildkit(
-        text,
+        "RUN --mount=type=secret,id=e,env=E echo $E | rev >> /r\n",
         *("-t", "secretive", "--secret", "id=t,src=token", "--secret", "id=e,env=HOME"),
-        files={"token": b"lautnevda\n"},
+        files={"token": "lautnevda\n"},
     )
-    shown = engine.docker("run", "--rm", "secretive", "cat", "/r").stdout.splitlines()
-    assert shown[0] == "adventual"
-    assert shown[1] == engine._environment()["HOME"][::-1]
-    saved = subprocess.run(
-        [SAMPAN, "-H", engine.host, "save", "secretive"], capture_output=True, check=True
-    ).stdout
-    assert b"lautnevda" not in saved
+    assert shown("secretive", "cat /r") == f"adventual\n{os.environ['HOME'][::-1]}\n"
+    assert b"lautnevda" not in read_output(engine, "save", "secretive")
 
 
-def test_a_secret_that_is_not_there_is_told_before_anything_is_sent(buildkit):
-    done = buildkit("FROM busybox\n", "--secret", "id=x,src=/nowhere", check=False)
-    assert done.returncode == 1
-    assert "failed to stat /nowhere" in done.stderr
-
-
-def test_contexts_from_standard_input(engine, buildkit):
-    files = {
-        "D": b"FROM scratch\nCOPY . /in/\n",
-        ".dockerignore": b"junk\nD\n",
-        "a": b"",
-        "junk": b"",
-    }
-    archive = gzip.compress(packed(*starmap(member, files.items())))
-    engine.sampan("build", "-o", "out", "-f", "D", "-", stdin=archive)
+def test_contexts_from_standard_input(engine, buildkit, inspected):
+    files = {"D": b"FROM scratch\nCOPY . /in/", ".dockerignore": b"junk\nD", "a": b"", "junk": b""}
+    engine.sampan("build", "-o", "out", "-f", "D", "-", stdin=make_tar(files, compression="gz"))
     assert sorted(one.name for one in Path("out/in").iterdir()) == [".dockerignore", "a"]
-    alone = engine.sampan(
-        "build", "-q", "--progress", "plain", "-", stdin="FROM busybox\nENV alone=1\n"
-    )
-    image = alone.stdout.strip()
-    assert "alone=1" in engine.docker("inspect", "-f", "{{.Config.Env}}", image).stdout
+    alone = engine.sampan("build", "-q", "--progress=plain", "-", stdin="FROM busybox\nENV alone=1")
+    assert "alone=1" in inspected(alone.stdout.strip())["Config"]["Env"]
 
 
-def test_a_dockerfile_from_standard_input_or_elsewhere(engine, buildkit, tmp_path):
-    buildkit(
-        "FROM nothing-of-the-kind\n",
-        *("-f", "-", "-o", "out"),
-        files={"x": b"x"},
-        stdin="FROM scratch\nCOPY x /y\n",
-    )
-    assert Path("out/y").read_bytes() == b"x"
+def test_a_dockerfile_from_standard_input_or_elsewhere(buildkit, tmp_path):
+    build = partial(buildkit, "FROM nothing-of-the-kind\n", "-o", "out", files={"x": "x"})
+    build("-f", "-", stdin="FROM scratch\nCOPY x /y\n")
     (tmp_path / "Other").write_text("FROM scratch\nCOPY x /z\n")
-    engine.sampan("build", "-f", tmp_path / "Other", "-o", "out", ".")
-    assert Path("out/z").read_bytes() == b"x"
+    build("-f", tmp_path / "Other")
+    assert Path("out/y").read_text() == Path("out/z").read_text() == "x"
 
 
 def test_other_contexts(buildkit, tmp_path):
@@ -326,12 +252,10 @@ def test_links_in_the_context_are_followed_inside_it(buildkit):
     assert "abs" in done.stderr
 
 
-def test_squash_makes_one_layer(engine, buildkit):
+def test_squash_makes_one_layer(buildkit, shown, inspected):
     buildkit("FROM busybox\nRUN echo 1 > /a\nRUN rm /a; echo 2 > /b\n", "--squash", "-t", "t-one")
-    layers = engine.docker("inspect", "-f", "{{len .RootFS.Layers}}", "t-one").stdout
-    assert layers == "2\n", "busybox has the other one"
-    assert engine.docker("run", "--rm", "t-one", "cat", "/b").stdout == "2\n"
-    engine.docker("rmi", "t-one")
+    assert len(inspected("t-one")["RootFS"]["Layers"]) == 2, "busybox has the other one"
+    assert shown("t-one", "cat /b") == "2\n"
 
 
 @pytest.mark.parametrize(
@@ -341,6 +265,8 @@ def test_squash_makes_one_layer(engine, buildkit):
         (["-o", "type=oci,tar=false"], "dest is required for oci output with tar=false"),
         (["-o", "type=image,store=maybe"], "store=maybe of exporter image is not supported"),
         (["--push"], "tag is needed when pushing to registry"),
+        (["--secret", "id=x,src=/nowhere"], "failed to stat /nowhere"),
+        (["--cache-to", "type=gha"], "build caches of type gha are not supported"),
         (["--progress", "loud"], "invalid progress mode loud"),
         (["--build-arg", "SOURCE_DATE_EPOCH=soon", "--load"], "invalid SOURCE_DATE_EPOCH: soon"),
     ],

@@ -1,8 +1,7 @@
 """`sampan buildx history` and `imagetools`, and that Docker's own buildx tells the same."""
 
-import gzip
-import io
 import json
+import re
 import tarfile
 
 import pytest
@@ -22,11 +21,8 @@ def test_a_build_is_found_again(sampan, context, tmp_path):
     sampan("buildx", "build", "--no-cache", "--build-arg", "COLOUR=blue", "--provenance=1", ".")
     (context / "Dockerfile").write_text("FROM busybox\nRUN echo before; exit 3\n")
     assert sampan("buildx", "build", ".", check=False).returncode == 1
-    listed = [line.split() for line in sampan("buildx", "history", "ls").stdout.splitlines()]
-    assert [line[1:3] for line in listed if line[1] == "context"][:2] == [
-        ["context", "Error"],
-        ["context", "Completed"],
-    ]
+    listed = sampan("buildx", "history", "ls").stdout
+    assert re.findall(r" context +(\w+)", listed)[:2] == ["Error", "Completed"]
     failed = sampan("buildx", "history", "inspect").stdout
     assert "exit code: 3" in failed
     assert ">>> RUN echo before; exit 3" in failed
@@ -40,7 +36,7 @@ def test_a_build_is_found_again(sampan, context, tmp_path):
 
     packed = tmp_path / "x.dockerbuild"
     sampan("buildx", "history", "export", "-o", packed, "^1")
-    with tarfile.open(fileobj=io.BytesIO(gzip.decompress(packed.read_bytes()))) as archive:
+    with tarfile.open(packed, "r:gz") as archive:
         assert {"index.json", "oci-layout"} < set(archive.getnames())
 
     sampan("buildx", "history", "rm", found["Ref"])
@@ -56,12 +52,8 @@ def test_images_in_a_registry_become_one(sampan, context, registry):
     tools = ("buildx", "imagetools")
     sampan(*tools, "create", "-t", f"{registry}/other:1", f"{home}:amd64", f"{home}:arm64")
     shown = sampan(*tools, "inspect", f"{registry}/other:1").stdout
-    assert [line.split()[1] for line in shown.splitlines() if "Platform" in line] == [
-        "linux/amd64",
-        "linux/arm64",
-    ]
+    assert re.findall(r"Platform: +(\S+)", shown) == ["linux/amd64", "linux/arm64"]
     text = '{{json (index .Image "linux/arm64").Architecture}} {{.Manifest.MediaType}}'
     told = sampan(*tools, "inspect", f"{registry}/other:1", "--format", text).stdout
     assert told.startswith('"arm64" application/vnd.')
-    pulled = sampan("pull", "--platform", "linux/arm64", f"{registry}/other:1")
-    assert pulled.returncode == 0
+    sampan("pull", "--platform", "linux/arm64", f"{registry}/other:1")

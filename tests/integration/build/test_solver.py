@@ -1,19 +1,19 @@
 """Stages side by side, the cache's account of itself, and caches that travel, with real clients."""
 
 import json
-import shutil
-import subprocess
+import re
+import tarfile
+from contextlib import closing
 
 import docker
 import pytest
 
-from integration.build.remains import left
-from integration.harness import Engine, docker_cli
-from integration.killing import wait_until
+from integration.build.remains import check_gone
+from tarballs import make_tar
 
-MEET = "RUN --mount=type=cache,id=meeting-{key},target=/m "
-RENDEZVOUS = (
-    "touch /m/{mine}; while [ ! -e /m/{other} ]; do sleep 0.02; done; echo {mine} > /{mine}"
+MEET = (
+    "RUN --mount=type=cache,id=meeting,target=/m "
+    "touch /m/{0}; until [ -e /m/{1} ]; do sleep 0.02; done; echo {0} > /{0}"
 )
 
 
@@ -30,32 +30,28 @@ def records(engine):
 # --- side by side -----------------------------------------------------------------------------
 
 
-def test_independent_stages_run_at_the_same_time_and_are_told_in_order(built, engine, tmp_path):
+def test_independent_stages_run_at_the_same_time_and_are_told_in_order(built, shown):
     """Each waits for the other: one after the other they would never end."""
-    meet = MEET.format(key=tmp_path.name)
     dockerfile = (
-        f"FROM busybox AS a\n{meet}{RENDEZVOUS.format(mine='a', other='b')}\n"
-        f"FROM busybox AS b\n{meet}{RENDEZVOUS.format(mine='b', other='a')}\n"
+        f"FROM busybox AS a\n{MEET.format('a', 'b')}\nFROM busybox AS b\n{MEET.format('b', 'a')}\n"
         "FROM busybox\nCOPY --from=b /b /\nCOPY --from=a /a /\nRUN cat /a /b\n"
     )
-    done = built(dockerfile, "-t", "t-parallel")
-    steps = [line for line in done.stdout.splitlines() if line.startswith("Step ")]
-    assert [line.split()[1] for line in steps] == [f"{number}/8" for number in range(1, 9)]
-    assert engine.docker("run", "--rm", "t-parallel", "cat", "/a", "/b").stdout == "a\nb\n"
+    told = built(dockerfile, "-t", "t-parallel").stdout
+    assert re.findall(r"Step (\d)/8", told) == list("12345678")
+    assert shown("t-parallel", "cat /a /b") == "a\nb\n"
 
 
-def test_a_failing_stage_ends_the_others_and_nothing_stays(built, engine, tmp_path):
-    meet = MEET.format(key=tmp_path.name)
+def test_a_failing_stage_ends_the_others_and_nothing_stays(built, engine):
     dockerfile = (
-        f"FROM busybox AS a\n{meet}touch /m/ready; sleep 7642\n"
-        f"FROM busybox AS b\n{meet}while [ ! -e /m/ready ]; do sleep 0.02; done; exit 7\n"
+        f"FROM busybox AS a\n{MEET.format('c', 'c')}; sleep 7642\n"
+        f"FROM busybox AS b\n{MEET.format('d', 'c')}; exit 7\n"
         "FROM busybox\nCOPY --from=a /x /\nCOPY --from=b /y /\n"
     )
     failed = built(dockerfile, check=False)
     assert failed.returncode == 7
     assert "Step 4/7 : RUN" in failed.stdout
     assert "exit 7' returned a non-zero code: 7" in failed.stderr
-    wait_until(lambda: not left(engine, "sleep 7642"), "something is left")
+    check_gone(engine, "sleep 7642")
 
 
 def test_what_the_target_does_not_need_is_not_done(built):
@@ -68,41 +64,25 @@ def test_what_the_target_does_not_need_is_not_done(built):
 # --- the cache --------------------------------------------------------------------------------
 
 
-def test_image_with_a_crafted_history_is_no_cache(built, engine, tmp_path):
+def test_image_with_a_crafted_history_is_no_cache(built, made, engine, inspected, tmp_path):
     """CVE-2024-24557: it claims to be what the step makes of the base, and is the newest. Only who
     names it as a cache believes it."""
-    dockerfile = "FROM busybox\nRUN echo good > /x\n"
-    built(dockerfile, "-t", "t-honest")
-    engine.docker("rmi", "t-honest")
-    engine.docker("builder", "prune", "-af")
-    context = tmp_path / "evil"
-    context.mkdir()
-    (context / "x").write_text("evil\n")
-    (context / "Dockerfile").write_text("FROM busybox\nCOPY x /x\n")
-    engine.docker("build", "-t", "t-evil", context)
-    saved, unpacked = tmp_path / "evil.tar", tmp_path / "unpacked"
-    engine.docker("save", "-o", saved, "t-evil")
-    unpacked.mkdir()
-    subprocess.run(["tar", "-xf", saved, "-C", unpacked], check=True)
-    manifest = json.loads((unpacked / "manifest.json").read_text())
-    path = unpacked / manifest[0]["Config"]
-    config = json.loads(path.read_text())
+    built("FROM busybox\nCOPY x /x\n", "-t", "t-evil", files={"x": "evil\n"})
+    engine.docker("save", "-o", tmp_path / "evil.tar", "t-evil")
+    forget(engine, "t-evil")
+    with tarfile.open(tmp_path / "evil.tar") as saved:
+        [entry] = json.load(saved.extractfile("manifest.json"))
+        config = json.load(saved.extractfile(entry["Config"]))
+        files = {name: saved.extractfile(name).read() for name in entry["Layers"]}
     said = ["/bin/sh", "-c", "echo good > /x"]
     config["history"][-1]["created_by"] = " ".join(said)
     config["container_config"] = {**config["config"], "Cmd": said}
-    config["parent"] = engine.docker("inspect", "-f", "{{.Id}}", "busybox").stdout.strip()
-    (unpacked / "evil.json").write_text(json.dumps(config))
-    manifest[0]["Config"] = "evil.json"
-    (unpacked / "manifest.json").write_text(json.dumps(manifest))
-    (unpacked / "index.json").unlink(missing_ok=True)
-    crafted = shutil.make_archive(str(tmp_path / "crafted"), "tar", unpacked)
-    engine.docker("rmi", "t-evil")
-    engine.docker("load", "-i", crafted)
-    done = built(dockerfile, "-t", "t-honest")
-    assert "Using cache" not in done.stdout
-    assert engine.docker("run", "--rm", "t-honest", "cat", "/x").stdout == "good\n"
-    forget(engine, "t-honest")
-    engine.docker("rmi", "t-evil")
+    config["parent"] = inspected("busybox")["Id"]
+    files["evil.json"] = json.dumps(config).encode()
+    files["manifest.json"] = json.dumps([entry | {"Config": "evil.json"}]).encode()
+    engine.docker("load", stdin=make_tar(files))
+    assert made("FROM busybox\nRUN echo good > /x\n", "cat /x", "-t", "t-honest") == "good\n"
+    forget(engine, "t-honest", "t-evil")
 
 
 def test_no_cache_of_one_stage_only(buildkit):
@@ -113,27 +93,22 @@ def test_no_cache_of_one_stage_only(buildkit):
     assert again.count("CACHED") == 1
 
 
-def test_squash_is_one_layer_with_the_whole_history(built, engine, tmp_path):
+def test_squash_is_one_layer_with_the_whole_history(made, engine, context, shown, inspected):
     dockerfile = (
         "FROM busybox\nRUN echo 1 > /a; echo 1 > /b; mkdir /d; touch /d/x\n"
         "RUN rm /b; rm -r /d; mkdir /d; touch /d/y; rm /bin/vi\nENV A=b\n"
     )
-    built(dockerfile, "-t", "t-plain")
-    client = docker.DockerClient(base_url=engine.host)
-    client.images.build(path=str(tmp_path / "context"), tag="t-squashed", squash=True)
-    client.close()
-    layers = "{{len .RootFS.Layers}}"
-    assert engine.docker("inspect", "-f", layers, "t-squashed").stdout == "2\n"
     script = "ls /a /b /d/* /bin/vi 2>&1; echo $A"
-    expected = engine.docker("run", "--rm", "t-plain", "sh", "-c", script).stdout
-    assert engine.docker("run", "--rm", "t-squashed", "sh", "-c", script).stdout == expected
-    history = engine.docker("history", "--no-trunc", "--format", "{{.Comment}}", "t-squashed")
-    assert history.stdout.startswith("merge sha256:")
-    assert len(history.stdout.splitlines()) == 5
-    engine.docker("rmi", "t-plain", "t-squashed")
+    expected = made(dockerfile, script)
+    with closing(docker.DockerClient(base_url=engine.host)) as client:
+        client.images.build(path=str(context), tag="t-squashed", squash=True)
+    assert len(inspected("t-squashed")["RootFS"]["Layers"]) == 2
+    assert shown("t-squashed", script) == expected
+    history = engine.call("GET", "/images/t-squashed/history")
+    assert (len(history), history[0]["Comment"][:13]) == (5, "merge sha256:")
 
 
-def test_prune_takes_what_is_private_and_keeps_the_users_images(built, engine):
+def test_prune_takes_what_is_private_and_keeps_the_users_images(built, engine, shown):
     engine.docker("builder", "prune", "-af")
     dockerfile = (
         "FROM busybox AS tools\nRUN head -c 2000000 /dev/urandom > /tool\n"
@@ -150,15 +125,15 @@ def test_prune_takes_what_is_private_and_keeps_the_users_images(built, engine):
     assert "RUN head" not in str(records(engine))
     engine.docker("builder", "prune", "-af")
     assert records(engine) == []
-    assert engine.docker("run", "--rm", "t-prune", "ls", "/f").stdout == "/f\n"
-    assert engine.docker("run", "--rm", unnamed, "cat", "/mine").stdout == "mine\n"
+    assert shown("t-prune", "ls /f") == "/f\n"
+    assert shown(unnamed, "cat /mine") == "mine\n"
     again = built(dockerfile, "-t", "t-prune").stdout
     assert "Using cache" not in again
     engine.docker("rmi", "t-prune", unnamed)
 
 
 @pytest.mark.parametrize("removal", [("rmi", "t-base"), ("system", "prune", "-f")])
-def test_a_base_that_was_removed_leaves_the_disk_with_the_last_step_on_it(built, engine, removal):
+def test_a_removed_base_leaves_the_disk_with_the_last_step_on_it(built, engine, shown, removal):
     built("FROM busybox\nRUN echo base > /base\n", "-t", "t-base")
     base = engine.docker("images", "-q", "--no-trunc", "t-base").stdout.strip()
     built("FROM t-base AS a\nRUN echo a > /a\nFROM busybox\nCOPY --from=a /a /\n", "-t", "t-app")
@@ -166,7 +141,7 @@ def test_a_base_that_was_removed_leaves_the_disk_with_the_last_step_on_it(built,
     engine.docker(*removal)
     engine.docker("builder", "prune", "-af")
     assert base not in engine.docker("images", "-aq", "--no-trunc").stdout
-    assert engine.docker("run", "--rm", "t-app", "cat", "/a").stdout == "a\n"
+    assert shown("t-app", "cat /a") == "a\n"
     engine.docker("rmi", "-f", "t-app", "t-base")
 
 
@@ -183,15 +158,6 @@ def test_a_step_that_was_used_is_counted(built, engine):
 
 
 # --- caches that travel -----------------------------------------------------------------------
-
-
-@pytest.fixture(scope="module")
-def other_engine():
-    engine = Engine()
-    engine.start()
-    yield engine
-    engine.destroy()
-    engine.check_nothing_is_left()
 
 
 @pytest.fixture(scope="module")
@@ -227,7 +193,7 @@ def place(request, registry, tmp_path):
     return f"type=local,dest={tmp_path}/cache,mode=max", f"type=local,src={tmp_path}/cache"
 
 
-def test_cache_export_and_import(buildkit, engine, other_engine, base, place):
+def test_cache_export_and_import(buildkit, engine, other_engine, shown, *, base, place):
     target, source = place
     dockerfile = travelling(base)
     buildkit(dockerfile, "-t", "t-far", "--cache-to", target, files=FILES)
@@ -237,12 +203,12 @@ def test_cache_export_and_import(buildkit, engine, other_engine, base, place):
         done = buildkit(dockerfile, "-t", "t-far", "--cache-from", source, on=where)
         assert done.stderr.count("CACHED") == 4, done.stderr
         assert where.docker("inspect", "-f", "{{.Id}}", "t-far").stdout == made
-        assert where.docker("run", "--rm", "t-far", "cat", "/f").stdout == "content\n"
+        assert shown("t-far", "cat /f", on=where) == "content\n"
         forget(where, "t-far")
 
 
 def test_a_linked_layer_of_an_imported_cache_is_taken_to_another_base(
-    buildkit, engine, other_engine, base, place
+    buildkit, engine, other_engine, shown, *, base, place
 ):
     target, source = place
     linked = "COPY --link f /new/folder/\n"
@@ -255,23 +221,49 @@ def test_a_linked_layer_of_an_imported_cache_is_taken_to_another_base(
         done = buildkit(other, "-t", "t-linked", "--cache-from", source, on=where)
         assert done.stderr.count("CACHED") == 1, done.stderr
         assert where.docker(*shape).stdout.split()[-1] == made[-1]
-        read = where.docker("run", "--rm", "t-linked", "cat", "/new/folder/f")
-        assert read.stdout == "content\n"
+        assert shown("t-linked", "cat /new/folder/f", on=where) == "content\n"
         forget(where, "t-linked")
 
 
+def test_an_image_in_a_registry_is_a_cache_by_its_history(
+    buildkit, engine, other_engine, shown, base
+):
+    """It needn't be pulled, and only layers that are used come here."""
+    name = base.replace("base", "history")
+    first = f"FROM {base}\nENV A=b\nRUN head -c 9 /dev/urandom | md5sum > /x\n"
+    buildkit(f"{first}RUN touch /y", "-t", name)
+    engine.docker("push", name)
+    again = buildkit(f"{first}RUN touch /z", "-t", "t-hist", "--cache-from", name, on=other_engine)
+    assert again.stderr.count("CACHED") == 1
+    assert shown("t-hist", "cat /x", on=other_engine) == shown(name, "cat /x")
+    forget(other_engine, "t-hist")
+    forget(engine, name)
+
+
+def test_inline_cache_of_a_pulled_image(built, engine, other_engine, shown, base):
+    name, dockerfile = base.replace("base", "inline"), travelling(base)
+    built(dockerfile, "-t", name, "--build-arg", "BUILDKIT_INLINE_CACHE=1", files=FILES)
+    engine.docker("push", name)
+    other_engine.docker("pull", name)
+    again = built(dockerfile, "-t", "t-again", "--cache-from", name, on=other_engine)
+    # The other stage isn't in it: its tool comes out different, and so does what follows.
+    assert again.stdout.count("Using cache") == 2
+    assert shown(name, "cat /x", on=other_engine) == shown(name, "cat /x")
+    forget(other_engine, "t-again", name)
+    forget(engine, name)
+
+
 @pytest.fixture(params=["pull", "load"])
-def bring(request, engine, other_engine):
+def bring(request, engine, other_engine, tmp_path):
     """bring(name): the image of one engine is in the other, too."""
 
     def run(name):
         if request.param == "pull":
             engine.docker("push", name)
             other_engine.docker("pull", name)
-            return
-        words = [docker_cli(), "-H", engine.host, "save", name]
-        saved = subprocess.run(words, capture_output=True, check=True)
-        other_engine.docker("load", stdin=saved.stdout)
+        else:
+            engine.docker("save", "-o", tmp_path / "saved.tar", name)
+            other_engine.docker("load", "-i", tmp_path / "saved.tar")
 
     return run
 
@@ -296,42 +288,7 @@ def test_an_image_that_came_from_elsewhere_is_a_cache(built, buildkit, other_eng
     forget(other_engine, "t-came", name)
 
 
-def test_an_image_in_a_registry_is_a_cache_by_its_history(
-    buildkit, engine, other_engine, registry, base
-):
-    """It needn't be pulled, and only layers that are used come here."""
-    name = f"{registry}/history:1"
-    steps = "RUN head -c 9 /dev/urandom | md5sum > /x\nRUN head -c 9 /dev/urandom > /y\n"
-    buildkit(f"FROM {base}\nENV A=b\n{steps}", "-t", name)
-    engine.docker("push", name)
-    read = ("run", "--rm", name, "cat", "/x")
-    dockerfile = f"FROM {base}\nENV A=b\n{steps.replace('/y', '/z')}"
-    again = buildkit(dockerfile, "-t", "t-hist", "--cache-from", name, on=other_engine)
-    assert again.stderr.count("CACHED") == 1
-    found = other_engine.docker("run", "--rm", "t-hist", "cat", "/x").stdout
-    assert found == engine.docker(*read).stdout
-    forget(other_engine, "t-hist")
-    forget(engine, name)
-
-
-def test_inline_cache_of_a_pulled_image(built, engine, other_engine, registry, base):
-    name = f"{registry}/inline:1"
-    dockerfile = travelling(base)
-    built(dockerfile, "-t", name, "--build-arg", "BUILDKIT_INLINE_CACHE=1", files=FILES)
-    engine.docker("push", name)
-    other_engine.docker("pull", name)
-    read = ("run", "--rm", name, "cat", "/x")
-    again = built(dockerfile, "-t", "t-again", "--cache-from", name, on=other_engine)
-    # The other stage isn't in it: its tool comes out different, and so does what follows.
-    assert again.stdout.count("Using cache") == 2
-    assert other_engine.docker(*read).stdout == engine.docker(*read).stdout
-    forget(other_engine, "t-again", name)
-    forget(engine, name)
-
-
-def test_cache_whose_layers_are_not_what_they_should_be_is_not_used(
-    buildkit, engine, base, tmp_path
-):
+def test_cache_with_a_wrong_layer_is_not_used(buildkit, engine, shown, base, tmp_path):
     folder = tmp_path / "cache"
     dockerfile = f"FROM {base}\nRUN echo once > /once\n"
     buildkit(dockerfile, "-t", "t-bad", "--cache-to", f"type=local,dest={folder}")
@@ -342,19 +299,13 @@ def test_cache_whose_layers_are_not_what_they_should_be_is_not_used(
     (blobs / manifest["layers"][0]["digest"].replace(":", "/")).write_bytes(b"something else")
     done = buildkit(dockerfile, "-t", "t-bad", "--cache-from", f"type=local,src={folder}")
     assert "CACHED" not in done.stderr
-    assert engine.docker("run", "--rm", "t-bad", "cat", "/once").stdout == "once\n"
+    assert shown("t-bad", "cat /once") == "once\n"
     forget(engine, "t-bad")
 
 
-def test_cache_that_can_not_be_had_is_passed_over(buildkit, engine, tmp_path):
-    done = buildkit(
-        "FROM busybox\nRUN echo absent\n",
-        *("-t", "t-absent", "--cache-from", f"type=local,src={tmp_path}/nothing"),
-    )
+def test_cache_that_can_not_be_had_is_passed_over(buildkit):
+    done = buildkit("FROM busybox\nRUN echo absent\n", "--cache-from", "type=local,src=nothing")
     assert "is not used" in done.stderr
-    failed = buildkit("FROM busybox\n", "--cache-to", "type=gha", check=False)
-    assert "build caches of type gha are not supported" in failed.stderr
-    forget(engine, "t-absent")
 
 
 def test_an_image_that_is_no_frontend_is_told(buildkit):
