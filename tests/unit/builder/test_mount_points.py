@@ -1,6 +1,7 @@
 """Mount points that had to be made in a step's layer go away with it, and nothing else does."""
 
 import os
+import shutil
 import stat
 
 import pytest
@@ -30,9 +31,8 @@ def test_empty_ones_are_removed(upper, is_directory):
 
 
 def test_what_a_step_put_there_stays(upper):
-    made = _make_stub(upper, "/a/b", is_directory=True) + _make_stub(
-        upper, "/f", is_directory=False
-    )
+    made = _make_stub(upper, "/a/b", is_directory=True)
+    made += _make_stub(upper, "/f", is_directory=False)
     (upper / "a" / "own").write_text("x")
     (upper / "f").write_text("written")
     _remove_stubs(upper, made)
@@ -44,14 +44,9 @@ def test_a_link_in_place_of_a_folder_is_not_followed(upper, tmp_path):
     victim = tmp_path / "victim"
     (victim / "b").mkdir(parents=True)
     (victim / "f").touch()
-    made = [
-        *_make_stub(upper, "/a/b", is_directory=True),
-        *_make_stub(upper, "/a/f", is_directory=False),
-    ]
-    for name in ("b", "f"):
-        path = upper / "a" / name
-        path.rmdir() if path.is_dir() else path.unlink()
-    (upper / "a").rmdir()
+    made = _make_stub(upper, "/a/b", is_directory=True)
+    made += _make_stub(upper, "/a/f", is_directory=False)
+    shutil.rmtree(upper / "a")
     (upper / "a").symlink_to(victim)
     _remove_stubs(upper, made)
     assert names(victim) == ["b", "f"]

@@ -20,19 +20,16 @@ class Made:
     identity: str
 
 
+@dataclass(eq=False)
 class FakeOp:
-    def __init__(self, name, *, failure=None, cached=True):
-        self.name = name
-        self.failure = failure
-        self.cached = cached
-        self.runs = 0
+    name: str
+    failure: Exception | None = None
+    cached: bool = True
+    runs: int = 0
 
     async def key(self, inputs):
-        return (
-            make_cache_key(self.name, ",".join(one.identity for one in inputs))
-            if self.cached
-            else None
-        )
+        below = ",".join(one.identity for one in inputs)
+        return make_cache_key(self.name, below) if self.cached else None
 
     async def run(self, inputs, emit):
         self.runs += 1
@@ -45,7 +42,6 @@ class FakeOp:
 class FakeCache:
     def __init__(self):
         self.known = {}
-        self.names = []
 
     async def find(self, key, step):
         return self.known.get(key.digest)
@@ -61,7 +57,6 @@ class FakeCache:
             if one.key.apart:
                 self.known[one.key.apart] = f"layer of {one.result.identity}"
             self.known[one.key.digest] = one.result
-            self.names.append(one.key.parts.kind)
 
 
 class Events(list):
@@ -72,13 +67,50 @@ class Events(list):
         return None
 
 
-def test_solves_inputs_first_and_each_once():
-    base = FakeOp("base")
-    vertex = Vertex(base)
-    top = Vertex(FakeOp("top"), (Vertex(FakeOp("left"), (vertex,)), vertex))
-    result = asyncio.run(Solver(FakeCache(), use_cache=True).solve(top, Events()))
-    assert result.identity == "made:top"
-    assert base.runs == 1
+async def build(cache, vertex, *, use_cache=True):
+    """Return the result's identity, and what was told."""
+    solver, events = Solver(cache, use_cache=use_cache), Events()
+    try:
+        return (await solver.solve(vertex, events)).identity, events
+    finally:
+        await solver.save()
+
+
+async def test_solves_inputs_first_and_each_once():
+    base = Vertex(FakeOp("base"))
+    top = Vertex(FakeOp("top"), (Vertex(FakeOp("left"), (base,)), base))
+    assert (await build(FakeCache(), top))[0] == "made:top"
+    assert base.op.runs == 1
+
+
+async def test_second_build_uses_the_cache_and_says_so():
+    cache, vertex = FakeCache(), Vertex(FakeOp("a"), label=StepLabel(1, 1, "A"))
+    for told in (progress.CacheMissed((NEVER,)), progress.CacheUsed()):
+        _, events = await build(cache, vertex)
+        assert events == [progress.StepStarted(1, 1, "A"), told, progress.StepResult("made:a")]
+    assert vertex.op.runs == 1
+
+
+async def test_without_cache_everything_is_made_and_recorded():
+    cache = FakeCache()
+    cache.known[make_cache_key("a", "").digest] = Made("old")
+    await build(cache, Vertex(FakeOp("a")), use_cache=False)
+    assert list(cache.known.values()) == [Made("made:a")]
+
+
+async def test_failure_keeps_what_was_made_before_but_for_ops_without_key():
+    cache, below = FakeCache(), (Vertex(FakeOp("good")), Vertex(FakeOp("source", cached=False)))
+    with pytest.raises(ValueError, match="x"):
+        await build(cache, Vertex(FakeOp("bad", failure=ValueError("x")), below))
+    assert list(cache.known.values()) == [Made("made:good")]
+
+
+async def test_one_stage_can_be_made_anew():
+    cache, vertex, events = FakeCache(), Vertex(FakeOp("a")), Events()
+    await build(cache, vertex)
+    await Solver(cache, use_cache=True).solve(vertex, events, use_cache=False)
+    assert vertex.op.runs == 2
+    assert progress.CacheMissed((progress.Reason(progress.Changed.NO_CACHE),)) in events
 
 
 async def test_side_by_side_solvers_of_one_vertex_share_the_work():
@@ -87,73 +119,6 @@ async def test_side_by_side_solvers_of_one_vertex_share_the_work():
     solver = Solver(FakeCache(), use_cache=True)
     await asyncio.gather(solver.solve(vertex, Events()), solver.solve(vertex, Events()))
     assert op.runs == 1
-
-
-def test_second_build_uses_the_cache_and_says_so():
-    cache, op = FakeCache(), FakeOp("a")
-
-    async def build():
-        events = Events()
-        solver = Solver(cache, use_cache=True)
-        await solver.solve(Vertex(op, label=StepLabel(1, 1, "A")), events)
-        await solver.save()
-        return events
-
-    first, second = asyncio.run(build()), asyncio.run(build())
-    assert op.runs == 1
-    assert first == [
-        progress.StepStarted(1, 1, "A"),
-        progress.CacheMissed((NEVER,)),
-        progress.StepResult("made:a"),
-    ]
-    assert second == [
-        progress.StepStarted(1, 1, "A"),
-        progress.CacheUsed(),
-        progress.StepResult("made:a"),
-    ]
-
-
-async def test_without_cache_everything_is_made_and_recorded():
-    cache, op = FakeCache(), FakeOp("a")
-    cache.known[make_cache_key("a", "").digest] = Made("old")
-    solver = Solver(cache, use_cache=False)
-    await solver.solve(Vertex(op), Events())
-    await solver.save()
-    assert cache.known[make_cache_key("a", "").digest].identity == "made:a"
-
-
-async def test_failure_keeps_what_was_made_before():
-    cache = FakeCache()
-    top = Vertex(FakeOp("bad", failure=ValueError("x")), (Vertex(FakeOp("good")),))
-    solver = Solver(cache, use_cache=True)
-    with pytest.raises(ValueError, match="x"):
-        await solver.solve(top, Events())
-    await solver.save()
-    assert cache.names == ["good"]
-
-
-async def test_ops_without_key_are_never_cached():
-    cache = FakeCache()
-    solver = Solver(cache, use_cache=True)
-    await solver.solve(Vertex(FakeOp("source", cached=False)), Events())
-    await solver.save()
-    assert cache.known == {}
-
-
-def test_one_stage_can_be_made_anew():
-    cache, op = FakeCache(), FakeOp("a")
-
-    async def build(*, use_cache):
-        events = Events()
-        solver = Solver(cache, use_cache=True)
-        await solver.solve(Vertex(op), events, use_cache=use_cache)
-        await solver.save()
-        return events
-
-    asyncio.run(build(use_cache=True))
-    events = asyncio.run(build(use_cache=False))
-    assert op.runs == 2
-    assert progress.CacheMissed((progress.Reason(progress.Changed.NO_CACHE),)) in events
 
 
 class TalkingOp(FakeOp):
@@ -199,19 +164,16 @@ class LinkedOp(FakeOp):
 
 
 @pytest.mark.parametrize("gone", [False, True])
-def test_a_layer_that_was_made_on_another_base_is_put_on_this_one(gone):
-    cache = FakeCache()
+async def test_a_layer_that_was_made_on_another_base_is_put_on_this_one(gone):
+    cache, op = FakeCache(), LinkedOp("copy")
 
-    async def build(base, op):
-        events = Events()
-        solver = Solver(cache, use_cache=True)
-        result = await solver.solve(Vertex(op, (Vertex(FakeOp(base)),)), events)
-        await solver.save()
-        return result.identity, progress.CacheUsed() in events
+    async def build_on(base):
+        made, events = await build(cache, Vertex(op, (Vertex(FakeOp(base, cached=False)),)))
+        return made, progress.CacheUsed() in events
 
-    assert asyncio.run(build("one", LinkedOp("copy"))) == ("made:copy", False)
-    op = LinkedOp("copy")
+    assert await build_on("one") == ("made:copy", False)
     op.gone = gone
     expected = ("made:copy", False) if gone else ("layer of made:copy on made:two", True)
-    assert asyncio.run(build("two", op)) == expected
-    assert asyncio.run(build("two", LinkedOp("copy"))) == (expected[0], True)  # by its own key
+    assert await build_on("two") == expected
+    op.gone = True
+    assert await build_on("two") == (expected[0], True)  # by its own key

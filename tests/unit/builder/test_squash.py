@@ -1,80 +1,39 @@
 """Layers merged as directories."""
 
 import os
-import stat
+
+import pytest
 
 from sampan.builder.squash import merge
-from sampan.store.trees.extractor import OPAQUE_XATTR
+from unit.builder.layers import read_layer, write_layer
 
 
-def layer(root, name, files):
-    """`files`: path -> text, None for a whiteout, "/" for an opaque directory."""
-    top = root / name
-    top.mkdir()
-    for path, what in files.items():
-        target = top / path
-        target.parent.mkdir(parents=True, exist_ok=True)
-        if what is None:
-            os.mknod(target, stat.S_IFCHR | 0o600, os.makedev(0, 0))
-        elif what == "/":
-            target.mkdir(exist_ok=True)
-            os.setxattr(target, OPAQUE_XATTR, b"y")
-        else:
-            target.write_text(what)
-    return top
+@pytest.fixture
+def into(tmp_path_factory):
+    return tmp_path_factory.mktemp("into")
 
 
-def merged(root, *layers):
-    """Uppermost last."""
-    into = root / "into"
-    into.mkdir()
-    made = [layer(root, f"layer{number}", files) for number, files in enumerate(layers)]
+@pytest.mark.parametrize(
+    ("layers", "merged"),
+    [
+        ([{"d/a": "1", "d/b": "1", "x": "1"}, {"d/b": "2"}], {"d/a": "1", "d/b": "2", "x": "1"}),
+        ([{"d/a": "1", "f": "1"}, {"d": None, "f": None}], {"d": None, "f": None}),
+        ([{"d/a": "1"}, {"d": None}, {"d/b": "3"}], {"d": "/", "d/b": "3"}),
+        ([{"d/a": "1"}, {"d": "/", "d/b": "2"}, {"d/c": "3"}], {"d": "/", "d/b": "2", "d/c": "3"}),
+    ],
+    ids=["the uppermost counts", "removals stay", "a folder made again", "an opaque folder"],
+)
+def test_layers_are_merged(tmp_path, into, layers, merged):
+    made = [write_layer(tmp_path / str(number), files) for number, files in enumerate(layers)]
     merge(made[::-1], into)
-    return into
+    assert read_layer(into) == merged
 
 
-def shown(into):
-    found = {}
-    for path in sorted(into.rglob("*")):
-        name, mode = str(path.relative_to(into)), path.lstat().st_mode
-        if stat.S_ISCHR(mode):
-            found[name] = None
-        elif stat.S_ISREG(mode):
-            found[name] = path.read_text()
-        elif OPAQUE_XATTR in os.listxattr(path):
-            found[name] = "/"
-    return found
-
-
-def test_the_uppermost_entry_counts_and_folders_are_merged(tmp_path):
-    into = merged(tmp_path, {"d/a": "1", "d/b": "1", "x": "1"}, {"d/b": "2", "d/c": "2"})
-    assert shown(into) == {"d/a": "1", "d/b": "2", "d/c": "2", "x": "1"}
-
-
-def test_a_removal_hides_what_is_below_and_stays(tmp_path):
-    assert shown(merged(tmp_path, {"d/a": "1", "f": "1"}, {"d": None, "f": None})) == {
-        "d": None,
-        "f": None,
-    }
-
-
-def test_a_folder_made_again_hides_what_was_there(tmp_path):
-    assert shown(merged(tmp_path, {"d/a": "1"}, {"d": None}, {"d/b": "3"})) == {
-        "d": "/",
-        "d/b": "3",
-    }
-    (tmp_path / "second").mkdir()
-    opaque = merged(tmp_path / "second", {"d/a": "1"}, {"d": "/", "d/b": "2"}, {"d/c": "3"})
-    assert shown(opaque) == {"d": "/", "d/b": "2", "d/c": "3"}
-
-
-def test_attributes_of_folders_are_the_uppermost_ones(tmp_path):
-    lower, upper = layer(tmp_path, "l", {"d/a": "1"}), layer(tmp_path, "u", {"d/b": "1"})
+def test_attributes_of_folders_are_the_uppermost_ones(tmp_path, into):
+    lower, upper = (write_layer(tmp_path / name, {f"d/{name}": "1"}) for name in "lu")
     (upper / "d").chmod(0o711)
     os.chown(upper / "d", 5, 6)
     os.utime(upper / "d", ns=(1, 2_000_000_000))
-    into = tmp_path / "into"
-    into.mkdir()
     merge([upper, lower], into)
     found = (into / "d").stat()
     assert (found.st_mode & 0o7777, found.st_uid, found.st_gid) == (0o711, 5, 6)

@@ -1,4 +1,5 @@
-from dataclasses import dataclass
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,23 +9,13 @@ from sampan.oci.mediatypes import OCI_LAYER_GZIP, OCI_MANIFEST
 from sampan.oci.platform import host_platform, parse_platform, select, serves
 
 
-@dataclass
-class Entries:
-    manifests: list
-
-
 def index(*platforms):
-    return Entries(
-        [
-            Descriptor(
-                mediaType=OCI_MANIFEST,
-                digest=f"sha256:{number:064d}",
-                size=1,
-                platform=_platform(text),
-            )
-            for number, text in enumerate(platforms)
-        ]
-    )
+    entry = partial(Descriptor, mediaType=OCI_MANIFEST, size=1)
+    entries = [
+        entry(digest=f"sha256:{at:064}", platform=_platform(one))
+        for at, one in enumerate(platforms)
+    ]
+    return SimpleNamespace(manifests=entries)
 
 
 def _platform(text):
@@ -65,23 +56,12 @@ def test_the_host_is_a_linux_with_a_known_architecture():
     assert parse_platform("linux").architecture == host_platform().architecture
 
 
-def test_the_exact_platform_is_chosen():
-    entries = index("linux/amd64", "linux/arm64/v8", "linux/arm/v7")
-    assert chosen(entries, "linux/arm64") == "linux/arm64/v8"
-    assert chosen(entries, "linux/amd64") == "linux/amd64"
-
-
-def test_arm_falls_to_the_nearest_lower_variant():
-    entries = index("linux/arm/v5", "linux/arm/v6", "linux/arm64")
-    assert chosen(entries, "linux/arm/v7") == "linux/arm/v6"
-    with pytest.raises(NotFound):
-        chosen(index("linux/arm/v7"), "linux/arm/v6")
-
-
 @pytest.mark.parametrize(
     ("offered", "wanted", "expected"),
     [
-        (["linux/386", "linux/amd64"], "linux/amd64", "linux/amd64"),
+        (["linux/amd64", "linux/arm64/v8", "linux/arm/v7"], "linux/arm64", "linux/arm64/v8"),
+        (["linux/arm/v5", "linux/arm/v6", "linux/arm64"], "linux/arm/v7", "linux/arm/v6"),
+        (["linux/386", "linux/amd64", "linux/arm64/v8"], "linux/amd64", "linux/amd64"),
         (["linux/386"], "linux/amd64", "linux/386"),
         (["linux/arm/v6", "linux/arm/v7"], "linux/arm64", "linux/arm/v7"),
         ([None, "linux/386"], "linux/amd64", "linux/386"),
@@ -89,7 +69,9 @@ def test_arm_falls_to_the_nearest_lower_variant():
         (["/"], "linux/amd64", ""),
     ],
 )
-def test_what_a_machine_also_runs_is_better_than_nothing(offered, wanted, expected):
+def test_the_exact_platform_is_chosen_or_the_nearest_that_the_machine_runs(
+    offered, wanted, expected
+):
     assert chosen(index(*offered), wanted) == expected
 
 
@@ -112,11 +94,11 @@ def test_which_images_serve_a_platform(offered, wanted, does):
 def test_layers_in_the_index_of_a_build_cache_never_fit():
     layer = Descriptor(mediaType=OCI_LAYER_GZIP, digest=f"sha256:{0:064d}", size=1)
     with pytest.raises(NotFound, match="no matching manifest"):
-        select(Entries([layer]), parse_platform("linux/amd64"))
+        select(SimpleNamespace(manifests=[layer]), parse_platform("linux/amd64"))
 
 
-def test_attestations_never_fit():
-    with pytest.raises(
-        NotFound, match="no matching manifest for linux/amd64 in the manifest list entries"
-    ):
+def test_attestations_and_higher_variants_never_fit():
+    with pytest.raises(NotFound, match="for linux/amd64 in the manifest list entries"):
         chosen(index("unknown/unknown", "linux/s390x"), "linux/amd64")
+    with pytest.raises(NotFound):
+        chosen(index("linux/arm/v7"), "linux/arm/v6")

@@ -26,9 +26,6 @@ from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import History, ImageSpec, RootFS
-from sampan.store.content import ContentStore
-from sampan.store.images import ImageStore
-from sampan.store.metadata import Database
 
 
 def layer(name, *, compressed=False):
@@ -44,70 +41,47 @@ def spec(*names, empty=0):
 
 
 @pytest.fixture
-def world(tmp_path):
+def world(store):
     """base <- one <- two(ENV); other stage: base <- three."""
-    database = Database(tmp_path / "db")
-    content = ContentStore(tmp_path / "content")
-    images = ImageStore(database, content)
 
-    def add(found, *names):
-        config = image_config.encode(found)
-        return images.add(config, tuple(layer(name) for name in names), size_bytes=0)
+    def add(*names, empty=0):
+        config = image_config.encode(spec(*names, empty=empty))
+        return store.images.add(config, tuple(map(layer, names)), size_bytes=0)
 
-    class World:
-        base = add(spec("base"), "base")
-        one = add(spec("base", "one"), "base", "one")
-        two = add(spec("base", "one", empty=1), "base", "one")
-        three = add(spec("base", "three"), "base", "three")
-        read = staticmethod(content.read)
-
-        def steps(self):
-            pairs = ((self.one, self.base), (self.two, self.one), (self.three, self.base))
-            return [
-                SolvedStep(
-                    make_cache_key("exec", base.id, n=number), StepPlace(), ImageState(image)
-                )
-                for number, (image, base) in enumerate(pairs)
-            ]
-
-    yield World()
-    database.close()
+    base, one, three = add("base"), add("base", "one"), add("base", "three")
+    two = add("base", "one", empty=1)
+    steps = [
+        SolvedStep(make_cache_key("exec", below.id, n=image.id), StepPlace(), ImageState(image))
+        for image, below in ((one, base), (two, one), (three, base))
+    ]
+    read = store.content.read
+    return SimpleNamespace(base=base, one=one, two=two, three=three, steps=steps, read=read)
 
 
 def test_document_has_the_layers_that_steps_made_and_not_those_of_the_base(world):
-    layers = {one.diff_id: one.blob for one in list_new_layers(world.steps())}
-    document = make_cache_document(world.steps(), layers, world.read)
+    layers = {one.diff_id: one.blob for one in list_new_layers(world.steps)}
+    document = make_cache_document(world.steps, layers, world.read)
     assert document.layers == (layer("one"), layer("three"))
     assert [step.layer for step in document.steps] == [0, None, 1]
     assert [step.base for step in document.steps] == [world.base.id, world.one.id, world.base.id]
-    assert [sha256_of(step.config.encode()) for step in document.steps] == [
-        world.one.id,
-        world.two.id,
-        world.three.id,
-    ]
+    results = [sha256_of(step.config.encode()) for step in document.steps]
+    assert results == [world.one.id, world.two.id, world.three.id]
     assert cache_document.decode(cache_document.encode(document)) == document
 
 
-def test_min_has_the_result_alone(world):
-    chosen = select_final_steps([ImageState(world.two)], world.steps())
-    assert [step.result.identity for step in chosen] == [world.one.id, world.two.id]
+def test_min_has_the_steps_of_the_results_and_of_no_other_stage(world):
+    def choose(*results):
+        chosen = select_final_steps(list(map(ImageState, results)), world.steps)
+        return [step.result.image for step in chosen]
 
-
-def test_min_has_the_results_of_all_platforms_and_no_other_stage(world):
-    chosen = select_final_steps([ImageState(world.one), ImageState(world.three)], world.steps())
-    assert [step.result.identity for step in chosen] == [world.one.id, world.three.id]
-
-
-def test_min_has_the_steps_of_an_image_with_a_cache_inside(world):
-    inside = SimpleNamespace(id=sha256_of(b"inside"), parent=world.two.id)
-    chosen = select_final_steps([ImageState(inside)], world.steps())
-    assert [step.result.identity for step in chosen] == [world.one.id, world.two.id]
+    with_cache_inside = SimpleNamespace(id=sha256_of(b"inside"), parent=world.two.id)
+    assert choose(world.two) == choose(with_cache_inside) == [world.one, world.two]
+    assert choose(world.one, world.three) == [world.one, world.three]
 
 
 def test_inline_cache_is_found_in_the_config_with_the_layers_of_then(world):
-    config = embed_steps(
-        world.two, select_final_steps([ImageState(world.two)], world.steps()), world.read
-    )
+    assert extract_inline_cache(world.read(world.two.id), world.two.layers) is None
+    config = embed_steps(world.two, world.steps[:2], world.read)
     assert image_config.decode(config) == world.two.spec
     pulled = (layer("base", compressed=True), layer("one", compressed=True))
     document = extract_inline_cache(config, pulled)
@@ -115,26 +89,19 @@ def test_inline_cache_is_found_in_the_config_with_the_layers_of_then(world):
     assert document.layers == pulled
 
 
-def test_image_without_inline_cache(world):
-    assert extract_inline_cache(world.read(world.two.id), world.two.layers) is None
-
-
 @pytest.mark.parametrize(
-    "packed",
-    ["no base64 ###", base64.b64encode(b"no zlib").decode(), zlib.compress(b"{").hex()],
+    ("packed", "said"),
+    [
+        ("no base64 ###", None),
+        (base64.b64encode(b"no zlib").decode(), None),
+        (zlib.compress(b"{").hex(), None),
+        (base64.b64encode(zlib.compress(b" " * 100_000)).decode(), "too large"),
+    ],
 )
-def test_broken_inline_cache_is_refused(world, packed):
-    config = json.loads(world.read(world.two.id)) | {INLINE_KEY: packed}
-    with pytest.raises(BadCacheDocument):
-        extract_inline_cache(json.dumps(config).encode(), world.two.layers)
-
-
-def test_inline_cache_that_unpacks_to_very_much_is_refused(world, monkeypatch):
+def test_broken_inline_cache_is_refused(monkeypatch, packed, said):
     monkeypatch.setattr(cache_document, "MAX_BYTES", 1000)
-    packed = base64.b64encode(zlib.compress(b" " * 100_000)).decode()
-    config = json.loads(world.read(world.two.id)) | {INLINE_KEY: packed}
-    with pytest.raises(BadCacheDocument, match="too large"):
-        extract_inline_cache(json.dumps(config).encode(), world.two.layers)
+    with pytest.raises(BadCacheDocument, match=said):
+        extract_inline_cache(json.dumps({INLINE_KEY: packed}).encode(), ())
 
 
 def test_documents_of_other_kinds_are_refused():

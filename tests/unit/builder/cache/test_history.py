@@ -2,8 +2,11 @@
 
 import pytest
 
-from sampan.builder.cache.history import find_next
+from sampan.builder.cache.history import ImageHistory, find_next
+from sampan.builder.cache.imports import CacheWithImports
+from sampan.builder.cache.keys import StepPlace, make_cache_key
 from sampan.builder.exporters import StepRecord
+from sampan.lib.dataclass import replace
 from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec, RootFS
 from sampan.oci.platform import host_platform
@@ -58,3 +61,10 @@ def test_a_copy_counts_by_its_files_and_destination_and_not_by_the_names_of_its_
         assert find_next(image, ImageSpec(), record(f"{copy} --from=a /b /x/ # {hashed}"))
         assert not find_next(image, ImageSpec(), record(f"{copy} b /y/ # {hashed}"))
         assert not find_next(image, ImageSpec(), record(f"{copy} b /x/ # dir:{'b' * 64}"))
+
+
+async def test_an_image_that_is_removed_during_a_build_is_no_hit(store, images, cache):
+    history = ImageHistory(ImageSpec(), (), images.get, None)
+    imports = CacheWithImports(**store.stores, cache=cache, imports=[history])
+    key = replace(make_cache_key("exec", sha256_of(b"gone"), argv=["x"]), record=record("x"))
+    assert await imports.find(key, StepPlace()) is None

@@ -26,10 +26,8 @@ GIVEN = {
     ],
 )
 def test_any_input_makes_another_key(change):
-    assert (
-        make_cache_key("run", "b", **GIVEN).digest
-        != make_cache_key("run", "b", **(GIVEN | change)).digest
-    )
+    one, other = (make_cache_key("run", "b", **given) for given in (GIVEN, GIVEN | change))
+    assert one.digest != other.digest
 
 
 def test_kind_and_base_count_and_order_of_names_does_not():

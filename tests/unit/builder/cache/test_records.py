@@ -1,6 +1,6 @@
 """The build cache: what is remembered of steps, and when it may go."""
 
-import asyncio
+import pytest
 
 from sampan.builder.cache.keys import StepPlace, make_cache_key
 from sampan.builder.cache.records import BuildCache, CacheFrom, SolvedStep
@@ -29,26 +29,37 @@ KEY = make_cache_key("exec", "sha256:base", argv=["x"])
 LINKED = replace(KEY, apart="apart")
 
 
-def record(cache, state, key=KEY, step=STEP):
-    asyncio.run(cache.record([SolvedStep(key, step, state)]))
+@pytest.fixture
+def record(cache, images):
+    """record(name, key, step) remembers a new image as the step's result, and returns it."""
+
+    async def run(name, key=KEY, step=STEP):
+        made = image(images, name)
+        await cache.record([SolvedStep(key, step, ImageState(made))])
+        return made
+
+    return run
 
 
-def find_layer(cache):
-    return asyncio.run(cache.find_layer(LINKED.apart))
+async def test_what_was_made_is_found_again_until_its_image_is_removed(cache, images, record):
+    assert await cache.find(KEY, STEP) is None
+    made = await record("a")
+    assert await cache.find(KEY, STEP) == ImageState(made)
+    images.remove(made.id)
+    assert await cache.find(KEY, STEP) is None
+    assert cache.entries() == {}
 
 
-def find(cache, key=KEY):
-    return asyncio.run(cache.find(key, STEP))
+async def test_a_miss_is_explained_by_the_last_time(cache, record):
+    assert await cache.why(KEY, STEP) == (Reason(Changed.NEVER_CACHED),)
+    await record("a")
+    moved = make_cache_key("exec", "sha256:other", argv=["x"])
+    assert await cache.why(moved, STEP) == (Reason(Changed.PARENT),)
+    other = make_cache_key("exec", "sha256:base", argv=["x"], files={"f": "1"})
+    assert await cache.why(other, STEP) == (Reason(Changed.FILE_ADDED, "f"),)
 
 
-def test_what_was_made_is_found_again(cache, images):
-    made = ImageState(image(images, "a"))
-    assert find(cache) is None
-    record(cache, made)
-    assert find(cache).identity == made.identity
-
-
-def test_only_records_count_and_not_what_an_image_says_of_itself(store, cache, images):
+async def test_only_records_count_and_not_what_an_image_says_of_itself(store, cache, images):
     """CVE-2024-24557: history and parent of an image may claim anything."""
     base = image(images, "base")
     spec = ImageSpec(
@@ -59,52 +70,34 @@ def test_only_records_count_and_not_what_an_image_says_of_itself(store, cache, i
     evil = images.add(image_config.encode(spec), (), size_bytes=0, parent=base.id)
     images.tag(parse_reference("evil:latest"), evil.id)
     key = make_cache_key("exec", base.id, argv=["/bin/sh", "-c", "x"])
-    assert find(cache, key) is None
+    assert await cache.find(key, STEP) is None
     named = CacheFrom(**store.stores, cache=cache, names=["evil"])
-    assert asyncio.run(named.find(key, STEP)) is None
+    assert (await named.find(key, STEP)) is None
 
 
-def test_cache_from_takes_only_steps_of_the_named_images(store, cache, images):
-    mine, other = image(images, "mine"), image(images, "other")
-    images.tag(parse_reference("mine:latest"), mine.id)
+async def test_cache_from_takes_only_steps_of_the_named_images(store, cache, images, record):
     second = make_cache_key("exec", "sha256:base", argv=["y"])
-    record(cache, ImageState(mine))
-    record(cache, ImageState(other), key=second)
+    mine, _ = await record("mine"), await record("other", second)
+    images.tag(parse_reference("mine:latest"), mine.id)
     narrow = CacheFrom(**store.stores, cache=cache, names=["mine", "absent"])
-    assert asyncio.run(narrow.find(KEY, STEP)).identity == mine.id
-    assert asyncio.run(narrow.find(second, STEP)) is None
+    assert (await narrow.find(KEY, STEP)).identity == mine.id
+    assert (await narrow.find(second, STEP)) is None
 
 
-def test_entry_of_a_removed_image_is_met_and_dropped(cache, images):
-    made = image(images, "a")
-    record(cache, ImageState(made))
-    images.remove(made.id)
-    assert find(cache) is None
-    assert cache.entries() == {}
-
-
-def test_a_miss_is_explained_by_the_last_time(cache, images):
-    why = lambda key: asyncio.run(cache.why(key, STEP))  # noqa: E731
-    assert why(KEY) == (Reason(Changed.NEVER_CACHED),)
-    record(cache, ImageState(image(images, "a")))
-    other = make_cache_key("exec", "sha256:base", argv=["x"], files={"f": "1"})
-    assert why(make_cache_key("exec", "sha256:other", argv=["x"])) == (Reason(Changed.PARENT),)
-    assert why(other) == (Reason(Changed.FILE_ADDED, "f"),)
-
-
-def test_the_last_time_is_also_one_that_was_cached(cache, images):
+async def test_the_last_time_is_also_one_that_was_cached(cache, record):
     first = make_cache_key("exec", "sha256:base", files={"f": "1"}, content="1")
     second = make_cache_key("exec", "sha256:base", files={"f": "2", "g": "1"}, content="2")
-    record(cache, ImageState(image(images, "a")), key=first)
-    record(cache, ImageState(image(images, "b")), key=second)
-    assert find(cache, first) is not None
+    await record("a", key=first)
+    await record("b", key=second)
+    assert await cache.find(first, STEP) is not None
     third = make_cache_key("exec", "sha256:base", files={"f": "3"}, content="3")
-    assert asyncio.run(cache.why(third, STEP)) == (Reason(Changed.FILE_CHANGED, "f"),)
+    assert (await cache.why(third, STEP)) == (Reason(Changed.FILE_CHANGED, "f"),)
 
 
-def test_use_is_counted_and_survives(cache, images, database):
-    record(cache, ImageState(image(images, "a")))
-    find(cache), find(cache)
+async def test_use_is_counted_and_survives(cache, images, database, record):
+    await record("a")
+    await cache.find(KEY, STEP)
+    await cache.find(KEY, STEP)
     (entry,) = cache.entries().values()
     assert entry.uses == 2
     again = BuildCache(Documents(database, "buildcache"), images, Workers())
@@ -112,29 +105,23 @@ def test_use_is_counted_and_survives(cache, images, database):
     assert entry.uses == 2
 
 
-def test_what_a_running_build_used_stays(cache, images):
-    record(cache, ImageState(image(images, "a")))
+async def test_what_a_running_build_used_stays(cache, record):
+    await record("a")
     with cache.running():
-        assert find(cache) is not None
+        assert await cache.find(KEY, STEP) is not None
         (entry,) = cache.entries().values()
         assert cache.in_use(entry)
         assert not cache.forget_unused(KEY.digest, lambda _: None)
     dropped = []
     assert cache.forget_unused(KEY.digest, dropped.append)
     assert [one.image for one in dropped] == [entry.image]
-    assert find(cache) is None
+    assert await cache.find(KEY, STEP) is None
 
 
-def test_tidying_drops_what_leads_nowhere(cache, images, database):
-    made, kept = image(images, "a"), image(images, "b")
-    record(cache, ImageState(made))
-    record(
-        cache,
-        ImageState(kept),
-        key=make_cache_key("exec", "z"),
-        step=StepPlace(text="RUN z", stage="1"),
-    )
-    asyncio.run(cache.keep_result(made.id))
+async def test_tidying_drops_what_leads_nowhere(cache, images, database, record):
+    made = await record("a")
+    await record("b", make_cache_key("exec", "z"), StepPlace(text="RUN z", stage="1"))
+    await cache.keep_result(made.id)
     documents = Documents(database, "buildcache")
     documents.put("f" * 64, b"sha256:of an older version")
     images.remove(made.id)
@@ -143,29 +130,28 @@ def test_tidying_drops_what_leads_nowhere(cache, images, database):
     assert len(documents.all()) == 3  # the other entry and its two places
 
 
-def test_a_layer_is_found_whatever_it_was_put_on_as_long_as_its_step_is_there(store, cache, images):
-    diff_id, blob = (
-        sha256_of(b"a"),
-        Descriptor(mediaType=DOCKER_LAYER, digest=sha256_of(b"b"), size=1),
-    )
+async def test_a_layer_is_found_on_any_base_as_long_as_its_step_is_there(store, cache, images):
+    diff_id = sha256_of(b"a")
+    blob = Descriptor(mediaType=DOCKER_LAYER, digest=sha256_of(b"b"), size=1)
     spec = ImageSpec(rootfs=RootFS(diff_ids=(diff_id,)), history=(History(created_by="COPY"),))
     made = images.add(image_config.encode(spec), (blob,), size_bytes=1, built_here=True)
-    assert find_layer(cache) is None
-    record(cache, ImageState(made), LINKED)
-    assert find_layer(cache) == LocalLayer(diff_id, blob)
+    assert await cache.find_layer("apart") is None
+    await cache.record([SolvedStep(LINKED, STEP, ImageState(made))])
+    assert await cache.find_layer("apart") == LocalLayer(diff_id, blob)
     images.tag(parse_reference("mine:latest"), made.id)
-    assert find_layer(CacheFrom(**store.stores, cache=cache, names=["mine"])) is not None
-    assert find_layer(CacheFrom(**store.stores, cache=cache, names=["other"])) is None
+    assert (
+        await CacheFrom(**store.stores, cache=cache, names=["mine"]).find_layer("apart") is not None
+    )
+    assert await CacheFrom(**store.stores, cache=cache, names=["other"]).find_layer("apart") is None
     cache.tidy()
-    assert find_layer(cache) == LocalLayer(diff_id, blob)
+    assert await cache.find_layer("apart") == LocalLayer(diff_id, blob)
     cache.forget([LINKED.digest])
     cache.tidy()
-    assert find_layer(cache) is None
+    assert await cache.find_layer("apart") is None
 
 
-async def test_steps_that_were_read_ahead_are_found_without_a_thread(cache, images, monkeypatch):
-    made = ImageState(image(images, "a"))
-    await cache.record([SolvedStep(KEY, STEP, made)])
+async def test_steps_that_were_read_ahead_are_found_without_a_thread(cache, record, monkeypatch):
+    made = ImageState(await record("a"))
     with await cache.look_ahead([STEP, StepPlace(text="RUN new")]):
         monkeypatch.setattr(cache, "_workers", None)
         assert not cache.forget_unused(KEY.digest, print)
@@ -173,9 +159,8 @@ async def test_steps_that_were_read_ahead_are_found_without_a_thread(cache, imag
     assert cache.entries()[KEY.digest].uses == 1
 
 
-async def test_reading_ahead_is_no_use_and_doesnt_bring_a_removed_image_back(cache, images):
-    made = ImageState(image(images, "a"))
-    await cache.record([SolvedStep(KEY, STEP, made)])
+async def test_reading_ahead_is_no_use_and_brings_no_removed_image_back(cache, images, record):
+    made = ImageState(await record("a"))
     with await cache.look_ahead([STEP]):
         assert cache.entries()[KEY.digest].uses == 0
         images.remove(made.identity)

@@ -4,55 +4,40 @@ from pathlib import Path
 
 import pytest
 
-from sampan.builder.dockerfile.expand import (
-    ExpansionFailed,
-    expand,
-    expand_body,
-    expand_words,
-)
+from sampan.builder.dockerfile.expand import ExpansionFailed, expand, expand_body, expand_words
 
 DATA = Path(__file__).parent.parent / "data"
 ENVIRONMENT = {"PWD": "/home", "SHELL": "bash", "KOREAN": "한국어", "NULL": ""}
 
 
-def environment_vectors():
-    for line in (DATA / "vectors-env-expansion.txt").read_text().splitlines():
-        if not line or line.startswith("#"):
-            continue
-        platform, word, expected = line.split("|")
-        if platform.strip() in {"A", "U"}:
-            yield word.strip(), expected.strip()
+def read_lines(name):
+    return [line for line in (DATA / name).read_text().splitlines() if line[:1] not in {"", "#"}]
 
 
-def word_vectors():
-    variables: dict[str, str] = {}
-    for line in (DATA / "vectors-word-splitting.txt").read_text().splitlines():
-        if not line or line.startswith("#"):
-            continue
+def attempt(call, *given):
+    try:
+        return call(*given)
+    except ExpansionFailed:
+        return "error"
+
+
+def test_expansion_vectors():
+    rows = [
+        list(map(str.strip, line.split("|"))) for line in read_lines("vectors-env-expansion.txt")
+    ]
+    expected = [(word, result) for platform, word, result in rows if platform in {"A", "U"}]
+    assert [(word, attempt(expand, word, ENVIRONMENT)) for word, _ in expected] == expected != []
+
+
+def test_word_splitting_vectors():
+    variables = {}
+    for line in read_lines("vectors-word-splitting.txt"):
         if line.startswith("ENV "):
-            name, _, value = line.removeprefix("ENV ").lstrip().partition("=")
-            variables[name] = value
+            name, _, variables[name] = line.removeprefix("ENV ").lstrip().partition("=")
             continue
         word, _, expected = line.partition("|")
-        yield dict(variables), word.strip(), expected.lstrip()
-
-
-@pytest.mark.parametrize(("word", "expected"), list(environment_vectors()))
-def test_expansion_vector(word, expected):
-    if expected == "error":
-        with pytest.raises(ExpansionFailed):
-            expand(word, ENVIRONMENT)
-    else:
-        assert expand(word, ENVIRONMENT) == expected
-
-
-@pytest.mark.parametrize(("variables", "word", "expected"), list(word_vectors()))
-def test_word_splitting_vector(variables, word, expected):
-    if expected == "error":
-        with pytest.raises(ExpansionFailed):
-            expand_words(word, variables)
-    else:
-        assert expand_words(word, variables) == expected.split(",")
+        words = "error" if expected.lstrip() == "error" else expected.lstrip().split(",")
+        assert attempt(expand_words, word.strip(), variables) == words, line
 
 
 @pytest.mark.parametrize(
@@ -81,22 +66,16 @@ def test_backtick_escape():
 @pytest.mark.parametrize(
     ("word", "message"),
     [
-        ("${x:?msg}", 'failed to process "${x:?msg}": x: msg'),
-        ("${x?}", 'failed to process "${x?}": x: is not allowed to be unset'),
-        ("${x!y}", "failed to process \"${x!y}\": missing ':' in substitution"),
-        (
-            '"b',
-            (
-                'failed to process "\\"b": unexpected end of statement while looking for '
-                "matching double-quote"
-            ),
-        ),
+        ("${x:?msg}", '"${x:?msg}": x: msg'),
+        ("${x?}", '"${x?}": x: is not allowed to be unset'),
+        ("${x!y}", "\"${x!y}\": missing ':' in substitution"),
+        ('"b', '"\\"b": unexpected end of statement while looking for matching double-quote'),
     ],
 )
 def test_message_names_the_word(word, message):
     with pytest.raises(ExpansionFailed) as caught:
         expand(word, {})
-    assert caught.value.message == message
+    assert caught.value.message == f"failed to process {message}"
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,7 @@
 """Each rule: what breaks it, what doesn't, and how the check directive chooses."""
 
+import re
+
 import pytest
 
 from sampan.builder.dockerfile.bases import BadBase, check_bases
@@ -54,19 +56,14 @@ def test_copies_of_ignored_files():
     text = (
         "FROM a\nCOPY secret a.log *.log ./b /\nADD --chown=1 secret/x /\nCOPY --from=x secret /\n"
     )
-    assert [(rule, line) for rule, line, _ in found(text, excluded=excluded)] == [
-        ("CopyIgnoredFile", 2),
-        ("CopyIgnoredFile", 2),
-        ("CopyIgnoredFile", 2),
-        ("CopyIgnoredFile", 3),
-    ]
+    told = [(rule, line) for rule, line, _ in found(text, excluded=excluded)]
+    assert told == [("CopyIgnoredFile", line) for line in (2, 2, 2, 3)]
 
 
 def test_the_directive_and_the_argument_choose():
     text = "FROM a AS B\nMAINTAINER x\n"
-    assert [one[0] for one in found("# check=skip=StageNameCasing\n" + text)] == [
-        "MaintainerDeprecated"
-    ]
+    [(rule, *_)] = found("# check=skip=StageNameCasing\n" + text)
+    assert rule == "MaintainerDeprecated"
     assert found("# check=skip=all\n" + text) == []
     given = {"BUILDKIT_DOCKERFILE_CHECK": "skip=MaintainerDeprecated"}
     assert [one[0] for one in found("# check=skip=all\n" + text, given)] == ["StageNameCasing"]
@@ -117,18 +114,10 @@ def test_undefined_variables_of_a_file_that_is_only_checked():
     )
     environments = {"known": {"OWN": "1"}}
     linted = lint(parse_dockerfile(text), environment_of=environments.get)
-    assert [
-        (one.where.first_line, one.message.partition("'")[2].partition("'")[0])
-        for one in linted.warnings
-    ] == [
-        (2, "$Y"),
-        (4, "$C"),
-        (4, "$D"),
-        (6, "$E"),
-        (10, "$A"),
-        (13, "$Z"),
-        (14, ""),
+    told = [
+        (one.where.first_line, *re.findall(r"'(\$\w)'", one.message)) for one in linted.warnings
     ]
+    assert told == [(2, "$Y"), (4, "$C"), (4, "$D"), (6, "$E"), (10, "$A"), (13, "$Z"), (14,)]
 
 
 def test_a_comment_above_an_instruction_chooses_for_it_alone():
@@ -136,10 +125,8 @@ def test_a_comment_above_an_instruction_chooses_for_it_alone():
         "FROM a\n# check=skip=SecretsUsedInArgOrEnv // a name only\nENV password=x\n"
         "# check=nosuch\nENV token=y\n# check=experimental=all\n# wrong\nARG z\n"
     )
-    assert [(rule, line) for rule, line, _ in found(text)] == [
-        ("SecretsUsedInArgOrEnv", 5),
-        ("InvalidDefinitionDescription", 8),
-    ]
+    told = [(rule, line) for rule, line, _ in found(text)]
+    assert told == [("SecretsUsedInArgOrEnv", 5), ("InvalidDefinitionDescription", 8)]
 
 
 @pytest.mark.parametrize(

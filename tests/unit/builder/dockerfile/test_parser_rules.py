@@ -39,14 +39,8 @@ def test_lines(rule, text, expected):
 
 
 def test_directives_are_kept():
-    file = parse_dockerfile(
-        "# syntax = docker/dockerfile:1\n# check=skip=all\n#escape=\\\nFROM b\n"
-    )
-    assert file.directives == {
-        "syntax": "docker/dockerfile:1",
-        "check": "skip=all",
-        "escape": "\\",
-    }
+    file = parse_dockerfile("# syntax = a/b:1\n# check=skip=all\n#escape=\\\nFROM b\n")
+    assert file.directives == {"syntax": "a/b:1", "check": "skip=all", "escape": "\\"}
 
 
 @pytest.mark.parametrize(
@@ -57,7 +51,10 @@ def test_directives_are_kept():
         ("CMD ['a']", ("['a']",), False),
         ('ENTRYPOINT ["a", b]', ('["a", b]',), False),
         ("CMD []", (), True),
-        ('RUN ["a\\u0041"]', ("aA",), True),
+        ('RUN ["a\\u0041", "b c"]', ("aA", "b c"), True),
+        ('RUN [ "a",', ('[ "a",',), False),
+        ("RUN", (), False),
+        ("CMD  echo  $x ", ("echo  $x",), False),
     ],
 )
 def test_json_or_shell(line, words, is_json):
@@ -90,6 +87,7 @@ def test_sources(line, sources, destination):
         ("RUN cat > /x <<\\E\n$a\nE", [("E", "$a\n", True)]),
         ("COPY <<-\\E\\F /x\n\t$a\nEF", [("EF", "$a\n", True)]),
         ("COPY <<A <<B /x/\na\nA\nb\nB", [("A", "a\n", True), ("B", "b\n", True)]),
+        ('COPY <<A <<-"B" /x/\n$v\nA\n\tb\n\tB', [("A", "$v\n", True), ("B", "b\n", False)]),
         ("ADD <<A /x\nA", [("A", "", True)]),
         ("RUN <<E\n# kept\n\n  E\nE", [("E", "# kept\n\n  E\n", True)]),
         ("RUN echo <<<E", []),
@@ -128,16 +126,6 @@ def test_errors_say_where(text, error, line):
         parse_dockerfile(text)
     where = getattr(caught.value, "where", None)
     assert (where.first_line if where else None) == line
-
-
-def test_stages_by_name_number_and_reach():
-    file = parse_dockerfile(
-        "FROM a\nFROM b AS Two\nRUN --mount=from=0,target=/x true\nFROM c\nCOPY --from=two a b\n"
-        "FROM d\n"
-    )
-    bases = ["a", "b", "c", "d"]
-    assert [one.index for one in file.needed(2, bases)] == [0, 1, 2]
-    assert [one.index for one in file.needed(3, bases)] == [3]
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,8 @@
 """The options of RUN --mount: each one, alone and against the others."""
 
+from functools import partial
+from string import Template
+
 import pytest
 
 from sampan.builder.dockerfile.run_mounts import (
@@ -13,22 +16,19 @@ from sampan.builder.dockerfile.run_mounts import (
 
 
 def mount(text, **variables):
-    def expand(word):
-        for name, value in variables.items():
-            word = word.replace(f"${name}", value)
-        return word
-
-    return resolve_mount(read_mount(text), expand)
+    return resolve_mount(read_mount(text), lambda word: Template(word).safe_substitute(variables))
 
 
-BIND, CACHE, TMPFS = MountKind.BIND, MountKind.CACHE, MountKind.TMPFS
-SECRET, SSH = MountKind.SECRET, MountKind.SSH
+cache = partial(RunMount, kind=MountKind.CACHE, target="/c", readonly=False)
+tmpfs = partial(RunMount, kind=MountKind.TMPFS, target="/t", readonly=False)
+secret = partial(RunMount, kind=MountKind.SECRET, id="s")
+ssh = partial(RunMount, kind=MountKind.SSH)
 
 
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("target=/a", RunMount(kind=BIND, target="/a")),
+        ("target=/a", RunMount(kind=MountKind.BIND, target="/a")),
         ("type=bind,dst=/a", RunMount(target="/a")),
         ("destination=/a,source=b", RunMount(target="/a", source="b")),
         ("target=/a,src=b,from=one", RunMount(target="/a", source="b", source_name="one")),
@@ -38,53 +38,25 @@ SECRET, SSH = MountKind.SECRET, MountKind.SSH
         ("target=/a,ro=0", RunMount(target="/a", readonly=False)),
         ("TYPE=bind,Target=/a", RunMount(target="/a")),
         ('"target=/a,b"', RunMount(target="/a,b")),
-        ("type=cache,target=/c/", RunMount(kind=CACHE, target="/c/", id="/c", readonly=False)),
-        (
-            "type=cache,target=/c,id=x,sharing=private,mode=0700,uid=1,gid=2",
-            RunMount(
-                kind=CACHE,
-                target="/c",
-                id="x",
-                sharing=Sharing.PRIVATE,
-                mode=0o700,
-                uid=1,
-                gid=2,
-                readonly=False,
-            ),
-        ),
-        (
-            "type=cache,target=/c,id=../../x,sharing=locked,ro,from=one,source=d",
-            RunMount(
-                kind=CACHE,
-                target="/c",
-                id="../../x",
-                sharing=Sharing.LOCKED,
-                source_name="one",
-                source="d",
-            ),
-        ),
-        ("type=cache,dst=/c,readonly", RunMount(kind=CACHE, target="/c", id="/c")),
-        ("type=tmpfs,target=/t", RunMount(kind=TMPFS, target="/t", readonly=False)),
-        (
-            "type=tmpfs,target=/t,size=64m",
-            RunMount(kind=TMPFS, target="/t", readonly=False, size_bytes=64 << 20),
-        ),
-        ("type=secret,id=s", RunMount(kind=SECRET, id="s", target="/run/secrets/s")),
-        ("type=secret,source=s", RunMount(kind=SECRET, id="s", target="/run/secrets/s")),
-        ("type=secret,target=/x/s", RunMount(kind=SECRET, id="s", target="/x/s")),
-        ("type=secret,id=s,env=S", RunMount(kind=SECRET, id="s", env="S")),
-        (
-            "type=secret,id=s,env=S,target=/s,required,mode=0444,uid=1,gid=2",
-            RunMount(
-                kind=SECRET, id="s", env="S", target="/s", required=True, mode=0o444, uid=1, gid=2
-            ),
-        ),
-        ("type=secret,id=s,required=false", RunMount(kind=SECRET, id="s", target="/run/secrets/s")),
-        ("type=ssh", RunMount(kind=SSH, id="default")),
-        (
-            "type=ssh,id=x,target=/s,required=true,mode=0666,uid=1,gid=2",
-            RunMount(kind=SSH, id="x", target="/s", required=True, mode=0o666, uid=1, gid=2),
-        ),
+        ("type=cache,target=/c/", cache(target="/c/", id="/c")),
+        ("type=cache,target=/c,id=x,sharing=private", cache(id="x", sharing=Sharing.PRIVATE)),
+        ("type=cache,dst=/c,id=../x,sharing=locked", cache(id="../x", sharing=Sharing.LOCKED)),
+        ("type=cache,dst=/c,mode=0700,uid=1,gid=2", cache(id="/c", mode=0o700, uid=1, gid=2)),
+        ("type=cache,dst=/c,from=one,source=d", cache(id="/c", source_name="one", source="d")),
+        ("type=cache,dst=/c,ro", cache(id="/c", readonly=True)),
+        ("type=cache,dst=/c,readonly", cache(id="/c", readonly=True)),
+        ("type=tmpfs,target=/t", tmpfs()),
+        ("type=tmpfs,target=/t,size=64m", tmpfs(size_bytes=64 << 20)),
+        ("type=secret,id=s", secret(target="/run/secrets/s")),
+        ("type=secret,source=s", secret(target="/run/secrets/s")),
+        ("type=secret,target=/x/s", secret(target="/x/s")),
+        ("type=secret,id=s,env=S", secret(env="S")),
+        ("type=secret,id=s,env=S,target=/s,required", secret(env="S", target="/s", required=True)),
+        ("type=secret,dst=/s,mode=0444,uid=1,gid=2", secret(target="/s", mode=0o444, uid=1, gid=2)),
+        ("type=secret,id=s,required=false", secret(target="/run/secrets/s")),
+        ("type=ssh", ssh(id="default")),
+        ("type=ssh,id=x,target=/s,required=true", ssh(id="x", target="/s", required=True)),
+        ("type=ssh,id=x,mode=0666,uid=1,gid=2", ssh(id="x", mode=0o666, uid=1, gid=2)),
     ],
 )
 def test_option(text, expected):
@@ -113,10 +85,7 @@ def test_option(text, expected):
         ("type=secret", "invalid secret mount. one of source, target required"),
         ("type=secret,id=a,source=b", "both source and id can't be set"),
         ("type=secret,id=a,from=b", "secret mount should not have a from"),
-        (
-            "target=/a,from=$x",
-            "'from' doesn't support variable expansion, define alias stage instead",
-        ),
+        ("dst=/a,from=$x", "'from' doesn't support variable expansion, define alias stage instead"),
     ],
 )
 def test_mistake(text, message):
@@ -127,5 +96,5 @@ def test_mistake(text, message):
 
 def test_values_are_expanded_but_not_from():
     found = mount("type=$k,target=$t,id=$i", k="cache", t="/c", i="n")
-    assert (found.kind, found.target, found.id) == (CACHE, "/c", "n")
+    assert (found.kind, found.target, found.id) == ("cache", "/c", "n")
     assert read_mount("target=/a,from=x$").source_name == "x$"

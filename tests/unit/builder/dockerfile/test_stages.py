@@ -5,7 +5,12 @@ import pytest
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.lexer import MOST_INSTRUCTIONS
 from sampan.builder.dockerfile.source import BadInstruction, DockerfileSyntax
-from sampan.builder.dockerfile.stages import TargetNotFound, parse_dockerfile, parse_trigger
+from sampan.builder.dockerfile.stages import (
+    StepNumbers,
+    TargetNotFound,
+    parse_dockerfile,
+    parse_trigger,
+)
 from sampan.errors import InvalidArgument
 from unit.builder.tables import read_table
 
@@ -28,26 +33,9 @@ def test_continuations_join_without_a_blank_and_comments_vanish():
     assert (found.where.first_line, found.where.last_line) == (2, 4)
 
 
-@pytest.mark.parametrize(
-    ("text", "words", "shell_form"),
-    [
-        ('RUN ["a", "b c"]', ("a", "b c"), False),
-        ("RUN ['a']", ("['a']",), True),
-        ('RUN [ "a",', ('[ "a",',), True),
-        ("RUN", (), True),
-        ("CMD  echo  $x ", ("echo  $x",), True),
-    ],
-)
-def test_exec_and_shell_form(text, words, shell_form):
-    assert only(text).command == kinds.ProgramLine(words, shell_form)
-
-
 def test_env_forms():
-    assert only("ENV a=b \"c d\"='e f' g=h\\ i").pairs == (
-        ("a", "b"),
-        ('"c d"', "'e f'"),
-        ("g", "h\\ i"),
-    )
+    found = only("ENV a=b \"c d\"='e f' g=h\\ i")
+    assert found.pairs == (("a", "b"), ('"c d"', "'e f'"), ("g", "h\\ i"))
     assert only("ENV A B  c").pairs == (("A", "B  c"),)
 
 
@@ -62,14 +50,6 @@ def test_copy_flags_and_json():
     found = only('COPY --from=one --chown=7:8 ["a b", "/c d/"]')
     assert (found.from_stage, found.chown) == ("one", "7:8")
     assert (found.sources, found.destination) == (("a b",), "/c d/")
-
-
-def test_heredocs_in_order():
-    found = only('COPY <<A <<-"B" /x/\none $v\nA\n\ttwo\n\tB')
-    assert [(doc.name, doc.body, doc.expand) for doc in found.heredocs] == [
-        ("A", "one $v\n", True),
-        ("B", "two\n", False),
-    ]
 
 
 def test_onbuild_keeps_the_text():
@@ -88,12 +68,18 @@ def test_targets():
         parsed.up_to("x")
 
 
-def test_only_needed_stages():
-    parsed = parse_dockerfile(
-        "FROM a AS base\nFROM x AS unused\nFROM base AS mid\nFROM y\nCOPY --from=2 /a /b\n"
-    )
+@pytest.mark.parametrize(
+    ("text", "needed"),
+    [
+        ("FROM a AS base\nFROM x AS unused\nFROM base\nFROM y\nCOPY --from=2 a b", [0, 2, 3]),
+        ("FROM a\nFROM b AS B\nRUN --mount=from=0,dst=/x y\nFROM c\nCOPY --from=b a b", [0, 1, 2]),
+        ("FROM a\nFROM b AS Two\nCOPY --from=0 a b\nFROM d", [2]),
+    ],
+)
+def test_only_needed_stages(text, needed):
+    parsed = parse_dockerfile(text)
     bases = [stage.base.base for stage in parsed.stages]
-    assert [stage.index for stage in parsed.needed(3, bases)] == [0, 2, 3]
+    assert [stage.index for stage in parsed.needed(needed[-1], bases)] == needed
 
 
 def test_stage_name_hides_a_later_image_only():
@@ -104,9 +90,7 @@ def test_stage_name_hides_a_later_image_only():
 
 def test_bytes_that_are_not_utf8_stay_out_of_what_is_read():
     """Read with `surrogateescape`, as the engine does."""
-    text = b'FROM a\nLABEL who="J\xfcrgen"\nCOPY <<E /f\n\xfc\nE\n'.decode(
-        "utf-8", "surrogateescape"
-    )
+    text = 'FROM a\nLABEL who="J\udcfcrgen"\nCOPY <<E /f\n\udcfc\nE\n'
     label, copy = parse_dockerfile(text).stages[0].instructions
     assert label.pairs == (("who", '"J\ufffdrgen"'),)
     assert copy.heredocs[0].body == "\udcfc\n"
@@ -141,3 +125,20 @@ def test_the_nearest_stage_above_has_the_name():
 def test_a_line_that_is_too_long_is_refused():
     with pytest.raises(DockerfileSyntax, match="line greater than maximum allowed size of 65535"):
         parse_dockerfile(f"FROM b\nRUN {'x' * 70000}\n")
+
+
+@pytest.mark.parametrize(
+    ("text", "places"),
+    [
+        ("FROM a\nENV x=y\nCOPY f /\nCMD z\nRUN true\n", ["[1/3]", "", "[2/3]", "", "[3/3]"]),
+        (
+            "FROM a AS one\nRUN x\nFROM one\nWORKDIR /w\nFROM scratch\nCOPY --from=one / /\n",
+            ["[one 1/2]", "[one 2/2]", "", "[stage-1 1/1]", "", "[stage-2 1/1]"],
+        ),
+    ],
+)
+def test_only_steps_that_make_files_have_numbers_and_stages_as_bases_have_none(text, places):
+    file = parse_dockerfile(text)
+    numbers = StepNumbers(file, [stage.base.base for stage in file.stages])
+    steps = [step for stage in file.stages for step in (stage.base, *stage.instructions)]
+    assert list(map(numbers.of, steps)) == places

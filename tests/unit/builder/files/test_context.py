@@ -16,34 +16,19 @@ from sampan.builder.files.context import (
     read_context,
     read_ignore_rules,
 )
-from sampan.builder.files.selection import (
-    SourceMissing,
-    hash_selection,
-    select,
-)
+from sampan.builder.files.selection import SourceMissing, hash_selection, select
 from sampan.builder.files.trees import LinkLoop, resolve
 from sampan.errors import SampanError
-from tarballs import folder, member, packed, symlink
+from tarballs import make_tar, member, packed, symlink
 
-
-def archive(*members):
-    """Members are (name, content or None for a folder or "->target" for a link)."""
-    make = {bytes: member, str: lambda name, target: symlink(name, target[2:])}
-    return packed(
-        *(make[type(one)](name, one) if one is not None else folder(name) for name, one in members)
-    )
-
-
-FILES = archive(
-    ("./", None),
-    ("Dockerfile", b"FROM x\n"),
-    ("a.txt", b"A" * 1000),
-    ("b.txt", b"b"),
-    ("dir", None),
-    ("dir/inner/i", b"i"),
-    ("dir/link", "->../a.txt"),
-    ("abs", "->/dir/inner"),
-    ("loop", "->loop"),
+FILES = make_tar(
+    {"./": None, "Dockerfile": b"FROM x\n", "b.txt": b"b", "dir": None, "dir/inner/i": b"i"},
+    [
+        member("a.txt", b"A" * 1000),
+        symlink("dir/link", "../a.txt"),
+        symlink("abs", "/dir/inner"),
+        symlink("loop", "loop"),
+    ],
 )
 
 
@@ -82,7 +67,7 @@ def test_links_are_followed_inside_only(context):
 
 
 def test_climbing_member_stops_at_the_root(tmp_path):
-    tree = read_context(io.BytesIO(archive(("../../etc/x", b"x"))), tmp_path)
+    tree = read_context(io.BytesIO(make_tar({"../../etc/x": b"x"})), tmp_path)
     assert tree.read_text("etc/x") == "x"
     assert list(tmp_path.iterdir()) == []
 
@@ -104,15 +89,9 @@ def test_dockerfile_by_name(context):
 
 
 def test_ignored_files_are_out_of_sight(tmp_path):
-    data = archive(
-        (".dockerignore", b"*.log\n!keep.log\nsub\n!sub/in\nDockerfile\n"),
-        ("Dockerfile", b""),
-        ("a.log", b""),
-        ("keep.log", b""),
-        ("sub", None),
-        ("sub/in", b""),
-        ("sub/out", b""),
-    )
+    files = dict.fromkeys(("Dockerfile", "a.log", "keep.log", "sub/in", "sub/out"), b"")
+    rules = b"*.log\n!keep.log\nsub\n!sub/in\nDockerfile\n"
+    data = make_tar({".dockerignore": rules, "sub": None, **files})
     with read_context(io.BytesIO(data), tmp_path) as tree:
         seen = tree.without(read_ignore_rules(tree, "Dockerfile").excluded)
         assert seen.names("") == [".dockerignore", "keep.log", "sub"]
@@ -122,7 +101,7 @@ def test_ignored_files_are_out_of_sight(tmp_path):
 def test_a_folder_that_only_its_files_imply_is_of_today(tmp_path):
     """A client leaves ignored folders out of the archive, not the files that come in again."""
     before_ns = time.time_ns()
-    with read_context(io.BytesIO(archive(("a/b/f", b""))), tmp_path) as tree:
+    with read_context(io.BytesIO(make_tar({"a/b/f": b""})), tmp_path) as tree:
         assert [tree.find(name).mtime_ns >= before_ns for name in ("a", "a/b")] == [True, True]
 
 

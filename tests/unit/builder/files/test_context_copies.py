@@ -15,94 +15,78 @@ def content(tree, path):
     return b"".join(tree.data(tree.find(path)))
 
 
-class Directory:
-    """A client's; `sent` are the files whose content it was asked for."""
-
-    def __init__(self, root):
-        self.root = root
-        self.files = {}
-        self.sent = []
-
-    async def fetch(self, copies, selection="all"):
-        copy = await copies.open(("client",), "context")
-        arrivals = IncomingContext(self.root, copy)
-        self.sent = []
-        for name, text in self.files.items():
-            entry = TarEntry(name=name, size_bytes=len(text))
-            if not arrivals.recall(f"{name} {text}".encode()):
-                index = arrivals.announce(entry, f"{name} {text}".encode())
-                self.sent.append(name)
-                arrivals.data(index, text.encode())
-                arrivals.end(index)
-        await copy.keep(selection, arrivals.found)
-        return copy, arrivals.tree()
+@pytest.fixture
+def copies(tmp_path):
+    found = ContextCopies(tmp_path / "contexts", Workers())
+    found.clean()
+    return found
 
 
 @pytest.fixture
-def directory(tmp_path):
-    (tmp_path / "scratch").mkdir()
-    return Directory(tmp_path / "scratch")
+def fetch(copies, tmp_path):
+    """fetch(name=text, ...) returns the copy, its tree, and the files that had to be sent."""
+
+    async def run(selection="all", into=copies, size_bytes=None, **files):
+        copy = await into.open(("client",), "context")
+        arrivals, sent = IncomingContext(tmp_path, copy), []
+        for name, text in files.items():
+            if not arrivals.recall(f"{name} {text}".encode()):
+                entry = TarEntry(name=name, size_bytes=size_bytes or len(text))
+                index = arrivals.announce(entry, f"{name} {text}".encode())
+                sent.append(name)
+                arrivals.data(index, text.encode())
+                arrivals.end(index)
+        await copy.keep(selection, arrivals.found)
+        return copy, arrivals.tree(), sent
+
+    return run
 
 
 def count_open():
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
-def opened(tmp_path):
-    copies = ContextCopies(tmp_path / "contexts", Workers())
-    copies.clean()
-    return copies
-
-
-async def test_only_what_has_changed_is_asked_for(tmp_path, directory):
-    directory.files = {"a": "one", "b": "two"}
-    copy, _ = await directory.fetch(opened(tmp_path))
-    assert directory.sent == ["a", "b"]
+async def test_only_what_has_changed_is_asked_for(fetch, tmp_path):
+    copy, _, sent = await fetch(a="one", b="two")
+    assert sent == ["a", "b"]
     copy.close()
-    directory.files = {"b": "three"}
-    copies = opened(tmp_path)  # another daemon
-    _, tree = await directory.fetch(copies)
-    assert directory.sent == ["b"]
-    assert (tree.names(""), content(tree, "b")) == (["b"], b"three")
-    _, tree = await directory.fetch(copies)
-    assert (directory.sent, content(tree, "b")) == ([], b"three")
+    restarted = ContextCopies(tmp_path / "contexts", Workers())
+    restarted.clean()
+    for expected in (["b"], []):
+        _, tree, sent = await fetch(into=restarted, b="three")
+        assert (sent, tree.names(""), content(tree, "b")) == (expected, ["b"], b"three")
 
 
-async def test_a_part_of_the_directory_leaves_the_rest_of_the_copy(tmp_path, directory):
-    copies = opened(tmp_path)
-    directory.files = {"a": "one", "b": "two"}
-    await directory.fetch(copies)
-    directory.files = {"a": "one"}
-    await directory.fetch(copies, "a only")
-    directory.files = {"a": "one", "b": "two"}
-    _, tree = await directory.fetch(copies)
-    assert (directory.sent, content(tree, "b")) == ([], b"two")
+async def test_a_part_of_the_directory_leaves_the_rest_of_the_copy(fetch):
+    await fetch(a="one", b="two")
+    await fetch("a only", a="one")
+    _, tree, sent = await fetch(a="one", b="two")
+    assert (sent, content(tree, "b")) == ([], b"two")
 
 
-async def test_old_contents_give_back_their_room(tmp_path, directory):
-    copies = opened(tmp_path)
+async def test_old_contents_give_back_their_room(copies, fetch):
     for text in ("x" * (1 << 20), "y"):
-        directory.files = {"a": text, "b": "kept"}
-        copy, tree = await directory.fetch(copies)
+        copy, tree, _ = await fetch(a=text, b="kept")
         copy.close()
     [info] = await copies.list()
     assert info.size_bytes < 1 << 20
     assert content(tree, "b") == b"kept"
 
 
-async def test_a_copy_of_another_boot_is_not_trusted(tmp_path, directory):
-    directory.files = {"a": "one"}
-    copies = opened(tmp_path)
-    await directory.fetch(copies)
+async def test_a_copy_of_another_boot_is_not_trusted(copies, fetch, tmp_path):
+    await fetch(a="one")
     copies._boot = "another"
     copies.clean()
     assert list((tmp_path / "contexts").iterdir()) == []
 
 
-async def test_a_copy_in_use_is_not_removed(tmp_path, directory):
-    copies = opened(tmp_path)
-    directory.files = {"a": "one"}
-    copy, _ = await directory.fetch(copies)
+async def test_a_file_that_grew_on_its_way_keeps_its_content(fetch):
+    _, tree, _ = await fetch(size_bytes=2, log="more", other="xy")
+    assert (content(tree, "log"), content(tree, "other")) == (b"more", b"xy")
+
+
+async def test_a_copy_in_use_is_not_removed(copies, fetch):
+    copy, *_ = await fetch(a="one")
     [info] = await copies.list()
     assert info.in_use
     assert await copies.remove([info.key]) == 0
@@ -111,36 +95,22 @@ async def test_a_copy_in_use_is_not_removed(tmp_path, directory):
     assert await copies.list() == []
 
 
-async def test_links_need_their_target_in_the_same_transfer(tmp_path, directory):
-    copies = opened(tmp_path)
+async def test_links_need_their_target_in_the_same_transfer(copies, tmp_path):
     copy = await copies.open(("client",), "context")
-    arrivals = IncomingContext(directory.root, copy)
+    arrivals = IncomingContext(tmp_path, copy)
     index = arrivals.announce(TarEntry(name="a", size_bytes=1), b"a")
     arrivals.announce(TarEntry(name="b", kind=TarKind.HARD_LINK, link="a"), b"b")
     arrivals.data(index, b"!")
     arrivals.end(index)
     await copy.keep("all", arrivals.found)
-    later = IncomingContext(directory.root, copy)
+    later = IncomingContext(tmp_path, copy)
     assert not later.recall(b"b")
     assert later.recall(b"a")
     assert later.recall(b"b")
     assert content(later.tree(), "b") == b"!"
 
 
-async def test_a_file_that_grew_on_its_way_keeps_its_content(tmp_path, directory):
-    copies = opened(tmp_path)
-    copy = await copies.open(("client",), "context")
-    arrivals = IncomingContext(tmp_path / "scratch", copy)
-    for name, size in (("log", 2), ("other", 4)):
-        index = arrivals.announce(TarEntry(name=name, size_bytes=size), name.encode())
-        arrivals.data(index, b"more")
-        arrivals.end(index)
-    await copy.keep("all", arrivals.found)
-    assert content(arrivals.tree(), "log") == b"more"
-
-
-async def test_a_build_that_is_cancelled_leaves_no_file_open(tmp_path):
-    copies = opened(tmp_path)
+async def test_a_build_that_is_cancelled_leaves_no_file_open(copies):
     before = count_open()
     opening = asyncio.ensure_future(copies.open(("client",), "context"))
     await asyncio.sleep(0)

@@ -76,15 +76,13 @@ def copied(root, tree, source, wanted, later):
 
 def _seen(root):
     found = {}
-    for path in sorted(root.rglob("*")):
+    for path in root.rglob("*"):
         status = path.lstat()
         # the time of what the copy itself makes is that of the copy
-        time_ns = status.st_mtime_ns if status.st_mtime_ns < 1_100_000_000_000_000_000 else None
+        time_ns = min(status.st_mtime_ns, 1_100_000_000_000_000_000)
         content = path.read_bytes() if path.is_file() and not path.is_symlink() else b""
-        owner = status.st_uid, status.st_gid
-        names = os.listxattr(path, follow_symlinks=False)
-        key = str(path.relative_to(root))
-        found[key] = (status.st_mode, owner, status.st_nlink, time_ns, names, content)
+        facts = status.st_mode, status.st_uid, status.st_gid, status.st_nlink, time_ns
+        found[path.relative_to(root)] = facts, os.listxattr(path, follow_symlinks=False), content
     return found
 
 

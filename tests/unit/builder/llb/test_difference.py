@@ -8,6 +8,7 @@ import pytest
 
 from sampan.builder.llb.difference import TreeDifference, has_opaque_folder
 from sampan.store.trees.extractor import OPAQUE_XATTR
+from unit.builder.layers import read_layer
 
 
 @pytest.fixture
@@ -23,26 +24,15 @@ def trees(tmp_path):
     return lower, upper, into
 
 
-def shown(into):
-    found = {}
-    for path in sorted(into.rglob("*")):
-        mode = path.lstat().st_mode
-        name = str(path.relative_to(into))
-        if stat.S_ISCHR(mode):
-            found[name] = "gone"
-        elif stat.S_ISLNK(mode):
-            found[name] = f"-> {path.readlink()}"
-        elif stat.S_ISREG(mode):
-            found[name] = path.read_text()
-    return found
-
-
 def compare(trees, layer=None):
+    """Return whether the difference is all of `layer`, and its files."""
     lower, upper, into = trees
+    shutil.rmtree(into)
+    into.mkdir()
     difference = TreeDifference(lower, upper, layer)
     difference.find()
     difference.write(into)
-    return difference
+    return difference.is_whole_layer, read_layer(into)
 
 
 def test_new_changed_and_removed_files_are_in_it(trees):
@@ -51,13 +41,8 @@ def test_new_changed_and_removed_files_are_in_it(trees):
     (upper / "d/changed").write_text("new")
     (upper / "d/link").symlink_to("kept")
     os.link(upper / "d/changed", upper / "d/twin")
-    compare(trees)
-    assert shown(into) == {
-        "d/gone": "gone",
-        "d/changed": "new",
-        "d/link": "-> kept",
-        "d/twin": "new",
-    }
+    files = compare(trees)[1]
+    assert files == {"d/gone": None, "d/changed": "new", "d/link": "-> kept", "d/twin": "new"}
     assert (into / "d/twin").stat().st_ino == (into / "d/changed").stat().st_ino
 
 
@@ -81,23 +66,18 @@ def test_a_layer_is_whole_unless_something_in_it_is_as_before(trees, tmp_path):
     (layer / "d").mkdir(parents=True)
     (upper / "d/new").write_text("new")
     shutil.copy2(upper / "d/new", layer / "d/new")
-    assert compare(trees, layer).is_whole_layer
+    assert compare(trees, layer)[0]
     shutil.copy2(upper / "d/kept", layer / "d/kept")
-    again = TreeDifference(trees[0], upper, layer)
-    again.find()
-    assert not again.is_whole_layer
+    assert not compare(trees, layer)[0]
 
 
 def test_only_names_in_the_layer_are_looked_at_unless_it_hides_a_folder(trees, tmp_path):
-    _, upper, into = trees
+    _, upper, _ = trees
     layer = tmp_path / "layer"
     (layer / "d").mkdir(parents=True)
     (upper / "d/gone").unlink()
-    difference = TreeDifference(trees[0], upper, layer)
-    difference.find()
-    assert difference.is_whole_layer  # by the layer, nothing was removed
+    assert compare(trees, layer)[0]  # by the layer, nothing was removed
     assert not has_opaque_folder(layer)
     os.setxattr(layer / "d", OPAQUE_XATTR, b"y")
     assert has_opaque_folder(layer)
-    assert not compare(trees, layer).is_whole_layer
-    assert shown(into) == {"d/gone": "gone"}
+    assert compare(trees, layer) == (False, {"d/gone": None})

@@ -1,5 +1,7 @@
 """Each instruction: what it leaves in the configuration, and what the classic history says."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from sampan.builder.dockerfile.stages import parse_dockerfile, parse_trigger
@@ -18,10 +20,6 @@ ARM = parse_platform("linux/arm64/v8")
 AMD = parse_platform("linux/amd64")
 
 
-class _Workspaces:
-    epoch_ns = None
-
-
 def stage(text, config=None, given=None, **more):
     """The lowering of the last stage of a Dockerfile, all its instructions done."""
     file = parse_dockerfile(text)
@@ -30,24 +28,11 @@ def stage(text, config=None, given=None, **more):
     )
     for arg in file.global_args:
         scope.declare(arg)
-    parts = StepTools(
-        **{
-            **dict.fromkeys(field.name for field in fields(StepTools)),
-            "platform": ARM,
-            "network_mode": "",
-            "entitlements": frozenset(),
-            "workspaces": _Workspaces(),
-            **more,
-        }
-    )
-    lowering = Lowering(
-        Vertex(None),
-        config or ImageRunConfig(),
-        author="",
-        scope=StageScope(scope),
-        parts=parts,
-        escape=file.escape,
-    )
+    tools = dict.fromkeys(field.name for field in fields(StepTools))
+    tools |= {"platform": ARM, "network_mode": "", "entitlements": frozenset()}
+    parts = StepTools(**tools | {"workspaces": SimpleNamespace(epoch_ns=None)} | more)
+    config, own = config or ImageRunConfig(), StageScope(scope)
+    lowering = Lowering(Vertex(None), config, author="", scope=own, parts=parts, escape=file.escape)
     for instruction in file.stages[-1].instructions:
         lower(lowering, instruction, Vertex)
     return lowering
@@ -152,15 +137,10 @@ def test_platform_arguments_count_when_declared(name):
     assert declared.removesuffix("/v8").removesuffix("v8") == PLATFORM[name]
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        variant
-        for upper in ("HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "NO_PROXY", "ALL_PROXY")
-        for variant in (upper, upper.lower())
-    ],
-)
-def test_proxies_are_there_undeclared_and_count_when_declared(name):
+@pytest.mark.parametrize("spell", [str.upper, str.lower])
+@pytest.mark.parametrize("scheme", ["http", "https", "ftp", "no", "all"])
+def test_proxies_are_there_undeclared_and_count_when_declared(scheme, spell):
+    name = spell(f"{scheme}_proxy")
     given = {name: "p"}
     silent = stage("FROM x\nRUN a\n", given=given)
     assert silent.chain[-1].op.program.unkeyed_env == given
@@ -185,7 +165,6 @@ def test_the_later_one_of_env_and_arg_counts():
 @pytest.mark.parametrize(
     ("line", "field", "value"),
     [
-        ("COPY --from=one a /b", "from_context", False),
         ("COPY --chown=$u a /b", "chown", "7"),
         ("COPY --chmod=$m a /b", "chmod", "0640"),
         ("COPY --link a /b", "linked", True),
@@ -201,10 +180,11 @@ def test_the_later_one_of_env_and_arg_counts():
 )
 def test_flags_of_copy_and_add(line, field, value):
     found = stage(f"FROM x\nENV u=7 m=0640\n{line}\n").chain[-1]
-    if field == "from_context":
-        assert (found.inputs[1].op == "") is value
-    else:
-        assert getattr(found.op._transfer, field) == value
+    assert getattr(found.op._transfer, field) == value
+
+
+def test_a_copy_from_a_stage_has_it_as_input():
+    assert stage("FROM x\nCOPY --from=one a /b\n").chain[-1].inputs[1].op == "one"
 
 
 def test_sources_of_add():

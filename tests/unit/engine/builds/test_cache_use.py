@@ -52,11 +52,8 @@ def test_until_there_is_room_on_the_disk():
     records = [record("a", age=3), record("b", age=2), record("c", age=1)]
     wish = PruneWish(min_free_bytes=100)
     assert chosen(records, wish, free_bytes=85) == ["a", "b"]
-    assert chosen(records, PruneWish(min_free_bytes=100, reserved_bytes=1), free_bytes=200) == [
-        "a",
-        "b",
-        "c",
-    ]
+    wish = PruneWish(min_free_bytes=100, reserved_bytes=1)
+    assert chosen(records, wish, free_bytes=200) == ["a", "b", "c"]
 
 
 @pytest.mark.parametrize(
@@ -70,11 +67,8 @@ def test_until_there_is_room_on_the_disk():
     ],
 )
 def test_filters(filters, names):
-    records = [
-        record("step"),
-        record("mount", kind="exec.cachemount"),
-        record("shared", shared=True),
-    ]
+    records = [record("step"), record("mount", kind="exec.cachemount")]
+    records.append(record("shared", shared=True))
     found = chosen(records, PruneWish(everything=True, filters=Filters(filters)))
     assert sorted(found) == names
 

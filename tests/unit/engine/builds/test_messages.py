@@ -1,9 +1,14 @@
-"""Stages side by side, told one after the other."""
+"""What a classic build tells; stages side by side are told one after the other."""
 
 import asyncio
+import errno
+
+import pytest
 
 from sampan.builder import progress
+from sampan.builder.ops.exec import RunFailed
 from sampan.engine.builds import backpressure
+from sampan.engine.builds.classic_stream import EventRenderer
 from sampan.engine.builds.messages import ClassicProgress, read_build
 from sampan.errors import InvalidArgument
 
@@ -40,7 +45,8 @@ def test_a_stage_waits_until_those_before_it_have_ended():
     assert "".join(shown) == "12a3b56c"
 
 
-def test_of_a_failed_build_the_failing_stage_is_told():
+@pytest.mark.parametrize("quiet", [False, True])
+def test_of_a_failed_build_the_failing_stage_is_told_and_the_failure_is_last(quiet):
     async def work(messages: ClassicProgress):
         first, second, third = (messages.stage(number) for number in range(3))
         first(started(1))
@@ -49,22 +55,62 @@ def test_of_a_failed_build_the_failing_stage_is_told():
         third(progress.StepFailed("bad"))
         first(progress.StepFailed("CANCELED", cancelled=True))
         second(progress.StepFailed("CANCELED", cancelled=True))
-        raise InvalidArgument("bad")
+        raise RunFailed(["/bin/sh", "-c", "exit 9"], 9)
 
-    found = collect(work)
-    assert texts(found) == ["Step 1/9 : S1\n", "Step 5/9 : S5\n"]
-    assert found[-1]["error"] == "bad"
+    text = "The command '/bin/sh -c exit 9' returned a non-zero code: 9"
+    assert collect(work, quiet=quiet) == [
+        {"stream": "Step 1/9 : S1\n"},
+        {"stream": "Step 5/9 : S5\n"},
+        {"errorDetail": {"code": 9, "message": text}, "error": text},
+    ]
 
 
-def test_quiet_tells_only_the_failing_stage_too():
-    async def work(messages: ClassicProgress):
-        first, second = messages.stage(0), messages.stage(1)
-        second(started(3))
-        second(progress.StepFailed("bad"))
-        first(progress.StepFailed("CANCELED", cancelled=True))
-        raise InvalidArgument("bad")
+def test_early_failure_is_raised():
+    async def work(messages):
+        raise InvalidArgument("no")
 
-    assert texts(collect(work, quiet=True)) == ["Step 3/9 : S3\n"]
+    with pytest.raises(InvalidArgument):
+        collect(work)
+
+
+def test_full_disk_is_told():
+    async def work(messages):
+        messages(started(1))
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    assert "no space left on device" in collect(work)[-1]["error"]
+
+
+async def test_reader_that_leaves_cancels_the_build():
+    never = asyncio.Future()
+
+    async def work(messages):
+        messages(started(1))
+        await never
+
+    stream = read_build(work, quiet=False)
+    await anext(stream)
+    await stream.aclose()
+    assert never.cancelled()
+
+
+def test_classic_lines():
+    identifier, halves = "0123456789ab" + "c" * 52, "é".encode()
+    lines = [
+        (progress.StepStarted(1, 2, "RUN x"), "Step 1/2 : RUN x\n"),
+        (progress.Running(identifier), " ---> Running in 0123456789ab\n"),
+        (progress.ProgramOutput(b"out\n"), "out\n"),
+        (progress.ProgramOutput(b"err\n", is_stderr=True), "\x1b[91merr\n\x1b[0m"),
+        (progress.ProgramOutput(halves[:1]), None),
+        (progress.ProgramOutput(halves[1:]), "é"),
+        (progress.RunEnded(identifier), " ---> Removed intermediate container 0123456789ab\n"),
+        (progress.StepResult(f"sha256:{identifier}"), " ---> 0123456789ab\n"),
+        (progress.Triggers(1), "# Executing 1 build trigger\n"),
+    ]
+    render = EventRenderer().render
+    for event, line in lines:
+        assert list(render(event)) == ([{"stream": line}] if line else [])
+    assert list(render(progress.StageFinished("sha256:x"))) == [{"aux": {"ID": "sha256:x"}}]
 
 
 def test_a_stage_that_is_held_back_never_waits_for_its_turn_and_keeps_its_newest_output():

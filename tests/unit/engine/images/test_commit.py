@@ -45,24 +45,16 @@ def container(engine):
 
 
 def test_the_writable_layer_becomes_a_layer(engine, commit, container):
-    image = commit(
-        container,
-        repo="new",
-        tag="v",
-        comment="msg",
-        author="me",
-        changes=['CMD ["cat"]', "LABEL k=v"],
-    )
+    changes = ['CMD ["cat"]', "LABEL k=v"]
+    image = commit(container, repo="new", tag="v", comment="msg", author="me", changes=changes)
     assert engine.images.resolve("new:v").id == image.id
     assert (image.spec.comment, image.spec.author) == ("msg", "me")
     config = image.spec.config
     assert (config.Cmd, config.Env, config.Labels) == (["cat"], ["OLD=1"], {"k": "v"})
     assert len(image.spec.rootfs.diff_ids) == 2
     assert image.parent == container.image_id
-    assert (image.spec.history[-1].created_by, image.spec.history[-1].comment) == (
-        "sh -c echo",
-        "msg",
-    )
+    last = image.spec.history[-1]
+    assert (last.created_by, last.comment) == ("sh -c echo", "msg")
     upper = engine.snapshots.upper(image.chain_id)
     assert (upper / "made").read_bytes() == b"made"
     assert (upper / "gone").is_char_device()

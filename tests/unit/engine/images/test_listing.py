@@ -34,12 +34,8 @@ def test_newest_comes_first_and_members_are_filled(engine):
     )
     first, second = listed(engine)
     assert (first.RepoTags, second.RepoTags) == (["new:latest"], ["old:latest"])
-    assert (first.Id, first.Size, first.Labels, first.Created) == (
-        new.id,
-        8,
-        {"k": "v"},
-        1767312000,
-    )
+    assert (first.Id, first.Size, first.Created) == (new.id, 8, 1767312000)
+    assert first.Labels == {"k": "v"}
     assert (second.Labels, second.SharedSize, second.Containers) == (None, -1, -1)
 
 
@@ -108,12 +104,8 @@ def test_dangling(engine):
 
 def test_before_since_until_and_labels(engine):
     for day in (1, 2, 3):
-        engine.tag(
-            engine.image(
-                (str(day), 1), created=f"2026-01-0{day}T00:00:00Z", labels={"d": str(day)}
-            ),
-            f"day{day}",
-        )
+        facts = {"created": f"2026-01-0{day}T00:00:00Z", "labels": {"d": str(day)}}
+        engine.tag(engine.image((str(day), 1), **facts), f"day{day}")
     assert names(engine, filters={"before": ("day2",)}) == [("day1:latest",)]
     assert names(engine, filters={"since": ("day2",)}) == [("day3:latest",)]
     assert names(engine, filters={"until": ("2026-01-01T12:00:00Z",)}) == [("day1:latest",)]

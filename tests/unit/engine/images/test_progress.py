@@ -47,20 +47,16 @@ def test_a_slow_reader_gets_the_newest_bar_in_its_place():
 
 
 async def test_a_reader_that_leaves_cancels_the_work():
-    state = []
+    never = asyncio.Future()
 
     async def work(report):
         report(status("begun"))
-        try:
-            await asyncio.sleep(60)
-        except asyncio.CancelledError:
-            state.append("cancelled")
-            raise
+        await never
 
     stream = read_progress(work)
     await anext(stream)
     await stream.aclose()
-    assert state == ["cancelled"]
+    assert never.cancelled()
 
 
 def test_bars_are_rationed_but_the_last_one_is_shown():

@@ -35,15 +35,10 @@ def test_the_last_name_takes_the_image_its_layers_and_nameless_parents_with_it(e
     base = engine.tag(engine.image(("base", 10)), "base")
     middle = engine.image(("m", 5), parent=base)
     top = engine.tag(engine.image(None, parent=middle), "app")
-    chain = chain_of(middle)
-    assert remove(engine, "app") == ["app:latest", top.id, middle.id, chain]
+    assert remove(engine, "app") == ["app:latest", top.id, middle.id, middle.chain_id]
     assert [i.id for i in engine.images.list()] == [base.id]
     assert [e[0] for e in engine.seen()] == ["untag", "delete", "delete"]
     assert engine.garbage.collected == 1
-
-
-def chain_of(image):
-    return image.chain_id
 
 
 def test_no_prune_keeps_the_parents(engine):
@@ -151,10 +146,9 @@ def test_unknown_and_malformed_names(engine):
 
 def test_a_name_wins_over_an_id_that_begins_like_it(engine):
     image = engine.image(("a", 1))
-    name = image.id[7]
-    if not name.isdecimal():
-        engine.tag(image, name, "other")
-        assert remove(engine, name) == [f"{name}:latest"]
+    name = image.id[7:11]
+    engine.tag(image, name, "other")
+    assert remove(engine, name) == [f"{name}:latest"]
 
 
 def test_prune_takes_only_nameless_unused_images(engine):
@@ -173,11 +167,8 @@ def test_prune_all_takes_every_image_without_container(engine):
     base = engine.tag(engine.image(("n", 1)), "base")
     app = engine.tag(engine.image(("d", 2), parent=base), "app", "app2")
     found = prune(engine, dangling=("false",))
-    assert {i.Untagged for i in found.ImagesDeleted if i.Untagged} == {
-        "app:latest",
-        "app2:latest",
-        "base:latest",
-    }
+    untagged = {item.Untagged for item in found.ImagesDeleted} - {""}
+    assert untagged == {"app:latest", "app2:latest", "base:latest"}
     assert found.SpaceReclaimed == 3
     assert engine.images.list() == []
     assert app.id in {i.Deleted for i in found.ImagesDeleted}
@@ -223,11 +214,8 @@ def test_prune_takes_images_for_several_platforms_among_others(engine):
     members = {sha256_of(one.id.encode()): one.id for one in (arm, amd)}
     engine.images.publish(sha256_of(b"top"), members, tags=[parse_reference("both")])
     found = prune(engine, dangling=("false",))
-    assert {item.Untagged for item in found.ImagesDeleted} - {""} == {
-        "first:latest",
-        "both:latest",
-        "last:latest",
-    }
+    untagged = {item.Untagged for item in found.ImagesDeleted} - {""}
+    assert untagged == {"first:latest", "both:latest", "last:latest"}
     assert engine.images.list() == []
     assert found.SpaceReclaimed == 4
 

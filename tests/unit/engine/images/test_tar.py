@@ -52,33 +52,17 @@ def test_import_makes_a_one_layer_image(engine, compression):
     assert [e[0] for e in engine.seen()] == ["tag", "import"]
 
 
-def test_import_with_changes_and_message(engine):
-    image = import_(
-        engine,
-        make_tar(FILES),
-        message="hello",
-        changes=['CMD ["cat","/x"]', "ENV Q=1", "EXPOSE 80", "LABEL a=b", "WORKDIR /w", "USER u"],
-    )
+def test_import_with_a_message_and_changes_that_see_each_other(engine):
+    changes = ['CMD ["cat","/x"]', "EXPOSE 80", "LABEL a=b", "WORKDIR a", "WORKDIR b", "USER u"]
+    changes += ["ENV A=1 B=2", "ENV C=$A", "ENTRYPOINT run $A", "VOLUME /v", "STOPSIGNAL SIGINT"]
+    changes += ["HEALTHCHECK NONE", "ONBUILD RUN x"]
+    image = import_(engine, make_tar(FILES), message="hello", changes=changes)
     config = image.spec.config
-    assert (config.Cmd, config.Env) == (["cat", "/x"], ["Q=1"])
+    assert (config.Cmd, config.Entrypoint) == (["cat", "/x"], ["/bin/sh", "-c", "run $A"])
     assert (config.ExposedPorts, config.Labels) == ({"80/tcp": {}}, {"a": "b"})
-    assert (config.WorkingDir, config.User) == ("/w", "u")
-    assert image.spec.history[-1].comment == "hello"
-
-
-def test_changes_see_each_other(engine):
-    image = import_(
-        engine,
-        make_tar(FILES),
-        changes=["ENV A=1 B=2", "ENV C=$A", "ENTRYPOINT run $A", "VOLUME /v", "STOPSIGNAL SIGINT",
-                 "HEALTHCHECK NONE", "ONBUILD RUN x", "WORKDIR a", "WORKDIR b"],
-    )  # fmt: skip
-    config = image.spec.config
-    assert config.Env == ["A=1", "B=2", "C=1"]
-    assert config.Entrypoint == ["/bin/sh", "-c", "run $A"]
+    assert (config.WorkingDir, config.User, config.Env) == ("/a/b", "u", ["A=1", "B=2", "C=1"])
     assert (config.Volumes, config.StopSignal, config.OnBuild) == ({"/v": {}}, "SIGINT", ["RUN x"])
-    assert config.Healthcheck.Test == ["NONE"]
-    assert config.WorkingDir == "/a/b"
+    assert (config.Healthcheck.Test, image.spec.history[-1].comment) == (["NONE"], "hello")
 
 
 @pytest.mark.parametrize(
@@ -143,29 +127,21 @@ def test_a_name_that_moves_is_told(engine):
     assert engine.images.find(parse_reference("x")).id == old.id
 
 
-def test_layers_are_shown_unless_quiet(engine):
+def test_layers_are_shown_and_a_truncated_archive_is_an_error_object(engine):
     image = import_(engine, make_tar({"big": b"x" * 2_000_000}), repo="x")
     data = save(engine, "x")
     engine.images.remove(image.id)
     engine.content.remove(image.layers[0].digest)
+    assert "error" in load(engine, data[:1_000_000])[-1]
+    assert engine.images.list() == []
     first = load(engine, data)[0]
-    assert first["status"] == "Loading layer"
-    assert first["id"] == image.spec.rootfs.diff_ids[0][7:19]
+    assert (first["status"], first["id"]) == ("Loading layer", image.spec.rootfs.diff_ids[0][7:19])
 
 
 @pytest.mark.parametrize("data", [b"garbage", b"", make_tar(FILES)])
 def test_a_foreign_archive_is_an_error_object(engine, data):
     (item,) = load(engine, data)
     assert item["error"] == item["errorDetail"]["message"] != ""
-    assert engine.images.list() == []
-
-
-def test_a_truncated_archive_is_an_error_object_and_leaves_nothing(engine):
-    image = import_(engine, make_tar({"big": b"x" * 2_000_000}), repo="x")
-    data = save(engine, "x")
-    engine.images.remove(image.id)
-    engine.content.remove(image.layers[0].digest)
-    assert "error" in load(engine, data[:1_000_000])[-1]
     assert engine.images.list() == []
 
 

@@ -26,10 +26,9 @@ def test_the_query_becomes_attributes():
         }
     )
     assert (request.Ref, request.Session) == ("b", "s")
-    assert request.Exporters[0].Type == "moby"
-    assert request.Exporters[0].Attrs["name"] == (
-        "docker.io/library/a:latest,docker.io/library/b:c"
-    )
+    [exporter] = request.Exporters
+    assert exporter.Type == "moby"
+    assert exporter.Attrs["name"] == "docker.io/library/a:latest,docker.io/library/b:c"
     options = parse_options(request.Frontend, request.FrontendAttrs)
     assert options.filename == "D"
     assert options.build_args == {"A": "1"}

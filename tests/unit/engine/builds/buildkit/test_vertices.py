@@ -12,19 +12,11 @@ from sampan.engine.builds.buildkit.vertices import Vertices
 def told(*events):
     """(name, cached, ended, error) of vertices; bytes of logs; (label, current, done) of lines."""
 
-    async def run():
-        log = StatusLog()
-        vertices = Vertices(log, "ref")
-        for event in events:
-            if isinstance(event, str):
-                vertices.fail(event)
-            else:
-                vertices(event)
-        log.end()
-        return [update async for update in log.watch()]
-
-    found = []
-    for update in asyncio.run(run()):
+    log, found = StatusLog(), []
+    vertices = Vertices(log, "ref")
+    for event in events:
+        (vertices.fail if isinstance(event, str) else vertices)(event)
+    for update in log.kept:
         found += [
             (one.name, one.cached, one.completed is not None, one.error) for one in update.vertexes
         ]
@@ -84,19 +76,16 @@ def test_pulls_and_warnings():
     ]
 
 
-def test_a_log_is_read_from_its_start_by_everybody():
-    async def run():
-        log = StatusLog()
-        early = asyncio.ensure_future(collect(log))
-        await asyncio.sleep(0)
-        Vertices(log, "r").begin("a").done()
-        log.end()
-        return len(await early), len(await collect(log))
-
-    async def collect(log):
+async def test_a_log_is_read_from_its_start_by_everybody():
+    async def collect():
         return [update async for update in log.watch()]
 
-    assert asyncio.run(run()) == (2, 2)
+    log = StatusLog()
+    early = asyncio.ensure_future(collect())
+    await asyncio.sleep(0)
+    Vertices(log, "r").begin("a").done()
+    log.end()
+    assert len(await early) == len(await collect()) == 2
 
 
 async def test_writers_wait_for_a_slow_watcher_and_nothing_of_it_is_lost():

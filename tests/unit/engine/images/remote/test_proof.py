@@ -1,9 +1,7 @@
 """Who names what others left in the engine gets nothing of it, where that counts."""
 
-import asyncio
 import gzip
-import io
-import tarfile
+from contextlib import asynccontextmanager
 
 import msgspec
 import pytest
@@ -17,17 +15,8 @@ from sampan.oci.image_config import ImageSpec, RootFS
 from sampan.oci.manifest import Manifest
 from sampan.oci.reference import parse_reference
 from sampan.registry.keychain import ANONYMOUS
+from tarballs import make_tar
 from unit.registry.registry_double import RegistryDouble
-
-
-def make_layer(text):
-    """Plain and compressed."""
-    out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w") as archive:
-        entry = tarfile.TarInfo("file")
-        entry.size = len(text)
-        archive.addfile(entry, io.BytesIO(text))
-    return out.getvalue(), gzip.compress(out.getvalue(), mtime=0)
 
 
 def describe(data, media_type):
@@ -49,9 +38,10 @@ def make_config(plain, comment=""):
     return image_config.encode(ImageSpec(os="linux", comment=comment, rootfs=rootfs))
 
 
-SECRET, SECRET_BLOB = make_layer(b"secret")
-OTHER, OTHER_BLOB = make_layer(b"other")
-CONFIG = make_config(SECRET)
+SECRET = make_tar({"file": b"secret"})
+SECRET_BLOB = gzip.compress(SECRET, mtime=0)
+OTHER_BLOB = gzip.compress(make_tar({"file": b"other"}), mtime=0)
+CONFIG, MINE = make_config(SECRET), make_config(SECRET, "mine")
 
 
 class Registry:
@@ -75,24 +65,18 @@ class Registry:
         return web.Response(status=404) if found is None else web.Response(body=found)
 
 
-def run(engine, registry, use):
-    """`use(pull)`; `pull(name, proven=...)` gives the image's id."""
+@asynccontextmanager
+async def pulling(engine, registry):
+    """Give `pull(name, proven=...)`, which returns the image's id."""
 
-    async def main():
-        async with RegistryDouble(registry.answer) as server:
+    async def pull(name, *, proven):
+        whole = f"{server.host}/{name}"
+        [item async for item in engine.puller.pull(whole, credentials=ANONYMOUS, proven=proven)]
+        return engine.images.find(parse_reference(whole)).id
 
-            async def pull(name, *, proven):
-                whole = f"{server.host}/{name}"
-                items = engine.puller.pull(whole, credentials=ANONYMOUS, proven=proven)
-                [item async for item in items]
-                return engine.images.find(parse_reference(whole)).id
-
-            try:
-                await use(pull)
-            finally:
-                await engine.registries.close()
-
-    asyncio.run(main())
+    async with RegistryDouble(registry.answer) as server:
+        yield pull
+        await engine.registries.close()
 
 
 @pytest.mark.parametrize(
@@ -100,19 +84,15 @@ def run(engine, registry, use):
     [
         (make_manifest(CONFIG), []),
         (make_manifest(CONFIG, SECRET_BLOB), [CONFIG]),
-        (make_manifest(make_config(SECRET, "mine"), SECRET_BLOB), [make_config(SECRET, "mine")]),
-        (
-            make_manifest(make_config(SECRET, "mine"), OTHER_BLOB),
-            [make_config(SECRET, "mine"), OTHER_BLOB],
-        ),
+        (make_manifest(MINE, SECRET_BLOB), [MINE]),
+        (make_manifest(MINE, OTHER_BLOB), [MINE, OTHER_BLOB]),
     ],
     ids=["the id", "a layer's digest", "a layer in another image", "a diff id"],
 )
-def test_what_others_left_is_not_had_by_naming_it(engine, manifest, blobs):
+async def test_what_others_left_is_not_had_by_naming_it(engine, manifest, blobs):
     registry = Registry()
     registry.put("private", make_manifest(CONFIG, SECRET_BLOB), CONFIG, SECRET_BLOB)
-
-    async def use(pull):
+    async with pulling(engine, registry) as pull:
         await pull("alice/app:private", proven=True)
         registry.blobs.clear()
         registry.put("mine", manifest, *blobs)
@@ -120,14 +100,11 @@ def test_what_others_left_is_not_had_by_naming_it(engine, manifest, blobs):
             await pull("bob/app:mine", proven=True)
         assert await pull("bob/app:mine", proven=False), "this is why it must be proven"
 
-    run(engine, registry, use)
 
-
-def test_an_image_is_proven_once(engine):
+async def test_an_image_is_proven_once(engine):
     registry = Registry()
     registry.put("a", make_manifest(CONFIG, SECRET_BLOB), CONFIG, SECRET_BLOB)
-
-    async def use(pull):
+    async with pulling(engine, registry) as pull:
         first = await pull("alice/app:a", proven=True)
         assert registry.asked.count(sha256_of(SECRET_BLOB)) == 1, "nothing is fetched twice"
         registry.asked.clear()
@@ -135,5 +112,3 @@ def test_an_image_is_proven_once(engine):
         assert not registry.asked
         assert await pull("bob/copy:a", proven=True) == first
         assert sha256_of(SECRET_BLOB) in registry.asked, "another name is another matter"
-
-    run(engine, registry, use)

@@ -45,10 +45,8 @@ def test_how_steps_run():
     ).host
     assert host.ExtraHosts == ["a:1.2.3.4", "b:::1"]
     assert (host.NetworkMode, host.ShmSize) == ("host", 64)
-    assert [(one.Name, one.Soft, one.Hard) for one in host.Ulimits] == [
-        ("nofile", 1, 2),
-        ("core", 0, 0),
-    ]
+    limits = [(one.Name, one.Soft, one.Hard) for one in host.Ulimits]
+    assert limits == [("nofile", 1, 2), ("core", 0, 0)]
 
 
 @pytest.mark.parametrize(
@@ -66,7 +64,10 @@ def test_wrong_values(attributes):
         options(**attributes)
 
 
-@pytest.mark.parametrize("attributes", [{"requestid": "frontend.convertllb"}])
+@pytest.mark.parametrize(
+    "attributes",
+    [{"requestid": "frontend.convertllb"}, {"attest:sbom": "scanner=x"}, {"attest:other": ""}],
+)
 def test_what_is_not_built_says_so(attributes):
     with pytest.raises(Unsupported):
         options(**attributes)
@@ -75,18 +76,6 @@ def test_what_is_not_built_says_so(attributes):
 def test_other_frontends():
     with pytest.raises(UnsupportedFrontend):
         parse_options("mine.v0", {})
-
-
-@pytest.mark.parametrize(
-    "attributes",
-    [
-        {"attest:sbom": "type=sbom,scanner=x"},
-        {"attest:other": ""},
-    ],
-)
-def test_attestations_that_are_not_made(attributes):
-    with pytest.raises(Unsupported):
-        options(**attributes)
 
 
 def test_only_what_people_ask_for_is_attested():

@@ -41,26 +41,19 @@ def test_targets():
         "name": "base",
         "description": "has the tools",
         "base": "busybox:$VERSION",
-        "location": {
-            "ranges": [{"start": {"line": 6, "character": 0}, "end": {"line": 6, "character": 0}}]
-        },
+        "location": {"ranges": [{"start": LINE, "end": LINE}]},
     }
     assert [one.get("default", False) for one in targets] == [False, False, True]
-    assert found["result.txt"].decode().splitlines()[1:] == [
-        "base        has the tools",
-        "unused",
-        "(default)",
-    ]
+    lines = found["result.txt"].decode().splitlines()
+    assert lines[1:] == ["base        has the tools", "unused", "(default)"]
 
 
 def test_the_outline_is_of_what_the_target_needs():
     found, text = outlined(MODE="release")
     args = [(one["name"], one["value"], one["description"]) for one in found["args"]]
     assert args == [("VERSION", "1", "of the base"), ("MODE", "release", "debug or release")]
-    assert [(one["name"], one.get("required")) for one in found["secrets"]] == [
-        ("token", True),
-        ("key", None),
-    ]
+    secrets = [(one["name"], one.get("required")) for one in found["secrets"]]
+    assert secrets == [("token", True), ("key", None)]
     assert [one["name"] for one in found["ssh"]] == ["default"]
     assert "BUILD ARG   VALUE     DESCRIPTION\n" in text
 

@@ -64,10 +64,7 @@ def test_the_client_gets_a_reference_for_each_platform():
         "linux/arm64": "r-linux/arm64",
     }
     listed = json.loads(result.metadata["refs.platforms"])["Platforms"]
-    assert listed[1] == {
-        "ID": "linux/arm64",
-        "Platform": {"architecture": "arm64", "os": "linux"},
-    }
+    assert listed[1] == {"ID": "linux/arm64", "Platform": {"architecture": "arm64", "os": "linux"}}
 
 
 def test_a_reference_leads_to_the_files_of_its_platform():

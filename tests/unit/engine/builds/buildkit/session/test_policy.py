@@ -8,19 +8,9 @@ from sampan.builder.git_url import GitUrl
 from sampan.engine.builds.buildkit.session.policy import PolicyWantsMore, SessionPolicy
 from sampan.engine.builds.source_policy import ImageFacts, SourceDenied
 from sampan.oci.reference import parse_reference
+from sampan.wire.buildkit import policy
 from sampan.wire.buildkit.common import SourceOp
-from sampan.wire.buildkit.policy import (
-    CHECK,
-    DenyMessage,
-    GitWish,
-    HttpWish,
-    ImageWish,
-    MetaWish,
-    PolicyAction,
-    PolicyDecision,
-    PolicyReply,
-    PolicyRequest,
-)
+from sampan.wire.buildkit.policy import CHECK, MetaWish, PolicyAction, PolicyDecision, PolicyReply
 from sampan.wire.buildkit.protobuf import decode
 from unit.engine.builds.buildkit.fakes import Client
 
@@ -40,20 +30,21 @@ def check_image(client):
     return asyncio.run(SessionPolicy(client.get).check_image(APP, None, learn_image))
 
 
+def read_source(client, number):
+    return decode(policy.PolicyRequest, client.asked[number]).Source
+
+
 def test_what_is_allowed_is_taken_as_it_is():
     client = Client(CHECK, ALLOW)
     assert check_image(client) == APP
-    assert (
-        decode(PolicyRequest, client.asked[0]).Source.Source.identifier
-        == "docker-image://registry.test/app:1"
-    )
-    assert decode(PolicyRequest, client.asked[0]).Source.Image is None
+    assert read_source(client, 0).Source.identifier == "docker-image://registry.test/app:1"
+    assert read_source(client, 0).Image is None
 
 
 def test_a_policy_learns_what_it_asks_for():
-    client = Client(CHECK, PolicyReply(request=MetaWish(Image=ImageWish())), ALLOW)
+    client = Client(CHECK, PolicyReply(request=MetaWish(Image=policy.ImageWish())), ALLOW)
     check_image(client)
-    assert decode(PolicyRequest, client.asked[1]).Source.Image.Digest == "sha256:abc"
+    assert read_source(client, 1).Image.Digest == "sha256:abc"
 
 
 def test_a_policy_may_pin_an_image():
@@ -63,7 +54,7 @@ def test_a_policy_may_pin_an_image():
 
 
 def test_a_refusal_has_its_reasons():
-    reply = PolicyReply(PolicyDecision(PolicyAction.DENY, [DenyMessage("not ours")]))
+    reply = PolicyReply(PolicyDecision(PolicyAction.DENY, [policy.DenyMessage("not ours")]))
     with pytest.raises(SourceDenied, match=r"app:1\" not allowed by policy: action DENY: not ours"):
         check_image(Client(CHECK, reply))
     with pytest.raises(SourceDenied):
@@ -71,21 +62,21 @@ def test_a_refusal_has_its_reasons():
 
 
 def test_repositories_and_files_are_named_as_buildkit_names_them():
-    client = Client(CHECK, PolicyReply(request=MetaWish(Git=GitWish())), ALLOW)
+    client = Client(CHECK, PolicyReply(request=MetaWish(Git=policy.GitWish())), ALLOW)
     url = GitUrl("https://git.test/app.git", ref="main", subdir="web")
     asyncio.run(SessionPolicy(client.get).check_repository(url, learn_text))
-    source = decode(PolicyRequest, client.asked[1]).Source
+    source = read_source(client, 1)
     assert source.Source.identifier == "git://git.test/app.git#main:web"
     assert source.Source.attrs == {"git.fullurl": "https://git.test/app.git"}
     assert source.Git.Checksum == "0123"
-    client = Client(CHECK, PolicyReply(request=MetaWish(HTTP=HttpWish())), ALLOW)
+    client = Client(CHECK, PolicyReply(request=MetaWish(HTTP=policy.HttpWish())), ALLOW)
     asyncio.run(SessionPolicy(client.get).check_file("http://web.test/x", learn_text))
-    assert decode(PolicyRequest, client.asked[1]).Source.HTTP.Checksum == "0123"
+    assert read_source(client, 1).HTTP.Checksum == "0123"
 
 
 @pytest.mark.parametrize(
     "wish",
-    [MetaWish(Image=ImageWish(AttestationChain=True)), MetaWish(Image=ImageWish())],
+    [MetaWish(Image=policy.ImageWish(AttestationChain=True)), MetaWish(Image=policy.ImageWish())],
     ids=["signatures", "without end"],
 )
 def test_what_cant_be_told_ends_the_build(wish):
