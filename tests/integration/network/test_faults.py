@@ -2,7 +2,7 @@
 
 The points are the calls that change the kernel. One fails before the kernel did it, or after (an
 answer that got lost, a request that was done in part). What counts as left: interfaces, addresses,
-routes, firewall elements, documents, and reservations (the same is asked for again afterwards).
+routes, firewall elements, documents, and reservations (the next attempt asks for the same).
 """
 
 import json
@@ -50,14 +50,12 @@ class Faults:
         """Return how many points there were."""
         for late in (False, True):
             for number in count(1):
-                before = look()
-                self.left, self.late = number, late
+                before, self.left, self.late = look(), number, late
                 try:
                     await attempt()
                 except Injected:
-                    self.left = 0
                     assert look() == before, f"left by call {number} late={late}"
-                    await attempt()
+                    continue
                 was_hit, self.left = self.left <= 0, 0
                 await undo()
                 if not was_hit:

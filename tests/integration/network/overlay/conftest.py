@@ -1,5 +1,7 @@
 """Three machines on a switch, and a service on two of them."""
 
+import asyncio
+
 import pytest
 
 from integration.network.overlay.hosts import FAR, SHELL, WEB, Swarm
@@ -12,11 +14,9 @@ async def swarm(tmp_path):
     wires.start()
     try:
         made = Swarm(wires, tmp_path)
-        for host in made.hosts:
-            await host.start()
+        await asyncio.gather(*(host.start() for host in made.hosts))
         yield made
-        for host in made.hosts:
-            await host.close()
+        await asyncio.gather(*(host.close() for host in made.hosts))
     finally:
         wires.close()
 
