@@ -12,11 +12,11 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
-from integration.harness import BUSYBOX, busybox_rootfs
+from integration.harness import BUSYBOX, UnixConnection, busybox_rootfs
 from integration.swarm.lab import Lab, LabNode
 from sampan.linux import namespaces
 
@@ -33,41 +33,25 @@ Result = TypeVar("Result")
 def until(condition: Callable[[], Result], limit_s: float = WAIT_S) -> Result:
     """What the condition is in the end; generous, as machines that test are busy."""
     deadline = time.monotonic() + limit_s
-    while not (found := _asked(condition)):
-        assert time.monotonic() < deadline, f"it didn't happen: {condition}"
+    while True:
+        try:
+            if found := condition():
+                return found
+        except (RuntimeError, OSError, http.client.HTTPException) as error:
+            found = error
+        assert time.monotonic() < deadline, f"it didn't happen: still {found!r}"
         time.sleep(0.1)
-    return found
 
 
-def _asked(condition: Callable[[], Result]) -> Result | None:
-    with suppress(RuntimeError, OSError, http.client.HTTPException):
-        return condition()
-    return None
-
-
-class _UnixConnection(http.client.HTTPConnection):
-    def __init__(self, path: Path, timeout_s: float) -> None:
-        super().__init__("localhost", timeout=timeout_s)
-        self._path = path
-
-    def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.settimeout(self.timeout)
-        self.sock.connect(str(self._path))
-
-
-def call(
-    node: LabNode, method: str, path: str, body: object = None, timeout_s: float = 30
-) -> tuple[int, Any]:
+def call(node: LabNode, method: str, path: str, body: object = None) -> tuple[int, Any]:
     """Status and answer of the engine's API."""
-    connection = _UnixConnection(node.socket, timeout_s)
-    try:
+    with closing(UnixConnection(node.socket)) as connection:
+        connection.connect()
+        connection.sock.settimeout(30)
         content = None if body is None else json.dumps(body)
         connection.request(method, path, content, {"Content-Type": "application/json"})
         response = connection.getresponse()
         return response.status, json.loads(response.read() or b"null")
-    finally:
-        connection.close()
 
 
 def write(node: LabNode) -> int:
@@ -197,9 +181,17 @@ class Swarm:
         return pages <= self.pages(at, name)
 
     def right_mesh(self, at: LabNode, node: LabNode, name: str) -> bool:
-        """The published port, on this node: all running tasks answer in turn, and only they."""
+        """Raise RuntimeError unless all running tasks, and only they, answer on this node."""
         wanted = self.pages(at, name)
-        return {page(node) for _ in range(2 * len(wanted))} == wanted
+        seen, failure = set(), None
+        try:
+            seen.update(page(node) for _ in range(2 * len(wanted)))
+        except OSError as error:
+            failure = error
+        if failure or seen != wanted:
+            found = f"{len(seen)} answered, then {failure!r}" if failure else "all requests worked"
+            raise RuntimeError(f"{node.name}: {found}; not {wanted - seen}, but {seen - wanted}")
+        return True
 
     def pages(self, at: LabNode, name: str) -> set[str]:
         """What the running tasks answer."""
