@@ -9,63 +9,52 @@ be made in this machine's own namespace. For services of this machine that nodes
 import asyncio
 import socket
 import threading
-from contextlib import suppress
-from typing import Self
-
-from integration.swarm.lab import Wires
-
-_CHUNK = 1 << 16
+from contextlib import closing, suppress
 
 
-class Doors:
-    """Open as long as the block lasts."""
+class Relay:
+    """Passes connections on to a port of this machine, as long as the block lasts.
 
-    def __init__(self, wires: Wires, port: int) -> None:
-        self._port = port
-        self._listeners = [
-            wires.inside(number, lambda: socket.create_server(("127.0.0.1", port)))
-            for number in range(len(wires.paths))
-        ]
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
+    With `is_silent` set it passes nothing on any more, and closes no connection.
+    """
 
-    def __enter__(self) -> Self:
+    is_silent = False
+
+    def __init__(self, listeners, port):
+        self._listeners, self._port = listeners, port
+        self._over = threading.Event()
+        self._thread = threading.Thread(target=lambda: asyncio.run(self._run()), daemon=True)
+
+    def __enter__(self):
         self._thread.start()
-        asyncio.run_coroutine_threadsafe(self._open(), self._loop).result(60)
         return self
 
-    def __exit__(self, *failure: object) -> None:
-        asyncio.run_coroutine_threadsafe(self._close(), self._loop).result(60)
-        self._loop.call_soon_threadsafe(self._loop.stop)
+    def __exit__(self, *failure):
+        self._over.set()
         self._thread.join()
-        self._loop.close()
 
-    async def _open(self) -> None:
-        for listener in self._listeners:
-            await asyncio.start_server(self._serve, sock=listener)
+    async def _run(self):
+        servers = [await asyncio.start_server(self._serve, sock=each) for each in self._listeners]
+        await asyncio.to_thread(self._over.wait)
+        for server in servers:
+            server.close()
 
-    async def _close(self) -> None:
-        own = asyncio.current_task()
-        others = [task for task in asyncio.all_tasks() if task is not own]
-        for task in others:
-            task.cancel()
-        await asyncio.gather(*others, return_exceptions=True)
-        for listener in self._listeners:
-            listener.close()
-
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with suppress(OSError):
+    async def _serve(self, reader, writer):
+        with suppress(OSError, asyncio.CancelledError), closing(writer):
             there = await asyncio.open_connection("127.0.0.1", self._port)
-            await asyncio.gather(_pump(reader, there[1]), _pump(there[0], writer))
+            await asyncio.gather(self._pump(reader, there[1]), self._pump(there[0], writer))
+
+    async def _pump(self, reader, writer):
+        with suppress(OSError), closing(writer):  # one side has gone: so shall the other
+            while chunk := await reader.read(1 << 16):
+                if not self.is_silent:
+                    writer.write(chunk)
+                    await writer.drain()
 
 
-async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    try:
-        while chunk := await reader.read(_CHUNK):
-            writer.write(chunk)
-            await writer.drain()
-    except OSError:
-        pass  # one side has gone: so shall the other
-    finally:
-        with suppress(OSError):
-            writer.close()
+class Doors(Relay):
+    def __init__(self, wires, port):
+        def listen():
+            return socket.create_server(("127.0.0.1", port))
+
+        super().__init__([wires.inside(number, listen) for number in range(len(wires.paths))], port)

@@ -8,23 +8,24 @@ must answer the services' names, virtual addresses and published ports with thes
 import http.client
 import json
 import random
-import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from integration.harness import BUSYBOX, UnixConnection, busybox_rootfs
-from integration.swarm.lab import Lab, LabNode
+from integration.swarm.lab import Lab, LabNode, get_root
 from sampan.linux import namespaces
 
 PORT = 8080
 NETWORK = "app"
 # A page says which service and which container made it.
-SERVE = 'mkdir /w; echo "$0 $(hostname)" > /w/index.html; exec httpd -f -p 80 -h /w'
+SERVE = 'mkdir /w; echo "$0 $(hostname)" > /w/index.html; exec httpd -f -vv -p 80 -h /w'
 QUICK = ("--init", "--stop-grace-period", "1s")
+SLEEP = (BUSYBOX, "sleep", "1000000")
 WAIT_S = 60
 
 Result = TypeVar("Result")
@@ -66,6 +67,7 @@ class Swarm:
     def __init__(self, lab: Lab, managers: int) -> None:
         self.nodes = lab.nodes
         self.managers = lab.nodes[:managers]
+        self._known_at = 0.0
 
     @classmethod
     def form(cls, lab: Lab, managers: int) -> Self:
@@ -79,15 +81,10 @@ class Swarm:
 
     # --- what there is
 
-    def get(self, node: LabNode, path: str) -> Any:
+    @staticmethod
+    def get(node: LabNode, path: str) -> Any:
         status, found = call(node, "GET", path)
         if status != http.HTTPStatus.OK:
-            raise RuntimeError(f"{node.name}: {path}: {status} {found}")
-        return found
-
-    def post(self, node: LabNode, path: str) -> Any:
-        status, found = call(node, "POST", path)
-        if status >= http.HTTPStatus.BAD_REQUEST:
             raise RuntimeError(f"{node.name}: {path}: {status} {found}")
         return found
 
@@ -106,11 +103,13 @@ class Swarm:
                     return by_name[row["Description"]["Hostname"]]
         raise RuntimeError("nobody leads")
 
+    def tasks(self, at: LabNode, name: str) -> list[dict[str, Any]]:
+        return self.get(at, f'/tasks?filters={{"service":["{name}"]}}')
+
     def running(self, at: LabNode, name: str) -> list[dict[str, Any]]:
         """Tasks that should run, and do."""
-        wanted = f'{{"service":["{name}"],"desired-state":["running"]}}'
-        tasks = self.get(at, f"/tasks?filters={wanted}")
-        return [task for task in tasks if task["Status"]["State"] == "running"]
+        tasks = self.tasks(at, name)
+        return [one for one in tasks if one["Status"]["State"] == one["DesiredState"] == "running"]
 
     def addresses(self, at: LabNode, name: str) -> set[str]:
         """Of the running tasks, in the common network."""
@@ -127,28 +126,42 @@ class Swarm:
         virtual = self.get(at, f"/services/{name}")["Endpoint"]["VirtualIPs"]
         return {one["Addr"].partition("/")[0] for one in virtual if one["NetworkID"] == network}
 
-    @staticmethod
-    def containers(node: LabNode, name: str) -> list[str]:
-        """Ids of those that run on the node for a service."""
-        words = ("ps", "-q", "--no-trunc", "-f", f"label=com.docker.swarm.service.name={name}")
-        return sorted(node.docker(*words).stdout.split())
+    def containers(self, node: LabNode, name: str = "", *, ended: bool = False) -> list[str]:
+        """Ids of those that run on the node for a service, or for any."""
+        label = f"com.docker.swarm.service.name={name}".removesuffix("=")
+        found = self.get(node, f'/containers/json?all={ended:d}&filters={{"label":["{label}"]}}')
+        return sorted(one["Id"] for one in found)
+
+    def until_running(self, at: LabNode, name: str, count: int = 1) -> None:
+        until(lambda: len(self.running(at, name)) == count)
+
+    def until_right_mesh(self, at: LabNode, nodes: Iterable[LabNode]) -> None:
+        for node in nodes:
+            until(partial(self.right_mesh, at, node, "web"))
 
     def set_heartbeat(self, period: str) -> None:
         """Nodes learn of it with their next beat."""
+        before_ns = self.get(self.nodes[0], "/swarm")["Spec"]["Dispatcher"]["HeartbeatPeriod"]
         self.nodes[0].docker("swarm", "update", "--dispatcher-heartbeat", period)
+        self._known_at = time.monotonic() + before_ns / 1e9 + 0.5
+
+    def wait_for_heartbeats(self) -> None:
+        """Wait until each node has sent a beat since the period was set."""
+        time.sleep(max(0, self._known_at - time.monotonic()))
 
     # --- services
 
+    @staticmethod
+    def create(at: LabNode, name: str, *words: str) -> None:
+        at.docker("service", "create", "-d", "--name", name, *QUICK, *words)
+
     def serve(self, at: LabNode, name: str, replicas: int, *words: str) -> None:
-        at.docker(
-            *("service", "create", "-d", "--name", name, "--network", NETWORK, *QUICK, *words),
-            *("--replicas", str(replicas), BUSYBOX, "sh", "-c", SERVE, name),
-        )
+        program = (BUSYBOX, "sh", "-c", SERVE, name)
+        self.create(at, name, "--network", NETWORK, f"--replicas={replicas}", *words, *program)
 
     def probe(self, at: LabNode) -> None:
         """A container on every node, to look from."""
-        words = ("--name", "probe", "--mode", "global", "--network", NETWORK, *QUICK)
-        at.docker("service", "create", "-d", *words, BUSYBOX, "sleep", "100000")
+        self.create(at, "probe", "--mode", "global", "--network", NETWORK, *SLEEP)
 
     # --- what is right
 
@@ -206,9 +219,7 @@ def page(node: LabNode) -> str:
 
 def fetch(host: str, port: int, timeout_s: float = 1.0) -> str:
     """The page that is answered in this thread's network namespace. Raises OSError."""
-    with socket.create_connection((host, port), timeout=timeout_s) as client:
-        client.sendall(b"GET / HTTP/1.0\r\nHost: lab\r\n\r\n")
-        answer = b"".join(iter(lambda: client.recv(1 << 16), b""))
+    answer = get_root(host, port, timeout_s)
     if b" 200 " not in answer:
         raise OSError(f"{host}: {answer!r}")
     return answer.split(b"\r\n\r\n", 1)[1].decode().strip()

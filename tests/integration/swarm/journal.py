@@ -54,23 +54,13 @@ class Journal:
             found.append(f"two wrote at once: {writers}")
         last = {writer: int(number) for number, writer in rows}
         for node in self.swarm.nodes:
-            for container in self._containers(node):
+            there = self.swarm.containers(node, self.name, ended=True)
+            for full in set(there) - set(self.swarm.containers(node, self.name)):
+                container = full[:12]
                 told = node.docker("logs", "--tail", "1", container, check=False).stdout.split()
-                if (
-                    told
-                    and container in last
-                    and int(told[-1]) > last[container]
-                    and not self._runs(node, container)
-                ):
+                if told and container in last and int(told[-1]) > last[container]:
                     found.append(f"{container} wrote {told[-1]}, {last[container]} is there")
         return found
-
-    def _containers(self, node: LabNode) -> list[str]:
-        label = f"label=com.docker.swarm.service.name={self.name}"
-        return node.docker("ps", "-aq", "-f", label).stdout.split()
-
-    def _runs(self, node: LabNode, container: str) -> bool:
-        return container in {each[:12] for each in self.swarm.containers(node, self.name)}
 
     def _inside(self, script: str) -> str:
         node = until(self.home)

@@ -39,6 +39,13 @@ Result = TypeVar("Result")
 Done = subprocess.CompletedProcess[str]
 
 
+def get_root(host: str, port: int, timeout_s: float) -> bytes:
+    """Return head and body of a GET of / from this thread's network namespace."""
+    with socket.create_connection((host, port), timeout=timeout_s) as client:
+        client.sendall(b"GET / HTTP/1.0\r\nHost: lab\r\n\r\n")
+        return b"".join(iter(lambda: client.recv(1 << 16), b""))
+
+
 class Wires:
     """`size` namespaces that reach each other; `paths` and `addresses` in order."""
 
@@ -206,13 +213,12 @@ class LabNode:
 
     def fetch(self, port: int, host: str = "127.0.0.1", timeout_s: float = 2.0) -> bytes:
         """What a GET of / answers on a port of this node, head and body."""
+        return self.call(lambda: get_root(host, port, timeout_s))
 
-        def ask() -> bytes:
-            with socket.create_connection((host, port), timeout=timeout_s) as client:
-                client.sendall(b"GET / HTTP/1.0\r\nHost: lab\r\n\r\n")
-                return b"".join(iter(lambda: client.recv(1 << 16), b""))
-
-        return self.call(ask)
+    def join(self, manager: Self, role: str) -> None:
+        token = manager.docker("swarm", "join-token", "-q", role).stdout.strip()
+        there = f"{manager.address}:2377"
+        self.docker("swarm", "join", "--token", token, "--advertise-addr", self.address, there)
 
     def leave(self) -> None:
         """The swarm, whatever state the node is in."""
@@ -231,6 +237,12 @@ class LabNode:
             self.kill()
 
 
+def on_each(act: Callable[[LabNode], object], nodes: Sequence[LabNode]) -> None:
+    """Act on all nodes at the same time; raises what the first of them raised."""
+    with ThreadPoolExecutor(max(1, len(nodes))) as pool:
+        list(pool.map(act, nodes))
+
+
 class Lab:
     """`size` nodes. All of it is gone after `close`, also of a start that failed."""
 
@@ -242,7 +254,7 @@ class Lab:
     def __enter__(self) -> Self:
         try:
             self.wires.start()
-            self._each(LabNode.start, self.nodes)
+            on_each(LabNode.start, self.nodes)
         except BaseException:
             self.close()
             raise
@@ -256,39 +268,21 @@ class Lab:
         for node in used:
             node.heal()
         with suppress(RuntimeError, TimeoutError):
-            self._each(LabNode.start, [node for node in used if not node.running])
+            on_each(LabNode.start, [node for node in used if not node.running])
         for node in reversed(used):  # one after the other, or they would lose their quorum
             node.leave()
-        self._each(LabNode.shut, used)
+        on_each(LabNode.shut, used)
         self.wires.close()
         shutil.rmtree(self.home, ignore_errors=True)
 
     def load(self, image_tar: bytes, name: str) -> None:
         """The same image on all nodes, made of a root file system's tar."""
-
-        def load_one(node: LabNode) -> None:
-            subprocess.run(
-                ["docker", "-H", node.host, "import", "-", name],
-                input=image_tar,
-                check=True,
-                capture_output=True,
-                timeout=120,
-            )
-
-        self._each(load_one, self.nodes)
-
-    @staticmethod
-    def _each(act: Callable[[LabNode], None], nodes: Sequence[LabNode]) -> None:
-        """At the same time; raises what the first of them raised."""
-        with ThreadPoolExecutor(max(1, len(nodes))) as pool:
-            list(pool.map(act, nodes))
+        (path := self.home / "image.tar").write_bytes(image_tar)
+        on_each(lambda node: node.docker("import", str(path), name), self.nodes)
 
     def form(self, managers: int = 1) -> None:
         """A swarm of all nodes, the first `managers` of them managers."""
         first = self.nodes[0]
         first.docker("swarm", "init", "--advertise-addr", first.address)
         for number, node in enumerate(self.nodes[1:], start=1):
-            role = "manager" if number < managers else "worker"
-            token = first.docker("swarm", "join-token", "-q", role).stdout.strip()
-            there = f"{first.address}:2377"
-            node.docker("swarm", "join", "--token", token, "--advertise-addr", node.address, there)
+            node.join(first, "manager" if number < managers else "worker")

@@ -3,19 +3,22 @@
 import asyncio
 import random
 import socket
-import time
 from contextlib import asynccontextmanager, suppress
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
 from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.control.cluster import Rotations
+from sampan.swarm.etcd import process
 from sampan.swarm.leader import Routine
+from sampan.swarm.membership import roles
 from sampan.swarm.membership.addresses import Interface
 from sampan.swarm.membership.files import NodeFiles
 from sampan.swarm.model import Config, generate_id
 from sampan.swarm.node import join as swarm_joining
+from sampan.swarm.node import manager as swarm_manager
 from sampan.swarm.node import member as swarm_member
 from sampan.swarm.node.duties import Duties, ManagerSide
 from sampan.swarm.node.identity import PEER_PORT_OFFSET
@@ -24,6 +27,7 @@ from sampan.swarm.store.interface import Create, NoQuorum, update_node
 from sampan.swarm.tokens import JoinToken, compute_ca_digest
 from sampan.wire.swarm import ConfigSpec
 from sampan.wire.swarm_views import InitRequest, JoinRequest
+from simulation.virtual import until
 
 
 def port():
@@ -140,24 +144,20 @@ async def set_role(at, node_id, role):
     await update_node(at.store(), node_id, lambda n: replace(n, spec=replace(n.spec, Role=role)))
 
 
-async def until(condition, limit_s=60):
-    deadline = time.monotonic() + limit_s
-    while not condition():
-        assert time.monotonic() < deadline, "it didn't happen in time"
-        await asyncio.sleep(0.05)
-
-
 @asynccontextmanager
 async def lab(folder):
     """In it nodes ask more often, so that tests take less time."""
-    found = Lab(folder)
+    found, version = Lab(folder), await process.read_version(process.find_programs()[0])
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(swarm_member, "PERIOD_S", 0.3)
         patch.setattr(swarm_member, "ETCD_RESTART_S", 1.0)
         patch.setattr(swarm_joining, "AGAIN_S", 0.1)
+        patch.setattr(roles, "PERIOD_S", 0.3)
+        patch.setattr(swarm_manager, "AGAIN_S", 0.1)
+        patch.setattr(process, "STOP_S", 0.5)  # etcd waits for peers and clients that are gone
+        patch.setattr(process, "read_version", AsyncMock(return_value=version))
         try:
             yield found
         finally:
-            for node in found.nodes.values():
-                await node.close()
+            await asyncio.gather(*(node.close() for node in found.nodes.values()))
             await asyncio.sleep(0.1)  # the servers' ends of TLS connections close a moment later

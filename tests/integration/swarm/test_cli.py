@@ -2,23 +2,20 @@
 
 import json
 import re
-from contextlib import closing
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine
-from integration.swarm.faults import until
+from integration.harness import BUSYBOX, running_engine
+from integration.swarm.faults import QUICK, SLEEP, until
 from integration.swarm.membership import port
 
-QUICK = ("--stop-grace-period", "1s")
 MONITORS = ("--update-monitor", "1s", "--rollback-monitor", "1s")
-SLEEP = (BUSYBOX, "sleep", "1000")
 STACK = """
 services:
   web:
     image: busybox:latest
     command: ["sh", "-c", "cat /run/secrets/token /settings; sleep 1000"]
-    stop_grace_period: 1s
+    init: true
     secrets: [token]
     configs: [{source: settings, target: /settings}]
 secrets: {token: {file: ./token}}
@@ -28,33 +25,23 @@ configs: {settings: {file: ./token}}
 
 @pytest.fixture(scope="module")
 def swarm():
-    engine = Engine()
-    engine.start()
-    try:
-        engine.import_busybox()
+    with running_engine() as engine:
         where = ("--advertise-addr", "127.0.0.1", "--listen-addr", f"127.0.0.1:{port()}")
         out = engine.sampan("swarm", "init", *where, "--data-path-port", "47891").stdout
         assert re.search(r"sampan swarm join --token SWMTKN-1-\w{50}-\w{25} 127\.0\.0\.1:\d+", out)
         yield engine
         engine.sampan("swarm", "leave", "--force")
-    finally:
-        engine.destroy()
-    engine.check_nothing_is_left()
 
 
 @pytest.fixture
 def service(swarm):
-    made = []
-
-    def create(name, *words):
-        done = swarm.sampan("service", "create", "--name", name, *QUICK, *words)
-        made.append(name)
-        return done.stdout
-
-    yield create
-    if made:
-        swarm.sampan("service", "rm", *made)
-        until(lambda: not swarm.docker("ps", "-q").stdout)
+    yield (
+        lambda name, *words: (
+            swarm.sampan("service", "create", "--name", name, *QUICK, *words).stdout
+        )
+    )
+    swarm.sampan("service", "rm", *(each["ID"] for each in swarm.call("GET", "/services")))
+    until(lambda: not swarm.call("GET", "/containers/json"))
 
 
 def running(swarm, name):
@@ -95,13 +82,11 @@ def test_no_network_at_all_is_nothing_that_a_service_can_have(swarm):
         assert (refused.returncode, refused.stdout) == (1, "")
         assert refused.stderr.endswith("network none not found\n")
     template = {"ContainerSpec": {"Image": BUSYBOX}, "Networks": [{"Target": "none"}]}
-    body = json.dumps({"Name": "alone", "TaskTemplate": template})
-    with closing(swarm.http()) as asked:
-        asked.request("POST", "/services/create", body, {"Content-Type": "application/json"})
-        answer = asked.getresponse()
-        found = answer.status, json.loads(answer.read())["message"]
+    status, said = swarm.request(
+        "POST", "/services/create", {"Name": "a", "TaskTemplate": template}
+    )
     why = "could not find the corresponding predefined swarm network: network none not found"
-    assert found == (404, why)
+    assert (status, json.loads(said)["message"]) == (404, why)
 
 
 def test_a_job_runs_until_it_is_complete(swarm, service):

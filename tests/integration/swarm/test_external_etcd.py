@@ -1,22 +1,25 @@
 """Managers that use an etcd of somebody else's: as nodes without containers, and as daemons."""
 
-from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
+import socket
+from contextlib import ExitStack, asynccontextmanager
 
 import pytest
 
-from integration.harness import BUSYBOX, busybox_rootfs
-from integration.swarm.external import Way, ask_for_passwords, etcdctl, plain_etcd
+from integration.swarm.doors import Relay
+from integration.swarm.external import ask_for_passwords, connect, etcdctl, plain_etcd
+from integration.swarm.faults import SLEEP, Swarm
 from integration.swarm.faults import until as until_true
 from integration.swarm.lab import Lab
-from integration.swarm.membership import config, leads, set_role, until
+from integration.swarm.membership import config, leads, set_role
 from integration.swarm.membership import lab as open_lab
 from sampan.errors import Conflict, InvalidArgument, SampanError
 from sampan.swarm import ca
-from sampan.swarm.etcd.client import EtcdClient, select_prefix
+from sampan.swarm.etcd.client import select_prefix
 from sampan.swarm.etcd.external import ExternalEtcd
 from sampan.swarm.model import Cluster, Config, Node
 from sampan.swarm.node import node as swarm
 from sampan.swarm.store.interface import Create
+from simulation.virtual import until
 
 DEAD = "http://127.0.0.1:1"  # nobody listens there
 
@@ -36,12 +39,8 @@ async def lab(tmp_path, endpoint):
 
 
 async def keys(endpoint, prefix):
-    client = EtcdClient([endpoint])
-    try:
-        body = select_prefix(prefix)
-        return len((await client.call("/v3/kv/range", body)).get("kvs", []))
-    finally:
-        await client.close()
+    async with connect(endpoint) as client:
+        return (await client.call("/v3/kv/range", select_prefix(prefix))).get("kvs")
 
 
 async def test_the_second_manager_leads_after_the_first(lab, endpoint, tmp_path):
@@ -112,12 +111,15 @@ async def test_a_manager_keeps_the_sort_of_store_that_it_has(lab):
 
 
 async def test_an_endpoint_that_falls_silent_is_left(lab, endpoint):
-    async with AsyncExitStack() as stack:
-        ways = [await stack.enter_async_context(Way(endpoint).run()) for _ in range(2)]
-        lab.etcd = ExternalEtcd(tuple(way.endpoint for way in ways), "/silent/")
+    ways = [socket.create_server(("127.0.0.1", 0)) for _ in range(2)]
+    port = int(endpoint.rpartition(":")[2])
+    lab.etcd = ExternalEtcd(
+        tuple(f"http://127.0.0.1:{w.getsockname()[1]}" for w in ways), "/quiet/"
+    )
+    with Relay(ways[:1], port) as first, Relay(ways[1:], port):
         one = await lab.init("one")
         await until(lambda: leads(one))
-        ways[0].block()
+        first.is_silent = True
         await one.store().apply(Create(config("written")))
         assert one.store().tables.find(Config, "written")
         await one.close()
@@ -188,27 +190,17 @@ def daemons(tmp_path):
         yield lab, stack.enter_context(etcd)  # it outlives the lab, whose managers leave
 
 
-def running(node, name):
-    found = node.docker("service", "ps", name, "--format", "{{.CurrentState}}").stdout
-    return found.startswith("Running")
-
-
 def test_daemons_survive_the_leader(daemons):
     lab, endpoint = daemons
     first, second = lab.nodes
     health = ("busybox", "wget", "-qO-", f"{endpoint}/health")
     until_true(lambda: "true" in first.run(*health).stdout)
-    lab.load(busybox_rootfs(), BUSYBOX)
-    lab.form(managers=2)
-    until_true(lambda: first.docker("node", "ls").stdout.count("Ready") == 2)
+    swarm = Swarm.form(lab, managers=2)
     assert not first.find_store()
-    quick = ("--init", "--stop-grace-period", "1s", "--detach")
-    create = ("service", "create", "--network", "host", *quick)
-    first.docker(*create, "--name", "before", BUSYBOX, "sleep", "900")
-    until_true(lambda: running(second, "before"))
-    status = ("node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}")
-    assert "node1 Leader" in second.docker(*status).stdout
+    swarm.create(first, "before", "--network", "host", *SLEEP)
+    swarm.until_running(second, "before")
+    assert swarm.leader([second]) is first
     first.kill()
-    until_true(lambda: "node2 Leader" in second.docker(*status).stdout)
-    second.docker(*create, "--name", "after", BUSYBOX, "sleep", "900")
-    until_true(lambda: running(second, "after"))
+    until_true(lambda: swarm.leader([second]) is second)
+    swarm.create(second, "after", "--constraint", "node.hostname==node2", *SLEEP)
+    swarm.until_running(second, "after")

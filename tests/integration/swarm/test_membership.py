@@ -6,7 +6,7 @@ from types import NoneType
 import pytest
 from msgspec.structs import replace
 
-from integration.swarm.membership import config, set_role, until, write
+from integration.swarm.membership import config, set_role, write
 from sampan.errors import Internal, InvalidArgument, SampanError, Unauthenticated, Unavailable
 from sampan.swarm.control.cluster import Rotations
 from sampan.swarm.membership.documents import CERTIFICATE, JOIN, MEMBERSHIP, CertificateRequest
@@ -18,6 +18,7 @@ from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Create, NoQuorum, Remove
 from sampan.wire.swarm import CertificateConfig, LockConfig
 from sampan.wire.swarm_views import InitRequest, JoinRequest
+from simulation.virtual import until
 
 
 def node_of(node, identifier):

@@ -2,11 +2,12 @@
 
 import shutil
 
-from integration.swarm.membership import until, write
+from integration.swarm.membership import write
 from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.etcd.backups import Backups
 from sampan.swarm.membership.files import NodeFiles
 from sampan.swarm.model import Node
+from simulation.virtual import until
 
 
 class Copied(NodeFiles):

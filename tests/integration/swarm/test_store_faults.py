@@ -12,13 +12,14 @@ import signal
 import msgspec
 import pytest
 
-from integration.swarm.membership import config, until
+from integration.swarm.membership import config
 from sampan.errors import SampanError
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.swarm import model
 from sampan.swarm.etcd.backups import Backups, restore
 from sampan.swarm.store.interface import Create, NoQuorum, OutOfDate, Update
+from simulation.virtual import until
 
 
 def with_text(item, text):

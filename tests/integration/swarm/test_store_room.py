@@ -1,19 +1,19 @@
 """An etcd with little room: kept small in time, and found a way out of when it is full."""
 
 import asyncio
-from contextlib import asynccontextmanager
 
 import pytest
 
-from integration.swarm.external import ask_for_passwords, etcdctl, plain_etcd
-from integration.swarm.membership import config, leads, until
+from integration.swarm.external import ask_for_passwords, connect, etcdctl, plain_etcd
+from integration.swarm.membership import config, leads
 from sampan.swarm.etcd import process, quota
-from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, Login, encode_base64
+from sampan.swarm.etcd.client import EtcdRefused, Login, encode_base64
 from sampan.swarm.etcd.external import ExternalEtcd
 from sampan.swarm.etcd.quota import KEPT_FOR_OTHERS_S, KEPT_S, Upkeep
 from sampan.swarm.model import Config
 from sampan.swarm.store.etcd import WriteRefused
 from sampan.swarm.store.interface import Create, Remove
+from simulation.virtual import until
 
 QUOTA_BYTES = 4 << 20
 
@@ -80,13 +80,9 @@ class Clock:
         return self.now
 
 
-@asynccontextmanager
-async def opened(endpoint):
-    client, clock = EtcdClient([endpoint]), Clock()
-    try:
-        yield client, clock, Upkeep([client], "/own/", clock)
-    finally:
-        await client.close()
+@pytest.fixture
+def client(endpoint):
+    return connect(endpoint)
 
 
 async def put(client, key, count=1, size=10):
@@ -121,43 +117,42 @@ async def is_kept(client, revision):
     return True
 
 
-async def test_what_only_sampan_uses_is_compacted_to_the_last_minutes(endpoint):
-    async with opened(endpoint) as (client, clock, keeper):
-        first = await put(client, "/own/x", 3)
-        await keeper.look()
-        assert await is_kept(client, first)
-        clock.now += KEPT_S
-        last = await put(client, "/own/x")
-        await keeper.look()
-        assert not await is_kept(client, first)
-        assert await is_kept(client, last - 1)
-        await keeper.look()  # and again: it was done already
-        assert not keeper.warnings
+async def test_what_only_sampan_uses_is_compacted_to_the_last_minutes(client):
+    keeper = Upkeep([client], "/own/", clock := Clock())
+    first = await put(client, "/own/x", 3)
+    await keeper.look()
+    assert await is_kept(client, first)
+    clock.now += KEPT_S
+    last = await put(client, "/own/x")
+    await keeper.look()
+    assert not await is_kept(client, first)
+    assert await is_kept(client, last - 1)
+    await keeper.look()  # and again: it was done already
+    assert not keeper.warnings
 
 
-async def test_what_others_use_is_left_while_there_is_room(endpoint):
-    async with opened(endpoint) as (client, clock, keeper):
-        first = await put(client, "/others/y")
-        await keeper.look()
-        clock.now += 9 * KEPT_FOR_OTHERS_S
-        await keeper.look()
-        assert await is_kept(client, first)
-        assert not keeper.warnings
-        await fill_to(client, quota.EARLY)
-        await keeper.look()
-        assert await is_kept(client, first)
-        assert "others use it as well" in keeper.warnings[0]
-        await fill_to(client, quota.SCARCE)
-        clock.now += KEPT_FOR_OTHERS_S
-        await keeper.look()
-        assert not await is_kept(client, first), "before nobody can write any more"
+async def test_what_others_use_is_left_while_there_is_room(client):
+    keeper = Upkeep([client], "/own/", clock := Clock())
+    first = await put(client, "/others/y")
+    await keeper.look()
+    clock.now += 9 * KEPT_FOR_OTHERS_S
+    await keeper.look()
+    assert await is_kept(client, first)
+    assert not keeper.warnings
+    await fill_to(client, quota.EARLY)
+    await keeper.look()
+    assert await is_kept(client, first)
+    assert "others use it as well" in keeper.warnings[0]
+    await fill_to(client, quota.SCARCE)
+    clock.now += KEPT_FOR_OTHERS_S
+    await keeper.look()
+    assert not await is_kept(client, first), "before nobody can write any more"
 
 
 async def test_a_user_who_may_not_defragment_says_who_must(endpoint):
     ask_for_passwords(endpoint, "/own/")
-    client = EtcdClient([endpoint], login=Login("sampan", lambda: "ahoy"))
-    keeper = Upkeep([client], "/own/", Clock())
-    try:
+    async with connect(endpoint, login=Login("sampan", lambda: "ahoy")) as client:
+        keeper = Upkeep([client], "/own/", Clock())
         await put(client, "/own/x")
         assert not await keeper.look()
         with pytest.raises(EtcdRefused, match="space exceeded"):
@@ -167,5 +162,3 @@ async def test_a_user_who_may_not_defragment_says_who_must(endpoint):
         etcdctl(endpoint, "defrag", user="root:r")
         assert not await keeper.look()
         await put(client, "/own/x")
-    finally:
-        await client.close()

@@ -13,7 +13,7 @@ import time
 from collections import Counter
 
 from integration.harness import BUSYBOX
-from integration.swarm.faults import QUICK, Swarm, call, until
+from integration.swarm.faults import SLEEP, Swarm, call, until
 from integration.swarm.journal import Journal
 from integration.swarm.lab import LabNode
 
@@ -40,10 +40,7 @@ class Wishes:
         until(lambda: self.faults(first) == [], 120)
 
     def _serve(self, name: str, *words: str) -> None:
-        program = (BUSYBOX, "sleep", "1000000")
-        self.swarm.nodes[0].docker(
-            "service", "create", "-d", "--name", name, *QUICK, *words, *program
-        )
+        self.swarm.create(self.swarm.nodes[0], name, *words, *SLEEP)
 
     @staticmethod
     def _content() -> str:
@@ -102,7 +99,7 @@ class Wishes:
         return found if count == 3 else [*found, f"{count} tasks have the secret"]
 
     def _jobs(self, at: LabNode) -> list[str]:
-        tasks = self.swarm.get(at, '/tasks?filters={"service":["job"]}')
+        tasks = self.swarm.tasks(at, "job")
         runs = Counter(
             (task["JobIteration"].get("Index", 0), task.get("Slot", 0))
             for task in tasks

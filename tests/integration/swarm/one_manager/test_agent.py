@@ -1,14 +1,15 @@
 """Tasks on real nodes: what they get, what is said of failures, and what they survive."""
 
-import json
+import signal
 import time
 
 import pytest
 
 from integration.harness import BUSYBOX
-from integration.swarm.faults import call, until
+from integration.swarm.faults import SLEEP, call, until
+from integration.swarm.lab import on_each
 
-QUICK = ("--stop-grace-period", "1s")
+ON_MANAGER, ON_WORKER = (f"--constraint=node.hostname==node{number}" for number in (1, 2))
 
 
 @pytest.fixture
@@ -16,31 +17,24 @@ def service(swarm):
     """Makes services, which go with the test."""
     manager, made = swarm.nodes[0], []
 
-    def create(name, *words):
-        manager.docker("service", "create", "-d", "--name", name, *QUICK, *words)
+    def create(name, *words, running=1):
+        swarm.create(manager, name, *words)
         made.append(name)
+        if running:
+            swarm.until_running(manager, name, running)
 
     yield create
     manager.docker("service", "rm", *made)
-    until(lambda: not any(containers(node) for node in swarm.nodes))
+    until(lambda: not any(swarm.containers(node, ended=True) for node in swarm.nodes))
 
 
-def containers(node, name=""):
-    words = ("ps", "-aq", "--no-trunc", "-f", "label=com.docker.swarm.task", "-f", f"name={name}")
-    return node.docker(*words).stdout.split()
+def list_states(swarm, name):
+    return sorted(task["Status"]["State"] for task in swarm.tasks(swarm.nodes[0], name))
 
 
-def tasks(swarm, name):
-    """(state, error) of all, the youngest first."""
-    shown = swarm.nodes[0].docker(
-        *("service", "ps", name, "--no-trunc", "--format", "{{.CurrentState}}|{{.Error}}")
-    )
-    rows = [line.split("|", 1) for line in shown.stdout.splitlines()]
-    return [(state.split()[0], error.strip('"')) for state, error in rows]
-
-
-def running(swarm, name, count=1):
-    return [state for state, _ in tasks(swarm, name)].count("Running") == count
+def inspect(swarm, name):
+    (identifier,) = swarm.containers(swarm.nodes[0], name)
+    return swarm.get(swarm.nodes[0], f"/containers/{identifier}/json")
 
 
 def test_secrets_configs_and_templates(swarm, service):
@@ -53,17 +47,16 @@ def test_secrets_configs_and_templates(swarm, service):
         *("--secret", "source=plain,target=s,uid=5,gid=6,mode=0400"),
         *("--config", "source=made,target=/etc/made"),
         *("--env", "A=on {{.Node.Hostname}}", "--hostname", "{{.Service.Name}}-{{.Task.Slot}}"),
-        *("--constraint", "node.hostname==node2", BUSYBOX, "sleep", "1000"),
+        *(ON_WORKER, *SLEEP),
     )
-    until(lambda: running(swarm, "app"))
-    (identifier,) = containers(worker)
+    (identifier,) = swarm.containers(worker)
     inside = worker.docker(
         *("exec", identifier, "sh", "-c"),
         "cat /run/secrets/s; echo; ls -ln /run/secrets/s; cat /etc/made; echo; hostname;"
         "grep -c 'tmpfs /run/secrets/s tmpfs ro' /proc/mounts; echo x > /etc/made || echo no",
     ).stdout.splitlines()
     assert inside[0] == "geheim"
-    assert inside[1].split()[0::1][0] == "-r--------"
+    assert inside[1].split()[0] == "-r--------"
     assert inside[1].split()[2:4] == ["5", "6"]
     assert inside[2:] == ["app node2 1 on node2 geheim", "app-1", "1", "no"]
     assert not list(manager.home.glob("**/payloads/*"))
@@ -76,12 +69,10 @@ def test_a_running_container_gets_a_new_secret_whole(swarm, service):
     manager.sampan("secret", "create", "key", "-", stdin="a" * 200_000)
     read = "tr -s ab < /run/secrets/key | tr -d '\\n'"
     loop = f'trap "echo HUP" HUP; while :; do x=$({read}); [ "$x" = "$o" ] || echo $x; o=$x; done'
-    place = ("--constraint", "node.hostname==node2")
-    service("reader", "--secret", "key", *place, BUSYBOX, "sh", "-c", loop)
-    until(lambda: running(swarm, "reader"))
+    service("reader", "--secret", "key", ON_WORKER, BUSYBOX, "sh", "-c", loop)
 
     def said():
-        return worker.docker("logs", containers(worker, "reader")[0]).stdout.split()
+        return worker.docker("logs", *swarm.containers(worker)).stdout.split()
 
     until(lambda: said() == ["a"])
     manager.sampan("secret", "update", "--signal", "HUP", "key", "-", stdin="b" * 300_000)
@@ -94,8 +85,7 @@ def test_a_running_container_gets_a_new_secret_whole(swarm, service):
 def test_an_image_that_only_the_manager_has_runs_on_a_worker(swarm, service):
     manager, worker, _ = swarm.nodes
     manager.docker("tag", BUSYBOX, "built-here:1")
-    service("handed", "--constraint", "node.hostname==node2", "built-here:1", "sleep", "100")
-    until(lambda: running(swarm, "handed"))
+    service("handed", ON_WORKER, "built-here:1", "sleep", "100")
     assert "built-here" in worker.docker("images").stdout
 
 
@@ -111,24 +101,23 @@ def test_failures_are_told_in_docker_s_words(swarm, service):
         "done": ((BUSYBOX, "true"), "Complete", ""),
     }
     for name, (words, _, _) in cases.items():
-        service(name, "--restart-condition", "none", *words)
+        service(name, "--restart-condition", "none", "--init=false", *words, running=0)
     for name, (_, state, error) in cases.items():
-        until(lambda name=name, state=state: state in dict(tasks(swarm, name)))
-        assert error in dict(tasks(swarm, name))[state]
+        until(lambda name=name, state=state: list_states(swarm, name) == [state.lower()])
+        shown = ("service", "ps", name, "--no-trunc", "--format", "{{.CurrentState}} {{.Error}}")
+        said = swarm.nodes[0].docker(*shown).stdout
+        assert said.startswith(state)
+        assert error in said
 
 
 def test_a_task_runs_for_others_once_it_is_healthy(swarm, service):
-    service(
-        "slow",
-        *("--health-cmd", "test -e /ok", "--health-interval", "200ms", "--health-retries", "99"),
-        *("--constraint", "node.role==manager", BUSYBOX, "sleep", "1000"),
-    )
-    (identifier,) = until(lambda: containers(swarm.nodes[0]))
-    until(lambda: tasks(swarm, "slow")[0][0] == "Starting")
-    time.sleep(1)
-    assert tasks(swarm, "slow")[0][0] == "Starting"
-    swarm.nodes[0].docker("exec", identifier, "touch", "/ok")
-    until(lambda: running(swarm, "slow"))
+    check = ("--health-cmd", "test -e /ok", "--health-interval", "200ms", "--health-retries", "999")
+    service("slow", *check, ON_MANAGER, *SLEEP, running=0)
+    until(lambda: swarm.containers(swarm.nodes[0]))
+    until(lambda: inspect(swarm, "slow")["State"]["Health"]["FailingStreak"] >= 3)
+    until(lambda: list_states(swarm, "slow") == ["starting"])
+    swarm.nodes[0].docker("exec", inspect(swarm, "slow")["Id"], "touch", "/ok")
+    swarm.until_running(swarm.nodes[0], "slow")
 
 
 def test_everything_a_service_can_ask_of_its_containers(swarm, service):
@@ -142,11 +131,9 @@ def test_everything_a_service_can_ask_of_its_containers(swarm, service):
         *("--container-label", "a=b", "--log-driver", "json-file", "--log-opt", "max-size=1m"),
         *("--publish", "mode=host,target=80,published=8099"),
         *("--mount", "type=tmpfs,dst=/run/x", "--mount", "type=volume,src=v{{.Task.Slot}},dst=/v"),
-        *("--constraint", "node.role==manager", BUSYBOX, "sleep", "1000"),
+        *(ON_MANAGER, *SLEEP),
     )
-    until(lambda: running(swarm, "full"))
-    (identifier,) = containers(swarm.nodes[0])
-    (found,) = json.loads(swarm.nodes[0].docker("inspect", identifier).stdout)
+    found = inspect(swarm, "full")
     config, host = found["Config"], found["HostConfig"]
     assert (config["User"], config["WorkingDir"], config["Tty"]) == ("5:6", "/tmp", True)
     assert (config["StopSignal"], config["Labels"]["a"]) == ("SIGINT", "b")
@@ -175,74 +162,55 @@ def set_default_log_driver(manager, driver):
 
 def test_the_swarm_s_log_driver_is_for_tasks_that_name_none(swarm, service):
     manager = swarm.nodes[0]
-    here = ("--constraint", "node.hostname==node1", BUSYBOX, "sleep", "1000")
-    local = {"Name": "local", "Options": {"max-size": "3m"}}
-    set_default_log_driver(manager, local)
-    service("plain", *here)
-    service("own", "--log-driver", "none", *here)
-    until(lambda: running(swarm, "plain") and running(swarm, "own"))
-    kinds = {}
-    for name in ("plain", "own"):
-        (found,) = json.loads(manager.docker("inspect", *containers(manager, name)).stdout)
-        kinds[name] = found["HostConfig"]["LogConfig"]
-    assert kinds["plain"] == {"Type": "local", "Config": {"max-size": "3m"}}
-    assert kinds["own"]["Type"] == "none"
+    set_default_log_driver(manager, {"Name": "local", "Options": {"max-size": "3m"}})
+    service("plain", ON_MANAGER, *SLEEP)
+    service("own", "--log-driver", "none", ON_MANAGER, *SLEEP)
+    plain, own = (inspect(swarm, name)["HostConfig"]["LogConfig"] for name in ("plain", "own"))
+    assert (plain, own["Type"]) == ({"Type": "local", "Config": {"max-size": "3m"}}, "none")
     set_default_log_driver(manager, {"Name": "json-file"})
 
 
 def test_a_node_s_own_networks(swarm, service):
-    on_manager = ("--constraint", "node.role==manager", BUSYBOX, "sleep", "1000")
-    service("bare", "--network", "host", *on_manager)
-    until(lambda: running(swarm, "bare"))
-    (identifier,) = containers(swarm.nodes[0])
-    address = swarm.nodes[0].address
-    assert address in swarm.nodes[0].docker("exec", identifier, "ip", "addr").stdout
+    manager = swarm.nodes[0]
+    service("bare", "--network", "host", ON_MANAGER, *SLEEP)
+    assert (
+        manager.address in manager.docker("exec", *swarm.containers(manager), "ip", "addr").stdout
+    )
 
 
 def test_containers_survive_the_restart_of_their_node_s_daemon(swarm, service):
     """swarmkit#2381"""
-    # however slowly they start: none of them counts as lost
-    swarm.set_heartbeat("5s")
-    service("web", "--mode", "global", BUSYBOX, "sleep", "1000")
-    until(lambda: running(swarm, "web", 3))
-    time.sleep(1.5)  # by then each has sent a heartbeat, and knows
-    before = [containers(node, "web") for node in swarm.nodes]
-    for node in reversed(swarm.nodes):
-        node.kill()
-        node.start()
-    until(lambda: swarm.ready(swarm.nodes[0]) == 3)
+    manager, *workers = swarm.nodes
+    swarm.set_heartbeat("5s")  # however slowly they start: none of them counts as lost
+    service("web", "--mode", "global", *SLEEP, running=3)
+    swarm.wait_for_heartbeats()
+    before = [swarm.containers(node, ended=True) for node in swarm.nodes]
+    on_each(lambda node: node.restart(signal.SIGKILL), workers)
+    manager.restart(signal.SIGKILL)
+    until(lambda: swarm.ready(manager) == 3)
     time.sleep(2)
-    assert [containers(node, "web") for node in swarm.nodes] == before
-    assert running(swarm, "web", 3)
+    assert [swarm.containers(node, ended=True) for node in swarm.nodes] == before
+    assert list_states(swarm, "web") == ["running"] * 3
     swarm.set_heartbeat("1s")
 
 
 def test_a_node_without_a_manager_goes_on_and_tells_later(swarm, service):
     manager, worker, _ = swarm.nodes
-    service(
-        "alone",
-        *("--replicas", "2", "--restart-condition", "none", "--constraint", "node.hostname==node2"),
-        *(BUSYBOX, "sleep", "1000"),
-    )
-    until(lambda: running(swarm, "alone", 2))
+    service("alone", "--replicas", "2", "--restart-condition", "none", ON_WORKER, *SLEEP, running=2)
     manager.kill()
     worker.restart()
-    first, second = containers(worker, "alone")
+    first, second = swarm.containers(worker)
     worker.docker("kill", first)
     manager.start()
-    until(lambda: swarm.ready(swarm.nodes[0]) == 3)
-    until(lambda: sorted(state for state, _ in tasks(swarm, "alone")) == ["Failed", "Running"])
-    assert second in worker.docker("ps", "-q", "--no-trunc").stdout
+    until(lambda: swarm.ready(manager) == 3)
+    until(lambda: list_states(swarm, "alone") == ["failed", "running"])
+    assert swarm.containers(worker) == [second]
 
 
 def test_logs_come_from_every_node(swarm, service):
     manager = swarm.nodes[0]
-    service(
-        "talk",
-        *("--mode", "global", BUSYBOX, "sh", "-c"),
-        "for i in $(seq 1 300); do echo line $i; done; sleep 0.5; echo err >&2; sleep 1000",
-    )
-    until(lambda: running(swarm, "talk", 3))
+    talk = "for i in $(seq 1 300); do echo line $i; done; sleep 0.5; echo err >&2; sleep 1000"
+    service("talk", "--mode", "global", BUSYBOX, "sh", "-c", talk, running=3)
     found = until(lambda: all_lines(manager))
     by_task = {line.split("|")[0].strip() for line in found}
     assert len(by_task) == 3

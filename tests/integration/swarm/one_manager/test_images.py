@@ -43,9 +43,9 @@ def test_nodes_get_an_image_from_each_other_when_the_registry_is_gone(swarm, reg
     (address, process), manager = registry, swarm.nodes[0]
     image = f"{address}/lab/app:1"
     publish(manager, image)
-    words = ("--name", "shared", "--constraint", "node.role==worker", "--replicas-max-per-node=1")
+    words = ("--constraint", "node.role==worker", "--replicas-max-per-node=1")
     program = ("sh", "-c", "cat /note; sleep 1000")
-    manager.docker("service", "create", "-d", *words, "--init", image, *program)
+    swarm.create(manager, "shared", *words, image, *program)
     try:
         until(lambda: swarm.as_wanted(manager, "shared", 1))
         process.terminate()

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from integration.harness import BUSYBOX
-from integration.swarm.faults import until
+from integration.swarm.faults import SLEEP, call, until
 from integration.swarm.journal import Journal
 
 pytestmark = pytest.mark.timeout(240)
@@ -61,8 +61,7 @@ def test_a_volume_that_was_there_goes_along_and_strangers_stay(journal, swarm):
         node.docker("run", "--rm", "-v", "kept:/v", BUSYBOX, "sh", "-c", f"echo {content} > /v/x")
     mount = "type=volume,source=kept,target=/data"
     pinned = ("--constraint-rm", f"node.hostname=={first.name}")
-    words = ("--name", "kept", "--constraint", pinned[1], "--mount", mount, "--init")
-    manager.docker("service", "create", "-d", *words, BUSYBOX, "sleep", "100000")
+    swarm.create(manager, "kept", "--constraint", pinned[1], "--mount", mount, *SLEEP)
     until(lambda: swarm.containers(first, "kept"))
     moving = ("--mount-add", f"{mount},volume-opt=move=yes")
     elsewhere = ("--constraint-add", f"node.hostname!={first.name}")
@@ -78,5 +77,5 @@ def test_a_copy_is_sent_by_hand(journal, swarm):
     home = journal.home()
     other = next(node for node in swarm.nodes if node is not home)
     sent = f"/volumes/journal-data/send?node={other.name}"
-    assert swarm.post(home, sent) == {"Node": other.name}
+    assert call(home, "POST", sent) == (200, {"Node": other.name})
     assert "journal-data" in other.docker("volume", "ls", "-q").stdout

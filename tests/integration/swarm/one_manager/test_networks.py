@@ -8,50 +8,32 @@ from collections import Counter
 import pytest
 
 from integration.harness import BUSYBOX
-from integration.swarm.faults import until
+from integration.swarm.faults import SLEEP, page, until
 from sampan.linux.net.netlink import Netlink
-
-SERVE = "mkdir /w; hostname > /w/index.html; exec httpd -f -vv -p 80 -h /w"
 
 
 @pytest.fixture(scope="module")
 def web(swarm):
     """Two tasks, none on the third node; published on 8080. One test removes it."""
     manager = swarm.nodes[0]
-    manager.docker(
-        *("service", "create", "-d", "--name", "web", "--network", "app", "-p", "8080:80"),
-        *("--replicas", "2", "--constraint", "node.hostname!=node3", "--init"),
-        *("--stop-grace-period", "1s", BUSYBOX, "sh", "-c", SERVE),
-    )
-    for node in swarm.nodes:
-        until(lambda node=node: len(answers(node)) == 2)
+    swarm.serve(manager, "web", 2, "-p", "8080:80", "--constraint", "node.hostname!=node3")
+    swarm.until_running(manager, "web", 2)
+    swarm.until_right_mesh(manager, swarm.nodes)
     yield manager
     manager.docker("service", "rm", "web", check=False)
 
 
 def answers(node, count=4):
     """Who answers on the node's published port, and how often."""
-    found = Counter()
-    for _ in range(count):
-        try:
-            answer = node.fetch(8080, timeout_s=1)
-        except OSError:
-            continue
-        if b" 200 " in answer:
-            found[answer.split(b"\r\n\r\n")[1].strip()] += 1
-    return found
+    return Counter(page(node) for _ in range(count))
 
 
-def state_of(node):
-    """What the node was told, and keeps."""
-    path = node.data_root / "swarm" / "networks.json"
-    return json.loads(path.read_bytes()) if path.exists() else {}
-
-
-def backends(node, name="web"):
-    networks = {one["name"]: one for one in state_of(node).get("networks", ())}
-    services = networks.get("app", {}).get("services", ())
-    return next((set(one["backends"]) for one in services if one["name"] == name), set())
+def backends(node):
+    """Those of the service, as the node was told and keeps them."""
+    told = json.loads((node.data_root / "swarm" / "networks.json").read_bytes())
+    networks = [one for one in told.get("networks", ()) if one["name"] == "app"]
+    services = [one for network in networks for one in network.get("services", ())]
+    return next((set(one["backends"]) for one in services if one["name"] == "web"), set())
 
 
 def lines(found):
@@ -79,9 +61,7 @@ def test_inspect_shows_nodes_and_services_of_a_network(swarm, web):
 
 def test_a_plain_container_finds_the_service_and_is_found(swarm, web):
     other = swarm.nodes[2]
-    other.docker(
-        "run", "-d", "--init", "--name", "shell", "--network", "app", BUSYBOX, "sleep", "99"
-    )
+    other.docker("run", "-d", "--init", "--name", "shell", "--network", "app", *SLEEP)
     try:
         until(lambda: len(backends(other)) == 2)
         found = other.docker("exec", "shell", "nslookup", "tasks.web").stdout
@@ -120,7 +100,7 @@ def test_after_a_partition_heals_every_node_is_right(swarm, web):
         until(lambda: len(backends(swarm.nodes[0])) == 2 and not backends(swarm.nodes[0]) & before)
     finally:
         cut.heal()
-    until(lambda: len(answers(cut)) == 2 and answers(cut, 8).total() == 8)
+    until(lambda: len(answers(cut, 8)) == 2)
     assert answers(cut).keys() == answers(swarm.nodes[0]).keys()
 
 
@@ -158,15 +138,12 @@ def test_a_port_shows_its_clients_addresses_whichever_node_they_ask(swarm, web):
 def test_what_nobody_uses_is_taken_away(swarm, web):
     web.docker("service", "rm", "web")
 
-    def links(node):
-        def names():
-            with Netlink() as netlink:
-                return {link.name for link in netlink.links() if link.kind == "vxlan"}
-
-        return node.call(names)
+    def count_tunnels():
+        with Netlink() as netlink:
+            return sum(link.kind == "vxlan" for link in netlink.links())
 
     for node in swarm.nodes:
-        until(lambda node=node: len(links(node)) == 1)  # ingress
+        until(lambda node=node: node.call(count_tunnels) == 1)  # ingress
         with pytest.raises(ConnectionRefusedError):
             node.fetch(8080)
 
@@ -176,7 +153,7 @@ def test_a_plain_container_that_starts_before_its_manager_gets_an_address_of_its
     node.docker("service", "create", "-d", "--name", "other", "--network", "app", BUSYBOX, "true")
     until(lambda: swarm.virtual(node, "other"))
     run = ("run", "-d", "--name", "proxy", "--restart", "always", "--network", "app", "--init")
-    node.docker(*run, BUSYBOX, "sleep", "100000")
+    node.docker(*run, *SLEEP)
     try:
         pid = swarm.get(node, "/containers/proxy/json")["State"]["Pid"]
         node.stop()

@@ -1,11 +1,8 @@
 """One manager and two workers: many tasks, and nodes that are drained, lost, promoted or leave."""
 
-import time
-
 import pytest
 
-from integration.harness import BUSYBOX
-from integration.swarm.faults import NETWORK, PORT, call, until
+from integration.swarm.faults import NETWORK, PORT, SLEEP, call, until
 
 pytestmark = pytest.mark.timeout(150)
 
@@ -15,7 +12,7 @@ MANY = 50
 @pytest.fixture(scope="module", autouse=True)
 def web(swarm):
     manager = swarm.nodes[0]
-    swarm.serve(manager, "web", 1, "-p", f"{PORT}:80")
+    swarm.serve(manager, "web", 1, "-p", f"{PORT}:80", "--restart-delay", "1s")
     until(lambda: swarm.as_wanted(manager, "web", 1))
     yield
     manager.docker("service", "rm", "web")
@@ -38,14 +35,12 @@ def role(swarm, node):
 
 def test_from_one_task_to_many_and_back(swarm):
     swarm.set_heartbeat("5s")  # so many starts keep a busy node from answering each second
-    time.sleep(1.5)
+    swarm.wait_for_heartbeats()
     scale(swarm, MANY)
     assert sorted(shares(swarm)) == [16, 17, 17]
-    for node in swarm.nodes:
-        until(lambda node=node: swarm.right_mesh(swarm.nodes[0], node, "web"))
+    swarm.until_right_mesh(swarm.nodes[0], swarm.nodes)
     scale(swarm, 6)
-    for node in swarm.nodes:
-        until(lambda node=node: swarm.right_mesh(swarm.nodes[0], node, "web"))
+    swarm.until_right_mesh(swarm.nodes[0], swarm.nodes)
     swarm.set_heartbeat("1s")
 
 
@@ -66,7 +61,7 @@ def test_tasks_of_a_lost_node_run_elsewhere(swarm):
     worker.cut()
     try:
         until(lambda: swarm.statuses(manager)[worker.name] == "down")
-        until(lambda: len(swarm.running(manager, "web")) == 6)
+        swarm.until_running(manager, "web", 6)
     finally:
         worker.heal()
     until(lambda: swarm.statuses(manager)[worker.name] == "ready")
@@ -94,7 +89,7 @@ def test_a_worker_that_leaves_takes_no_task_along(swarm):
     """The last: the node is gone afterwards."""
     manager, _, worker = swarm.nodes
     scale(swarm, 6)
-    worker.docker("run", "-d", "--name", "plain", "--network", NETWORK, BUSYBOX, "sleep", "1000")
+    worker.docker("run", "-d", "--name", "plain", "--network", NETWORK, *SLEEP)
     worker.docker("swarm", "leave")
     plain = swarm.get(worker, "/containers/plain/json")
     assert (plain["State"]["Running"], plain["NetworkSettings"]["Networks"]) == (True, {})

@@ -2,22 +2,20 @@
 
 import os
 import signal
-import time
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from integration.swarm.faults import PORT, Requests, page, until, write
+from integration.swarm.lab import on_each
 
 pytestmark = pytest.mark.timeout(180)
 
 REPLICAS = 4  # one on each node
-PUBLISHED = ("-p", f"{PORT}:80")
 
 
 @pytest.fixture(scope="module", autouse=True)
 def web(swarm):
-    swarm.serve(swarm.nodes[0], "web", REPLICAS, *PUBLISHED)
+    swarm.serve(swarm.nodes[0], "web", REPLICAS, "-p", f"{PORT}:80", "--restart-delay", "1s")
     swarm.probe(swarm.nodes[0])
     everything_is_right(swarm)
 
@@ -35,8 +33,7 @@ def everything_is_right(swarm, names=("web",)):
             until(lambda name=name: swarm.right_names(at, node, name))
         until(lambda: swarm.right_mesh(at, node, "web"))
 
-    with ThreadPoolExecutor(len(swarm.nodes)) as pool:
-        list(pool.map(look_from, swarm.nodes))
+    on_each(look_from, swarm.nodes)
 
 
 def others(swarm, lost):
@@ -61,60 +58,48 @@ def test_a_killed_leader_is_replaced_and_comes_back(swarm):
 
 
 def test_the_nodes_of_a_manager_whose_etcd_is_paused_get_new_tasks(swarm):
+    swarm.set_heartbeat("1s")
     at = swarm.leader(swarm.managers)
-    store = others(swarm, at)[0].find_store()
+    store = others(swarm, at)[-1].find_store()  # not the restarted one, which serves no node yet
     assert store
     os.kill(store, signal.SIGSTOP)
     try:
         swarm.serve(at, "spread", REPLICAS, "--replicas-max-per-node=1")
-        until(lambda: len(swarm.running(at, "spread")) == REPLICAS)
+        swarm.until_running(at, "spread", REPLICAS)
     finally:
         os.kill(store, signal.SIGCONT)
     at.docker("service", "rm", "spread")
 
 
-def test_without_one_of_three_everything_works(swarm):
-    swarm.set_heartbeat("1s")
-    time.sleep(5)  # by then each has sent a heartbeat, and knows
-    lost = swarm.leader(swarm.managers)
-    left = others(swarm, lost)
+@pytest.mark.parametrize("leads", [True, False], ids=["the leader", "another"])
+def test_without_one_of_three_everything_works_and_nothing_wrong_stays_behind(swarm, leads):
+    leader = until(lambda: swarm.leader(swarm.managers))
+    lost = leader if leads else others(swarm, leader)[0]
+    near, at = others(swarm, lost)
+    swarm.serve(at, "turn", 2)
+    swarm.until_running(at, "turn", 2)
+    swarm.wait_for_heartbeats()
     lost.cut()
     try:
-        with Requests(left[0]) as requests:
-            at = left[1]
+        with Requests(near) as requests:
             assert write(at) == 201
+            at.docker("service", "rm", "turn")
             down = until(lambda: [n for n, state in swarm.statuses(at).items() if state == "down"])
             assert down == [lost.name], "the nodes that it served have gone to other managers"
-            until(lambda: len(swarm.running(at, "web")) == REPLICAS)
-            swarm.serve(at, "extra", 2)
-            until(lambda: len(swarm.running(at, "extra")) == 2)
-            at.docker("service", "scale", "-d", "extra=4")
-            until(lambda: len(swarm.running(at, "extra")) == 4)
-            until(lambda: swarm.right_names(at, left[0], "extra"))
-            at.docker("service", "rm", "extra")
+            swarm.serve(at, "turn", 2)  # the name, at another address
+            swarm.until_running(at, "web", REPLICAS)
+            swarm.until_running(at, "turn", 2)
+            at.docker("service", "scale", "-d", "turn=4")
+            swarm.until_running(at, "turn", 4)
+            until(lambda: swarm.right_names(at, near, "turn"))
         assert requests.lost == []
+        before = swarm.pages(at, "web")
+        at.docker("service", "update", "-d", "--force", "--update-parallelism", "0", "web")
+        until(lambda: len(swarm.pages(at, "web") - before) == REPLICAS)
     finally:
         lost.heal()
-    everything_is_right(swarm)
-
-
-def test_partitions_leave_nothing_wrong_behind(swarm):
-    for leads in (True, False):
-        leader = until(lambda: swarm.leader(swarm.managers))
-        lost = leader if leads else others(swarm, leader)[0]
-        at = others(swarm, lost)[0]
-        swarm.serve(at, "turn", 2)
-        until(lambda at=at: len(swarm.running(at, "turn")) == 2)
-        lost.cut()
-        try:
-            at.docker("service", "rm", "turn")
-            swarm.serve(at, "turn", 2)  # the name, at another address
-            at.docker("service", "update", "-d", "--force", "web")
-            time.sleep(6)
-        finally:
-            lost.heal()
-        everything_is_right(swarm, names=("web", "turn"))
-        at.docker("service", "rm", "turn")
+    everything_is_right(swarm, names=("web", "turn"))
+    at.docker("service", "rm", "turn")
 
 
 def test_without_two_of_three_tasks_run_on_and_force_mends(swarm):
@@ -130,16 +115,13 @@ def test_without_two_of_three_tasks_run_on_and_force_mends(swarm):
     left.docker("swarm", "init", "--force-new-cluster", "--advertise-addr", left.address)
     until(lambda: write(left) == 201)
     until(lambda: swarm.leader([left]) is left)
-    until(lambda: len(swarm.running(left, "web")) == REPLICAS)
+    swarm.until_running(left, "web", REPLICAS)
     for node in lost:
         node.start()
         node.docker("swarm", "leave", "--force")
-    token = left.docker("swarm", "join-token", "-q", "manager").stdout.strip()
     for node in lost:
-        where = ("--token", token, "--advertise-addr", node.address, f"{left.address}:2377")
-        node.docker("swarm", "join", *where)
+        node.join(left, "manager")
     until(lambda: swarm.ready(left) == 4)  # beside what they were before, which is down
     until(lambda: swarm.as_wanted(left, "web", REPLICAS))
     assert [write(node) for node in swarm.managers] == [201] * 3
-    for node in swarm.nodes:
-        until(lambda node=node: swarm.right_mesh(left, node, "web"))
+    swarm.until_right_mesh(left, swarm.nodes)
