@@ -17,7 +17,7 @@ allocator's, `Service.update_status` the updater's.
 """
 
 import secrets
-from typing import ClassVar
+from typing import ClassVar, Self
 
 import msgspec
 
@@ -236,6 +236,18 @@ class Service(Object, frozen=True, kw_only=True, omit_defaults=True):
     update_status: UpdateStatus | None = None
     job: JobStatus | None = None
     scaling: ScalingStatus = ScalingStatus()
+
+    def with_spec(self, spec: ServiceSpec) -> Self:
+        """Return the service with a new spec, and the present one kept for a rollback."""
+        return msgspec.structs.replace(
+            self,
+            spec=spec,
+            spec_version=self.version,
+            previous_spec=self.spec,
+            previous_spec_version=self.spec_version,
+            previous_registry_auth=self.registry_auth,
+            update_status=None,
+        )
 
     @property
     def update_state(self) -> str:

@@ -7,11 +7,10 @@ message, a node's labels) counts for nothing, which is most of what is written t
 from collections.abc import Iterable, Iterator
 
 from sampan.swarm.model import Network, Node, Object, Service, Task
-from sampan.swarm.states import NodeState, TaskState, has_ended
+from sampan.swarm.orchestrator.tasks import is_on_node, is_serving
+from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import StoreAction, StoreCommit, StoreEvent
 from sampan.swarm.store.tables import Tables
-
-WANTED = frozenset({TaskState.RUNNING, TaskState.COMPLETE})  # complete: jobs
 
 
 class NetworkIndex:
@@ -43,7 +42,7 @@ class NetworkIndex:
     def _enter(self, item: Object) -> Iterable[str]:
         """Add the object to the index, and return the ids of the networks that it affects."""
         if isinstance(item, Task):
-            places = [place.network_id for place in item.networks] if is_placed(item) else []
+            places = [place.network_id for place in item.networks] if is_on_node(item) else []
             for each in places:
                 self.members.setdefault(each, {})[item.id] = item
             return places
@@ -76,12 +75,6 @@ def is_relevant(event: StoreEvent) -> bool:
     return _extract_relevant(old) != _extract_relevant(event.item)
 
 
-def is_placed(task: Task) -> bool:
-    """Return whether the task is assigned to a node and hasn't ended."""
-    state = task.status.state
-    return bool(task.node_id) and state >= TaskState.ASSIGNED and not has_ended(state)
-
-
 def map_node_addresses(node: Node) -> dict[str, str]:
     """Return the node's own address in each of its networks, by network id."""
     return {place.network_id: place.addresses[0] for place in node.attachments if place.addresses}
@@ -90,10 +83,9 @@ def map_node_addresses(node: Node) -> dict[str, str]:
 def _extract_relevant(item: Object) -> object:
     """Return the parts of an object that network states depend on."""
     if isinstance(item, Task):
-        if not is_placed(item):
+        if not is_on_node(item):
             return None
-        leads = item.status.state == TaskState.RUNNING and item.desired_state in WANTED
-        return leads, item.node_id, item.networks, item.service_name
+        return is_serving(item), item.node_id, item.networks, item.service_name
     if isinstance(item, Node):
         down = item.status.state == NodeState.DOWN
         return down, item.data_path_addr, item.attachments, item.description.encryption_key

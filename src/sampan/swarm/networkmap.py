@@ -17,17 +17,12 @@ from sampan.network.overlay.model import (
 )
 from sampan.swarm.allocator.subnets import has_ipv6
 from sampan.swarm.model import Network, Node, Service, Task, TaskAttachment
-from sampan.swarm.networkindex import (
-    WANTED,
-    NetworkIndex,
-    is_placed,
-    is_relevant,
-    map_node_addresses,
-)
+from sampan.swarm.networkindex import NetworkIndex, is_relevant, map_node_addresses
 from sampan.swarm.networkstate import IngressPort, NodeNetworks
 from sampan.swarm.orchestrator.policies import is_ingress, list_networks
+from sampan.swarm.orchestrator.tasks import is_on_node, is_serving
 from sampan.swarm.service_labels import get_proxy_protocol, is_source_kept
-from sampan.swarm.states import NodeState, TaskState
+from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import StoreCommit
 from sampan.swarm.store.tables import Tables
 
@@ -67,7 +62,7 @@ class NetworkStates:
         used = set(addresses) | {
             place.network_id
             for task in self._tables.tasks_on(node_id)
-            if is_placed(task)
+            if is_on_node(task)
             for place in task.networks
         }
         states = (self._get_node_state(node_id, each, addresses.get(each, "")) for each in used)
@@ -168,21 +163,16 @@ class NetworkStates:
                 yield OverlayPeer(address=address, vtep=node.data_path_addr, node=True)
 
     def _list_services(self, network: Network, members: list[Task]) -> Iterator[OverlayService]:
-        backends: dict[str, list[str]] = {}
-        backends6: dict[str, list[str]] = {}
+        backends: dict[str, list[Task]] = {}
         aliases: dict[str, set[str]] = {}
         names: dict[str, str] = {}
         for task in members:
             if task.service_id:
                 names[task.service_id] = task.service_name
-                for place in task.networks:
-                    if place.network_id == network.id:
-                        aliases.setdefault(task.service_id, set()).update(place.aliases)
+                own = _find_aliases(task.networks, network.id)
+                aliases.setdefault(task.service_id, set()).update(own)
                 if self._is_backend(task):
-                    address = find_address(task.networks, network.id)
-                    backends.setdefault(task.service_id, []).extend(filter(None, [address]))
-                    six = find_address(task.networks, network.id, ipv6=True)
-                    backends6.setdefault(task.service_id, []).extend(filter(None, [six]))
+                    backends.setdefault(task.service_id, []).append(task)
         for service in self._index.services.get(network.id, {}).values():
             names[service.id] = service.spec.Name
             aliases.setdefault(service.id, set()).update(_list_aliases(service, network))
@@ -192,9 +182,9 @@ class NetworkStates:
                 name=name,
                 aliases=tuple(sorted(aliases.get(service_id, ()))),
                 vip=vip,
-                backends=tuple(backends.get(service_id, ())),
+                backends=_list_addresses(backends.get(service_id, ()), network.id),
                 vip6=vip6,
-                backends6=tuple(backends6.get(service_id, ())),
+                backends6=_list_addresses(backends.get(service_id, ()), network.id, ipv6=True),
             )
 
     def _list_task_names(self, network_id: str, members: list[Task]) -> Iterator[OverlayName]:
@@ -209,37 +199,35 @@ class NetworkStates:
 
     def _is_backend(self, task: Task) -> bool:
         """Return whether requests may be routed to the task."""
-        if task.status.state != TaskState.RUNNING or task.desired_state not in WANTED:
-            return False
         node = self._tables.find(Node, task.node_id)
-        return node is None or node.status.state != NodeState.DOWN
+        return is_serving(task) and (node is None or node.status.state != NodeState.DOWN)
 
     def _list_ports(self) -> Iterator[IngressPort]:
         """Yield all services' published ports of the routing mesh, with their backends."""
         mesh = next((each for each in self._tables.all(Network) if each.ingress), None)
-        for service in self._tables.all(Service) if mesh else ():
+        if mesh is None:
+            return
+        for service in self._tables.all(Service):
             ports = service.endpoint.ports if service.endpoint else ()
-            wanted = [port for port in ports if is_ingress(port)]
-            if not wanted or mesh is None:
+            if not (wanted := [port for port in ports if is_ingress(port) and port.PublishedPort]):
                 continue
-            backends = self._list_ingress_backends(service, mesh.id)
+            tasks = sorted(self._tables.tasks_of(service.id), key=lambda task: task.id)
+            backends = _list_addresses(filter(self._is_backend, tasks), mesh.id)
             for port in wanted:
-                if port.PublishedPort:
-                    yield IngressPort(
-                        protocol=port.Protocol or "tcp",
-                        published=port.PublishedPort,
-                        target=port.TargetPort,
-                        backends=backends,
-                        keeps_source=is_source_kept(service.spec, port),
-                        proxy_protocol=get_proxy_protocol(service.spec, port),
-                    )
+                yield IngressPort(
+                    protocol=port.Protocol or "tcp",
+                    published=port.PublishedPort,
+                    target=port.TargetPort,
+                    backends=backends,
+                    keeps_source=is_source_kept(service.spec, port),
+                    proxy_protocol=get_proxy_protocol(service.spec, port),
+                )
 
-    def _list_ingress_backends(self, service: Service, mesh_id: str) -> tuple[str, ...]:
-        tasks = sorted(self._tables.tasks_of(service.id), key=lambda task: task.id)
-        addresses = (
-            find_address(task.networks, mesh_id) for task in tasks if self._is_backend(task)
-        )
-        return tuple(filter(None, addresses))
+
+def _list_addresses(
+    tasks: Iterable[Task], network_id: str, *, ipv6: bool = False
+) -> tuple[str, ...]:
+    return tuple(filter(None, (find_address(t.networks, network_id, ipv6=ipv6) for t in tasks)))
 
 
 def is_encrypted(network: Network) -> bool:

@@ -14,7 +14,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.concurrency.clock import NANOS
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.labels import HEALTH_ON_FAILURE
-from sampan.swarm.orchestrator.policies import list_networks
+from sampan.swarm.orchestrator.policies import get_replicas, list_networks
 from sampan.swarm.orchestrator.scaling import Scaling
 from sampan.swarm.schedules import CronSchedule, parse_schedule
 from sampan.wire.services import PortConfig, ReplicatedMode, ServiceSpec
@@ -119,12 +119,9 @@ def keep_scaled_replicas(new: ServiceSpec, old: ServiceSpec | None) -> ServiceSp
     bounds. `old` is None for a new service.
     """
     scaling = find_scaling(new)
-    if scaling is None or new.Mode.Replicated is None:
+    if scaling is None:
         return new
-    count = new.Mode.Replicated.Replicas
-    if old is not None and find_scaling(old) is not None and old.Mode.Replicated is not None:
-        count = old.Mode.Replicated.Replicas
-    return set_replicas(new, scaling.clamp(1 if count is None else count))
+    return set_replicas(new, scaling.clamp(get_replicas(old if old and find_scaling(old) else new)))
 
 
 def is_source_kept(spec: ServiceSpec, port: PortConfig) -> bool:

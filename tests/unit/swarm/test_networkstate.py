@@ -13,7 +13,7 @@ from sampan.swarm.model import (
 )
 from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.networkstate import IngressPort
-from sampan.swarm.scheduler.filters import EncryptionFilter
+from sampan.swarm.scheduler.filters import FilterPipeline
 from sampan.swarm.scheduler.nodeset import NodeInfo
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, Remove
@@ -123,9 +123,10 @@ async def test_nodes_need_keys_for_an_encrypted_network_and_get_those_of_the_oth
     nodes = [node(n, description=NodeDescription(encryption_key=f"key{n}")) for n in (1, 2, 3)]
     store, states = await swarm(*nodes, task(1), task(2), encrypted="")
     assert states.of("n1")[0].keys == {"192.0.2.1": "key1", "192.0.2.2": "key2"}
-    fits = EncryptionFilter.of(task(1), store.tables)
-    assert [fits.check(NodeInfo(each)) for each in (nodes[0], node(4))] == [True, False]
-    assert EncryptionFilter.of(plain(), store.tables) is None
+    filters, keyless = FilterPipeline(task(1), store.tables), NodeInfo(node(4))
+    assert filters.fits(NodeInfo(nodes[0]))
+    assert "no WireGuard for encrypted networks on 1 node" in filters.explain([keyless])
+    assert FilterPipeline(plain(), store.tables).fits(keyless)
 
 
 async def test_following_commits_gives_what_starting_afresh_gives():

@@ -122,6 +122,5 @@ class PeerManagers:
         self.addresses.failed(link.address)
 
     def learn(self, addresses: Sequence[str]) -> None:
-        """Replace the known managers' addresses, if they changed."""
-        if set(addresses) != set(self.addresses.addresses):
-            self.addresses.replace(addresses)
+        """Replace the known managers' addresses."""
+        self.addresses.replace(addresses)

@@ -30,15 +30,15 @@ from sampan.swarm.allocator.endpoints import (
 )
 from sampan.swarm.allocator.ports import Ports
 from sampan.swarm.model import Network, Node, Object, Service, Task, TaskAttachment
-from sampan.swarm.orchestrator.tasks import advance_task, is_wanted
+from sampan.swarm.orchestrator.tasks import advance_task, is_on_node, is_wanted
 from sampan.swarm.reconciler import Group, Reconciler
-from sampan.swarm.scheduler.nodeset import holds_place
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
 
 PENDING = "pending task scheduling"
 TRY_AGAIN_NS = 5 * NANOS
-RANKS = {Network.KIND: 0, Service.KIND: 1, Node.KIND: 2, Task.KIND: 3}
+KINDS: dict[str, type[Object]] = {kind.KIND: kind for kind in (Network, Service, Node, Task)}
+RANKS = {name: rank for rank, name in enumerate(KINDS)}
 
 Key = tuple[str, str]  # kind and id
 
@@ -66,13 +66,9 @@ class Allocator(Reconciler[Key]):
         self._planned, self._crowded = {}, {}
         for network in self.tables.all(Network):
             self._put_network(network)
-        kinds: tuple[type[Object], ...] = (Service, Node, Task)
-        for kind in kinds:
-            for item in self.tables.all(kind):
-                self._follow(item)
-        found: list[Object] = [*self.tables.all(Network), *self.tables.all(Service)]
-        found += [*self.tables.all(Node), *filter(_is_new, self.tables.all(Task))]
-        return [(item.KIND, item.id) for item in found]
+        for item in (*self.tables.all(Service), *self.tables.all(Node), *self.tables.all(Task)):
+            self._follow(item)
+        return _make_keys(self.tables.all(Network)) + self._list_all_keys()
 
     def keys(self, event: StoreEvent) -> Iterable[Key]:
         """Update the allocations for a store event, and return the keys to plan again."""
@@ -93,23 +89,19 @@ class Allocator(Reconciler[Key]):
 
     def plan(self, key: Key) -> Iterable[Group]:
         """Plan the allocation for a network, service, node or task; retry a failed one later."""
-        kind, identifier = key
+        item = self.tables.find(KINDS[key[0]], key[1])
+        if item is None:
+            return []
         try:
-            match kind:
-                case Network.KIND:
-                    return self._plan_network(identifier)
-                case Service.KIND:
-                    return self._plan_service(identifier)
-                case Node.KIND:
-                    return self._plan_node(identifier)
-                case _:
-                    return self._plan_task(identifier)
+            return self._allocate(item)
+        except NetworkNotAllocated:
+            return []  # tried again when a network changes
         except AddressesExhausted as error:
             self._crowded.setdefault(error.network_id, {})[key] = None
-            return self._refuse(key, error)
+            return self._refuse(item, error)
         except SampanError as error:
             self.ask_at(key, self.clock.now_ns() + TRY_AGAIN_NS)
-            return self._refuse(key, error)
+            return self._refuse(item, error)
 
     def refused(self, group: Group) -> None:
         """Reset the allocations of changes that the store refused to what is stored."""
@@ -150,11 +142,11 @@ class Allocator(Reconciler[Key]):
         if isinstance(item, Service):
             self._ports.release(item.id)
             self._refusals.pop(item.id, None)
-            return [(each.KIND, each.id) for each in self.tables.all(Service)]
+            return _make_keys(self.tables.all(Service))
         if isinstance(item, Network):
             self._networks.drop(item)
             self._addresses.drop_network(item.id)
-            return [(node.KIND, node.id) for node in self.tables.all(Node)]
+            return _make_keys(self.tables.all(Node))
         if isinstance(item, Task) and item.node_id and item.networks:
             return [(Node.KIND, item.node_id)]
         return ()
@@ -173,67 +165,60 @@ class Allocator(Reconciler[Key]):
         if _is_new(task):
             yield Task.KIND, task.id
         elif task.networks and task.node_id:
-            before = isinstance(old, Task) and holds_place(old)
-            if before != holds_place(task):
+            before = isinstance(old, Task) and is_on_node(old)
+            if before != is_on_node(task):
                 yield Node.KIND, task.node_id
 
-    def _list_new_tasks(self, service_id: str) -> Iterator[Key]:
+    def _list_new_tasks(self, service_id: str) -> list[Key]:
         """Return the keys of the service's unallocated tasks, once its endpoint is current."""
         found = self.tables.find(Service, service_id)
         if found is None or not is_current(found, self._networks):
-            return iter(())
-        return ((Task.KIND, t.id) for t in self.tables.tasks_of(service_id) if _is_new(t))
+            return []
+        return _make_keys(task for task in self.tables.tasks_of(service_id) if _is_new(task))
 
-    def _list_all_keys(self) -> Iterator[Key]:
-        """Yield all services, nodes and new tasks, for the rare case that a network changed."""
-        for service in self.tables.all(Service):
-            yield Service.KIND, service.id
-        for node in self.tables.all(Node):
-            yield Node.KIND, node.id
-        for task in self.tables.all(Task):
-            if _is_new(task):
-                yield Task.KIND, task.id
+    def _list_all_keys(self) -> list[Key]:
+        """Return all services, nodes and new tasks, for the rare case that a network changed."""
+        tasks = [task for task in self.tables.all(Task) if _is_new(task)]
+        return _make_keys([*self.tables.all(Service), *self.tables.all(Node), *tasks])
 
     # --- decisions -----------------------------------------------------------------------
 
-    def _plan_network(self, network_id: str) -> list[Group]:
-        network = self.tables.find(Network, network_id)
-        if network is None or not subnets.needs_allocation(network):
-            return []
-        cluster = self.tables.cluster
-        found = subnets.allocate_network(
-            network, self._networks.all(), cluster, self.tables.all(Node)
-        )
+    def _allocate(self, item: Object) -> list[Group]:
+        match item:
+            case Network() if subnets.needs_allocation(item):
+                return self._plan_network(item)
+            case Service() if not is_current(item, self._networks):
+                return self._plan_service(item)
+            case Node():
+                return self._plan_node(item)
+            case Task() if _is_new(item):
+                return self._plan_task(item)
+        return []
+
+    def _plan_network(self, network: Network) -> list[Group]:
+        cluster, nodes = self.tables.cluster, self.tables.all(Node)
+        found = subnets.allocate_network(network, self._networks.all(), cluster, nodes)
         self._put_network(found)
         self._planned[network.id] = network.version
         return [[Update(found)]]
 
-    def _plan_service(self, service_id: str) -> list[Group]:
-        service = self.tables.find(Service, service_id)
-        if service is None or is_current(service, self._networks):
-            return []
+    def _plan_service(self, service: Service) -> list[Group]:
         ports = self._ports.allocate(service)
         if ports is None:
             return []  # another has one of them; tried again when a service goes
-        try:
-            endpoint = allocate_endpoint(service, ports, self._networks, self._addresses)
-        except NetworkNotAllocated:
-            return []
+        endpoint = allocate_endpoint(service, ports, self._networks, self._addresses)
         self._planned[service.id] = service.version
         self._refusals.pop(service.id, None)
         return [[Update(replace(service, endpoint=endpoint))]]
 
-    def _plan_node(self, node_id: str) -> list[Group]:
+    def _plan_node(self, node: Node) -> list[Group]:
         """Plan the node's addresses: one in the ingress network and in each that its tasks use."""
-        node = self.tables.find(Node, node_id)
-        if node is None:
-            return []
         wanted = {network.id: network for network in self._list_networks_on(node)}
         kept = [each for each in node.attachments if each.network_id in wanted]
         has = {each.network_id for each in kept}
         for network_id, network in wanted.items():
             if network_id not in has:
-                address = self._addresses.give(node_id, network)
+                address = self._addresses.give(node.id, network)
                 kept.append(TaskAttachment(network_id=network_id, addresses=(address,)))
         if tuple(kept) == node.attachments:
             return []
@@ -244,47 +229,41 @@ class Allocator(Reconciler[Key]):
         ids = {
             place.network_id
             for task in self.tables.tasks_on(node.id)
-            if holds_place(task)
+            if is_on_node(task)
             for place in task.networks
         }
         for network in self.tables.all(Network):
             if subnets.is_allocated(network) and (network.ingress or network.id in ids):
                 yield network
 
-    def _plan_task(self, task_id: str) -> list[Group]:
+    def _plan_task(self, task: Task) -> list[Group]:
         """Plan a new task's addresses and its move to the state PENDING."""
-        task = self.tables.find(Task, task_id)
-        if task is None or not _is_new(task):
-            return []
         service = self.tables.find(Service, task.service_id) if task.service_id else None
         if task.service_id and (service is None or not is_current(service, self._networks)):
             refusal = self._refusals.get(task.service_id)
             return _explain(task, refusal) if refusal else []
-        try:
-            networks = allocate_attachments(task, service, self._networks, self._addresses)
-        except NetworkNotAllocated:
-            return []
+        networks = allocate_attachments(task, service, self._networks, self._addresses)
         pending = advance_task(task, TaskState.PENDING, self.clock.now_ns(), PENDING)
         self._planned[task.id] = task.version
         endpoint = service.endpoint if service else None
         return [[Update(replace(pending, networks=networks, endpoint=endpoint))]]
 
-    def _refuse(self, key: Key, error: SampanError) -> list[Group]:
+    def _refuse(self, item: Object, error: SampanError) -> list[Group]:
         """Free what a failed plan took, log the error once, and put it into the waiting tasks."""
-        kinds: dict[str, type[Object]] = {k.KIND: k for k in (Network, Service, Node, Task)}
-        item = self.tables.find(kinds[key[0]], key[1])
-        if item is None:
-            return []
         self._follow(item)
         if error.message not in self._told:  # not once for each of a thousand tasks
             self._told.add(error.message)
-            event = log.fields("can't allocate", kind=key[0], id=key[1], error=error.message)
+            event = log.fields("can't allocate", kind=item.KIND, id=item.id, error=error.message)
             logger.warning(event)
         if isinstance(item, Service):
             self._refusals[item.id] = error
             for task in filter(_is_new, self.tables.tasks_of(item.id)):
                 self.ask((Task.KIND, task.id))
         return _explain(item, error) if isinstance(item, Task) else []
+
+
+def _make_keys(items: Iterable[Object]) -> list[Key]:
+    return [(item.KIND, item.id) for item in items]
 
 
 def _explain(task: Task, error: SampanError) -> list[Group]:

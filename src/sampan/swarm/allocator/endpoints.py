@@ -13,12 +13,12 @@ from sampan.swarm.allocator.addresses import AddressPools
 from sampan.swarm.model import Network, Service, ServiceEndpoint, Task, TaskAttachment, VirtualIP
 from sampan.swarm.orchestrator.policies import (
     get_endpoint_mode,
-    get_protocol,
     has_ingress_ports,
     is_ingress,
     list_networks,
     list_ports,
 )
+from sampan.swarm.orchestrator.tasks import is_same_port
 from sampan.wire.services import NetworkAttachmentConfig, PortConfig
 
 PREDEFINED = frozenset({"host", "bridge", "none", "default"})
@@ -90,9 +90,7 @@ def is_current(service: Service, networks: NetworkLookup) -> bool:
     if endpoint is None or endpoint.mode != get_endpoint_mode(spec):
         return False
     asked = list_ports(spec)
-    if len(asked) != len(endpoint.ports):
-        return False
-    if not all(map(_is_given, asked, endpoint.ports)):
+    if len(asked) != len(endpoint.ports) or not all(map(_is_given, asked, endpoint.ports)):
         return False
     try:
         wanted = [(each.id, subnets.has_ipv6(each)) for each in _list_overlays(service, networks)]
@@ -104,14 +102,9 @@ def is_current(service: Service, networks: NetworkLookup) -> bool:
 
 def _is_given(asked: PortConfig, given: PortConfig) -> bool:
     """Return whether the allocated port `given` satisfies the requested port `asked`."""
-    number = asked.PublishedPort
-    filled_in = is_ingress(asked) and not number and given.PublishedPort
-    return (number == given.PublishedPort or bool(filled_in)) and (
-        asked.Name,
-        get_protocol(asked),
-        asked.TargetPort,
-        is_ingress(asked),
-    ) == (given.Name, get_protocol(given), given.TargetPort, is_ingress(given))
+    is_filled_in = is_ingress(asked) and not asked.PublishedPort and given.PublishedPort
+    is_numbered = is_filled_in or asked.PublishedPort == given.PublishedPort
+    return bool(is_numbered) and asked.Name == given.Name and is_same_port(asked, given)
 
 
 def allocate_attachments(
@@ -119,7 +112,7 @@ def allocate_attachments(
 ) -> tuple[TaskAttachment, ...]:
     """Return the task's attachments, reserving their addresses. Raises NetworkNotAllocated."""
     asked = task.spec.Networks or (list_networks(service.spec) if service else [])
-    places = [_resolve(each, networks) for each in asked]
+    places = [(each, _resolve(each.Target, networks)) for each in asked]
     if service is not None and has_ingress_ports(service.spec):
         places.insert(0, (NetworkAttachmentConfig(), _get_ingress(networks)))
     return tuple(_attach(task, each, network, addresses) for each, network in places)
@@ -150,24 +143,16 @@ def _give_both(task: Task, network: Network, addresses: AddressPools) -> tuple[s
 def _list_overlays(service: Service, networks: NetworkLookup) -> list[Network]:
     """Return the networks in which the service has addresses, ingress first."""
     found = [_get_ingress(networks)] if has_ingress_ports(service.spec) else []
-    for _, network in (_resolve(each, networks) for each in list_networks(service.spec)):
-        if network is not None and _is_overlay(network):
-            found.append(network)
-    return found
+    asked = (_resolve(each.Target, networks) for each in list_networks(service.spec))
+    return found + [network for network in asked if network and _is_overlay(network)]
 
 
-def _resolve(
-    asked: NetworkAttachmentConfig, networks: NetworkLookup
-) -> tuple[NetworkAttachmentConfig, Network | None]:
-    """Pair the request with its network (None if predefined); raise if that isn't allocated."""
-    network = networks.find(asked.Target)
-    if network is None:
-        if asked.Target in PREDEFINED:
-            return asked, None
-        raise NetworkNotAllocated(asked.Target)
-    if subnets.needs_allocation(network):
-        raise NetworkNotAllocated(asked.Target)
-    return asked, network
+def _resolve(target: str, networks: NetworkLookup) -> Network | None:
+    """Return the network, or None for a predefined one. Raises NetworkNotAllocated."""
+    network = networks.find(target)
+    if subnets.needs_allocation(network) if network else target not in PREDEFINED:
+        raise NetworkNotAllocated(target)
+    return network
 
 
 def _get_ingress(networks: NetworkLookup) -> Network:

@@ -20,11 +20,6 @@ LAST_DYNAMIC = 32767
 Published = tuple[str, int]  # protocol and number
 
 
-class DynamicPortsExhausted(Unavailable):
-    def __init__(self) -> None:
-        super().__init__("dynamic port space is exhausted")
-
-
 def _get_key(port: PortConfig) -> Published:
     """Return the port's protocol and published number."""
     return get_protocol(port), port.PublishedPort
@@ -84,7 +79,7 @@ class Ports:
             if (protocol, number) not in self._owners:
                 self._next = number + 1
                 return number
-        raise DynamicPortsExhausted
+        raise Unavailable("dynamic port space is exhausted")
 
 
 def _find_earlier(port: PortConfig, old: Sequence[PortConfig], given: Sequence[PortConfig]) -> int:

@@ -49,14 +49,7 @@ class SubnetOverlaps(InvalidArgument):
 
 def make_ingress_network() -> Network:
     """Return the routing mesh's network for a new cluster."""
-    return Network(
-        id=generate_id(),
-        name=INGRESS_NAME,
-        driver=OVERLAY,
-        ingress=True,
-        ipam=IPAMView(),
-        internal=False,
-    )
+    return Network(id=generate_id(), name=INGRESS_NAME, ingress=True, ipam=IPAMView())
 
 
 def is_allocated(network: Network) -> bool:
@@ -127,31 +120,17 @@ def _list_hosts(nodes: Iterable[Node]) -> Iterator[Subnet]:
 def _check_requested(asked: IPAMConfig, taken: Sequence[Subnet]) -> tuple[str, str]:
     """Return the requested subnet and its gateway; raise SubnetOverlaps if it is taken."""
     subnet = ip_network(asked.Subnet, strict=False)
-    if any(_is_overlapping(subnet, other) for other in taken):
+    if any(map(subnet.overlaps, taken)):
         raise SubnetOverlaps(subnet)
     return str(subnet), asked.Gateway or str(subnet.network_address + 1)
 
 
 def _find_free_subnet(cluster: Cluster | None, taken: Sequence[Subnet]) -> Subnet:
-    used = sorted((each for each in taken if each.version == 4), key=lambda each: int(each[0]))
-    for candidate in _list_candidates(cluster):
-        if not any(_is_overlapping(candidate, other) for other in used):
-            return candidate
-    raise PoolsExhausted
-
-
-def _list_candidates(cluster: Cluster | None) -> Iterator[Subnet]:
-    """Yield all subnets into which the cluster's address pools divide."""
-    pools = cluster.address_pools if cluster else DEFAULT_POOLS
+    """Return the first piece of the cluster's address pools that overlaps nothing taken."""
     size = cluster.network_size if cluster else DEFAULT_SIZE
-    for text in pools:
+    for text in cluster.address_pools if cluster else DEFAULT_POOLS:
         pool = ip_network(text, strict=False)
-        yield from pool.subnets(new_prefix=max(size, pool.prefixlen))
-
-
-def _is_overlapping(one: Subnet, other: Subnet) -> bool:
-    if isinstance(one, IPv4Network) and isinstance(other, IPv4Network):
-        return one.overlaps(other)
-    if isinstance(one, IPv6Network) and isinstance(other, IPv6Network):
-        return one.overlaps(other)
-    return False
+        for candidate in pool.subnets(new_prefix=max(size, pool.prefixlen)):
+            if not any(candidate.overlaps(other) for other in taken if other.version == 4):
+                return candidate
+    raise PoolsExhausted

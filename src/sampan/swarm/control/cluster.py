@@ -2,24 +2,18 @@
 
 from typing import Protocol
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from sampan.errors import Internal
 from sampan.lib.dataclass import dataclass
 from sampan.swarm import tokens
 from sampan.swarm.control import views
-from sampan.swarm.control.cluster_spec import merge_specs
 from sampan.swarm.control.lookup import check_version
 from sampan.swarm.control.refusals import OutOfSequence
 from sampan.swarm.model import Cluster
 from sampan.swarm.store.interface import OutOfDate, Store
-from sampan.wire.swarm import SwarmSpec
+from sampan.wire.swarm import RaftConfig, SwarmSpec
 from sampan.wire.swarm_views import ClusterInfo, JoinTokens, SwarmView, UnlockKey
-
-
-class ClusterMissing(Internal):
-    def __init__(self) -> None:
-        super().__init__("this swarm's own record isn't there yet; try again")
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +44,7 @@ class Clusters:
 
     def _get(self) -> Cluster:
         if (found := self._store.tables.cluster) is None:
-            raise ClusterMissing
+            raise Internal("this swarm's own record isn't there yet; try again")
         return found
 
     def info(self) -> ClusterInfo:
@@ -91,3 +85,34 @@ class Clusters:
             await self._settings.update(wanted, version, rotations)
         except OutOfDate as error:
             raise OutOfSequence from error
+
+
+def merge_specs(given: SwarmSpec, held: SwarmSpec) -> SwarmSpec:
+    """Lay a client's spec over the stored one: zero and absent members keep what is there.
+
+    AutoLockManagers has no "absent", and of the CA's settings only the expiry is kept.
+    """
+    expiry = given.CAConfig.NodeCertExpiry or held.CAConfig.NodeCertExpiry
+    external = given.CAConfig.ExternalCAs or None
+    has_limit = given.Orchestration.TaskHistoryRetentionLimit is not None
+    return replace(
+        given,
+        Name=given.Name or held.Name,
+        Labels=given.Labels or held.Labels or {},
+        Orchestration=(given if has_limit else held).Orchestration,
+        Raft=_merge_raft(given.Raft, held.Raft),
+        Dispatcher=(given if given.Dispatcher.HeartbeatPeriod else held).Dispatcher,
+        TaskDefaults=(given if given.TaskDefaults.LogDriver else held).TaskDefaults,
+        CAConfig=replace(given.CAConfig, NodeCertExpiry=expiry, ExternalCAs=external),
+    )
+
+
+def _merge_raft(given: RaftConfig, held: RaftConfig) -> RaftConfig:
+    keep, entries = given.KeepOldSnapshots, given.LogEntriesForSlowFollowers
+    return RaftConfig(
+        SnapshotInterval=given.SnapshotInterval or held.SnapshotInterval,
+        KeepOldSnapshots=held.KeepOldSnapshots if keep is None else keep,
+        LogEntriesForSlowFollowers=entries or held.LogEntriesForSlowFollowers,
+        ElectionTick=given.ElectionTick or held.ElectionTick,
+        HeartbeatTick=given.HeartbeatTick or held.HeartbeatTick,
+    )

@@ -169,16 +169,7 @@ def plan_restarts(tables: Tables, item: Secret | Config) -> list[Change]:
         task = service.spec.TaskTemplate
         if service.job is None and item.id in list_file_ids(task):
             forced = replace(task, ForceUpdate=task.ForceUpdate + 1)
-            changed = replace(
-                service,
-                spec=replace(service.spec, TaskTemplate=forced),
-                spec_version=service.version,
-                previous_spec=service.spec,
-                previous_spec_version=service.spec_version,
-                previous_registry_auth=service.registry_auth,
-                update_status=None,
-            )
-            found.append(Update(changed))
+            found.append(Update(service.with_spec(replace(service.spec, TaskTemplate=forced))))
     return found
 
 

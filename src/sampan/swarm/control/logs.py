@@ -24,13 +24,6 @@ from sampan.wire.stdcopy import Stream, frame
 LABEL = "com.docker.swarm"
 
 
-class NoStream(Internal):
-    """dockerd answers 500 here."""
-
-    def __init__(self) -> None:
-        super().__init__("Bad parameters: you must choose at least one stream")
-
-
 class LogSource(Protocol):
     def read(
         self,
@@ -76,7 +69,7 @@ class Logs:
     ) -> tuple[bool, AsyncIterator[bytes]]:
         is_raw = spec.ContainerSpec is not None and spec.ContainerSpec.TTY
         if not (request.options.stdout or request.options.stderr):
-            raise NoStream
+            raise Internal("Bad parameters: you must choose at least one stream")  # as dockerd
         return is_raw, self._stream(select, request, is_raw=is_raw)
 
     async def _stream(

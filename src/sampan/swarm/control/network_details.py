@@ -7,9 +7,8 @@ own balancing (`LocalLBIndex`) is 0. An endpoint has an id on its own node only.
 from collections.abc import Iterator, Mapping
 
 from sampan.swarm.model import Network, Node, Service, Task
-from sampan.swarm.networkindex import WANTED, is_placed
 from sampan.swarm.networkmap import find_address, find_vips
-from sampan.swarm.states import TaskState
+from sampan.swarm.orchestrator.tasks import is_on_node, is_serving
 from sampan.swarm.store.tables import Tables
 from sampan.wire.networks import NetworkContainer, NetworkPeer, NetworkService, NetworkServiceTask
 
@@ -22,7 +21,7 @@ def list_peers(tables: Tables, network: Network) -> list[NetworkPeer]:
     there = {
         task.node_id
         for task in tables.all(Task)
-        if is_placed(task) and find_address(task.networks, network.id)
+        if is_on_node(task) and find_address(task.networks, network.id)
     }
     return sorted(
         (
@@ -44,8 +43,7 @@ def view_services(
     ids = {each.IPv4Address.partition("/")[0]: each.EndpointID for each in here.values()}
     found: dict[str, list[Task]] = {}
     for task in sorted(tables.all(Task), key=lambda each: each.id):
-        serves = task.status.state == TaskState.RUNNING and task.desired_state in WANTED
-        if serves and find_address(task.networks, network.id):
+        if is_serving(task) and find_address(task.networks, network.id):
             found.setdefault(task.service_id, []).append(task)
     shown = {}
     for service_id, tasks in found.items():

@@ -5,7 +5,7 @@ on its own. What would leave the swarm without a quorum is refused here.
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from typing import Protocol
 
@@ -45,13 +45,6 @@ class ManagerStates(Protocol):
         ...
 
 
-class BadFilter(Internal):
-    """dockerd answers 500 to a wrong value."""
-
-    def __init__(self, key: str, value: str) -> None:
-        super().__init__(f"Invalid {key} filter: '{value}'")
-
-
 class Nodes:
     def __init__(self, store: Store, managers: ManagerStates) -> None:
         self._store = store
@@ -59,8 +52,8 @@ class Nodes:
 
     def list(self, filters: Filters) -> Sequence[NodeView]:
         filters.check_keys(FILTERS)
-        _check_values(filters, "role", ROLES)
-        _check_values(filters, "membership", MEMBERSHIPS)
+        check_values(filters, "role", ROLES)
+        check_values(filters, "membership", MEMBERSHIPS)
         if "membership" in filters and "accepted" not in filters.get("membership"):
             return []  # whoever has joined is accepted
         states = self._managers.manager_states()
@@ -152,10 +145,10 @@ def _view_manager(node: Node, states: Mapping[str, ManagerState]) -> ManagerStat
     )
 
 
-def _check_values(filters: Filters, key: str, allowed: frozenset[str]) -> None:
+def check_values(filters: Filters, key: str, allowed: Container[str]) -> None:
     for value in filters.get(key):
         if value not in allowed:
-            raise BadFilter(key, value)
+            raise Internal(f"Invalid {key} filter: '{value}'")  # dockerd answers 500
 
 
 def _is_selected(node: Node, filters: Filters) -> bool:

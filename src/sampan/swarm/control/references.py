@@ -18,20 +18,7 @@ from sampan.swarm.store.tables import Tables
 from sampan.wire.services import NetworkAttachmentConfig, PortConfig, ServiceContainer, ServiceSpec
 
 NODE_NETWORKS = frozenset({"host", "bridge"})
-
-
-class UnknownServiceNetwork(Internal):
-    """dockerd answers 500 here."""
-
-    def __init__(self, name: str) -> None:
-        super().__init__(f"network {name} not found")
-
-
-class NotASwarmNetwork(NotFound):
-    def __init__(self, name: str) -> None:
-        super().__init__(
-            f"could not find the corresponding predefined swarm network: network {name} not found"
-        )
+NOT_PREDEFINED = "could not find the corresponding predefined swarm network"
 
 
 def resolve_networks(tables: Tables, spec: ServiceSpec) -> ServiceSpec:
@@ -68,7 +55,10 @@ def _resolve_network(
     except ObjectMissing as error:
         if name in NODE_NETWORKS:
             return attachment
-        raise (NotASwarmNetwork(name) if name == "none" else UnknownServiceNetwork(name)) from error
+        why = f"network {name} not found"
+        if name == "none":
+            raise NotFound(f"{NOT_PREDEFINED}: {why}") from error
+        raise Internal(why) from error  # dockerd answers 500
     if network.ingress:
         raise Refused(
             f'Service cannot be explicitly attached to the ingress network "{network.name}"'

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from sampan.errors import Internal
-from sampan.lib.dataclass import KW_ONLY, dataclass
+from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.swarm.control import views
 from sampan.swarm.control.lookup import find, has_prefix, remove, write
@@ -33,6 +33,7 @@ from sampan.swarm.orchestrator.balance import choose_moves
 from sampan.swarm.orchestrator.policies import JOBS, get_mode
 from sampan.swarm.orchestrator.rebalance import find_unsettled, list_targets, plan_move
 from sampan.swarm.orchestrator.scheduled import begin_run
+from sampan.swarm.orchestrator.tasks import is_serving
 from sampan.swarm.service_labels import (
     check_labels,
     find_scaling,
@@ -57,25 +58,15 @@ FILTERS = ("id", "name", "label", "mode", "runtime")
 PREVIOUS = "previous"
 
 
-class UnknownOption(Internal):
-    """dockerd answers 500 to these."""
-
-
 @dataclass(slots=True, eq=False, repr=False)
 class SwarmServices:
     store: Store
-    _: KW_ONLY
     random_name: Callable[[], str]
-    clock: Callable[[], int] = gotime.now_ns
 
     def list(self, filters: Filters, *, status: bool = False) -> Sequence[ServiceView]:
         filters.check_keys(FILTERS)
-        tables = self.store.tables
-        chosen = sorted(
-            (each for each in tables.all(Service) if _is_selected(each, filters)),
-            key=lambda each: each.id,
-        )
-        return [self._view(service, status=status) for service in chosen]
+        services = sorted(self.store.tables.all(Service), key=lambda each: each.id)
+        return [self._view(each, status=status) for each in services if _is_selected(each, filters)]
 
     def inspect(self, text: str, *, insert_defaults: bool = False) -> ServiceView:
         view = self._view(find(self.store.tables, Service, text))
@@ -98,7 +89,7 @@ class SwarmServices:
             spec=spec,
             spec_version=tables.revision,
             registry_auth=registry_auth,
-            job=start_job(spec, self.clock()) if get_mode(spec) in JOBS else None,
+            job=start_job(spec, gotime.now_ns()) if get_mode(spec) in JOBS else None,
         )
         await write(self.store, Create(service))
         return ServiceCreated(ID=service.id, Warnings=list_label_warnings(spec) or None)
@@ -119,10 +110,11 @@ class SwarmServices:
         """
         service = find(self.store.tables, Service, text)
         wanted = normalize_spec(spec, name=service.spec.Name)
+        # dockerd answers 500 to these two
         if registry_auth_from not in {"", "spec", "previous-spec"}:
-            raise UnknownOption("unsupported registryAuthFrom value")
+            raise Internal("unsupported registryAuthFrom value")
         if rollback not in {"", "none", PREVIOUS}:
-            raise UnknownOption(f"unrecognized rollback option {rollback}")
+            raise Internal(f"unrecognized rollback option {rollback}")
         check_spec(wanted)
         check_labels(wanted)
         while True:
@@ -181,33 +173,19 @@ class SwarmServices:
         spec = keep_scaled_replicas(spec, service.spec)
         job = service.job
         if job is not None:
-            job = update_job(job, service.spec, spec, self.clock())
-        return replace(
-            service,
-            spec=spec,
-            spec_version=service.version,
-            previous_spec=service.spec,
-            previous_spec_version=service.spec_version,
-            registry_auth=registry_auth,
-            previous_registry_auth=service.registry_auth,
-            update_status=None,
-            job=job,
-        )
+            job = update_job(job, service.spec, spec, gotime.now_ns())
+        return replace(service.with_spec(spec), registry_auth=registry_auth, job=job)
 
     def _roll_back(self, service: Service) -> Service:
         if service.previous_spec is None:
             raise FailedPrecondition(f"service {service.id} does not have a previous spec")
         return replace(
-            service,
-            spec=keep_scaled_replicas(service.previous_spec, service.spec),
+            service.with_spec(keep_scaled_replicas(service.previous_spec, service.spec)),
             spec_version=service.previous_spec_version,
-            previous_spec=service.spec,
-            previous_spec_version=service.spec_version,
             registry_auth=service.previous_registry_auth,
-            previous_registry_auth=service.registry_auth,
             update_status=UpdateStatus(
                 state="rollback_started",
-                started_ns=self.clock(),
+                started_ns=gotime.now_ns(),
                 message="manually requested rollback",
             ),
         )
@@ -268,10 +246,6 @@ def _count_tasks(service: Service, tasks: list[Task]) -> ServiceStatusView:
     is_job = get_mode(service.spec) in JOBS
     iteration = service.job.iteration if service.job is not None else None
     current = [task for task in tasks if not is_job or task.job_iteration == iteration]
-    running = sum(
-        task.status.state is TaskState.RUNNING and task.desired_state <= TaskState.COMPLETE
-        for task in current
-    )
     # by place: of a node that was lost and came back there may be a second one
     done = {get_place(task) for task in current if task.status.state is TaskState.COMPLETE}
     completed = len(done) if is_job else 0
@@ -286,4 +260,6 @@ def _count_tasks(service: Service, tasks: list[Task]) -> ServiceStatusView:
             task.desired_state <= wanted and task.status.state is not TaskState.COMPLETE
             for task in current
         )
-    return ServiceStatusView(RunningTasks=running, DesiredTasks=desired, CompletedTasks=completed)
+    return ServiceStatusView(
+        RunningTasks=sum(map(is_serving, current)), DesiredTasks=desired, CompletedTasks=completed
+    )

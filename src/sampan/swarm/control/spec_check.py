@@ -11,6 +11,7 @@ from sampan.oci.reference import parse_reference
 from sampan.swarm.agent.templates import Expander, TemplateNotExpanded
 from sampan.swarm.control.refusals import Failed, Refused
 from sampan.swarm.model import Node, Task
+from sampan.swarm.orchestrator.policies import JOBS, get_mode
 from sampan.swarm.scheduler import constraints
 from sampan.swarm.volume_moves import check_moving_volumes
 from sampan.wire.containers import HealthConfig, Mount
@@ -160,31 +161,23 @@ def _check_mounts(mounts: Iterable[Mount]) -> None:
 
 def _check_targets(container: ServiceContainer) -> None:
     """Refuse malformed references to secrets or configs, and those with the same target file."""
-    secrets: dict[str, str] = {}
-    for secret in container.Secrets or ():
-        if not secret.SecretID or not secret.SecretName:
-            raise Refused("malformed secret reference")
-        if secret.File is None:
-            raise Refused("malformed secret reference, no target provided")
-        _claim(secrets, secret.File.Name, secret.SecretName, "secret")
-    configs: dict[str, str] = {}
-    for config in container.Configs or ():
-        if not config.ConfigID or not config.ConfigName:
-            raise Refused("malformed config reference")
-        if config.File is None and config.Runtime is None:
-            raise Refused("malformed config reference, no target provided")
-        if config.File is not None:
-            _claim(configs, config.File.Name, config.ConfigName, "config")
-
-
-def _claim(taken: dict[str, str], target: str, name: str, kind: str) -> None:
-    """Record the file `target` as used by the secret or config `name`; refuse a duplicate."""
-    if target in taken:
-        raise Refused(
-            f"{kind} references '{taken[target]}' and '{name}' have a conflicting target: "
-            f"'{target}'"
-        )
-    taken[target] = name
+    secrets = [(s.SecretID, s.SecretName, s.File, False) for s in container.Secrets or ()]
+    configs = [
+        (c.ConfigID, c.ConfigName, c.File, c.Runtime is not None) for c in container.Configs or ()
+    ]
+    for kind, references in (("secret", secrets), ("config", configs)):
+        taken: dict[str, str] = {}
+        for identifier, name, file, is_for_runtime in references:
+            if not identifier or not name:
+                raise Refused(f"malformed {kind} reference")
+            if file is None and not is_for_runtime:
+                raise Refused(f"malformed {kind} reference, no target provided")
+            if file is None:
+                continue
+            if file.Name in taken:
+                both = f"'{taken[file.Name]}' and '{name}'"
+                raise Refused(f"{kind} references {both} have a conflicting target: '{file.Name}'")
+            taken[file.Name] = name
 
 
 def _check_policy(policy: UpdatePolicy, word: str) -> None:
@@ -219,7 +212,5 @@ def _check_mode(mode: ServiceMode, spec: ServiceSpec) -> None:
             raise Refused("Maximum concurrent jobs must not be negative")
         if (mode.ReplicatedJob.TotalCompletions or 0) < 0:
             raise Refused("Total completed jobs must not be negative")
-    if mode.ReplicatedJob is None and mode.GlobalJob is None:
-        return
-    if spec.UpdateConfig is not None:
+    if get_mode(spec) in JOBS and spec.UpdateConfig is not None:
         raise Refused("Jobs may not have an update config")

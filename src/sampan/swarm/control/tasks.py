@@ -4,11 +4,11 @@ The hidden filter `_up-to-date` keeps those that the service's present spec need
 progress display of `service create` and `update` lives from it.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from sampan.swarm.control import views
 from sampan.swarm.control.lookup import find, has_prefix
-from sampan.swarm.control.nodes import BadFilter
+from sampan.swarm.control.nodes import check_values
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store
@@ -25,8 +25,6 @@ DESIRED = {
     "accepted": frozenset({TaskState.ACCEPTED, TaskState.READY, TaskState.RUNNING}),
 }
 
-Test = Callable[[Task], bool]
-
 
 class Tasks:
     def __init__(self, store: Store) -> None:
@@ -36,61 +34,37 @@ class Tasks:
         """Return the matching tasks. Raises NotFound for an unknown service or node."""
         filters.check_keys(FILTERS)
         tables = self._store.tables
-        tests = [*_make_identity_tests(tables, filters), *_make_state_tests(tables, filters)]
+        nodes = {find(tables, Node, text).id for text in filters.get("node")}
+        check_values(filters, "desired-state", DESIRED)
+        desired = {state for word in filters.get("desired-state") for state in DESIRED[word]}
+        runtimes = set(filters.get("runtime")) or {"container"}
+        only_current = "_up-to-date" in filters and filters.boolean("_up-to-date")
         return [
             views.view_task(tables, task)
-            for task in sorted(_list_candidates(tables, filters), key=lambda each: each.id)
-            if all(test(task) for test in tests)
+            for task in sorted(_list_candidates(tables, filters, nodes), key=lambda each: each.id)
+            if has_prefix(filters, "id", task.id)
+            and has_prefix(filters, "name", task.name)
+            and filters.match_labels(task.service_labels)
+            and (not nodes or task.node_id in nodes)
+            and _get_runtime(task) in runtimes
+            and (not desired or task.desired_state in desired)
+            and (not only_current or is_up_to_date(tables, task))
         ]
 
     def inspect(self, text: str) -> TaskView:
         return views.view_task(self._store.tables, find(self._store.tables, Task, text))
 
 
-def _list_candidates(tables: Tables, filters: Filters) -> list[Task]:
+def _list_candidates(tables: Tables, filters: Filters, nodes: set[str]) -> list[Task]:
     """Return the tasks of the services or nodes that are filtered on, or all tasks."""
     if "service" in filters:
         services = {find(tables, Service, text).id for text in filters.get("service")}
         return [task for service in services for task in tables.tasks_of(service)]
-    if "node" in filters:
-        nodes = {find(tables, Node, text).id for text in filters.get("node")}
-        return [task for node in nodes for task in tables.tasks_on(node)]
-    return tables.all(Task)
-
-
-def _make_identity_tests(tables: Tables, filters: Filters) -> list[Test]:
-    """Build the predicates on tasks for the filters id, name, label and node."""
-    tests: list[Test] = [
-        lambda task: has_prefix(filters, "id", task.id),
-        lambda task: has_prefix(filters, "name", task.name),
-        lambda task: filters.match_labels(task.service_labels),
-    ]
-    if "node" in filters:
-        nodes = {find(tables, Node, text).id for text in filters.get("node")}
-        tests.append(lambda task: task.node_id in nodes)
-    return tests
-
-
-def _make_state_tests(tables: Tables, filters: Filters) -> list[Test]:
-    """Build the predicates on tasks for the filters runtime, desired-state and _up-to-date."""
-    runtimes = set(filters.get("runtime")) or {"container"}
-    tests: list[Test] = [lambda task: _get_runtime(task) in runtimes]
-    if "desired-state" in filters:
-        wanted: set[TaskState] = set()
-        for value in filters.get("desired-state"):
-            if value not in DESIRED:
-                raise BadFilter("desired-state", value)
-            wanted |= DESIRED[value]
-        tests.append(lambda task: task.desired_state in wanted)
-    if "_up-to-date" in filters and filters.boolean("_up-to-date"):
-        tests.append(lambda task: is_up_to_date(tables, task))
-    return tests
+    return [task for node in nodes for task in tables.tasks_on(node)] if nodes else tables.all(Task)
 
 
 def _get_runtime(task: Task) -> str:
-    if task.spec.Runtime:
-        return task.spec.Runtime
-    return "container" if task.spec.ContainerSpec is not None else "attachment"
+    return task.spec.Runtime or ("container" if task.spec.ContainerSpec else "attachment")
 
 
 def is_up_to_date(tables: Tables, task: Task) -> bool:
@@ -100,6 +74,4 @@ def is_up_to_date(tables: Tables, task: Task) -> bool:
         return False
     if service.job is not None:
         return task.job_iteration == service.job.iteration
-    if task.spec_version == service.spec_version:
-        return True
-    return task.spec == service.spec.TaskTemplate
+    return task.spec_version == service.spec_version or task.spec == service.spec.TaskTemplate

@@ -16,7 +16,6 @@ from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.networkstate import NodeNetworks
 from sampan.swarm.states import TaskState, has_ended
 from sampan.swarm.store.tables import Tables
-from sampan.wire.services import DriverConfig
 
 Item = TypeVar("Item", Secret, Config)
 
@@ -38,35 +37,33 @@ class Assignments:
         self._networks: NodeNetworks | None = None
 
     def take_all(self) -> Assigned:
-        """Return the node's complete assignment, and remember it as sent."""
-        tasks = self._list_placed()
-        self._tasks = {task.id: _strip_status(task) for task in tasks}
-        self._secrets, self._configs, self._credentials = self._collect_dependencies(tasks)
-        self._networks = self._compute_networks()
-        return Assigned(
-            revision=self._tables.revision,
-            complete=True,
-            networks=self._networks,
-            secrets=tuple(self._secrets.values()),
-            configs=tuple(self._configs.values()),
-            credentials=self._credentials,
-            log_driver=self._get_log_driver(),
-            tasks=tuple(tasks),
-        )
+        """Return the node's complete assignment. Call it first, and once."""
+        return replace(self._take(), complete=True)
 
     def take_changes(self) -> Assigned | None:
         """Return the changes since the last assignment, or None; remember them as sent."""
-        placed = self._list_placed()
+        found = self._take()
+        return (
+            None
+            if found == Assigned(revision=found.revision, log_driver=found.log_driver)
+            else found
+        )
+
+    def _take(self) -> Assigned:
+        """Return what differs from all that was sent so far, and remember it as sent."""
+        on_node, cluster = self._tables.tasks_on(self._node_id), self._tables.cluster
+        placed = [task for task in on_node if task.status.state >= TaskState.ASSIGNED]
         shapes = {task.id: _strip_status(task) for task in placed}
         secrets, configs, credentials = self._collect_dependencies(placed)
-        networks = self._compute_networks()
+        port = cluster.data_path_port if cluster else NodeNetworks().data_path_port
+        networks = self._states.everything(self._node_id, data_path_port=port)
         found = Assigned(
             revision=self._tables.revision,
             networks=networks if networks != self._networks else None,
             secrets=tuple(_list_changed(secrets, self._secrets)),
             configs=tuple(_list_changed(configs, self._configs)),
             credentials=dict(credentials.items() - self._credentials.items()),
-            log_driver=self._get_log_driver(),
+            log_driver=cluster.spec.TaskDefaults.LogDriver if cluster else None,
             tasks=tuple(task for task in placed if shapes[task.id] != self._tasks.get(task.id)),
             removed_tasks=tuple(self._tasks.keys() - shapes.keys()),
             removed_secrets=tuple(self._secrets.keys() - secrets.keys()),
@@ -74,13 +71,7 @@ class Assignments:
         )
         self._tasks, self._networks = shapes, networks
         self._secrets, self._configs, self._credentials = secrets, configs, credentials
-        nothing = Assigned(revision=found.revision, log_driver=found.log_driver)
-        return None if found == nothing else found
-
-    def _list_placed(self) -> list[Task]:
-        """Return this node's tasks that have reached the state ASSIGNED."""
-        on_node = self._tables.tasks_on(self._node_id)
-        return [task for task in on_node if task.status.state >= TaskState.ASSIGNED]
+        return found
 
     def _collect_dependencies(
         self, tasks: list[Task]
@@ -104,15 +95,6 @@ class Assignments:
             if service is not None and service.registry_auth:
                 credentials[service.id] = service.registry_auth
         return secrets, configs, credentials
-
-    def _compute_networks(self) -> NodeNetworks:
-        cluster = self._tables.cluster
-        port = cluster.data_path_port if cluster else NodeNetworks().data_path_port
-        return self._states.everything(self._node_id, data_path_port=port)
-
-    def _get_log_driver(self) -> DriverConfig | None:
-        cluster = self._tables.cluster
-        return cluster.spec.TaskDefaults.LogDriver if cluster else None
 
 
 def _strip_status(task: Task) -> Task:

@@ -56,7 +56,8 @@ class Liveness:
 
     async def _look(self, period_ns: int) -> None:
         """Ask all managers for their sessions, and mark nodes that long had none as down."""
-        claims = await self._collect_claims(period_ns)
+        asked = [self._ask_claims(each, period_ns) for each in self._claimants()]
+        claims = {claim for answer in await asyncio.gather(*asked) for claim in answer.items()}
         now_ns = self._clock.now_ns()
         ready = [
             node
@@ -65,22 +66,13 @@ class Liveness:
         ]
         self._seen_ns = {
             node.id: now_ns
-            if node.status.since_ns in claims.get(node.id, ())
+            if (node.id, node.status.since_ns) in claims
             else max(self._seen_ns.get(node.id, now_ns), node.status.since_ns)
             for node in ready
         }
         for node in ready:
             if now_ns - self._seen_ns[node.id] > MISSED * period_ns + GRACE_NS:
                 await self._give_up(node)
-
-    async def _collect_claims(self, period_ns: int) -> dict[str, set[int]]:
-        """Return the start times of the sessions that the managers have, by node id."""
-        found: dict[str, set[int]] = {}
-        asked = [self._ask_claims(each, period_ns) for each in self._claimants()]
-        for claims in await asyncio.gather(*asked):
-            for node_id, since_ns in claims.items():
-                found.setdefault(node_id, set()).add(since_ns)
-        return found
 
     async def _ask_claims(self, claimant: Claimant, period_ns: int) -> Mapping[str, int]:
         """Return a manager's claims; none if it doesn't answer within the period."""

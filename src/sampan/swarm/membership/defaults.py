@@ -9,7 +9,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.lib.go.gotime import NANOS
 from sampan.swarm import ca, tokens
-from sampan.swarm.control.cluster_spec import merge_specs
+from sampan.swarm.control.cluster import merge_specs
 from sampan.swarm.control.refusals import Refused
 from sampan.swarm.membership.external_ca import check_external
 from sampan.swarm.model import DEFAULT_POOLS, DOCKERS_SIZE, Cluster, Node, generate_id

@@ -113,11 +113,6 @@ async def fetch_external_root(spec: SwarmSpec, signer: ExternalSigner) -> tuple[
     return replace(spec, CAConfig=replace(spec.CAConfig, ExternalCAs=found)), found[0].CACert
 
 
-def request_root(spec: SwarmSpec, root: str) -> SwarmSpec:
-    """Return the spec with `root` as the wanted signing certificate."""
-    return replace(spec, CAConfig=replace(spec.CAConfig, SigningCACert=root))
-
-
 async def confirm(cluster: Cluster, signer: ExternalSigner) -> Cluster:
     """Check that the needed external CAs answer, and let them sign the next root if need be. Raises
     NoExternalCA, SigningFailed.

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from sampan.errors import SampanError
 from sampan.lib.dataclass import dataclass
-from sampan.swarm.control.control import ManagerApi, make_control
+from sampan.swarm.control.control import ManagerApi
 from sampan.swarm.control.logs import LogSource
 from sampan.swarm.model import Network, Node
 from sampan.swarm.node.node import SwarmNode, wait_until
@@ -36,10 +36,7 @@ class SwarmApi:
         """Return the manager's API. Raises NotManager, WorkerOnly, Locked and others."""
         store = self.node.store()
         if self._made is None or self._made[0] is not store:
-            control = make_control(
-                store, self.node, self.node, self.logs, random_name=self.random_name
-            )
-            self._made = (store, control)
+            self._made = store, ManagerApi(store, self.node, self.node, self.logs, self.random_name)
         return self._made[1]
 
     async def settle(self) -> None:

@@ -31,13 +31,13 @@ class ExternalStore:
         self.election = Election(self.client, state.node_id, etcd.prefix)
         self.prefix = etcd.prefix
         self._state = state
-        self._ownership = PrefixOwnership(self.client, etcd.prefix)
+        self.ownership = PrefixOwnership(self.client, etcd.prefix)
 
     async def settle(self, *, founds: bool) -> None:
         """Claim the prefix (`founds`) or check its owner, waiting until etcd answers. Raises
         PrefixInUse, NotThisSwarm, EtcdRefused.
         """
-        step = self._ownership.claim if founds else self._ownership.check
+        step = self.ownership.claim if founds else self.ownership.check
         while True:
             try:
                 await step(self._state.cluster_id)
@@ -45,10 +45,6 @@ class ExternalStore:
             except EtcdSilent as error:
                 log.warning(fields("external etcd not there yet", reason=error.message))
                 await asyncio.sleep(AGAIN_S)
-
-    async def erase(self) -> None:
-        """Delete all of the swarm's keys. Raises EtcdSilent, EtcdRefused."""
-        await self._ownership.erase(self._state.cluster_id)
 
 
 async def check_init(etcd: ExternalEtcd | None, *, force_new_cluster: bool) -> None:
@@ -59,18 +55,12 @@ async def check_init(etcd: ExternalEtcd | None, *, force_new_cluster: bool) -> N
         raise NoForce
     client = etcd.client()
     try:
-        await _check_free(PrefixOwnership(client, etcd.prefix), len(etcd.endpoints))
+        for left in reversed(range(len(etcd.endpoints))):  # each once, until one answers
+            try:
+                await PrefixOwnership(client, etcd.prefix).check_free()
+                return
+            except EtcdSilent:
+                if not left:
+                    raise
     finally:
         await client.close()
-
-
-async def _check_free(ownership: PrefixOwnership, endpoints: int) -> None:
-    """Ask each endpoint once, until one answers."""
-    for left in reversed(range(endpoints)):
-        try:
-            await ownership.check_free()
-        except EtcdSilent:
-            if not left:
-                raise
-        else:
-            return

@@ -1,4 +1,4 @@
-"""How a node that was told to join gets its certificate, in one attempt after the other.
+"""How a node gets its certificate to join, in one attempt after the other, and how it departs.
 
     pending --certificate kept--> member          no manager in reach, not ready: again each second
        '-----refused, or given up--> the reason
@@ -13,22 +13,26 @@ is killed in between.
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
 
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, SampanError, Unavailable
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.swarm import ca
 from sampan.swarm.membership import addresses
-from sampan.swarm.membership.documents import CERTIFICATE, ROOT, CertificateRequest, Issued
+from sampan.swarm.membership.documents import (
+    CERTIFICATE,
+    DEPARTURE,
+    ROOT,
+    CertificateRequest,
+    Issued,
+)
 from sampan.swarm.membership.files import Keyring, PendingJoin
 from sampan.swarm.node.identity import NodeIdentity
-from sampan.swarm.peer.client import NodeUnreachable, PeerClient
-from sampan.swarm.peer.credentials import make_stranger_context
+from sampan.swarm.peer.client import KnownManagers, ManagerCaller, NodeUnreachable, PeerClient
+from sampan.swarm.peer.credentials import NodeCredentials, make_stranger_context
 from sampan.swarm.tokens import parse_token
 
 log = logging.getLogger(__name__)
@@ -66,12 +70,24 @@ async def _ask_remotes(pending: PendingJoin, address: str) -> Issued:
     raise failure or InvalidArgument("at least 1 RemoteAddr is required to join")
 
 
-async def obtain_certificate(identity: NodeIdentity) -> None:
-    """Get this node's certificate and save it with the new state. Raises Unavailable and others."""
+async def obtain_certificate(identity: NodeIdentity, attempts: int | None) -> None:
+    """Get this node's certificate and save it with the new state. Raises a manager's refusal, or
+    NodeUnreachable when nobody was reached so many times.
+    """
     pending = identity.state.join
     assert pending is not None
     host = addresses.split_address(identity.state.advertise)[0]
-    issued = await _ask_remotes(pending, host)
+    failures = 0
+    while True:
+        try:
+            issued = await _ask_remotes(pending, host)
+            break
+        except Unavailable as error:
+            failures += isinstance(error, NodeUnreachable)
+            if failures == attempts:
+                raise
+            log.warning(fields("not joined yet", reason=error.message))
+        await asyncio.sleep(AGAIN_S)
     keyring = Keyring(certificate=issued.certificate, key=pending.key, roots=issued.roots)
     await identity.keep(keyring)
     await identity.save(
@@ -85,30 +101,18 @@ async def obtain_certificate(identity: NodeIdentity) -> None:
     )
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class JoinAttempts:
-    """Repeats `attempt` until it works, is refused, or has reached nobody `attempts` times."""
+async def announce_departure(identity: NodeIdentity) -> None:
+    """Tell one manager that this node has left, so that its tasks get successors at once.
 
-    attempt: Callable[[], Awaitable[None]]
-    failed: Callable[[SampanError], None]
-    attempts: int | None
-
-    async def run(self) -> None:
-        failures = 0
-        while True:
-            try:
-                await self.attempt()
-                return
-            except NodeUnreachable as error:
-                failures += 1
-                if failures == self.attempts:
-                    self.failed(error)
-                    return
-                log.warning(fields("not joined yet", reason=error.message))
-            except Unavailable as error:
-                log.warning(fields("not joined yet", reason=error.message))
-            except SampanError as error:
-                log.error(fields("join refused", reason=error.message))
-                self.failed(error)
-                return
-            await asyncio.sleep(AGAIN_S)
+    Call it after the agent has ended, which would register anew. Failures are only logged.
+    """
+    managers = identity.state.managers.items()
+    others = [address for name, address in managers if name != identity.state.node_id]
+    if identity.keyring is None or not others:  # it hasn't joined yet, or is locked
+        return
+    try:
+        client = PeerClient(NodeCredentials(identity.files.tls).client)
+        async with aclosing(client), asyncio.timeout(DEPARTURE.timeout_s):
+            await ManagerCaller(client, KnownManagers(others)).ask(DEPARTURE, None)
+    except (SampanError, OSError) as error:  # TimeoutError and ssl.SSLError are OSErrors
+        log.info(fields("departure not announced", reason=error))

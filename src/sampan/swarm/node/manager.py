@@ -30,7 +30,7 @@ from sampan.swarm.control.nodes import ManagerState
 from sampan.swarm.etcd.backups import Backups, restore
 from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, EtcdSilent
 from sampan.swarm.etcd.external import ExternalStoreThere, OwnStoreThere
-from sampan.swarm.etcd.members import Members, Roster
+from sampan.swarm.etcd.members import LastManager, Members, Roster
 from sampan.swarm.etcd.process import EtcdProcess, find_programs
 from sampan.swarm.etcd.quota import Upkeep
 from sampan.swarm.etcd.silent_peers import SilentPeers
@@ -54,7 +54,7 @@ from sampan.swarm.peer.methods import PeerMethod, Question, Reply
 from sampan.swarm.peer.server import PeerServer
 from sampan.swarm.store.encryption import ObjectCipher
 from sampan.swarm.store.etcd import EtcdStore
-from sampan.swarm.store.interface import Create, ObjectMissing, Store, update_node
+from sampan.swarm.store.interface import Create, ObjectMissing, Store, Update, update_node
 
 log = logging.getLogger(__name__)
 
@@ -141,20 +141,24 @@ class ManagerRole:
         """Return whether each manager is reachable, by node id; nothing before serving begins."""
         return {} if self._reachability is None else self._reachability.map_reachable()
 
-    async def leave(self, member_id: str) -> None:
-        """Take the own member out of the store. Raises NoQuorum, EtcdSilent."""
-        await self._roster.remove(member_id)
+    async def resign(self) -> None:
+        """Leave the store in order, if the others can go on without this node. The last manager
+        deletes the swarm from an external etcd.
 
-    async def erase(self) -> None:
-        """Delete the swarm from an external etcd, when the last manager leaves. Raises
-        EtcdSilent.
+        Raises LastManager, LossOfQuorum, NoQuorum, EtcdSilent, OutOfDate.
         """
-        if self._outside is not None:
-            await self._outside.erase()
-
-    def check_removal(self, leaving: str) -> None:
-        """Raise LastManager or LossOfQuorum unless the others can go on without this manager."""
-        self._roster.check_removal(self.reachable(), leaving)
+        store = self.store
+        node = store.tables.find(Node, self._identity.state.node_id) if store else None
+        if store is None or node is None or node.manager is None:
+            return
+        try:
+            self._roster.check_removal(self.reachable(), node.id)
+        except LastManager:
+            if self._outside is not None:
+                await self._outside.ownership.erase(self._identity.state.cluster_id)
+            raise
+        await store.apply(Update(_set_role(None, node)))
+        await self._roster.remove(node.manager.member_id)
 
     def _drop_store(self) -> None:
         """Mark the manager as not ready, and let go of its store object."""
@@ -248,15 +252,13 @@ class ManagerRole:
         sealer = ObjectCipher(keyring.data_keys)
         node_id = self._identity.state.node_id
         while True:
+            if self._outside is not None:
+                store = EtcdStore(
+                    self._etcd, sealer, node_id, self._outside.prefix, own_member=False
+                )
+            else:
+                store = EtcdStore(self._etcd, sealer, node_id, trouble=lambda: self.process.trouble)
             try:
-                if self._outside is not None:
-                    store = EtcdStore(
-                        self._etcd, sealer, node_id, self._outside.prefix, own_member=False
-                    )
-                else:
-                    store = EtcdStore(
-                        self._etcd, sealer, node_id, trouble=lambda: self.process.trouble
-                    )
                 self.store = await stack.enter_async_context(store.opened())
                 return self.store
             except (EtcdSilent, EtcdRefused) as error:

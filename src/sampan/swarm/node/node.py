@@ -14,6 +14,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from socket import socket
 
 from msgspec.structs import replace
@@ -24,25 +25,19 @@ from sampan.lib.log import fields
 from sampan.swarm import ca
 from sampan.swarm.control.cluster import Rotations
 from sampan.swarm.control.nodes import ManagerState
-from sampan.swarm.leader import Crew
+from sampan.swarm.leader import Crew, Routine
 from sampan.swarm.membership import defaults
 from sampan.swarm.membership.addresses import Interface, NodeAddresses
 from sampan.swarm.membership.authority import get_cluster
 from sampan.swarm.membership.external_ca import ExternalSigner
 from sampan.swarm.membership.files import NodeFiles
-from sampan.swarm.membership.rotation import (
-    confirm,
-    fetch_external_root,
-    request_root,
-    update_cluster,
-)
+from sampan.swarm.membership.rotation import confirm, fetch_external_root, update_cluster
 from sampan.swarm.model import Cluster
 from sampan.swarm.node import records
 from sampan.swarm.node.duties import Duties
 from sampan.swarm.node.external_store import check_init
 from sampan.swarm.node.identity import NodeIdentity
-from sampan.swarm.node.join import JoinAttempts, obtain_certificate
-from sampan.swarm.node.leave import announce_departure, resign
+from sampan.swarm.node.join import announce_departure, obtain_certificate
 from sampan.swarm.node.member import MemberRole
 from sampan.swarm.node.refusals import (
     AlreadyInSwarm,
@@ -103,9 +98,7 @@ class SwarmNode:
                 return
             self._identity = NodeIdentity(self._files, self._workers, state)
             if state.join is not None:
-                self._crew.start(
-                    [JoinAttempts(self._attempt_to_join, self._note_join_failure, None)]
-                )
+                self._crew.start([Routine("join", partial(self._join, None))])
             elif await self._workers.run(lambda: self._files.is_locked):
                 self._error = Locked()
             else:
@@ -163,9 +156,7 @@ class SwarmNode:
             self._identity = NodeIdentity(self._files, self._workers, state)
             await self._identity.save(state)
             self._error = None
-            self._crew.start(
-                [JoinAttempts(self._attempt_to_join, self._note_join_failure, ATTEMPTS)]
-            )
+            self._crew.start([Routine("join", partial(self._join, ATTEMPTS))])
             await wait_until(lambda: self._error is not None or self.is_ready)
             if self._error is not None and self._member is None:
                 failure = self._error
@@ -186,9 +177,9 @@ class SwarmNode:
             manager = self._member.manager if self._member else None
             if not force and self._member is not None and self._member.role == "manager":
                 raise refuse_leaving(manager.reachable() if manager else {})
-            if manager is not None and manager.store is not None:
+            if manager is not None:
                 with suppress(SampanError):
-                    await resign(manager, manager.store, self.node_id)
+                    await manager.resign()
             await self._crew.stop()
             await announce_departure(self._identity)
             await self._forget()
@@ -314,7 +305,8 @@ class SwarmNode:
         """Rotate a new swarm to an external CA's root; leave the swarm if that fails."""
         try:
             cluster = self.cluster()
-            await self.update(request_root(cluster.spec, root), cluster.version, Rotations())
+            wanted = replace(cluster.spec.CAConfig, SigningCACert=root)
+            await self.update(replace(cluster.spec, CAConfig=wanted), cluster.version, Rotations())
             await wait_until(lambda: not self.cluster().next_ca_certificate)
         except SampanError:
             await self._forget()
@@ -362,15 +354,17 @@ class SwarmNode:
         self._member = MemberRole(identity, self._duties, self._workers)
         self._crew.start([self._member])
 
-    async def _attempt_to_join(self) -> None:
-        """Get a certificate and start the member. Raises Unavailable, or a manager's error."""
+    async def _join(self, attempts: int | None) -> None:
+        """Get a certificate and start the member; note why if that is refused or given up."""
         assert self._identity is not None
-        await obtain_certificate(self._identity)
+        try:
+            await obtain_certificate(self._identity, attempts)
+        except SampanError as error:
+            log.error(fields("not joined", reason=error.message))
+            self._error = error
+            return
         self._member = MemberRole(self._identity, self._duties, self._workers)
         self._crew.start([self._member])
-
-    def _note_join_failure(self, error: SampanError) -> None:
-        self._error = error
 
     async def _forget(self) -> None:
         """Stop all swarm components, and delete this node's membership files."""

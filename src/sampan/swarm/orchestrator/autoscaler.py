@@ -5,12 +5,12 @@ the service, so another leader goes on where this one ended. While an update goe
 the number stays.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
 from sampan.swarm.agent.load_meter import PERIOD_NS
-from sampan.swarm.model import Service, Task, TaskStatus
+from sampan.swarm.model import Service, Task
 from sampan.swarm.orchestrator.policies import get_replicas
 from sampan.swarm.orchestrator.rollout import GOING_ON
 from sampan.swarm.orchestrator.scaling import (
@@ -21,11 +21,10 @@ from sampan.swarm.orchestrator.scaling import (
     decide_replicas,
     describe_load,
 )
-from sampan.swarm.orchestrator.tasks import is_wanted
+from sampan.swarm.orchestrator.tasks import is_serving, is_wanted
 from sampan.swarm.orchestrator.update import STOPPED
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.service_labels import find_scaling, set_replicas
-from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
 from sampan.swarm.store.tables import Tables
 
@@ -54,17 +53,16 @@ class Autoscaler(Reconciler[str]):
             return
         now_ns = self.clock.now_ns()
         self.ask_each(key, PERIOD_NS)
-        wanted = [task for task in self.tables.tasks_of(key) if is_wanted(task)]
-        for task in wanted:  # of a service that didn't scale when it was made
-            if not task.metered:
+        for task in self.tables.tasks_of(key):  # of a service that didn't scale when it was made
+            if is_wanted(task) and not task.metered:
                 yield [Update(replace(task, metered=True))]
         if service.update_state in GOING_ON | STOPPED:
             return
-        running = [task.status for task in wanted if task.status.state == TaskState.RUNNING]
-        count = get_replicas(service.spec)
-        chosen, status = decide_replicas(
-            scaling, count, _collect_loads(scaling, running), service.scaling, now_ns
+        count, loads = (
+            get_replicas(service.spec),
+            _collect_loads(scaling, self.tables.tasks_of(key)),
         )
+        chosen, status = decide_replicas(scaling, count, loads, service.scaling, now_ns)
         if chosen != count or status != service.scaling:
             spec = set_replicas(service.spec, chosen)
             yield [Update(replace(service, spec=spec, scaling=status))]
@@ -74,9 +72,7 @@ def describe_loads(service: Service, tables: Tables) -> str | None:
     """Return the service's measured loads beside their aims; None if it doesn't autoscale."""
     if (scaling := find_scaling(service.spec)) is None:
         return None
-    wanted = filter(is_wanted, tables.tasks_of(service.id))
-    running = [task.status for task in wanted if task.status.state == TaskState.RUNNING]
-    if not (loads := _collect_loads(scaling, running)):
+    if not (loads := _collect_loads(scaling, tables.tasks_of(service.id))):
         return "not yet measured for all tasks"
     return "; ".join(describe_load(scaling, unit, loads[unit]) for unit in scaling.aims)
 
@@ -85,10 +81,11 @@ def _get_loads(task: Task) -> tuple[int | None, int | None]:
     return task.status.cpu, task.status.requests
 
 
-def _collect_loads(scaling: Scaling, running: Sequence[TaskStatus]) -> Loads:
+def _collect_loads(scaling: Scaling, tasks: Iterable[Task]) -> Loads:
     """Return the running tasks' loads by unit; nothing until all have been measured. Older nodes
     don't count requests.
     """
+    running = [task.status for task in tasks if is_serving(task)]
     found = {
         CPU: [status.cpu for status in running if status.cpu is not None],
         REQUESTS: [status.requests for status in running if status.requests is not None],

@@ -10,13 +10,12 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from sampan.swarm.model import Node, Service, Task, TaskStatus
-from sampan.swarm.orchestrator.policies import get_placement
-from sampan.swarm.orchestrator.tasks import is_wanted
+from sampan.swarm.model import Node, Service, Task
+from sampan.swarm.orchestrator.policies import list_spread_labels
+from sampan.swarm.orchestrator.tasks import is_serving
 from sampan.swarm.scheduler.constraints import get_label_value
 from sampan.swarm.scheduler.filters import FilterPipeline
 from sampan.swarm.scheduler.nodeset import NodeInfo, NodeSet
-from sampan.swarm.states import TaskState
 from sampan.swarm.store.tables import Tables
 
 Levels = tuple[str, ...]
@@ -27,7 +26,7 @@ def choose_moves(service: Service, tables: Tables, nodes: Iterable[Node]) -> Ite
     there = NodeSet()
     for node in tables.all(Node):
         there.put_node(node, tables.tasks_on(node.id))
-    tasks = [task for task in tables.tasks_of(service.id) if _is_movable(task)]
+    tasks = [task for task in tables.tasks_of(service.id) if is_serving(task) and not task.moves]
     levels = {node.id: _list_levels(service, node) for node in tables.all(Node)}
     count = Counter(part for task in tasks for part in _list_prefixes(levels.get(task.node_id, ())))
     free = [info for node in nodes if (info := there.find(node.id)) is not None]
@@ -56,7 +55,7 @@ def _find_best(
         source = levels.get(task.node_id)
         if source is None:
             continue
-        pipeline = FilterPipeline(_unassign(task), tables)
+        pipeline = FilterPipeline(task, tables)
         for info in free:
             target = levels[info.node.id]
             gain = _compute_gain(source, target, count)
@@ -66,14 +65,9 @@ def _find_best(
     return best and best[1:]
 
 
-def _is_movable(task: Task) -> bool:
-    return is_wanted(task) and not task.moves and task.status.state == TaskState.RUNNING
-
-
 def _list_levels(service: Service, node: Node) -> Levels:
     """Return the node's values of the labels that the service spreads over, then its id."""
-    preferences = get_placement(service.spec.TaskTemplate).Preferences or ()
-    over = (each.Spread.SpreadDescriptor for each in preferences if each.Spread)
+    over = list_spread_labels(service.spec.TaskTemplate)
     return (*(get_label_value(each, node) for each in over), node.id)
 
 
@@ -87,9 +81,3 @@ def _compute_gain(source: Levels, target: Levels, count: Counter[Levels]) -> int
         if one != other:
             return count[one] - count[other]
     return 0
-
-
-def _unassign(task: Task) -> Task:
-    return replace(
-        task, node_id="", status=TaskStatus(state=TaskState.PENDING), generic_resources=()
-    )

@@ -14,11 +14,11 @@ from sampan.swarm.orchestrator.policies import Mode, get_job_counts, get_mode, i
 from sampan.swarm.orchestrator.reaper import get_history_limit
 from sampan.swarm.orchestrator.replicated import list_free_slots
 from sampan.swarm.orchestrator.tasks import (
-    PAUSE,
     affects_placement,
     can_run_on,
     get_iteration,
     has_task_ended,
+    is_available,
     is_on_node,
     is_unusable,
     is_wanted,
@@ -27,7 +27,7 @@ from sampan.swarm.orchestrator.tasks import (
 )
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.service_labels import get_schedule_text
-from sampan.swarm.states import NodeState, TaskState
+from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, StoreAction, StoreEvent
 
 TOGETHER_NS = 100_000_000
@@ -104,29 +104,19 @@ class Jobs(Reconciler[str]):
             elif not has_task_ended(task):
                 yield plan_desired(task, TaskState.REMOVE)
         for node in self.tables.all(Node):
-            if node.id in served or not self._can_take(service, node):
-                continue
-            yield [Create(self._make_task(service, node_id=node.id))]
+            fits = is_available(node) and can_run_on(service.spec.TaskTemplate, node)
+            if fits and node.id not in served:
+                yield [Create(self._make_task(service, node_id=node.id))]
 
     def _make_task(self, service: Service, *, slot: int = 0, node_id: str = "") -> Task:
         """Return a new task; it waits in state ready while an earlier run's task is still
         stopping.
         """
-        before = self.tables.tasks_at((service.id, slot, node_id)) if is_scheduled(service) else ()
-        waits = any(map(is_on_node, before))
+        there, now_ns = self.tables.tasks_at((service.id, slot, node_id)), self.clock.now_ns()
+        waits = is_scheduled(service) and any(map(is_on_node, there))
         desired = TaskState.READY if waits else TaskState.COMPLETE
-        now_ns = self.clock.now_ns()
-        there = self.tables.tasks_at((service.id, slot, node_id))
         same = [each for each in there if each.job_iteration == get_iteration(service)]
         return make_task(service, now_ns, slot=slot, node_id=node_id, desired=desired, after=same)
-
-    def _can_take(self, service: Service, node: Node) -> bool:
-        return (
-            node.status.state == NodeState.READY
-            and not is_unusable(node)
-            and node.spec.Availability != PAUSE
-            and can_run_on(service.spec.TaskTemplate, node)
-        )
 
 
 def is_scheduled(service: Service) -> bool:

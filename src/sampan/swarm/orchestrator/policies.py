@@ -133,6 +133,14 @@ def get_placement(spec: TaskSpec) -> PlacementRules:
     return spec.Placement or PlacementRules()
 
 
+def list_spread_labels(spec: TaskSpec) -> list[str]:
+    return [
+        each.Spread.SpreadDescriptor
+        for each in get_placement(spec).Preferences or ()
+        if each.Spread
+    ]
+
+
 def list_networks(spec: ServiceSpec) -> list[NetworkAttachmentConfig]:
     """Return the networks of the service's tasks; old clients give them beside the template."""
     return spec.TaskTemplate.Networks or spec.Networks or []

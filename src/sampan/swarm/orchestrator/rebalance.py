@@ -13,11 +13,11 @@ from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.balance import choose_moves
 from sampan.swarm.orchestrator.policies import Mode, get_mode, get_replicas
 from sampan.swarm.orchestrator.rollout import GOING_ON
-from sampan.swarm.orchestrator.tasks import affects_placement, is_unusable, is_wanted
+from sampan.swarm.orchestrator.tasks import affects_placement, is_available, is_wanted
 from sampan.swarm.orchestrator.update import STOPPED
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.service_labels import get_rebalance_ns
-from sampan.swarm.states import NodeState, TaskState
+from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
 from sampan.swarm.store.tables import Tables
 
@@ -70,13 +70,7 @@ def plan_move(task: Task) -> Update:
 
 def list_targets(tables: Tables) -> list[Node]:
     """Return the nodes that take new tasks."""
-    return [
-        node
-        for node in tables.all(Node)
-        if node.status.state == NodeState.READY
-        and not is_unusable(node)
-        and node.spec.Availability in {"", "active"}
-    ]
+    return list(filter(is_available, tables.all(Node)))
 
 
 def find_unsettled(service: Service, tables: Tables) -> str:

@@ -15,7 +15,6 @@ restarts (the reaper keeps as many as that needs), so that a new leader knows wh
 from collections.abc import Iterable, Iterator, Sequence
 
 from sampan.lib.concurrency.clock import Clock
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import Condition, Mode, get_mode, get_restart_policy, is_job
 from sampan.swarm.orchestrator.starter import TaskStarter
@@ -26,7 +25,7 @@ from sampan.swarm.orchestrator.tasks import (
     is_on_node,
     is_unusable,
     is_wanted,
-    make_task,
+    make_successor,
     plan_desired,
     sort_by_age,
 )
@@ -37,26 +36,17 @@ from sampan.swarm.store.tables import get_place
 from sampan.swarm.volume_moves import has_moving_volumes
 
 
-@dataclass(frozen=True, slots=True)
-class RestartVerdict:
-    """The decision whether a task gets a successor, with its reason."""
-
-    restarts: bool
-    reason: str
-
-
-def judge_restart(
-    task: Task, slot: Iterable[Task], now_ns: int, *, job: bool = False
-) -> RestartVerdict:
-    """Decide by the task's restart policy whether it gets a successor. `slot` is its history."""
+def may_restart(task: Task, slot: Iterable[Task], now_ns: int, *, job: bool = False) -> bool:
+    """Return whether the task's restart policy gives it a successor. `slot` is its history."""
     policy = get_restart_policy(task.spec)
     if policy.condition == Condition.NONE:
-        return RestartVerdict(restarts=False, reason="restart condition is none")
-    completed = task.status.state == TaskState.COMPLETE
-    if completed and (job or policy.condition == Condition.ON_FAILURE):
-        return RestartVerdict(restarts=False, reason="it completed")
+        return False
+    if task.status.state == TaskState.COMPLETE and (
+        job or policy.condition == Condition.ON_FAILURE
+    ):
+        return False
     if not policy.max_attempts:
-        return RestartVerdict(restarts=True, reason="any number of attempts")
+        return True
     alike = [
         each
         for each in slot
@@ -67,11 +57,7 @@ def judge_restart(
     restarts = sort_by_age(alike)[1:]
     if policy.window_ns:
         restarts = [each for each in restarts if each.created_ns >= now_ns - policy.window_ns]
-    tried = len(restarts)
-    return RestartVerdict(
-        restarts=tried < policy.max_attempts,
-        reason=f"{tried} of {policy.max_attempts} attempts made",
-    )
+    return len(restarts) < policy.max_attempts
 
 
 def list_occupants(service: Service, slot: Sequence[Task], now_ns: int) -> list[Task]:
@@ -85,7 +71,7 @@ def list_occupants(service: Service, slot: Sequence[Task], now_ns: int) -> list[
     if not left:
         return []
     newest = sort_by_age(left)[-1]
-    return [] if judge_restart(newest, left, now_ns, job=is_job(service)).restarts else [newest]
+    return [] if may_restart(newest, left, now_ns, job=is_job(service)) else [newest]
 
 
 class Restarter(Reconciler[str]):
@@ -132,18 +118,10 @@ class Restarter(Reconciler[str]):
         if stays and find_heir(each for each in slot if is_wanted(each)) is not None:
             return []  # the starter retires it
         retired = plan_desired(task, TaskState.SHUTDOWN)
-        if _is_superseded(task, slot):
+        now_ns = self.clock.now_ns()
+        if _is_superseded(task, slot) or not may_restart(task, slot, now_ns, job=is_job(service)):
             return [retired]
-        if not judge_restart(task, slot, self.clock.now_ns(), job=is_job(service)).restarts:
-            return [retired]
-        successor = make_task(
-            service,
-            self.clock.now_ns(),
-            slot=task.slot,
-            node_id="" if task.slot else task.node_id,
-            desired=TaskState.READY,
-            after=slot,
-        )
+        successor = make_successor(service, now_ns, task, slot)
         # leaving a drained node is no failure: no delay (swarmkit)
         drained = node is not None and node.spec.Availability == DRAIN
         delay_ns = 0 if drained else get_restart_policy(task.spec).delay_ns

@@ -24,8 +24,8 @@ from sampan.swarm.orchestrator.tasks import (
     is_dirty,
     is_slot_dirty,
     is_wanted,
-    make_task,
-    plan_desired,
+    make_successor,
+    plan_shutdown,
     sort_by_age,
 )
 from sampan.swarm.reconciler import BROKEN_NS, RACE_LOST_NS, UNAVAILABLE_NS
@@ -131,10 +131,6 @@ class RollingUpdate:
                 self.dirty.append(slot)
         self._only_moves = all(map(self._is_move_only, self.dirty))
 
-    def cancel(self) -> None:
-        if self.task is not None:
-            self.task.cancel()
-
     def is_for(self, service: Service) -> bool:
         """Return whether this update is for the service's current spec and direction."""
         return (
@@ -229,9 +225,7 @@ class RollingUpdate:
         """Replace the slots' tasks one slot at a time, with the policy's delay, until stopped."""
         for slot in slots:  # one iterator for all workers
             await self._replace(slot)
-            if self.stopped:
-                return
-            if self._policy.delay_ns:
+            if self._policy.delay_ns and not self.stopped:
                 await self._clock.sleep(self._policy.delay_ns)
             if self.stopped:
                 return
@@ -242,13 +236,8 @@ class RollingUpdate:
         if first.id in self._arrived:
             await self._arrived[first.id].wait()
             return
-        successor = make_task(
-            self.service,
-            self._clock.now_ns(),
-            slot=first.slot,
-            node_id="" if first.slot else first.node_id,
-            desired=TaskState.READY,
-            after=self._list_slot(first),
+        successor = make_successor(
+            self.service, self._clock.now_ns(), first, self._list_slot(first)
         )
         moves = any(task.moves for task in slot)
         hands_over = has_moving_volumes(successor.spec)  # the old one runs until this is ready
@@ -275,19 +264,15 @@ class RollingUpdate:
         clean = [task for task in present if not self._is_dirty(task)]
         if clean:
             kept = max(clean, key=lambda task: (task.desired_state, task.created_ns))
-            return [
-                change
-                for task in present
-                if task.id != kept.id
-                for change in plan_desired(task, TaskState.SHUTDOWN)
-            ]
+            return plan_shutdown(task for task in present if task.id != kept.id)
         if not present:
             return []  # the slot was taken away meanwhile
         # one goes on until the new one runs: there may be more, of an update that was cut short
         kept_ids = {_choose_serving(present).id} if starts_first else set()
-        gone = (task for task in present if task.id not in kept_ids)
-        retired = [change for task in gone for change in plan_desired(task, TaskState.SHUTDOWN)]
-        return [*retired, Create(successor)]
+        return [
+            *plan_shutdown(task for task in present if task.id not in kept_ids),
+            Create(successor),
+        ]
 
     def _plan_retirement(self, successor_id: str) -> list[Change]:
         """Plan the shutdown of the tasks in the successor's slot that are older than it."""
@@ -295,8 +280,7 @@ class RollingUpdate:
         if successor is None or not is_wanted(successor):
             return []
         slot = sort_by_age(task for task in self._list_slot(successor) if is_wanted(task))
-        older = slot[: [task.id for task in slot].index(successor_id)]
-        return [change for task in older for change in plan_desired(task, TaskState.SHUTDOWN)]
+        return plan_shutdown(slot[: [task.id for task in slot].index(successor_id)])
 
     def _list_resting(self, slot: Slot) -> Slot:
         """Return the slot's ended task that its policy didn't restart, if it is still the

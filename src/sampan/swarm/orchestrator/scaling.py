@@ -7,6 +7,7 @@ Fewer only when fewer would have done for the whole calm time, and then as many 
 moment in it needed.
 """
 
+import math
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
@@ -48,25 +49,13 @@ class Scaling:
 
 def compute_replicas(scaling: Scaling, count: int, loads: Loads) -> tuple[int, str]:
     """Return the replicas that the loads need, and the reason. Each aim needs one load or more."""
-    return max(
-        (
-            _compute_for_aim(scaling, count, loads[unit], aim, unit)
-            for unit, aim in scaling.aims.items()
-        ),
-        key=lambda found: found[0],
-    )
-
-
-def _compute_for_aim(
-    scaling: Scaling, count: int, loads: Sequence[int], aim: int, unit: str
-) -> tuple[int, str]:
-    """Return the replicas that bring the mean load to `aim` (at most double), and why."""
-    mean = sum(loads) / len(loads)
-    reason = describe_load(scaling, unit, loads)
-    if abs(mean / aim - 1) <= NEAR:
-        return scaling.clamp(count), reason
-    exact = -int(-count * mean / aim // 1)  # rounded up
-    return scaling.clamp(min(max(1, exact), 2 * count)), reason
+    found = []
+    for unit, aim in scaling.aims.items():
+        mean = sum(loads[unit]) / len(loads[unit])
+        needed = min(max(1, math.ceil(count * mean / aim)), 2 * count)
+        wanted = count if abs(mean / aim - 1) <= NEAR else needed
+        found.append((scaling.clamp(wanted), describe_load(scaling, unit, loads[unit])))
+    return max(found, key=lambda each: each[0])
 
 
 def describe_load(scaling: Scaling, unit: str, loads: Sequence[int]) -> str:

@@ -21,7 +21,7 @@ from sampan.swarm.orchestrator.tasks import (
     has_task_ended,
     is_on_node,
     is_wanted,
-    plan_desired,
+    plan_shutdown,
     sort_by_age,
 )
 from sampan.swarm.reconciler import Group, Reconciler
@@ -73,7 +73,7 @@ class TaskStarter(Reconciler[str]):
         """Return when the delay of a task that is desired ready ends, even if the task has
         ended.
         """
-        return task.created_ns + self._get_delay_ns(task)
+        return task.created_ns + self._delays.get(task.id, get_restart_policy(task.spec).delay_ns)
 
     def plan(self, key: str) -> Iterable[Group]:
         """Plan to start the waiting task once its delay is over and its predecessors are gone."""
@@ -87,9 +87,8 @@ class TaskStarter(Reconciler[str]):
         if has_moving_volumes(task.spec) and (older := self._list_holders(task)):
             return [self._retire(task, older)]
         patience_ns = task.created_ns + LONGEST_WAIT_NS
-        if now_ns < patience_ns and any(
-            self._is_blocking(other) for other in self._list_others(task)
-        ):
+        slot = self.tables.tasks_at(get_place(task))
+        if now_ns < patience_ns and any(map(self._is_blocking, slot)):
             self.ask_at(key, patience_ns)
             return []
         service = self.tables.find(Service, task.service_id)
@@ -115,23 +114,11 @@ class TaskStarter(Reconciler[str]):
     def _retire(self, task: Task, older: Iterable[Task]) -> Group:
         """Plan the shutdown of older tasks; those on a node go on until `task` is ready."""
         is_ready = task.status.state == TaskState.READY
-        gone = (each for each in older if is_ready or not is_on_node(each))
-        return [change for each in gone for change in plan_desired(each, TaskState.SHUTDOWN)]
-
-    def _get_delay_ns(self, task: Task) -> int:
-        found = self._delays.get(task.id)
-        return get_restart_policy(task.spec).delay_ns if found is None else found
-
-    def _list_others(self, task: Task) -> Iterator[Task]:
-        """Yield the other tasks in the same slot as this one."""
-        return (each for each in self.tables.tasks_at(get_place(task)) if each.id != task.id)
+        return plan_shutdown(each for each in older if is_ready or not is_on_node(each))
 
     def _is_blocking(self, other: Task) -> bool:
         """Return whether `other` is a predecessor that is still stopping on a live node."""
-        if is_wanted(other) or not is_on_node(other):
-            return False
-        node = self.tables.find(Node, other.node_id)
-        return node is not None and not _is_lost(node)
+        return not is_wanted(other) and is_on_node(other) and not self._is_away(other)
 
     def _list_waiting_at(self, task: Task) -> Iterator[Task]:
         return (each for each in self.tables.tasks_at(get_place(task)) if _is_waiting(each))

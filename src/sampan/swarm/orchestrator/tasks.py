@@ -22,6 +22,7 @@ from sampan.swarm.orchestrator.policies import (
     get_endpoint_mode,
     get_placement,
     get_protocol,
+    is_ingress,
     is_job,
     list_ports,
 )
@@ -69,6 +70,12 @@ def make_task(
     )
 
 
+def make_successor(service: Service, now_ns: int, old: Task, after: Iterable[Task]) -> Task:
+    """Return a new task for the place of `old`, which waits in state ready."""
+    node_id, ready = "" if old.slot else old.node_id, TaskState.READY
+    return make_task(service, now_ns, slot=old.slot, node_id=node_id, desired=ready, after=after)
+
+
 def _derive_id(service: Service, slot: int, node_id: str, after: Iterable[Task]) -> str:
     """Derive a task's id. A job's depends on the run, since its spec may change within one."""
     run = f"run {get_iteration(service)}" if is_job(service) else f"spec {service.spec_version}"
@@ -91,6 +98,15 @@ def is_on_node(task: Task) -> bool:
     return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
 
 
+def is_serving(task: Task) -> bool:
+    """Return whether the task runs and shall go on, so that requests may be led to it."""
+    return task.status.state == TaskState.RUNNING and is_wanted(task)
+
+
+def plan_shutdown(tasks: Iterable[Task]) -> list[Change]:
+    return [change for task in tasks for change in plan_desired(task, TaskState.SHUTDOWN)]
+
+
 def plan_desired(task: Task, state: TaskState) -> list[Change]:
     """Return the change that raises the task's desired state; none if it is that far already."""
     if task.desired_state >= state:
@@ -102,6 +118,11 @@ def advance_task(task: Task, state: TaskState, now_ns: int, message: str, err: s
     """Return the task as observed in another state."""
     status = replace(task.status, state=state, timestamp_ns=now_ns, message=message, err=err)
     return replace(task, status=status)
+
+
+def is_available(node: Node) -> bool:
+    """Return whether the node takes new tasks."""
+    return node.status.state == NodeState.READY and node.spec.Availability in {"", "active"}
 
 
 def is_unusable(node: Node | None) -> bool:
@@ -120,10 +141,8 @@ def can_run_on(spec: TaskSpec, node: Node) -> bool:
 def affects_placement(event: StoreEvent) -> bool:
     """Return whether a node's event may change which tasks may run there."""
     old, new = event.old, event.item
-    if (
-        not isinstance(new, Node)
-        or not isinstance(old, Node)
-        or event.action != StoreAction.UPDATED
+    if not (
+        isinstance(new, Node) and isinstance(old, Node) and event.action == StoreAction.UPDATED
     ):
         return True
     return (
@@ -186,16 +205,14 @@ def _is_endpoint_of(spec: ServiceSpec, endpoint: ServiceEndpoint) -> bool:
     asked = list_ports(spec)
     if endpoint.mode != get_endpoint_mode(spec) or len(asked) != len(endpoint.ports):
         return False
-    return all(_is_same_port(one, other) for one, other in zip(asked, endpoint.ports, strict=True))
+    return all(map(is_same_port, asked, endpoint.ports))
 
 
-def _is_same_port(asked: PortConfig, given: PortConfig) -> bool:
-    if asked.PublishedPort not in {0, given.PublishedPort}:
-        return False
-    return (asked.TargetPort, get_protocol(asked), asked.PublishMode or "ingress") == (
-        given.TargetPort,
-        get_protocol(given),
-        given.PublishMode or "ingress",
+def is_same_port(asked: PortConfig, given: PortConfig) -> bool:
+    return (
+        asked.PublishedPort in {0, given.PublishedPort}
+        and asked.TargetPort == given.TargetPort
+        and (get_protocol(asked), is_ingress(asked)) == (get_protocol(given), is_ingress(given))
     )
 
 

@@ -93,8 +93,8 @@ class Updates:
     def _cancel(self, service_id: str) -> None:
         self._requests.pop(service_id, None)
         running = self._running.pop(service_id, None)
-        if running is not None:
-            running.cancel()
+        if running is not None and running.task is not None:
+            running.task.cancel()
 
     async def _serve(self, group: TaskGroup) -> None:
         """Start each requested rolling update, in place of the service's running one."""
@@ -114,10 +114,7 @@ class Updates:
         try:
             if rolling.dirty:
                 await rolling.record(mark_begun)
-                finished = await rolling.run()
-            else:
-                finished = True
-            if finished:
+            if not rolling.dirty or await rolling.run():
                 await rolling.record(mark_finished)
         except SampanError as error:
             # the status still says that it goes on: the next look at the service starts it again

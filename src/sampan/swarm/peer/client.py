@@ -49,10 +49,6 @@ class KnownManagers:
         self._addresses = list(dict.fromkeys(addresses))
         self._favourite = ""
 
-    @property
-    def addresses(self) -> tuple[str, ...]:
-        return tuple(self._addresses)
-
     def replace(self, addresses: Iterable[str]) -> None:
         """Replace the addresses, unless the new list is empty."""
         self._addresses = list(dict.fromkeys(addresses)) or self._addresses

@@ -49,7 +49,7 @@ class _Heap:
     def _rank(self, info: NodeInfo, more: int = 0) -> Rank:
         """Return the node's sort key: failures, the service's tasks, all tasks (plus `more`)."""
         penalty = info.compute_penalty(self._version, self._now_ns)
-        own = info.by_service.get(self._version[0], 0)
+        own = info.by_service[self._version[0]]
         return penalty, own + more, info.active + more, info.node.id
 
 
@@ -87,7 +87,7 @@ class SpreadTree:
         version: Version,
         now_ns: int,
     ) -> None:
-        self.count = sum(info.by_service.get(version[0], 0) for info in infos)
+        self.count = sum(info.by_service[version[0]] for info in infos)
         self._leaf: _Heap | None = None
         self._branches: list[tuple[int, str, SpreadTree]] = []
         if not descriptors:

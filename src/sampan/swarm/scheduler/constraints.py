@@ -67,12 +67,8 @@ def _is_met(constraint: Constraint, node: Node) -> bool:
     key = constraint.key.casefold()
     if key == "node.ip":
         return _is_address_allowed(constraint, node.status.addr)
-    if key.startswith(NODE_LABELS):
-        labels = node.spec.Labels or {}
-        return constraint.is_met_by(labels.get(constraint.key[len(NODE_LABELS) :], ""))
-    if key.startswith(ENGINE_LABELS):
-        engine = node.description.engine_labels
-        return constraint.is_met_by(engine.get(constraint.key[len(ENGINE_LABELS) :], ""))
+    if key.startswith((NODE_LABELS, ENGINE_LABELS)):
+        return constraint.is_met_by(get_label_value(constraint.key, node))
     found = {
         "node.id": node.id,
         "node.hostname": node.description.hostname,
@@ -105,7 +101,7 @@ def has_platform(platforms: Sequence[PlatformSpec], node: Node) -> bool:
 
 
 def get_label_value(descriptor: str, node: Node) -> str:
-    """Return the node's value of the label that a spread preference names, or ""."""
+    """Return the node's value of the label that a constraint or a preference names, or ""."""
     if descriptor.casefold().startswith(NODE_LABELS):
         return (node.spec.Labels or {}).get(descriptor[len(NODE_LABELS) :], "")
     if descriptor.casefold().startswith(ENGINE_LABELS):

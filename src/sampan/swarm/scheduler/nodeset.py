@@ -8,16 +8,15 @@ Kept up task by task, so that a placement costs what it changes, not what there 
 from its assignment until it has ended; as active only while it shall run.
 """
 
+from collections import Counter
 from collections.abc import Iterable
 from typing import TypeVar
 
 from sampan.lib.concurrency.clock import NANOS
 from sampan.swarm.model import Node, Task
 from sampan.swarm.orchestrator.policies import HOST, get_protocol
-from sampan.swarm.orchestrator.tasks import is_wanted
+from sampan.swarm.orchestrator.tasks import is_on_node, is_wanted
 from sampan.swarm.scheduler.resources import Amounts, Piece, list_pieces
-from sampan.swarm.states import TaskState
-from sampan.wire.services import PortConfig
 
 FAILURES_NS = 300 * NANOS
 MANY_FAILURES = 5
@@ -27,17 +26,20 @@ HostPort = tuple[str, int]
 Key = TypeVar("Key")
 
 
-def filter_host_ports(ports: Iterable[PortConfig]) -> list[HostPort]:
-    """Return the host-mode ports that ask for a certain number."""
+def list_fixed_host_ports(task: Task) -> list[HostPort]:
+    """Return the task's host-mode ports that ask for a certain number."""
     return [
         (get_protocol(port), port.PublishedPort)
-        for port in ports
+        for port in (task.endpoint.ports if task.endpoint else ())
         if port.PublishMode == HOST and port.PublishedPort
     ]
 
 
-def list_fixed_host_ports(task: Task) -> list[HostPort]:
-    return filter_host_ports(task.endpoint.ports) if task.endpoint else []
+def _count(counts: Counter[Key], key: Key, change: int) -> None:
+    """Change the key's count, and forget the key at 0."""
+    counts[key] += change
+    if not counts[key]:
+        del counts[key]
 
 
 class NodeInfo:
@@ -47,11 +49,11 @@ class NodeInfo:
         self.node = node
         self.tasks: dict[str, Task] = {}
         self.active = 0
-        self.by_service: dict[str, int] = {}
+        self.by_service: Counter[str] = Counter()
         self.free = Amounts.of(node.description.resources)
-        self.ports: dict[HostPort, int] = {}
+        self.ports: Counter[HostPort] = Counter()
         self.pieces: set[Piece] = set()
-        self._failures: dict[Version, list[int]] = {}
+        self.failures: dict[Version, list[int]] = {}
 
     def refresh(self, node: Node) -> None:
         """Take the node's new version, keeping its tasks."""
@@ -65,53 +67,35 @@ class NodeInfo:
         """Add or replace the task, and count its resources and ports as taken."""
         self.drop(task.id)
         self.tasks[task.id] = task
-        self.free.take(Amounts.of_task(task))
         self.pieces.update(list_pieces(task.generic_resources))
-        for port in list_fixed_host_ports(task):
-            self.ports[port] = self.ports.get(port, 0) + 1
-        if is_wanted(task):
-            self.active += 1
-            self.by_service[task.service_id] = self.by_service.get(task.service_id, 0) + 1
+        self._count_task(task, 1)
 
-    def drop(self, task_id: str) -> Task | None:
-        task = self.tasks.pop(task_id, None)
-        if task is None:
-            return None
-        self.free.give_back(Amounts.of_task(task))
-        self.pieces.difference_update(list_pieces(task.generic_resources))
+    def drop(self, task_id: str) -> None:
+        if (task := self.tasks.pop(task_id, None)) is not None:
+            self.pieces.difference_update(list_pieces(task.generic_resources))
+            self._count_task(task, -1)
+
+    def _count_task(self, task: Task, change: int) -> None:
+        self.free.take(Amounts.of_task(task), change)
         for port in list_fixed_host_ports(task):
-            self.ports[port] -= 1
-            if not self.ports[port]:
-                del self.ports[port]
+            _count(self.ports, port, change)
         if is_wanted(task):
-            self.active -= 1
-            self.by_service[task.service_id] -= 1
-            if not self.by_service[task.service_id]:
-                del self.by_service[task.service_id]
-        return task
+            self.active += change
+            _count(self.by_service, task.service_id, change)
 
     def note_failure(self, version: Version, moment_ns: int) -> None:
         recent = self._list_recent(version, moment_ns)
-        self._failures[version] = [*recent, moment_ns]
+        self.failures[version] = [*recent, moment_ns]
 
     def compute_penalty(self, version: Version, now_ns: int) -> int:
         """Return the number of the version's recent failures here if they are many, else 0."""
         count = len(self._list_recent(version, now_ns))
         return count if count >= MANY_FAILURES else 0
 
-    def failing_versions(self) -> Iterable[Version]:
-        """Return the (service id, spec version) pairs whose tasks have failed on this node."""
-        return self._failures
-
     def _list_recent(self, version: Version, now_ns: int) -> list[int]:
         """Return the times of the recent failures of this service version on the node."""
-        moments = self._failures.get(version, [])
+        moments = self.failures.get(version, [])
         return [moment for moment in moments if moment > now_ns - FAILURES_NS]
-
-
-def holds_place(task: Task) -> bool:
-    """Return whether the task takes resources: it is assigned to a node and hasn't ended."""
-    return bool(task.node_id) and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
 
 
 class NodeSet:
@@ -137,7 +121,7 @@ class NodeSet:
         self._infos[node.id] = info = NodeInfo(node)
         self._levels.setdefault(0, {})[node.id] = info
         for task in tasks:
-            if holds_place(task):
+            if is_on_node(task):
                 self.put_task(task)
 
     def drop_node(self, node_id: str) -> None:
@@ -147,7 +131,7 @@ class NodeSet:
         self._unlist(self._levels, info.active, node_id)
         for service_id in info.by_service:
             self._unlist(self._by_service, service_id, node_id)
-        for version in info.failing_versions():
+        for version in info.failures:
             self._unlist(self._failing, version, node_id)
 
     def put_task(self, task: Task) -> None:
@@ -161,8 +145,8 @@ class NodeSet:
         info = self._infos.get(task.node_id)
         if info is not None:
             before = info.active
-            if info.drop(task.id) is not None:
-                self._relist(info, before, task.service_id)
+            info.drop(task.id)
+            self._relist(info, before, task.service_id)
 
     def note_failure(self, task: Task, moment_ns: int) -> None:
         info = self._infos.get(task.node_id)

@@ -4,7 +4,7 @@ Generic resources are counted by kind. A node may have them as a number (`ssd=3`
 pieces (`gpu=a`, `gpu=b`); tasks always ask for a number, and are told which pieces they got.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Self
 
 from sampan.lib.dataclass import dataclass, field
@@ -27,9 +27,11 @@ class Amounts:
         if asked is None:
             return cls()
         kinds: dict[str, int] = {}
-        for resource in asked.GenericResources or ():
-            for kind, count in _count(resource):
-                kinds[kind] = kinds.get(kind, 0) + count
+        for each in asked.GenericResources or ():
+            if named := each.NamedResourceSpec:
+                kinds[named.Kind] = kinds.get(named.Kind, 0) + 1
+            if counted := each.DiscreteResourceSpec:
+                kinds[counted.Kind] = kinds.get(counted.Kind, 0) + counted.Value
         return cls(asked.NanoCPUs, asked.MemoryBytes, kinds)
 
     @classmethod
@@ -37,10 +39,6 @@ class Amounts:
         """Return the task's reservations; limits don't count."""
         asked = task.spec.Resources
         return cls.of(asked.Reservations if asked else None)
-
-    @property
-    def is_nothing(self) -> bool:
-        return not (self.nano_cpus or self.memory_bytes or self.kinds)
 
     def covers(self, wanted: Self) -> bool:
         """Return whether there is enough of each resource that `wanted` asks for."""
@@ -50,25 +48,12 @@ class Amounts:
             and all(count <= self.kinds.get(kind, 0) for kind, count in wanted.kinds.items())
         )
 
-    def take(self, wanted: Self) -> None:
-        self._add(wanted, -1)
-
-    def give_back(self, wanted: Self) -> None:
-        self._add(wanted, 1)
-
-    def _add(self, wanted: Self, sign: int) -> None:
-        self.nano_cpus += sign * wanted.nano_cpus
-        self.memory_bytes += sign * wanted.memory_bytes
+    def take(self, wanted: Self, times: int = 1) -> None:
+        """Subtract the wanted resources; with `times` -1, give them back."""
+        self.nano_cpus -= times * wanted.nano_cpus
+        self.memory_bytes -= times * wanted.memory_bytes
         for kind, count in wanted.kinds.items():
-            self.kinds[kind] = self.kinds.get(kind, 0) + sign * count
-
-
-def _count(resource: GenericResource) -> Iterator[tuple[str, int]]:
-    """Yield the generic resource's kind and amount; a named one counts as 1."""
-    if resource.NamedResourceSpec is not None:
-        yield resource.NamedResourceSpec.Kind, 1
-    if resource.DiscreteResourceSpec is not None:
-        yield resource.DiscreteResourceSpec.Kind, resource.DiscreteResourceSpec.Value
+            self.kinds[kind] = self.kinds.get(kind, 0) - times * count
 
 
 def list_pieces(resources: Iterable[GenericResource] | None) -> list[Piece]:

@@ -8,24 +8,23 @@ again when a node changed, or something ended.
 Nodes are counted with what was just decided; a decision that isn't written is taken back.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
 from sampan.lib.concurrency.clock import Clock
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Node, Task, Volume
-from sampan.swarm.orchestrator.policies import get_placement
-from sampan.swarm.orchestrator.tasks import advance_task, affects_placement, is_wanted
+from sampan.swarm.orchestrator.policies import list_spread_labels
+from sampan.swarm.orchestrator.tasks import advance_task, affects_placement, is_on_node, is_wanted
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.scheduler.choice import make_choice
 from sampan.swarm.scheduler.filters import FilterPipeline
-from sampan.swarm.scheduler.nodeset import NodeInfo, NodeSet, Version, holds_place
+from sampan.swarm.scheduler.nodeset import NodeInfo, NodeSet, Version
 from sampan.swarm.scheduler.resources import Amounts, assign_resources, list_pieces
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
 from sampan.swarm.store.tables import Tables, get_place
-from sampan.swarm.volume_moves import locate_volume, map_moving_volumes
+from sampan.swarm.volume_moves import VolumeLocation, locate_volume, map_moving_volumes
 
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
@@ -77,7 +76,7 @@ class Scheduler(Reconciler[Key]):
     def refused(self, group: Group) -> None:
         """Free the nodes' resources for assignments that the store refused."""
         for change in group:
-            if isinstance(change.item, Task) and holds_place(change.item):
+            if isinstance(change.item, Task) and is_on_node(change.item):
                 self._nodes.drop_task(change.item)
 
     # --- what happens ------------------------------------------------------------------------
@@ -92,9 +91,9 @@ class Scheduler(Reconciler[Key]):
 
     def _note_task(self, action: StoreAction, task: Task, old: Task | None) -> Iterable[Key]:
         """Update the task in the view; return its key if it has just become pending."""
-        if action == StoreAction.REMOVED or not holds_place(task):
+        if action == StoreAction.REMOVED or not is_on_node(task):
             self._nodes.drop_task(task)
-            if old is not None and holds_place(old):
+            if old is not None and is_on_node(old):
                 self._note_end(task)
         else:
             self._nodes.put_task(task)
@@ -133,22 +132,33 @@ class Scheduler(Reconciler[Key]):
         first = tasks[0]
         version: Version = (first.service_id, first.spec_version)
         pipeline = FilterPipeline(first, self.tables)
-        choice = make_choice(self._nodes, _list_spread_labels(first), version, self.clock.now_ns())
+        choice = make_choice(
+            self._nodes, list_spread_labels(first.spec), version, self.clock.now_ns()
+        )
         why = ""
         for task in tasks:
-            home = find_home(task, self.tables)
-            if home.why:
+            home = self._find_home(task)
+            if home and home.why:
                 yield self._plan_waiting(task, home.why)
                 continue
-            info = home.take(self._nodes, pipeline.fits)
-            if info is None and not home.only:
-                info = None if why else choice.take(pipeline.fits)
+            info = self._nodes.find(home.node_id) if home else None
+            if info is None or not pipeline.fits(info):
+                is_bound = home is not None and bool(home.mark)  # to the node with a copy
+                info = None if why or is_bound else choice.take(pipeline.fits)
             if info is not None:
                 yield [Update(self._put(task, info, ASSIGNED))]
                 continue
             why = why or pipeline.explain(self._nodes.all())
             yield self._plan_waiting(task, why)
         self.checks += pipeline.checks
+
+    def _find_home(self, task: Task) -> VolumeLocation | None:
+        """Return where the task should stay with its moving volumes, or why it can't start."""
+        for name, mode in map_moving_volumes(task).items():
+            found = locate_volume(self.tables, task, name, mode)
+            if found.why or found.node_id:
+                return found if found.why or not _is_leaving(task, self.tables) else None
+        return None
 
     def _confirm(self, task: Task) -> list[Group]:
         """Assign the task to its preassigned node if that fits, or else record why not."""
@@ -186,36 +196,6 @@ def _is_pending(task: Task) -> bool:
 def _make_key(task: Task) -> Key:
     """Return the task's scheduling group: service, spec version, and its id if it has a node."""
     return task.service_id, task.spec_version, task.id if task.node_id else ""
-
-
-def _list_spread_labels(task: Task) -> list[str]:
-    preferences = get_placement(task.spec).Preferences or ()
-    return [each.Spread.SpreadDescriptor for each in preferences if each.Spread]
-
-
-@dataclass(frozen=True, slots=True)
-class Home:
-    """The node with a task's volumes. With `only` no other will do; `why` says that none will."""
-
-    node_id: str = ""
-    only: bool = False
-    why: str = ""
-
-    def take(self, nodes: NodeSet, fits: Callable[[NodeInfo], bool]) -> NodeInfo | None:
-        """Return the node with the task's volumes if it is known and fits, else None."""
-        info = nodes.find(self.node_id) if self.node_id else None
-        return info if info is not None and fits(info) else None
-
-
-def find_home(task: Task, tables: Tables) -> Home:
-    """Return the node on which the task should stay with its moving volumes, if any."""
-    for name, mode in map_moving_volumes(task).items():
-        found = locate_volume(tables, task, name, mode)
-        if found.why:
-            return Home(why=found.why)
-        if found.node_id:
-            return Home() if _is_leaving(task, tables) else Home(found.node_id, bool(found.mark))
-    return Home()
 
 
 def _is_leaving(task: Task, tables: Tables) -> bool:

@@ -9,7 +9,7 @@ import pytest
 
 from sampan.errors import SampanError
 from sampan.lib.go.gotime import NANOS
-from sampan.swarm.control.control import make_control
+from sampan.swarm.control.control import ManagerApi
 from sampan.swarm.model import Cluster, Network, Service
 from sampan.swarm.store.interface import Create
 from sampan.wire import codec
@@ -46,7 +46,7 @@ class Manager:
     def __init__(self):
         self.store = MemoryStore(itertools.count(NANOS, NANOS).__next__)
         self.parts = parts = Parts()
-        self.control = make_control(self.store, parts, parts, parts, random_name=lambda: "a_cook")
+        self.control = ManagerApi(self.store, parts, parts, parts, random_name=lambda: "a_cook")
         self.put(Cluster(id="c", spec=SwarmSpec(Name="default")))
 
     def put(self, *items):

@@ -3,7 +3,7 @@ from itertools import pairwise
 
 import pytest
 
-from sampan.swarm.orchestrator.restart import judge_restart
+from sampan.swarm.orchestrator.restart import may_restart
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Remove
 from simulation.objects import task
@@ -28,25 +28,24 @@ def failed(created_ns, spec_version=1, **policy):
 )
 def test_the_condition_decides(condition, state, restarts):
     ended = task(state=state, RestartPolicy={"Condition": condition})
-    assert judge_restart(ended, [ended], 0).restarts is restarts
+    assert may_restart(ended, [ended], 0) is restarts
 
 
 def test_a_job_that_completed_is_never_restarted():
     ended = task(state=TaskState.COMPLETE, RestartPolicy={"Condition": "any"})
-    assert not judge_restart(ended, [ended], 0, job=True).restarts
+    assert not may_restart(ended, [ended], 0, job=True)
 
 
 def test_attempts_are_the_tasks_of_the_same_spec_after_the_first():
     slot = [failed(number, min(number - 1, 1), MaxAttempts=2) for number in (1, 2, 3, 4)]
-    verdict = judge_restart(slot[2], slot[:3], 10)
-    assert (verdict.restarts, verdict.reason) == (True, "1 of 2 attempts made")
-    assert not judge_restart(slot[3], slot, 10).restarts
+    assert may_restart(slot[2], slot[:3], 10)
+    assert not may_restart(slot[3], slot, 10)
 
 
 def test_only_attempts_within_the_window_count():
     slot = [failed(moment, MaxAttempts=2, Window=100) for moment in (10, 20, 90)]
-    assert not judge_restart(slot[-1], slot, 115).restarts
-    assert judge_restart(slot[-1], slot, 125).restarts
+    assert not may_restart(slot[-1], slot, 115)
+    assert may_restart(slot[-1], slot, 125)
 
 
 @pytest.mark.parametrize("has_new_leader", [False, True])

@@ -21,7 +21,7 @@ def test_the_manager_that_answered_is_asked_first():
 def test_an_empty_list_is_no_news():
     managers = KnownManagers(["a"])
     managers.replace([])
-    assert managers.addresses == ("a",)
+    assert managers.list_in_order() == ["a"]
     managers.answered("a")
     managers.replace(["b"])
     assert managers.list_in_order() == ["b"]

@@ -62,6 +62,10 @@ async def test_a_task_waits_for_a_node_and_takes_the_first_that_comes(swarm):
     await swarm.node_state(down, NodeState.DOWN)
     await swarm.change_node(drained, Availability="drain")
     assert await explain(web) == "no suitable node (2 nodes not available for new tasks)"
+    before = web.tasks()
+    await swarm.change_node(drained, Availability="pause")
+    await sleep(1)
+    assert web.tasks() == before, "the same reason isn't written again"
     await swarm.node_state(down, NodeState.READY)
     await web.until_running(1)
     assert [(task.node_id, task.status.err) for task in web.tasks()] == [(down, "")]
