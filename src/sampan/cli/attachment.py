@@ -18,14 +18,12 @@ from sampan.lib.jsontext import decode
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
-    from contextlib import AbstractContextManager
 
     from sampan.cli.terminal import DetachKeys
     from sampan.client.api import Client, Hijacked
 
 STDIN = 0
 CHUNK = 65536
-FAILURE_STATUS = 125
 
 
 class Detached(Exception):
@@ -62,7 +60,9 @@ class AttachSession:
         """
         try:
             if self._stdin and self._tty and sys.stdin.isatty():
-                with _make_raw_mode():
+                from sampan.cli.terminal import RawMode
+
+                with RawMode(STDIN):
                     self._copy()
             else:
                 self._copy()
@@ -114,12 +114,6 @@ class AttachSession:
         from sampan.cli.terminal import DEFAULT_KEYS, DetachKeys, parse_keys
 
         return DetachKeys(parse_keys(self._keys or DEFAULT_KEYS))
-
-
-def _make_raw_mode() -> AbstractContextManager[None]:
-    from sampan.cli.terminal import RawMode
-
-    return RawMode(STDIN)
 
 
 def stay_attached(

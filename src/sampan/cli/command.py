@@ -6,6 +6,8 @@ A verb's module holds one `Command` per spelling: usage, flags, number of argume
 
 from __future__ import annotations
 
+import sys
+
 from sampan.errors import SampanError
 from sampan.lib.program_name import PROGRAM
 
@@ -16,7 +18,7 @@ if TYPE_CHECKING:
     from sampan.cli.context import Context
     from sampan.cli.flags import Flag, Flags
 
-__all__ = ["PROGRAM", "Command", "Exit"]
+__all__ = ["PROGRAM", "Command", "Exit", "check_terminal"]
 _BY_USAGE = -1
 
 
@@ -24,10 +26,10 @@ class Command:
     """One verb.
 
     `usage` is what follows the verb's words, and says how many arguments it takes, unless `most`
-    (None: any number) is given, with `least`. `aliases` are the other spellings. `interspersed` is
-    off for verbs that pass the words after their first argument on to a program. `failure_status`
-    is the exit status of a failed request: 125 for `run`, so that it can't be taken for the
-    program's own. A `raw` verb gets all its words unread.
+    (None: any number) is given, with `least`. `interspersed` is off for verbs that pass the words
+    after their first argument on to a program. `failure_status` is the exit status of a failed
+    request: 125 for `run`, so that it can't be taken for the program's own. A `raw` verb gets all
+    its words unread.
     """
 
     def __init__(
@@ -38,7 +40,6 @@ class Command:
         flags: Sequence[Flag] = (),
         least: int = 0,
         most: int | None = _BY_USAGE,
-        aliases: Sequence[str] = (),
         interspersed: bool = True,
         failure_status: int = 1,
         description: str = "",
@@ -48,7 +49,6 @@ class Command:
         self.usage = usage
         self.flags = flags
         self.least, self.most = count_arguments(usage) if most == _BY_USAGE else (least, most)
-        self.aliases = aliases
         self.interspersed = interspersed
         self.failure_status = failure_status
         self.description = description
@@ -91,3 +91,9 @@ class Exit(SampanError):
     def __init__(self, status: int, message: str = "") -> None:
         super().__init__(message)
         self.status = status
+
+
+def check_terminal(needed: object) -> None:
+    """Raise Exit if standard input is `needed` as a terminal, and is none."""
+    if needed and not sys.stdin.isatty():
+        raise Exit(1, "the input device is not a TTY")

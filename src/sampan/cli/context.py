@@ -6,6 +6,7 @@ The engine is chosen as by the docker CLI: --host, --context, DOCKER_HOST, DOCKE
 
 from __future__ import annotations
 
+import os
 import sys
 
 from sampan.cli.config import DEFAULT_CONTEXT, ConfigFile, get_config_directory
@@ -78,7 +79,6 @@ class Context:
 
     def _find_local_address(self) -> str:
         """Return the address of the account's rootless engine if it has one, else the machine's."""
-        import os
 
         from sampan.client.transport import DEFAULT_HOST
 

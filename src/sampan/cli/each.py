@@ -11,7 +11,6 @@ from sampan.cli.context import Context
 from sampan.errors import SampanError
 
 Act = Callable[[str], object]
-Result = object | SampanError
 
 
 def for_each(context: Context, names: Sequence[str], act: Act, *, together: bool = False) -> int:
@@ -19,12 +18,15 @@ def for_each(context: Context, names: Sequence[str], act: Act, *, together: bool
 
     Returns 1 if any call failed, else 0. With `together` the calls run in threads.
     """
+
+    def attempt(name: str) -> object:
+        try:
+            return act(name)
+        except SampanError as error:
+            return error
+
     status = 0
-    outcomes = (
-        _act_in_threads(names, act)
-        if together and len(names) > 1
-        else map(_catch_failure(act), names)
-    )
+    outcomes = _map_in_threads(attempt, names) if together and names[1:] else map(attempt, names)
     for name, outcome in zip(names, outcomes, strict=True):
         if isinstance(outcome, SampanError):
             context.err(outcome.message + "\n")
@@ -34,27 +36,14 @@ def for_each(context: Context, names: Sequence[str], act: Act, *, together: bool
     return status
 
 
-def _catch_failure(act: Act) -> Callable[[str], Result]:
-    """Wrap `act` so that it returns a SampanError instead of raising it."""
-
-    def attempt(name: str) -> Result:
-        try:
-            return act(name)
-        except SampanError as error:
-            return error
-
-    return attempt
-
-
-def _act_in_threads(names: Sequence[str], act: Act) -> list[Result]:
-    """Call `act` for all names at once; return the results or errors in their order."""
+def _map_in_threads(act: Act, names: Sequence[str]) -> list[object]:
+    """Call `act` for all names at once, and return the results in their order."""
     from threading import Thread
 
-    outcomes: list[Result] = [None] * len(names)
-    attempt = _catch_failure(act)
+    outcomes: list[object] = [None] * len(names)
 
     def work(index: int) -> None:
-        outcomes[index] = attempt(names[index])
+        outcomes[index] = act(names[index])
 
     threads = [Thread(target=work, args=(index,), daemon=True) for index in range(len(names))]
     for thread in threads:

@@ -18,7 +18,7 @@ from sampan.errors import InvalidArgument
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
 REPEATABLE = frozenset(
     {"list", "strings", "map", "filter", "network", "mount", "ulimit", "stringArray"}
@@ -34,16 +34,15 @@ class FlagError(InvalidArgument):
 
 
 class Flag:
-    """One flag: `name` without dashes, `short` one letter or "", `shown` a default to print.
+    """One flag. `head` is as help shows it: "-n, --name KIND"; a flag without a kind is a bool.
 
-    An old spelling `stands_for` another flag: its values are among that one's, in the order typed.
+    `shown` is a default to print. An old spelling `stands_for` another flag: its values are among
+    that one's, in the order typed.
     """
 
     def __init__(
         self,
-        name: str,
-        short: str = "",
-        kind: str = "bool",
+        head: str,
         text: str = "",
         *,
         default: object = None,
@@ -52,9 +51,10 @@ class Flag:
         check: Callable[[str], object] | None = None,
         stands_for: str = "",
     ) -> None:
-        self.name = name
-        self.short = short
-        self.kind = kind
+        short, _, long = head.partition("--")
+        self.name, _, kind = long.partition(" ")
+        self.short = short[1:2]
+        self.kind = kind or "bool"
         self.text = text
         self.default = default
         self.shown = shown
@@ -68,7 +68,7 @@ class Flag:
         return f"-{self.short}, --{self.name}" if self.short else f"--{self.name}"
 
 
-HELP = Flag("help", "", "bool", "Print usage", hidden=True)
+HELP = Flag("--help", "Print usage", hidden=True)
 
 
 class Flags:
@@ -114,10 +114,10 @@ class Flags:
         pairs = (item.partition("=") for item in self.items(name))
         return {key: value for key, _, value in pairs}
 
-    def filters(self, name: str = "filter") -> dict[str, list[str]]:
-        """Return a flag's key=value items as lists of values by lower-case key."""
+    def filters(self) -> dict[str, list[str]]:
+        """Return the key=value items of `--filter` as lists of values by lower-case key."""
         result: dict[str, list[str]] = {}
-        for item in self.items(name):
+        for item in self.items("filter"):
             key, _, value = item.partition("=")
             result.setdefault(key.strip().lower(), []).append(value.strip())
         return result
@@ -125,7 +125,7 @@ class Flags:
     def store(self, flag: Flag, raw: str) -> None:
         """Parse `raw` as the flag's kind says, and keep the value. Raises FlagError."""
         try:
-            value = _read(flag, raw)
+            value = (flag.check or READERS.get(flag.kind, str))(raw)
         except ValueError as error:
             raise FlagError(
                 f'invalid argument "{raw}" for "{flag.spelling}" flag: {error}'
@@ -140,14 +140,6 @@ class Flags:
                 held.append(value)
         else:
             self._values[name] = value
-
-
-def _read(flag: Flag, raw: str) -> object:
-    """Convert a flag's raw text with its own check, or else by its kind."""
-    if flag.check is not None:
-        return flag.check(raw)
-    reader = READERS.get(flag.kind)
-    return raw if reader is None else reader(raw)
 
 
 def _read_bool(raw: str) -> bool:
@@ -228,75 +220,51 @@ READERS: dict[str, Callable[[str], object]] = {
 }
 
 
-class _Scan:
-    """One pass over the words of a command."""
+def _store_long(flags: Flags, known: dict[str, Flag], word: str, rest: Iterator[str]) -> None:
+    """Store a `--name[=value]` flag, taking the next word of `rest` if it needs a value."""
+    name, equals, glued = word[2:].partition("=")
+    if not name or name.startswith("-"):
+        raise FlagError(f"bad flag syntax: {word}")
+    if (flag := known.get(name)) is None:
+        raise FlagError(f"unknown flag: --{name}")
+    value = glued if equals else "true" if flag.kind == "bool" else next(rest, None)
+    if value is None:
+        raise FlagError(f"flag needs an argument: --{name}")
+    flags.store(flag, value)
 
-    def __init__(self, declared: Sequence[Flag], words: Sequence[str]) -> None:
-        self.flags = Flags(declared)
-        self.words = list(words)
-        self.position = 0
-        self.long = {flag.name: flag for flag in declared}
-        self.short = {flag.short: flag for flag in declared if flag.short}
-        self.long.setdefault("help", HELP)
 
-    def _take_value(self, complaint: str) -> str:
-        """Consume the next word as a flag's value; raise `complaint` if there is none."""
-        if self.position >= len(self.words):
-            raise FlagError(complaint)
-        self.position += 1
-        return self.words[self.position - 1]
-
-    def take_long(self, word: str) -> None:
-        """Store a `--name[=value]` flag, consuming the next word if it needs a value."""
-        name, equals, value = word[2:].partition("=")
-        flag = self.long.get(name)
-        if not name or name.startswith("-"):
-            raise FlagError(f"bad flag syntax: {word}")
-        if flag is None:
-            raise FlagError(f"unknown flag: --{name}")
-        if not equals:
-            complaint = f"flag needs an argument: --{name}"
-            value = "true" if flag.kind == "bool" else self._take_value(complaint)
-        self.flags.store(flag, value)
-
-    def take_short(self, word: str) -> None:
-        """Store a cluster of short flags such as `-it`, consuming a value if one is needed."""
-        cluster = word[1:]
-        while cluster:
-            letter, cluster = cluster[0], cluster[1:]
-            flag = self.short.get(letter)
-            if flag is None and letter == "h" and "h" not in self.short:
-                flag = HELP
-            if flag is None:
-                raise FlagError(f"unknown shorthand flag: '{letter}' in {word}")
-            if cluster.startswith("="):
-                self.flags.store(flag, cluster[1:])
-                return
-            if flag.kind == "bool":
-                self.flags.store(flag, "true")
-                continue
-            value = cluster or self._take_value(f"flag needs an argument: '{letter}' in {word}")
-            self.flags.store(flag, value)
-            return
+def _store_short(flags: Flags, known: dict[str, Flag], word: str, rest: Iterator[str]) -> None:
+    """Store a cluster of short flags such as `-it`; its last one may take a value from `rest`."""
+    for end, letter in enumerate(word[1:], 2):
+        if (flag := known.get(letter)) is None:
+            raise FlagError(f"unknown shorthand flag: '{letter}' in {word}")
+        glued = word[end:]
+        if flag.kind == "bool" and not glued.startswith("="):
+            flags.store(flag, "true")
+            continue
+        value = glued.removeprefix("=") if glued else next(rest, None)
+        if value is None:
+            raise FlagError(f"flag needs an argument: '{letter}' in {word}")
+        flags.store(flag, value)
+        return
 
 
 def parse(
     declared: Sequence[Flag], words: Sequence[str], *, interspersed: bool = True
 ) -> tuple[Flags, list[str]]:
     """Parse a command's words into its flags and the remaining arguments. Raises FlagError."""
-    scan = _Scan(declared, words)
-    rest: list[str] = []
-    while scan.position < len(scan.words):
-        word = scan.words[scan.position]
-        scan.position += 1
+    long = {"help": HELP} | {flag.name: flag for flag in declared}
+    short = {"h": HELP} | {flag.short: flag for flag in declared if flag.short}
+    flags, arguments, rest = Flags(declared), [], iter(words)
+    for word in rest:
         if word == "--":
-            return scan.flags, rest + scan.words[scan.position :]
+            break
         if word.startswith("--"):
-            scan.take_long(word)
+            _store_long(flags, long, word, rest)
         elif word.startswith("-") and len(word) > 1:
-            scan.take_short(word)
+            _store_short(flags, short, word, rest)
         else:
-            rest.append(word)
+            arguments.append(word)
             if not interspersed:
-                return scan.flags, rest + scan.words[scan.position :]
-    return scan.flags, rest
+                break
+    return flags, [*arguments, *rest]

@@ -54,6 +54,12 @@ def format_labels(labels: Mapping[str, str] | None) -> str:
     return ",".join(f"{key}={value}" for key, value in sorted((labels or {}).items()))
 
 
+def format_label_lines(title: str, labels: Mapping[str, str] | None) -> str:
+    """Format labels as `inspect --pretty` lists them below a title, or return "" for none."""
+    lines = "".join(f" - {key}={value}\n" for key, value in sorted((labels or {}).items()))
+    return lines and f"{title}:\n{lines}"
+
+
 def make_label_heading(name: str) -> str:
     """Return the heading of `{{.Label "com.example.some-name"}}`: "some name"."""
     return name.rpartition(".")[2].replace("-", " ").replace("_", " ")

@@ -11,12 +11,14 @@ a verb's own status otherwise; 130 after an interrupt.
 
 from __future__ import annotations
 
+import os
 import sys
 
 from sampan.cli.command import PROGRAM, Exit
+from sampan.cli.config import get_config_directory
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, FlagError, Flags, parse
-from sampan.cli.verbs import ALIASES, GROUPS, MOST_WORDS, VERBS, find_row
+from sampan.cli.verbs import ALIASES, GROUPS, MOST_WORDS, find_row, read_row
 from sampan.errors import SampanError
 
 TYPE_CHECKING = False
@@ -35,17 +37,17 @@ COMPOSE = "sampan.cli.commands.compose.main"
 AT_EXIT = frozenset({"atexit", "threading"})  # without them nothing is left to be done at the end
 
 GLOBAL_FLAGS = (
-    Flag("config", "", "string", "Directory of the client's configuration files"),
-    Flag("context", "c", "string", "Name of the context to use (overrides DOCKER_HOST)"),
-    Flag("debug", "D", "bool", "Enable debug mode"),
-    Flag("host", "H", "list", "Daemon socket to connect to"),
-    Flag("log-level", "l", "string", "Set the logging level", default="info"),
-    Flag("tls", "", "bool", "Use TLS; implied by --tlsverify"),
-    Flag("tlscacert", "", "string", "Trust certs signed only by this CA"),
-    Flag("tlscert", "", "string", "Path to TLS certificate file"),
-    Flag("tlskey", "", "string", "Path to TLS key file"),
-    Flag("tlsverify", "", "bool", "Use TLS and verify the remote"),
-    Flag("version", "v", "bool", "Print version information and quit"),
+    Flag("--config string", "Directory of the client's configuration files"),
+    Flag("-c, --context string", "Name of the context to use (overrides DOCKER_HOST)"),
+    Flag("-D, --debug", "Enable debug mode"),
+    Flag("-H, --host list", "Daemon socket to connect to"),
+    Flag("-l, --log-level string", "Set the logging level", default="info"),
+    Flag("--tls", "Use TLS; implied by --tlsverify"),
+    Flag("--tlscacert string", "Trust certs signed only by this CA"),
+    Flag("--tlscert string", "Path to TLS certificate file"),
+    Flag("--tlskey string", "Path to TLS key file"),
+    Flag("--tlsverify", "Use TLS and verify the remote"),
+    Flag("-v, --version", "Print version information and quit"),
 )
 
 
@@ -68,7 +70,8 @@ def _format_version() -> str:
 
 def find_verb(words: Sequence[str]) -> tuple[str, int]:
     """Return the verb that `words` begin with and its number of words; ("", 0) for none."""
-    for count in range(min(len(words), MOST_WORDS), 0, -1):
+    most = MOST_WORDS if words and words[0] in GROUPS else 1
+    for count in range(min(len(words), most), 0, -1):
         spelling = " ".join(words[:count])
         spelling = ALIASES.get(spelling, spelling)
         if find_row(spelling):
@@ -90,7 +93,7 @@ def _reorder(words: list[str]) -> list[str]:
 
 def load(words: str) -> Command:
     """Import the module of the verb `words`, and return its command."""
-    module, _, name = VERBS[find_row(words)][0].partition(":")
+    module, _, name = read_row(find_row(words))[0].partition(":")
     path = f"sampan.cli.commands.{module}"
     __import__(path)
     command: Command = getattr(sys.modules[path], name)
@@ -102,23 +105,14 @@ def find_tls_files(flags: Flags, environment: dict[str, str]) -> TlsFiles | None
     verify = flags.on("tlsverify") or bool(environment.get("DOCKER_TLS_VERIFY"))
     if not (verify or flags.on("tls")):
         return None
-    from sampan.cli.config import get_config_directory
+
     from sampan.client.transport import TlsFiles
 
     folder = environment.get("DOCKER_CERT_PATH") or get_config_directory(environment)
-    return TlsFiles(
-        flags.text("tlscacert") or f"{folder}/ca.pem",
-        flags.text("tlscert") or _keep_if_present(f"{folder}/cert.pem"),
-        flags.text("tlskey") or _keep_if_present(f"{folder}/key.pem"),
-        verify=verify,
-    )
-
-
-def _keep_if_present(path: str) -> str:
-    """Return the path if it exists, else "": a client may do without a certificate."""
-    import os
-
-    return path if os.access(path, os.F_OK) else ""
+    own = (f"{folder}/cert.pem", f"{folder}/key.pem")  # a client may do without them
+    cert, key = (path if os.access(path, os.F_OK) else "" for path in own)
+    ca = flags.text("tlscacert") or f"{folder}/ca.pem"
+    return TlsFiles(ca, flags.text("tlscert") or cert, flags.text("tlskey") or key, verify=verify)
 
 
 def _print_help_or_complain(words: list[str]) -> int:
@@ -178,9 +172,8 @@ def _run_verb(context: Context, words: str, arguments: list[str]) -> int:
     """Parse the arguments of the command named `words`, run it, and return its status."""
     command = load(words)
     try:
-        if command.raw:
-            return command.run(context, Flags(()), arguments)
-        flags, rest = parse(command.flags, arguments, interspersed=command.interspersed)
+        read = ["--", *arguments] if command.raw else arguments
+        flags, rest = parse(command.flags, read, interspersed=command.interspersed)
     except FlagError as error:
         return _report_flag_error(words, command.usage, error)
     if flags.on("help"):
@@ -188,7 +181,7 @@ def _run_verb(context: Context, words: str, arguments: list[str]) -> int:
 
         sys.stdout.write(format_verb_help(words, command))
         return 0
-    if complaint := command.count_complaint(len(rest)):
+    if not command.raw and (complaint := command.count_complaint(len(rest))):
         return _report_argument_count(words, command, complaint)
     context.words = words
     try:
@@ -265,7 +258,6 @@ def main(arguments: list[str], environment: dict[str, str]) -> int:
 def entry() -> int:
     """Run the program on `sys.argv`; end quietly if the reader of its output has gone."""
     import gc
-    import os
 
     gc.freeze()  # searching what Python's start has made would take a millisecond
     try:

@@ -31,39 +31,18 @@ PADDING = 3
 
 def align(lines: Sequence[Sequence[str]], *, least: int = MIN_WIDTH, gap: int = PADDING) -> str:
     """Format cells in columns; a column spans the adjacent lines that have it, as in tabwriter."""
-    widths: list[list[int]] = [[] for _ in lines]
-    _measure(lines, widths, (0, len(lines)), 0, (least, gap))
-    return "".join(
-        "".join(cell.ljust(width) for cell, width in zip(cells, known, strict=False))
-        + cells[-1]
-        + "\n"
-        for cells, known in zip(lines, widths, strict=True)
-        if cells
-    )
-
-
-def _measure(
-    lines: Sequence[Sequence[str]],
-    widths: list[list[int]],
-    span: tuple[int, int],
-    column: int,
-    room: tuple[int, int],
-) -> None:
-    """Add the widths of `column` and those to its right to `widths`, for the lines of `span`."""
-    row, end = span
-    least, gap = room
-    while row < end:
-        first = row
-        width = least
-        while row < end and len(lines[row]) - 1 > column:
-            width = max(width, len(lines[row][column]) + gap)
-            row += 1
-        if row == first:
-            row += 1
-            continue
-        for index in range(first, row):
-            widths[index].append(width)
-        _measure(lines, widths, (first, row), column + 1, room)
+    padded = [list(cells) for cells in lines]
+    for column in range(max(map(len, padded), default=0) - 1):
+        run: list[list[str]] = []
+        for cells in (*padded, []):
+            if column < len(cells) - 1:
+                run.append(cells)
+            elif run:
+                width = max(least, max(len(one[column]) for one in run) + gap)
+                for one in run:
+                    one[column] = one[column].ljust(width)
+                run = []
+    return "".join("".join(cells) + "\n" for cells in padded if cells)
 
 
 class Listing:

@@ -4,7 +4,6 @@ The engine sends JSON objects: `stream` (text as it is), `status` with an `id` (
 layer, redrawn in place on a terminal) and `progressDetail`, `error`, `aux`.
 """
 
-import sys
 import time
 
 from sampan.cli.command import Exit
@@ -80,10 +79,7 @@ def _format_plain(message: dict[str, Any]) -> str:
     return f"{identity}: {message['status']}\n" if identity else f"{message['status']}\n"
 
 
-def show_progress(
-    messages: Iterable[dict[str, Any]],
-    out: TextIO | None,
-) -> None:
+def show_progress(messages: Iterable[dict[str, Any]], out: TextIO | None) -> None:
     """Show all messages on `out` (None: nowhere). Raises Exit for an error among them."""
     screen = None
     if out is not None and out.isatty():
@@ -92,28 +88,15 @@ def show_progress(
         screen = Screen(out, get_size(out.fileno())[1] or 80)
     for message in messages:
         if "error" in message or "errorDetail" in message:
-            _fail(message)
-        if message.get("aux") is not None:
+            detail = message.get("errorDetail") or {}
+            text = detail.get("message") or message.get("error") or ""
+            raise Exit(int(detail.get("code") or 1), str(text))
+        if out is None or message.get("aux") is not None:
             continue
-        if out is not None:
-            _show(message, out, screen)
-            out.flush()
-
-
-def _show(message: dict[str, Any], out: TextIO, screen: Screen | None) -> None:
-    """Write a progress message's stream text or status, on `screen` if there is one."""
-    if message.get("stream"):
-        out.write(message["stream"])
-    elif "status" in message:
-        if screen is not None:
+        if message.get("stream"):
+            out.write(message["stream"])
+        elif "status" in message and screen is not None:
             screen.show(message)
-        else:
+        elif "status" in message:
             out.write(_format_plain(message))
-
-
-def _fail(message: dict[str, Any]) -> None:
-    """Raise Exit with the code and text of an error in the progress stream."""
-    detail = message.get("errorDetail") or {}
-    text = detail.get("message") or message.get("error") or ""
-    sys.stdout.flush()
-    raise Exit(int(detail.get("code") or 0) or 1, str(text))
+        out.flush()

@@ -64,7 +64,7 @@ def _read_padded(path: str, size: int) -> Iterator[bytes]:
         yield bytes(-size % BLOCK)
 
 
-def pack_bytes(name: str, data: bytes, *, mode: int = 0o600) -> Iterator[bytes]:
-    """Yield the tar member of a file with this content."""
-    yield encode_header(TarEntry(name=name, mode=mode, size_bytes=len(data)))
+def pack_bytes(name: str, data: bytes) -> Iterator[bytes]:
+    """Yield the tar member of a private file with this content."""
+    yield encode_header(TarEntry(name=name, mode=0o600, size_bytes=len(data)))
     yield data + bytes(-len(data) % BLOCK)

@@ -8,23 +8,18 @@ import sys
 from sampan.cli.command import PROGRAM, Command
 from sampan.cli.flags import Flag
 from sampan.cli.hints import Iterable, Sequence
-from sampan.cli.verbs import ALIASES, GROUPS, VERBS, find_row, list_spellings
+from sampan.cli.verbs import (
+    ALIASES,
+    GROUPS,
+    MORE,
+    find_row,
+    list_spellings,
+    list_summaries,
+    read_row,
+)
 from sampan.lib.optionlines import format_option, lay_out_options
 
-COMMON = (
-    "run",
-    "exec",
-    "ps",
-    "build",
-    "pull",
-    "push",
-    "images",
-    "login",
-    "logout",
-    "version",
-    "info",
-)
-_QUOTED = frozenset({"string"})
+COMMON = "run exec ps build pull push images login logout version info"
 NOT_BUILT = {
     "buildx dap": "debugging builds is not supported",
     "buildx debug": "debugging builds is not supported",
@@ -45,10 +40,6 @@ NOT_BUILT = {
 }
 
 
-def format_usage_line(words: str, command: Command) -> str:
-    return f"Usage:  {PROGRAM} {words} {command.usage}".rstrip()
-
-
 def _format_explanation(flag: Flag) -> str:
     """Return a flag's help text, followed by its default if it has one."""
     if flag.shown:
@@ -57,20 +48,36 @@ def _format_explanation(flag: Flag) -> str:
         return flag.text
     if flag.default is True:
         return f"{flag.text} (default true)"
-    if flag.kind in _QUOTED:
+    if flag.kind == "string":
         return f'{flag.text} (default "{flag.default}")'
     return f"{flag.text} (default {flag.default})"
 
 
-def format_flag_lines(flags: Sequence[Flag]) -> list[str]:
-    shown = sorted((flag for flag in flags if not flag.hidden), key=lambda flag: flag.name)
-    return lay_out_options([(_format_head(flag), _format_explanation(flag)) for flag in shown])
+def format_flags(flags: Sequence[Flag]) -> str:
+    """Return the lines of help for the flags that aren't hidden, sorted by name."""
+    rows = []
+    for flag in sorted((flag for flag in flags if not flag.hidden), key=lambda flag: flag.name):
+        kind = {"bool": "", "swap": "bytes"}.get(flag.kind, flag.kind)
+        rows.append((format_option(flag.name, flag.short, kind), _format_explanation(flag)))
+    return "\n".join(lay_out_options(rows))
 
 
-def _format_head(flag: Flag) -> str:
-    """Format a flag's names and value type for the left column of the help."""
-    kind = {"bool": "", "swap": "bytes"}.get(flag.kind, flag.kind)
-    return format_option(flag.name, flag.short, kind)
+def format_help(usage: str, summary: str, *sections: tuple[str, str]) -> str:
+    """Return a page of help; sections are a title and its lines, and empty ones are left out."""
+    parts = [f"{title}:\n{lines}" for title, lines in sections if lines]
+    return "\n\n".join([f"Usage:  {PROGRAM} {usage}".rstrip(), summary, *parts]) + "\n"
+
+
+def format_commands(summaries: Iterable[tuple[str, str]], least: int = 11) -> str:
+    """Return the aligned lines of help for pairs of name and summary."""
+    pairs = list(summaries)
+    width = max(least, *(len(name) + 1 for name, _ in pairs))
+    return "\n".join(f"  {name.ljust(width)} {summary}" for name, summary in pairs)
+
+
+def format_more(words: str) -> str:
+    """Return the last line of a page that lists the commands behind `words`."""
+    return f"\nRun '{PROGRAM} {words}COMMAND --help' for more information on a command.\n"
 
 
 def _list_spellings_of(row: str) -> list[str]:
@@ -83,93 +90,50 @@ def _list_spellings_of(row: str) -> list[str]:
 
 def format_verb_help(words: str, command: Command) -> str:
     row = find_row(words)
-    parts = [format_usage_line(words, command), "", command.description or VERBS[row][1]]
-    spellings = _list_spellings_of(row)
-    if len(spellings) > 1:
-        names = ", ".join(f"{PROGRAM} {spelling}" for spelling in spellings)
-        parts += ["", "Aliases:", f"  {names}"]
-    if any(not flag.hidden for flag in command.flags):
-        parts += ["", "Options:", *format_flag_lines(command.flags)]
-    return "\n".join(parts) + "\n"
-
-
-def _format_command_lines(verbs: Sequence[tuple[str, str]]) -> list[str]:
-    """Format (name, summary) pairs as the aligned lines of a help text."""
-    width = max(11, max(len(name) for name, _ in verbs) + 1)
-    return [f"  {name.ljust(width)} {summary}" for name, summary in verbs]
+    spellings = [f"{PROGRAM} {spelling}" for spelling in _list_spellings_of(row)]
+    return format_help(
+        f"{words} {command.usage}",
+        command.description or read_row(row)[2],
+        ("Aliases", f"  {', '.join(spellings)}" if spellings[1:] else ""),
+        ("Options", format_flags(command.flags)),
+    )
 
 
 def format_group_help(group: str) -> str:
-    known = {**GROUPS, **{words: VERBS[row][1] for words, row in list_spellings().items()}}
-    verbs = [
+    known = GROUPS | list_summaries()
+    verbs = format_commands(
         (words.removeprefix(f"{group} "), summary)
         for words, summary in sorted(known.items())
         if words.rpartition(" ")[0] == group
-    ]
-    return "\n".join(
-        [
-            f"Usage:  {PROGRAM} {group} COMMAND",
-            "",
-            GROUPS[group],
-            "",
-            "Commands:",
-            *_format_command_lines(verbs),
-            "",
-            f"Run '{PROGRAM} {group} COMMAND --help' for more information on a command.",
-            "",
-        ]
     )
+    page = format_help(f"{group} COMMAND", GROUPS[group], ("Commands", verbs))
+    return page + format_more(f"{group} ")
 
 
 def format_root_help(flags: Sequence[Flag]) -> str:
-    common = list(COMMON)
-    others = sorted(
-        words
-        for words in VERBS
-        if " " not in words
-        and words not in common
-        and words not in GROUPS
-        and not words.startswith("__")
+    known = list_summaries()
+    rest = known.keys() - {*COMMON.split(), *GROUPS, *MORE}
+    others = sorted(words for words in rest if " " not in words and not words.startswith("__"))
+    groups = [(words, summary) for words, summary in GROUPS.items() if " " not in words]
+    page = format_help(
+        "[OPTIONS] COMMAND",
+        "A Docker-compatible container platform",
+        ("Common Commands", format_commands((words, known[words]) for words in COMMON.split())),
+        ("Management Commands", format_commands(groups)),
+        ("Commands", format_commands((words, known[words]) for words in others)),
+        ("Global Options", format_flags(flags)),
     )
-    return "\n".join(
-        [
-            f"Usage:  {PROGRAM} [OPTIONS] COMMAND",
-            "",
-            "A Docker-compatible container platform",
-            "",
-            "Common Commands:",
-            *_format_command_lines([(words, VERBS[words][1]) for words in common]),
-            "",
-            "Management Commands:",
-            *_format_command_lines(
-                [(name, text) for name, text in GROUPS.items() if " " not in name]
-            ),
-            "",
-            "Commands:",
-            *_format_command_lines([(words, VERBS[words][1]) for words in others]),
-            "",
-            "Global Options:",
-            *format_flag_lines(flags),
-            "",
-            f"Run '{PROGRAM} COMMAND --help' for more information on a command.",
-            "",
-        ]
-    )
-
-
-def find_nearest(word: str, known: Iterable[str]) -> str:
-    """Return the word in `known` that `word` was probably meant to be, or ""."""
-    from difflib import get_close_matches
-
-    known = list(known)
-    swapped = [name for name in known if sorted(name) == sorted(word)]
-    return next(iter(swapped or get_close_matches(word, known, n=1, cutoff=0.6)), "")
+    return page + format_more("")
 
 
 def suggest(path: str, word: str, known: Iterable[str]) -> str:
     """Return a "Did you mean" line after an empty line, or "" if no command is near."""
-    nearest = find_nearest(word, known)
-    return f"\nDid you mean '{path} {nearest}'?\n" if nearest else ""
+    from difflib import get_close_matches
+
+    known = list(known)
+    swapped = [name for name in known if sorted(name) == sorted(word)]
+    nearest = swapped or get_close_matches(word, known, n=1, cutoff=0.6)
+    return f"\nDid you mean '{path} {nearest[0]}'?\n" if nearest else ""
 
 
 def _list_words(group: str) -> list[str]:

@@ -3,17 +3,17 @@ import pytest
 from sampan.cli.flags import Flag, FlagError, parse
 
 FLAGS = (
-    Flag("all", "a"),
-    Flag("interactive", "i"),
-    Flag("tty", "t"),
-    Flag("publish", "p", "list"),
-    Flag("name", "", "string"),
-    Flag("memory", "m", "bytes"),
-    Flag("cpus", "", "decimal"),
-    Flag("wait", "", "duration"),
-    Flag("alias", "", "strings"),
-    Flag("pause", "", "bool", default=True),
-    Flag("swap", "", "swap"),
+    Flag("-a, --all"),
+    Flag("-i, --interactive"),
+    Flag("-t, --tty"),
+    Flag("-p, --publish list"),
+    Flag("--name string"),
+    Flag("-m, --memory bytes"),
+    Flag("--cpus decimal"),
+    Flag("--wait duration"),
+    Flag("--alias strings"),
+    Flag("--pause", default=True),
+    Flag("--swap swap"),
 )
 
 
@@ -52,5 +52,5 @@ def test_refused(word):
 
 
 def test_filters_collect_values_by_key():
-    flags, _ = parse((Flag("filter", "f", "filter"),), ["-f", "label=a=b", "-f", "LABEL=c"])
+    flags, _ = parse((Flag("-f, --filter filter"),), ["-f", "label=a=b", "-f", "LABEL=c"])
     assert flags.filters() == {"label": ["a=b", "c"]}

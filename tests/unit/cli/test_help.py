@@ -6,7 +6,7 @@ import pytest
 
 from sampan.cli.commands.compose import main as compose
 from sampan.cli.main import main
-from sampan.cli.verbs import ALIASES, GROUPS, VERBS, list_spellings
+from sampan.cli.verbs import ALIASES, GROUPS, list_rows, list_spellings
 
 HUB_VERBS = {
     "user": ("add", "passwd", "list", "remove", "quota"),
@@ -14,7 +14,7 @@ HUB_VERBS = {
 }
 COMMANDS = [
     *(words for words in list_spellings() if not words.startswith("__")),
-    *(group for group in GROUPS if group not in VERBS),
+    *(group for group in GROUPS if group not in list_rows()),
     *(f"compose {name}" for name in compose.VERBS),
     *(f"hub {noun} {verb}" for noun, verbs in HUB_VERBS.items() for verb in verbs),
 ]
@@ -77,7 +77,7 @@ def test_the_first_page_names_every_command(sampan):
     status, page = sampan("--help")
     assert (status, page) == sampan()
     assert page.startswith("Usage:  sampan")
-    for words in [*GROUPS, *VERBS]:
+    for words in [*GROUPS, *list_rows()]:
         if " " not in words:
             assert page.count(f"\n  {words} ") == (not words.startswith("__"))
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from sampan.cli.main import load
-from sampan.cli.verbs import ALIASES, GROUPS, VERBS, list_spellings
+from sampan.cli.verbs import ALIASES, GROUPS, list_spellings, read_row
 
 HEAVY = (
     "re", "json", "typing", "enum", "dataclasses", "socket", "asyncio", "msgspec", "argparse",
@@ -17,8 +17,7 @@ HEAVY = (
 def test_every_verb_loads_and_has_a_summary():
     for words, row in list_spellings().items():
         assert load(words).usage is not None
-        entry, summary, arguments = VERBS[row]
-        assert (entry, summary, arguments) > ("", "", "")
+        assert list(map(bool, read_row(row))) == [True] * 3
         assert " " not in words or words.split()[0] in GROUPS
     assert set(ALIASES.values()) <= set(list_spellings())
 

@@ -4,13 +4,13 @@ from sampan.cli.command import Exit
 from sampan.cli.flags import Flag, FlagError, Flags, parse
 
 LIMIT_FLAGS = (
-    Flag("cpu-period", "", "int", "Limit the CPU CFS (Completely Fair Scheduler) period"),
-    Flag("cpu-quota", "", "int", "Limit the CPU CFS (Completely Fair Scheduler) quota"),
-    Flag("cpu-shares", "c", "int", "CPU shares (relative weight)"),
-    Flag("cpuset-cpus", "", "string", "CPUs in which to allow execution (0-3, 0,1)"),
-    Flag("cpuset-mems", "", "string", "MEMs in which to allow execution (0-3, 0,1)"),
-    Flag("memory", "m", "bytes", "Memory limit"),
-    Flag("memory-swap", "", "swap", "Memory plus swap: -1 to enable unlimited swap"),
+    Flag("--cpu-period int", "Limit the CPU CFS (Completely Fair Scheduler) period"),
+    Flag("--cpu-quota int", "Limit the CPU CFS (Completely Fair Scheduler) quota"),
+    Flag("-c, --cpu-shares int", "CPU shares (relative weight)"),
+    Flag("--cpuset-cpus string", "CPUs in which to allow execution (0-3, 0,1)"),
+    Flag("--cpuset-mems string", "MEMs in which to allow execution (0-3, 0,1)"),
+    Flag("-m, --memory bytes", "Memory limit"),
+    Flag("--memory-swap swap", "Memory plus swap: -1 to enable unlimited swap"),
 )
 _ATTRIBUTES = {  # of the frontend
     "memory": "memory",

@@ -100,25 +100,25 @@ def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
         _run_job(context, flags, "dump", target=flags.text("dump"))
 
 
-_KEY = Flag("key-file", "", "string", "File with the key of an existing repository (- for STDIN)")
-_FROM = (Flag("from", "", "string", "Repository, if not that of this engine's backups"), _KEY)
-_WHICH = Flag("backup", "", "string", "ID of the backup, if not the last")
+_KEY = Flag("--key-file string", "File with the key of an existing repository (- for STDIN)")
+_FROM = (Flag("--from string", "Repository, if not that of this engine's backups"), _KEY)
+_WHICH = Flag("--backup string", "ID of the backup, if not the last")
 
 BACKUP = Command(
     run_backup,
     "[OPTIONS] | ls | test",
     flags=(
-        Flag("to", "", "string", "Repository: a folder, sftp:USER@HOST:PATH or s3:HOST/BUCKET"),
+        Flag("--to string", "Repository: a folder, sftp:USER@HOST:PATH or s3:HOST/BUCKET"),
         _KEY,
-        Flag("schedule", "", "string", "Cron's five fields, or off", shown='"0 3 * * *"'),
-        Flag("timezone", "", "string", "Time zone of the schedule", shown="UTC"),
-        Flag("keep", "", "string", "Backups to keep", shown="last=5,daily=7,weekly=4,monthly=6"),
-        Flag("max-pause", "", "string", "Longest pause of a project", shown="10m"),
-        Flag("webhook", "", "string", "URL that is told of failed and missed backups"),
+        Flag("--schedule string", "Cron's five fields, or off", shown='"0 3 * * *"'),
+        Flag("--timezone string", "Time zone of the schedule", shown="UTC"),
+        Flag("--keep string", "Backups to keep", shown="last=5,daily=7,weekly=4,monthly=6"),
+        Flag("--max-pause string", "Longest pause of a project", shown="10m"),
+        Flag("--webhook string", "URL that is told of failed and missed backups"),
     ),
     most=0,
 )
-LS = Command(run_backup_ls, "[OPTIONS]", flags=(*_FROM, Flag("json", "", "bool", "Print JSON")))
+LS = Command(run_backup_ls, "[OPTIONS]", flags=(*_FROM, Flag("--json", "Print JSON")))
 TEST = Command(run_backup_test, "[OPTIONS]", flags=(*_FROM, _WHICH))
 RESTORE = Command(
     run_restore,
@@ -126,8 +126,8 @@ RESTORE = Command(
     flags=(
         *_FROM,
         _WHICH,
-        Flag("as", "", "string", "Restore into the volume of this name"),
-        Flag("replace", "", "bool", "Overwrite the volume or file if it exists"),
-        Flag("dump", "", "string", "Write the database dump of this container to STDOUT"),
+        Flag("--as string", "Restore into the volume of this name"),
+        Flag("--replace", "Overwrite the volume or file if it exists"),
+        Flag("--dump string", "Write the database dump of this container to STDOUT"),
     ),
 )

@@ -5,18 +5,24 @@ express goes to standard error and, in YAML, into comments. With `--strict` the 
 something was dropped.
 """
 
-from __future__ import annotations
-
 import sys
+from pathlib import Path
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Callable
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.compose.convert.report import ConversionReport, ConversionSource
+from sampan.compose.convert.ecs import convert_to_ecs
+from sampan.compose.convert.kubernetes import convert_to_kubernetes
+from sampan.compose.convert.report import (
+    ConversionSource,
+    format_documents,
+    format_files,
+    format_task_definition,
+)
+from sampan.compose.convert.source import load_source
+from sampan.compose.load.load import LoadOptions
+from sampan.compose.model.encode import to_json
 
 TARGETS = ("kubernetes", "ecs")
 TYPES = ("LoadBalancer", "NodePort")
@@ -42,25 +48,30 @@ def run_convert(context: Context, flags: Flags, names: list[str]) -> int:
         raise Exit(1, f"--to is needed: one of {', '.join(TARGETS)}")
     source = _load_source(context, flags, names)
     if flags.text("to") == "ecs":
-        texts, report = _convert_to_ecs(source)
+        definition, report = convert_to_ecs(source)
+        whole = format_task_definition(definition)
+        files = {f"{definition['family']}-taskdefinition.json": whole}
     else:
-        texts, report = _convert_to_kubernetes(source, flags)
-    _write(context, flags.text("output"), texts)
-    _print_report(context, flags.text("report"), report)
+        kind, at_root = flags.text("service-type"), flags.on("volumes-at-root")
+        found, report = convert_to_kubernetes(source, service_type=kind, volumes_at_root=at_root)
+        whole, files = format_documents(found, report), format_files(found)
+    if flags.text("output") == "-":
+        context.out(whole)
+    else:
+        _write(context, flags.text("output"), files)
+    lines = [to_json(report.plain())] if flags.text("report") == "json" else report.lines()
+    context.err("".join(f"{line}\n" for line in lines))
     return DROPPED if flags.on("strict") and report.lossy else 0
 
 
 def _is_compose_file(word: str) -> bool:
     """Return whether an argument names an existing YAML file, and so stands for `-f FILE`."""
-    from pathlib import Path
 
     return word.endswith((".yaml", ".yml")) and Path(word).is_file()
 
 
 def _load_source(context: Context, flags: Flags, names: list[str]) -> ConversionSource:
     """Load the Compose project to convert; `names` are Compose files or services."""
-    from sampan.compose.convert.source import load_source
-    from sampan.compose.load.load import LoadOptions
 
     files = [*flags.items("file"), *filter(_is_compose_file, names)]
     source = load_source(
@@ -82,58 +93,17 @@ def _load_source(context: Context, flags: Flags, names: list[str]) -> Conversion
     return source
 
 
-def _convert_to_kubernetes(
-    source: ConversionSource, flags: Flags
-) -> tuple[dict[str, str], ConversionReport]:
-    """Return the manifests by file name ("" has all, for standard output), and the report."""
-    from sampan.compose.convert.kubernetes import convert_to_kubernetes
-    from sampan.compose.convert.report import format_documents, format_files
-
-    manifests, report = convert_to_kubernetes(
-        source,
-        service_type=flags.text("service-type"),
-        volumes_at_root=flags.on("volumes-at-root"),
-    )
-    return {"": format_documents(manifests, report), **format_files(manifests)}, report
-
-
-def _convert_to_ecs(source: ConversionSource) -> tuple[dict[str, str], ConversionReport]:
-    """Return the ECS task definition's text by file name ("" for stdout), and a report."""
-    from sampan.compose.convert.ecs import convert_to_ecs
-    from sampan.compose.convert.report import format_task_definition
-
-    definition, report = convert_to_ecs(source)
-    text = format_task_definition(definition)
-    return {"": text, f"{definition['family']}-taskdefinition.json": text}, report
-
-
-def _write(context: Context, place: str, texts: dict[str, str]) -> None:
-    """Write the texts as files into the folder `place`; for "-", print the text at ""."""
-    if place == "-":
-        context.out(texts[""])
-        return
-    from pathlib import Path
-
+def _write(context: Context, place: str, files: dict[str, str]) -> None:
+    """Write the texts into the folder `place` under their names, and print their paths."""
     folder = Path(place)
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        for name, text in texts.items():
-            if name:
-                private = name.endswith(SECRET)
-                (folder / name).touch(mode=0o600 if private else 0o666)
-                (folder / name).write_text(text, encoding="utf-8")
-                context.say(str(folder / name))
+        for name, text in files.items():
+            (folder / name).touch(mode=0o600 if name.endswith(SECRET) else 0o666)
+            (folder / name).write_text(text, encoding="utf-8")
+            context.say(str(folder / name))
     except OSError as error:
         raise Exit(1, f"can't write to {place}: {error.strerror}") from error
-
-
-def _print_report(context: Context, form: str, report: ConversionReport) -> None:
-    if form == "json":
-        from sampan.compose.model.encode import to_json
-
-        context.err(to_json(report.plain()) + "\n")
-        return
-    context.err("".join(f"{line}\n" for line in report.lines()))
 
 
 CONVERT = Command(
@@ -142,41 +112,32 @@ CONVERT = Command(
     most=None,
     description="Convert a Compose project to manifests for Kubernetes or Amazon ECS",
     flags=(
-        Flag("env-file", "", "list", "Specify an alternate environment file"),
-        Flag("file", "f", "list", "Compose configuration files"),
-        Flag("output", "o", "string", "Directory to write to, - for standard output", default="-"),
-        Flag("profile", "", "list", "Specify a profile to enable"),
-        Flag("project-directory", "", "string", "Specify an alternate working directory"),
-        Flag("project-name", "p", "string", "Project name"),
+        Flag("--env-file list", "Specify an alternate environment file"),
+        Flag("-f, --file list", "Compose configuration files"),
+        Flag("-o, --output string", "Directory to write to, - for standard output", default="-"),
+        Flag("--profile list", "Specify a profile to enable"),
+        Flag("--project-directory string", "Specify an alternate working directory"),
+        Flag("-p, --project-name string", "Project name"),
         Flag(
-            "report",
-            "",
-            "string",
+            "--report string",
             'How to report what can\'t be said, on standard error ("text", "json")',
             default="text",
             check=_make_choice_check(*FORMS),
         ),
         Flag(
-            "service-type",
-            "",
-            "string",
+            "--service-type string",
             'Kubernetes: what publishes ports ("LoadBalancer", "NodePort")',
             default="LoadBalancer",
             check=_make_choice_check(*TYPES),
         ),
-        Flag("strict", "", "bool", "Exit with status 3 if anything was dropped"),
+        Flag("--strict", "Exit with status 3 if anything was dropped"),
         Flag(
-            "to",
-            "",
-            "string",
+            "--to string",
             'What to convert to ("kubernetes", "ecs")',
             check=_make_choice_check(*TARGETS),
         ),
         Flag(
-            "volumes-at-root",
-            "",
-            "bool",
-            "Kubernetes: mount claims at their root, not at their folder data",
+            "--volumes-at-root", "Kubernetes: mount claims at their root, not at their folder data"
         ),
     ),
 )

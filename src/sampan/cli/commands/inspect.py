@@ -20,22 +20,17 @@ OF_SWARM = frozenset({"service", "task", "node", "secret", "config"})
 
 def _make_getter(context: Context, kind: str, flags: Flags) -> Get:
     """Return a function that fetches the JSON of an object of this kind by its name."""
+    if kind not in KINDS:
+        raise Exit(1, f'unknown type: "{kind}": {_format_kinds()}')
+    client = context.client
     if kind == "container":
         query = [("size", "1")] if flags.on("size") else []
-        return lambda name: context.client.get(
-            f"/containers/{quote(name.removeprefix('/'))}/json", query
-        )
+        return lambda name: client.get(f"/containers/{quote(name.removeprefix('/'))}/json", query)
     if kind == "image":
-        platform = make_platform_query(flags.text("platform"))
-        return lambda name: context.client.get(f"/images/{quote(name, '/:@')}/json", platform)
-    if kind == "network":
-        verbose = [("verbose", "true")] if flags.on("verbose") else []
-        return lambda name: context.client.get(f"/networks/{quote(name)}", verbose)
-    if kind == "volume":
-        return lambda name: context.client.get(f"/volumes/{quote(name)}")
-    if kind in OF_SWARM:
-        return lambda name: context.client.get(f"/{kind}s/{quote(name)}")
-    raise Exit(1, f'unknown type: "{kind}": {_format_kinds()}')
+        query = make_platform_query(flags.text("platform"))
+        return lambda name: client.get(f"/images/{quote(name, '/:@')}/json", query)
+    query = [("verbose", "true")] if flags.on("verbose") else []  # of networks
+    return lambda name: client.get(f"/{kind}s/{quote(name)}", query)
 
 
 def _format_kinds() -> str:
@@ -139,8 +134,9 @@ def _make_inspect_verb(kind: str) -> Callable[[Context, Flags, list[str]], int]:
     )
 
 
-_FORMAT = Flag("format", "f", "string", "Format output: json, or a Go template")
-_SIZE = Flag("size", "s", "bool", "Display total file sizes if the type is container")
+_FORMAT = Flag("-f, --format string", "Format output: json, or a Go template")
+PRETTY_FLAGS = (_FORMAT, Flag("--pretty", "Print the information in a human friendly format"))
+_SIZE = Flag("-s, --size", "Display total file sizes if the type is container")
 
 INSPECT = Command(
     run_inspect,
@@ -148,7 +144,7 @@ INSPECT = Command(
     flags=(
         _FORMAT,
         _SIZE,
-        Flag("type", "", "string", "Only inspect objects of the given type"),
+        Flag("--type string", "Only inspect objects of the given type"),
     ),
 )
 INSPECT_CONTAINER = Command(
@@ -159,13 +155,13 @@ INSPECT_IMAGE = Command(
     "[OPTIONS] IMAGE [IMAGE...]",
     flags=(
         _FORMAT,
-        Flag("platform", "", "string", "Inspect this platform (os[/arch[/variant]])"),
+        Flag("--platform string", "Inspect this platform (os[/arch[/variant]])"),
     ),
 )
 INSPECT_NETWORK = Command(
     _make_inspect_verb("network"),
     "[OPTIONS] NETWORK [NETWORK...]",
-    flags=(_FORMAT, Flag("verbose", "v", "bool", "Verbose output for diagnostics")),
+    flags=(_FORMAT, Flag("-v, --verbose", "Verbose output for diagnostics")),
 )
 INSPECT_VOLUME = Command(
     _make_inspect_verb("volume"), "[OPTIONS] VOLUME [VOLUME...]", flags=(_FORMAT,)

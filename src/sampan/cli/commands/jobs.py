@@ -25,14 +25,14 @@ from sampan.rpc.jobs import JobChoice, JobRun, RunChoice, RunReply
 from sampan.wire.buildkit.common import Empty
 from sampan.wire.buildkit.protobuf import Message
 
-_FORMAT = Flag("format", "", "string", "Format output: table, json, or a Go template")
-_LABEL = Flag("label", "", "list", "Only jobs with this label: key or key=value")
-_RUN = Flag("run", "", "string", "The run's number or id (default: the latest)")
+_FORMAT = Flag("--format string", "Format output: table, json, or a Go template")
+_LABEL = Flag("--label list", "Only jobs with this label: key or key=value")
+_RUN = Flag("--run string", "The run's number or id (default: the latest)")
 _OF_SCHEDULE = ("timezone", "concurrency", "missed-fires")
 _NOT_FOR_JOBS = {"cidfile", "name", "platform", "rm", "use-api-socket"}
 
 
-def run_create(context: Context, flags: Flags, words: list[str]) -> int:
+def run_create(context: Context, flags: Flags, words: list[str]) -> None:
     """Create a job, after pulling its image if `--pull` says so."""
     body: dict[str, Any] = make_create_body(context, flags, words[1:])
     schedule = jobs.JobSchedule(flags.text("schedule"), *map(flags.text, _OF_SCHEDULE))
@@ -54,7 +54,6 @@ def run_create(context: Context, flags: Flags, words: list[str]) -> int:
         return {"Id": words[0]}
 
     context.say(create_container(context, flags, body, words[1], create))
-    return 0
 
 
 def _format_moment(moment_ns: int) -> str:
@@ -75,7 +74,7 @@ def _format_trigger(job: jobs.JobInfo) -> str:
     return f"{schedule.cron} {schedule.timezone}".strip() if schedule else jobs.MANUAL
 
 
-def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     columns: dict[str, Any] = {
         "Name": ("NAME", lambda job: job.name),
         "Trigger": ("TRIGGER", _format_trigger),
@@ -89,10 +88,9 @@ def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
     found = call_jobs(context.client, "List", wanted, jobs.JobList).jobs
     listing = Listing("*formatter.jobContext", columns, tuple(columns))
     context.out(listing.text(found, "{{.Name}}" if flags.on("quiet") else flags.text("format")))
-    return 0
 
 
-def run_runs(context: Context, flags: Flags, names: list[str]) -> int:
+def run_runs(context: Context, flags: Flags, names: list[str]) -> None:
     columns: dict[str, Any] = {
         "Iteration": ("ITERATION", lambda run: run.iteration),
         "State": ("STATE", lambda run: run.state),
@@ -111,7 +109,6 @@ def run_runs(context: Context, flags: Flags, names: list[str]) -> int:
         context.err("That run is no longer kept: these are the newest.\n")
     if page.next_cursor:
         context.err(f"Older runs: --before {page.next_cursor}\n")
-    return 0
 
 
 def _make_document(value: Any) -> Any:
@@ -138,10 +135,9 @@ def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     return show(context, flags.text("format"), lambda name: _make_document(get(name)), names)
 
 
-def run_run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_run(context: Context, flags: Flags, names: list[str]) -> None:
     start = jobs.JobStart(names[0], flags.on("reschedule"))
     context.say((call_jobs(context.client, "Run", start, RunReply).run or JobRun()).id)
-    return 0
 
 
 def run_wait(context: Context, flags: Flags, names: list[str]) -> int:
@@ -165,13 +161,12 @@ def run_logs(context: Context, flags: Flags, names: list[str]) -> int:
     raise Exit(1, runs[0].error or f"job {names[0]} has no logs: its containers were removed")
 
 
-def run_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
     warning = "WARNING! This will remove all idle jobs that have no schedule."
     if flags.on("force") or context.confirm(warning):
         wish = jobs.JobPrune(flags.items("label"))
         for one in call_jobs(context.client, "Prune", wish, jobs.JobsPruned).removed_job_ids:
             context.say(one)
-    return 0
 
 
 def _call_each(method: str, *flags: Flag) -> Command:
@@ -184,26 +179,26 @@ def _call_each(method: str, *flags: Flag) -> Command:
 
         return for_each(context, names, call, together=True)
 
-    return Command(run, "[OPTIONS] JOB [JOB...]", flags=flags, least=1, most=None)
+    return Command(run, "[OPTIONS] JOB [JOB...]", flags=flags)
 
 
-def _take_job(run: Callable[[Context, Flags, list[str]], int], *flags: Flag) -> Command:
-    return Command(run, "[OPTIONS] JOB", flags=flags, least=1, most=1)
+def _take_job(run: Callable[[Context, Flags, list[str]], int | None], *flags: Flag) -> Command:
+    return Command(run, "[OPTIONS] JOB", flags=flags)
 
 
 CREATE = Command(
     run_create,
     "[OPTIONS] NAME IMAGE [COMMAND] [ARG...]",
     flags=(
-        Flag("schedule", "", "string", 'When to run, in cron\'s five fields: "30 3 * * *"'),
-        Flag("timezone", "", "string", "Time zone of the schedule (default UTC)"),
-        Flag("concurrency", "", "string", "A fire during a run: forbid (default) or queue"),
-        Flag("missed-fires", "", "string", "Fires while the engine is down: one (default) or skip"),
-        Flag("timeout", "", "duration", "Stop a run after this time"),
-        Flag("history", "", "uint32", "Number of runs to keep", default=20),
-        Flag("rm-on-success", "", "bool", "Remove the container of a run that succeeded"),
-        Flag("rm-on-failure", "", "bool", "Remove the container of a run that failed"),
-        Flag("help", "", "bool", "Print usage"),
+        Flag("--schedule string", 'When to run, in cron\'s five fields: "30 3 * * *"'),
+        Flag("--timezone string", "Time zone of the schedule (default UTC)"),
+        Flag("--concurrency string", "A fire during a run: forbid (default) or queue"),
+        Flag("--missed-fires string", "Fires while the engine is down: one (default) or skip"),
+        Flag("--timeout duration", "Stop a run after this time"),
+        Flag("--history uint32", "Number of runs to keep", default=20),
+        Flag("--rm-on-success", "Remove the container of a run that succeeded"),
+        Flag("--rm-on-failure", "Remove the container of a run that failed"),
+        Flag("--help", "Print usage"),
         *(flag for flag in SHARED if flag.name not in _NOT_FOR_JOBS),
     ),
     least=2,
@@ -211,18 +206,18 @@ CREATE = Command(
     interspersed=False,
 )
 LS = Command(
-    run_ls, "[OPTIONS]", flags=(_FORMAT, _LABEL, Flag("quiet", "q", "bool", "Only display names"))
+    run_ls, "[OPTIONS]", flags=(_FORMAT, _LABEL, Flag("-q, --quiet", "Only display names"))
 )
-PRUNE = Command(run_prune, "[OPTIONS]", flags=(Flag("force", "f", "bool", "Do not prompt"), _LABEL))
+PRUNE = Command(run_prune, "[OPTIONS]", flags=(Flag("-f, --force", "Do not prompt"), _LABEL))
 RUNS = _take_job(
     run_runs,
-    Flag("before", "", "string", "Only runs before the one with this id"),
+    Flag("--before string", "Only runs before the one with this id"),
     _FORMAT,
-    Flag("limit", "", "int", "Number of runs to show (default 20)"),
+    Flag("--limit int", "Number of runs to show (default 20)"),
 )
-INSPECT = _take_job(run_inspect, Flag("format", "f", "string", "Format with a Go template"), _RUN)
-RUN = _take_job(run_run, Flag("reschedule", "", "bool", "Replace the next scheduled run"))
-WAIT = _take_job(run_wait, Flag("condition", "", "string", "terminal (default) or running"), _RUN)
+INSPECT = _take_job(run_inspect, Flag("-f, --format string", "Format with a Go template"), _RUN)
+RUN = _take_job(run_run, Flag("--reschedule", "Replace the next scheduled run"))
+WAIT = _take_job(run_wait, Flag("--condition string", "terminal (default) or running"), _RUN)
 LOGS = _take_job(run_logs, *CONTAINER_LOGS.flags, _RUN)
-RM = _call_each("Remove", Flag("runs", "", "string", "keep (default), remove or remove-finished"))
+RM = _call_each("Remove", Flag("--runs string", "keep (default), remove or remove-finished"))
 CANCEL, PAUSE, UNPAUSE = map(_call_each, ("Cancel", "Pause", "Resume"))

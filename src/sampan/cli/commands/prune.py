@@ -155,55 +155,31 @@ def run_system_prune(context: Context, flags: Flags, _arguments: list[str]) -> N
     _carry_out(context, flags, kinds, filters, _format_system_warning(flags))
 
 
-_DRY_RUN = Flag("dry-run", "", "bool", "Only list what would be removed")
-_FILTER = Flag("filter", "", "filter", 'Provide filter values (e.g. "label=<key>=<value>")')
-_FORCE = Flag("force", "f", "bool", "Do not prompt for confirmation")
+_DRY_RUN = Flag("--dry-run", "Only list what would be removed")
+_FILTER = Flag("--filter filter", 'Provide filter values (e.g. "label=<key>=<value>")')
+_FORCE = Flag("-f, --force", "Do not prompt for confirmation")
 
-CONTAINERS = Command(run_container_prune, "[OPTIONS]", flags=(_DRY_RUN, _FILTER, _FORCE))
-NETWORKS = Command(run_network_prune, "[OPTIONS]", flags=(_DRY_RUN, _FILTER, _FORCE))
-IMAGES = Command(
-    run_image_prune,
-    "[OPTIONS]",
-    flags=(
-        Flag("all", "a", "bool", "Remove all unused images, not just dangling ones"),
-        _DRY_RUN,
-        _FILTER,
-        _FORCE,
-    ),
-)
-VOLUMES = Command(
-    run_volume_prune,
-    "[OPTIONS]",
-    flags=(
-        Flag("all", "a", "bool", "Remove all unused volumes, not just anonymous ones"),
-        _DRY_RUN,
-        _FILTER,
-        _FORCE,
-    ),
-)
+_SHARED = (_DRY_RUN, _FILTER, _FORCE)
+_ALL_IMAGES = Flag("-a, --all", "Remove all unused images, not just dangling ones")
+_ALL_VOLUMES = Flag("-a, --all", "Remove all unused volumes, not just anonymous ones")
+CONTAINERS = Command(run_container_prune, "[OPTIONS]", flags=_SHARED)
+NETWORKS = Command(run_network_prune, "[OPTIONS]", flags=_SHARED)
+IMAGES = Command(run_image_prune, "[OPTIONS]", flags=(_ALL_IMAGES, *_SHARED))
+VOLUMES = Command(run_volume_prune, "[OPTIONS]", flags=(_ALL_VOLUMES, *_SHARED))
 BUILD_CACHE = Command(
     run_builder_prune,
     "[OPTIONS]",
     flags=(
-        Flag("all", "a", "bool", "Remove all unused build cache, not just dangling ones"),
+        Flag("-a, --all", "Remove all unused build cache, not just dangling ones"),
         _FILTER,
         _FORCE,
         *(*COMMON, TIMEOUT),
-        Flag("keep-storage", "", "bytes", "Amount of disk space to keep for cache"),
-        Flag("max-used-space", "", "bytes", "Most disk space that the cache may take afterwards"),
-        Flag("min-free-space", "", "bytes", "Least disk space that is to be free afterwards"),
-        Flag("reserved-space", "", "bytes", "Amount of disk space that is always kept for cache"),
-        Flag("verbose", "", "bool", "No effect: what was removed is always told", hidden=True),
+        Flag("--keep-storage bytes", "Amount of disk space to keep for cache"),
+        Flag("--max-used-space bytes", "Most disk space that the cache may take afterwards"),
+        Flag("--min-free-space bytes", "Least disk space that is to be free afterwards"),
+        Flag("--reserved-space bytes", "Amount of disk space that is always kept for cache"),
+        Flag("--verbose", "No effect: what was removed is always told", hidden=True),
     ),
 )
-SYSTEM = Command(
-    run_system_prune,
-    "[OPTIONS]",
-    flags=(
-        Flag("all", "a", "bool", "Remove all unused images not just dangling ones"),
-        _DRY_RUN,
-        _FILTER,
-        _FORCE,
-        Flag("volumes", "", "bool", "Prune anonymous volumes"),
-    ),
-)
+_WITH_VOLUMES = Flag("--volumes", "Prune anonymous volumes")
+SYSTEM = Command(run_system_prune, "[OPTIONS]", flags=(_ALL_IMAGES, *_SHARED, _WITH_VOLUMES))

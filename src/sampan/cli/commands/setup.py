@@ -9,26 +9,24 @@
 Every line that isn't ok says what it is needed for and how to get it.
 """
 
-from __future__ import annotations
-
 import os
+import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.flags import Flag
+from sampan.cli.context import Context
+from sampan.cli.contexts import ENGINE, StoredContext
+from sampan.cli.flags import Flag, Flags
 from sampan.cli.output import Listing
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from typing import Any
-
-    from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
-    from sampan.lib.needs import Need
-    from sampan.setup.findings import Finding, FindingStatus
-    from sampan.setup.service import Init
+from sampan.client.transport import DEFAULT_HOST
+from sampan.lib import needs, user_places
+from sampan.setup import service
+from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_needs
+from sampan.setup.inspection import EnginePlaces, inspect, inspect_rootless
+from sampan.setup.service import Init
 
 DATA_ROOT = "/var/lib/sampan"  # the daemon's defaults
 BRIDGE = "sampan0"
@@ -60,7 +58,6 @@ def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
 
 def _report(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
     """Print the findings, and return whether an engine would run."""
-    from sampan.setup.findings import can_engine_run
 
     chosen = flags.text("format")
     context.out(Listing("setup.finding", COLUMNS, FIELDS).text(findings, chosen))
@@ -71,10 +68,6 @@ def _report(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool
 
 def _set_up_rootless(context: Context, flags: Flags) -> int:
     """Check the account for a rootless engine; then add a context and the user's service."""
-    from sampan.cli.contexts import ENGINE, StoredContext
-    from sampan.lib import needs, user_places
-    from sampan.setup import service
-    from sampan.setup.inspection import inspect_rootless
 
     if not os.geteuid():
         raise Exit(1, "setup --rootless is for the ordinary account that shall have the engine")
@@ -114,22 +107,14 @@ def _move(context: Context, flags: Flags) -> int:
 
 def _look(data_root: str) -> list[Finding]:
     """Inspect this machine for what an engine, a hub and a swarm need."""
-    from sampan.client.transport import DEFAULT_HOST
-    from sampan.lib.needs import find_family
-    from sampan.setup.inspection import EnginePlaces, inspect
 
-    return inspect(EnginePlaces(Path(data_root), DEFAULT_HOST, BRIDGE), find_family())
+    return inspect(EnginePlaces(Path(data_root), DEFAULT_HOST, BRIDGE), needs.find_family())
 
 
 def _format_advice(findings: Sequence[Finding]) -> str:
     """Return the verdict below the table, with the remedies."""
-    from sampan.setup.findings import FindingStatus, can_engine_run
 
-    lines = (
-        ["", _format_verdict(findings)]
-        if not can_engine_run(findings)
-        else ["", "An engine runs here."]
-    )
+    lines = ["", _format_verdict(findings)]
     for status in (FindingStatus.MISSING, FindingStatus.UNKNOWN, FindingStatus.OPTIONAL):
         lines += [
             f"  {each.name} ({status}): {each.remedy}"
@@ -143,11 +128,10 @@ def _format_advice(findings: Sequence[Finding]) -> str:
 
 
 def _format_verdict(findings: Sequence[Finding]) -> str:
-    """Name the missing, or else the undecidable, requirements for running an engine."""
-    from sampan.setup.findings import FindingStatus
-
-    missing = [each.name for each in findings if each.status is FindingStatus.MISSING]
-    if missing:
+    """Say that an engine runs, or name the missing, or else the undecidable, requirements."""
+    if can_engine_run(findings):
+        return "An engine runs here."
+    if missing := [each.name for each in findings if each.status is FindingStatus.MISSING]:
         return f"No engine runs here without: {', '.join(missing)}."
     unknown = [each.name for each in findings if each.status is FindingStatus.UNKNOWN]
     return f"Whether an engine runs here can't be told: {', '.join(unknown)}."
@@ -155,15 +139,12 @@ def _format_verdict(findings: Sequence[Finding]) -> str:
 
 def _make_install_command(findings: Sequence[Finding], *statuses: FindingStatus) -> list[str]:
     """Return the command that installs packages for the findings with these statuses."""
-    from sampan.lib.needs import find_family, make_install_command
-    from sampan.setup.findings import list_needs
 
-    return make_install_command(list_needs(findings, *statuses), find_family())
+    return needs.make_install_command(list_needs(findings, *statuses), needs.find_family())
 
 
 def _install(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
     """Install the missing packages if the user agrees, and return whether any was installed."""
-    from sampan.setup.findings import FindingStatus, list_needs
 
     statuses = [FindingStatus.MISSING, *([FindingStatus.OPTIONAL] if flags.on("all") else [])]
     command = _make_install_command(findings, *statuses)
@@ -177,9 +158,9 @@ def _install(context: Context, flags: Flags, findings: Sequence[Finding]) -> boo
     return True
 
 
-def _explain_nothing(context: Context, needs: Sequence[Need]) -> None:
+def _explain_nothing(context: Context, wanted: Sequence[needs.Need]) -> None:
     """Say why nothing is installed: no package is missing, or none is known."""
-    names = ", ".join(need.name for need in needs)
+    names = ", ".join(need.name for need in wanted)
     context.err(
         f"No package of this distribution is known for: {names}\n"
         if names
@@ -194,7 +175,6 @@ def _require_root(flag: str) -> None:
 
 def _carry_out(command: list[str]) -> None:
     """Run the package manager's command on the user's terminal. Raises Exit if it fails."""
-    import subprocess
 
     steps = [["apt-get", "update"], command] if command[0] == "apt-get" else [command]
     for step in steps:
@@ -206,8 +186,6 @@ def _carry_out(command: list[str]) -> None:
 
 def _install_service(context: Context, *, yes: bool) -> int:
     """Write the engine's init system files, and enable it once confirmed or if `yes`."""
-    from sampan.client.transport import DEFAULT_HOST
-    from sampan.setup import service
 
     init, runs = service.detect()
     _require_root("--service")
@@ -229,7 +207,6 @@ def _install_service(context: Context, *, yes: bool) -> int:
 
 def _enable(context: Context, init: Init, *, yes: bool) -> bool:
     """Enable and start the written service if the user agrees; return whether that was done."""
-    from sampan.setup import service
 
     if init.after_writing:
         service.run(init.after_writing)
@@ -252,20 +229,16 @@ SETUP = Command(
     description="Check what this machine needs to run an engine, a hub and a swarm.\n"
     "Exit status 0 if an engine would run",
     flags=(
-        Flag("all", "a", "bool", "With --install: packages for optional features, too"),
-        Flag("back", "", "bool", "Hand everything that came from Docker to dockerd again"),
-        Flag("data-root", "", "string", "Where the engine would keep its state", default=DATA_ROOT),
+        Flag("-a, --all", "With --install: packages for optional features, too"),
+        Flag("--back", "Hand everything that came from Docker to dockerd again"),
+        Flag("--data-root string", "Where the engine would keep its state", default=DATA_ROOT),
         Flag(
-            "docker-host",
-            "",
-            "string",
+            "--docker-host string",
             "With --from-docker and --back: dockerd's socket",
             default="unix:///run/docker.sock",
         ),
         Flag(
-            "format",
-            "",
-            "string",
+            "--format string",
             "Format output using a custom template:\n"
             "'table':            Print output in table format with column headers (default)\n"
             "'table TEMPLATE':   Print output in table format using the given Go template\n"
@@ -273,15 +246,13 @@ SETUP = Command(
             "'TEMPLATE':         Print output using the given Go template",
         ),
         Flag(
-            "from-docker",
-            "",
-            "bool",
+            "--from-docker",
             "Take over what the Docker on this machine has: images,\n"
             "volumes, networks, containers and settings",
         ),
-        Flag("install", "", "bool", "Install the packages that are missing"),
-        Flag("rootless", "", "bool", "Set up an engine for this ordinary account"),
-        Flag("service", "", "bool", "Make the engine a service of systemd or OpenRC"),
-        Flag("yes", "y", "bool", "Don't ask before installing or enabling"),
+        Flag("--install", "Install the packages that are missing"),
+        Flag("--rootless", "Set up an engine for this ordinary account"),
+        Flag("--service", "Make the engine a service of systemd or OpenRC"),
+        Flag("-y, --yes", "Don't ask before installing or enabling"),
     ),
 )

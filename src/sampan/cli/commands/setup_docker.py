@@ -1,10 +1,10 @@
 """`setup --from-docker` and `--back`: asks, shows, and leaves the work to `takeover`."""
 
-from __future__ import annotations
-
 import os
+import shutil
 import sys
 import time
+from pathlib import Path
 
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
@@ -13,14 +13,24 @@ from sampan.cli.hints import Callable
 from sampan.cli.human import format_size
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from sampan.takeover.inventory import Inventory
-    from sampan.takeover.journal import JournalFile
-    from sampan.takeover.moving_back import MovingBack
-    from sampan.takeover.moving_in import MovingIn
-    from sampan.takeover.settings import Settings
+from sampan.setup.service import find_own_command
+from sampan.takeover.docker_socket import find_own_service, is_answering, is_other
+from sampan.takeover.images import name_image
+from sampan.takeover.inventory import (
+    PREDEFINED,
+    Inventory,
+    explain_unmovable_container,
+    explain_unmovable_network,
+    explain_unmovable_volume,
+    find_bip,
+    read_inventory,
+)
+from sampan.takeover.journal import JournalFile, TakeOverStage
+from sampan.takeover.moving_back import MovingBack, NothingMoved
+from sampan.takeover.moving_in import MovingIn, find_conflicts, find_new
+from sampan.takeover.processes import DOCKER, refuse_other_service
+from sampan.takeover.settings import Settings, plan_settings, read_settings, write_settings
+from sampan.takeover.trial import try_settings
 
 DOCKER_HOST = "unix:///run/docker.sock"
 DOCKER_SETTINGS, OUR_SETTINGS = "/etc/docker/daemon.json", "/etc/sampan/daemon.json"
@@ -87,8 +97,6 @@ def _resolve_socket_folder(client: Client) -> str:
 
 def _journal(ours: Client, data_root: str) -> JournalFile:
     """Open the migration journal below the engine's data root, or below `data_root`."""
-    from sampan.takeover.docker_socket import is_answering
-    from sampan.takeover.journal import JournalFile
 
     if is_answering(ours):
         data_root = ours.get("/info")["DockerRootDir"]
@@ -97,10 +105,6 @@ def _journal(ours: Client, data_root: str) -> JournalFile:
 
 def move_in(context: Context, flags: Flags) -> int:
     """Migrate Docker's data and containers to this engine, which then replaces dockerd."""
-    from sampan.takeover.docker_socket import is_other
-    from sampan.takeover.journal import TakeOverStage
-    from sampan.takeover.moving_back import MovingBack
-    from sampan.takeover.moving_in import MovingIn
 
     docker, ours = _clients(context, flags)
     if "sampan" not in ours.get("/version")["Version"]:
@@ -127,11 +131,15 @@ def move_in(context: Context, flags: Flags) -> int:
     return _report_outcome(bars, failed, "Everything runs here now.", "--from-docker")
 
 
+def _is_agreed(context: Context, flags: Flags, question: str) -> bool:
+    return flags.on("yes") or context.confirm(question)
+
+
 def _undo(context: Context, flags: Flags, back: MovingBack) -> bool:
     """Offer to hand everything back to dockerd, and return whether that succeeded."""
     context.say("Not everything runs here, see above.")
     question = "Now Docker runs everything again, with what has changed meanwhile."
-    if not flags.on("yes") and not context.confirm(question):
+    if not _is_agreed(context, flags, question):
         return False
     if back.undo():
         return False
@@ -144,17 +152,6 @@ def _undo(context: Context, flags: Flags, back: MovingBack) -> bool:
 
 def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: CopyProgress) -> bool:
     """Show what will move and copy images and volumes; return whether to switch over now."""
-    import shutil
-    from pathlib import Path
-
-    from sampan.setup.service import find_own_command
-    from sampan.takeover.docker_socket import find_own_service
-    from sampan.takeover.inventory import explain_unmovable_container, find_bip, read_inventory
-    from sampan.takeover.journal import TakeOverStage
-    from sampan.takeover.moving_in import find_conflicts, find_new
-    from sampan.takeover.processes import DOCKER, refuse_other_service
-    from sampan.takeover.settings import plan_settings, read_settings, write_settings
-    from sampan.takeover.trial import try_settings
 
     refuse_other_service(moving.docker.endpoint.path, DOCKER)
     old = read_inventory(moving.docker)
@@ -163,12 +160,11 @@ def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: CopyProgres
     bip = find_bip(old.networks) if find_own_service(context.client) else ""
     places = Path(DOCKER_SETTINGS), Path(OUR_SETTINGS)
     settings = plan_settings(*places, program, bip, by_systemd=old.by_systemd)
-    yes = flags.on("yes")
     if moving.journal.data.stage is TakeOverStage.RETURNED:
         again = (
             "This engine's containers are copies of what Docker has now; they are removed first."
         )
-        if not yes and not context.confirm(again):
+        if not _is_agreed(context, flags, again):
             return False
         moving.renew()
     new = find_new(old, moving.journal)
@@ -180,7 +176,7 @@ def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: CopyProgres
     )
     context.out(describe(new, settings, shutil.disk_usage(moving.journal.folder.parent).free))
     first = "Images and volumes are copied first; Docker runs on, and nothing of it is changed."
-    if not yes and not context.confirm(first):
+    if not _is_agreed(context, flags, first):
         return False
     if failed := moving.prepare(new):
         raise Exit(1, f"{failed} of them couldn't be copied: Docker still runs as before")
@@ -192,7 +188,7 @@ def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: CopyProgres
         "and they start here. Until then they are away. Without a yes Docker runs on; run this\n"
         "again when it suits."
     )
-    if not yes and not context.confirm(second):
+    if not _is_agreed(context, flags, second):
         return False
     if settings.text:
         moving.journal.data.settings = {OUR_SETTINGS: settings.text}
@@ -203,13 +199,6 @@ def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: CopyProgres
 
 def describe(new: Inventory, settings: Settings, free_bytes: int) -> str:
     """Return the table of what would move or stay, with sizes, reasons and the longest duration."""
-    from sampan.takeover.images import name_image
-    from sampan.takeover.inventory import (
-        PREDEFINED,
-        explain_unmovable_container,
-        explain_unmovable_network,
-        explain_unmovable_volume,
-    )
 
     rows = [("image", name_image(one), format_size(one.size), "") for one in new.images]
     total = sum(one.size for one in new.images)
@@ -241,8 +230,6 @@ def describe(new: Inventory, settings: Settings, free_bytes: int) -> str:
 
 def move_back(context: Context, flags: Flags) -> int:
     """Undo the migration from Docker, so that dockerd runs everything again."""
-    from sampan.takeover.journal import TakeOverStage
-    from sampan.takeover.moving_back import MovingBack, NothingMoved
 
     docker, ours = _clients(context, flags)
     journal, bars = _journal(ours, flags.text("data-root")), CopyProgress(context)
@@ -262,11 +249,7 @@ def move_back(context: Context, flags: Flags) -> int:
         "This engine's containers are stopped and it is switched off; Docker's volumes and\n"
         "containers get what has changed since, and dockerd runs everything again."
     )
-    if (
-        stage is not TakeOverStage.RETURNING
-        and not flags.on("yes")
-        and not context.confirm(question)
-    ):
+    if stage is not TakeOverStage.RETURNING and not _is_agreed(context, flags, question):
         return 0
     if not journal.data.handed:
         moving.leave()

@@ -33,7 +33,7 @@ def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
 UPDATES = Command(
     run_updates,
     "[OPTIONS]",
-    flags=(Flag("format", "", "string", "Format output: table, json, or a Go template"),),
+    flags=(Flag("--format string", "Format output: table, json, or a Go template"),),
     description="List the automatic image updates, and why they wait.\n"
     "`updates hook` lets a hub trigger them with each push.",
 )
@@ -41,8 +41,8 @@ HOOK = Command(
     run_hook,
     "[OPTIONS]",
     flags=(
-        Flag("format", "", "string", "Format output: json, or a Go template"),
-        Flag("listen", "", "string", "Listen on HOST:PORT (at first 127.0.0.1:2378)"),
-        Flag("remove", "", "bool", "Stop listening, and forget the secret"),
+        Flag("--format string", "Format output: json, or a Go template"),
+        Flag("--listen string", "Listen on HOST:PORT (at first 127.0.0.1:2378)"),
+        Flag("--remove", "Stop listening, and forget the secret"),
     ),
 )

@@ -21,12 +21,12 @@ from sampan.cli.context import Context
 from sampan.cli.flags import Flag, FlagError, parse
 from sampan.cli.hints import Sequence
 from sampan.cli.main import load
-from sampan.cli.verbs import ALIASES, GROUPS, MOST_WORDS, VERBS, find_row, list_spellings
+from sampan.cli.verbs import ALIASES, GROUPS, MOST_WORDS, find_row, list_summaries, read_row
 
 
 def _complete_verbs(group: str = "") -> Completion:
     """Return the subcommands of `group`, or the top-level commands, as completions."""
-    known = {**{words: VERBS[row][1] for words, row in list_spellings().items()}, **GROUPS}
+    known = list_summaries() | GROUPS
     found = [(*words.rpartition(" "), text) for words, text in known.items() if words[0] != "_"]
     return Completion([(word, text) for before, _, word, text in found if before == group])
 
@@ -63,7 +63,7 @@ def _complete_in_verb(context: Context, row: str, words: Sequence[str], current:
     found = complete_command(context, row, load(row), words, current)
     if isinstance(found, Completion):
         return found
-    kinds = VERBS[row][2].split()
+    kinds = read_row(row)[1].split()
     kind = kinds[min(found, len(kinds) - 1)]
     return complete_kind(context, kind.removeprefix("-"))
 

@@ -39,28 +39,9 @@ def _list_images(context: Context) -> Candidates:
     return [(word, "image") for word in words]
 
 
-def _list_networks(context: Context) -> Candidates:
-    return [(row["Name"], row["Driver"]) for row in context.client.get("/networks")]
-
-
 def _list_volumes(context: Context) -> Candidates:
     rows = context.client.get("/volumes").get("Volumes") or ()
     return [(row["Name"], row["Driver"]) for row in rows]
-
-
-def _list_nodes(context: Context) -> Candidates:
-    rows = context.client.get("/nodes")
-    return [(row["Description"]["Hostname"], row["Spec"]["Role"]) for row in rows]
-
-
-def _list_services(context: Context) -> Candidates:
-    rows = context.client.get("/services")
-    return [(row["Spec"]["Name"], _get_image(row["Spec"]["TaskTemplate"])) for row in rows]
-
-
-def _list_tasks(context: Context) -> Candidates:
-    rows = context.client.get("/tasks")
-    return [(row["ID"], f"{_get_image(row['Spec'])}, {row['Status']['State']}") for row in rows]
 
 
 def _get_image(template: dict[str, Any]) -> str:
@@ -72,17 +53,17 @@ def _list_stacks(context: Context) -> Candidates:
     return [(labels[STACK], "stack") for labels in found if STACK in labels]
 
 
-def _make_name_source(path: str) -> Callable[[Context], Candidates]:
-    """Return a completion source for the names of the objects at an API path."""
-
-    def found(context: Context) -> Candidates:
-        return [(row["Spec"]["Name"], "") for row in context.client.get(path)]
-
-    return found
+def _list(path: str, describe: Callable[[Any], tuple[str, str]]) -> Callable[[Context], Candidates]:
+    """Return the source that has a word and a description for each object at an API path."""
+    return lambda context: list(map(describe, context.client.get(path)))
 
 
-def _list_shells(_context: Context) -> Candidates:
-    return [(shell, "") for shell in SHELLS]
+def _describe_task(row: dict[str, Any]) -> tuple[str, str]:
+    return row["ID"], f"{_get_image(row['Spec'])}, {row['Status']['State']}"
+
+
+def _describe_service(row: dict[str, Any]) -> tuple[str, str]:
+    return row["Spec"]["Name"], _get_image(row["Spec"]["TaskTemplate"])
 
 
 def _list_signals(_context: Context) -> Candidates:
@@ -104,20 +85,20 @@ def _list_capabilities(_context: Context) -> Candidates:
 
 SOURCES: dict[str, Callable[[Context], Candidates]] = {
     "capability": _list_capabilities,
-    "config": _make_name_source("/configs"),
+    "config": _list("/configs", lambda row: (row["Spec"]["Name"], "")),
     "container": _list_containers,
     "context": _list_contexts,
     "image": _list_images,
-    "network": _list_networks,
-    "node": _list_nodes,
+    "network": _list("/networks", lambda row: (row["Name"], row["Driver"])),
+    "node": _list("/nodes", lambda row: (row["Description"]["Hostname"], row["Spec"]["Role"])),
     "running": lambda context: _list_containers(context, states=("running", "paused")),
-    "secret": _make_name_source("/secrets"),
-    "service": _list_services,
-    "shell": _list_shells,
+    "secret": _list("/secrets", lambda row: (row["Spec"]["Name"], "")),
+    "service": _list("/services", _describe_service),
+    "shell": lambda _: [(shell, "") for shell in SHELLS],
     "signal": _list_signals,
     "stack": _list_stacks,
     "stopped": lambda context: _list_containers(context, states=STOPPED),
-    "task": _list_tasks,
+    "task": _list("/tasks", _describe_task),
     "volume": _list_volumes,
 }
 

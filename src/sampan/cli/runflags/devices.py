@@ -5,6 +5,7 @@ from __future__ import annotations
 from sampan.cli.archive import reason
 from sampan.cli.runflags.mounts import split_fields
 from sampan.errors import InvalidArgument
+from sampan.lib.jsontext import NotJson, decode, encode
 
 _PERMISSIONS = frozenset("rwm")
 
@@ -114,7 +115,6 @@ def read_security_options(options: list[str]) -> tuple[list[str], bool]:
 
 def _read_profile(path: str) -> str:
     """Read a seccomp profile's file and return it as compact JSON."""
-    from sampan.lib.jsontext import NotJson, decode, encode
 
     try:
         with open(path, "rb") as file:

@@ -20,7 +20,7 @@ POLICY: Document = {
     "MaxFailureRatio": 0,
     "Order": "stop-first",
 }
-# flag -> (member, whether 0 and "" are worth setting)
+# flag -> member
 _CONTAINER = {
     "hostname": "Hostname",
     "isolation": "Isolation",
@@ -78,16 +78,11 @@ def ensure_member(document: Document, *names: str) -> Document:
     return document
 
 
-def _copy_given(document: Document, flags: Flags, table: dict[str, str]) -> None:
-    """Copy each given flag's value into the document, at the key that `table` names."""
+def _copy_given(document: Document, flags: Flags, table: dict[str, str], *path: str) -> None:
+    """Copy each given flag's value to the member at `path`, under the key that `table` names."""
     for name, key in table.items():
         if flags.given(name):
-            document[key] = flags.value(name)
-
-
-def _is_any_given(flags: Flags, table: dict[str, str]) -> bool:
-    """Tell whether any flag that is a key of `table` was given."""
-    return any(flags.given(name) for name in table)
+            ensure_member(document, *path)[key] = flags.value(name)
 
 
 def set_shared(spec: Document, flags: Flags) -> None:
@@ -100,21 +95,17 @@ def set_shared(spec: Document, flags: Flags) -> None:
         ensure_member(container, "Privileges")["CredentialSpec"] = flags.value("credential-spec")
     _set_health(container, flags)
     task = spec["TaskTemplate"]
-    if _is_any_given(flags, _SWAP):
-        _copy_given(ensure_member(task, "Resources"), flags, _SWAP)
-    if _is_any_given(flags, _LIMITS):
-        _copy_given(ensure_member(task, "Resources", "Limits"), flags, _LIMITS)
-    if _is_any_given(flags, _RESERVATIONS):
-        _copy_given(ensure_member(task, "Resources", "Reservations"), flags, _RESERVATIONS)
-    if _is_any_given(flags, _RESTART):
-        _copy_given(ensure_member(task, "RestartPolicy"), flags, _RESTART)
+    _copy_given(task, flags, _SWAP, "Resources")
+    _copy_given(task, flags, _LIMITS, "Resources", "Limits")
+    _copy_given(task, flags, _RESERVATIONS, "Resources", "Reservations")
+    _copy_given(task, flags, _RESTART, "RestartPolicy")
     if flags.given("replicas-max-per-node"):
         ensure_member(task, "Placement")["MaxReplicas"] = flags.number("replicas-max-per-node")
     if flags.given("log-driver") or flags.given("log-opt"):
         task["LogDriver"] = {"Name": flags.text("log-driver"), "Options": flags.mapping("log-opt")}
     for word, key in (("update", "UpdateConfig"), ("rollback", "RollbackConfig")):
         table = {f"{word}-{name}": member for name, member in _POLICY.items()}
-        if _is_any_given(flags, table):
+        if any(map(flags.given, table)):
             spec[key] = {**POLICY, **(spec.get(key) or {})}
             _copy_given(spec[key], flags, table)
             spec[key]["MaxFailureRatio"] = float(spec[key]["MaxFailureRatio"])

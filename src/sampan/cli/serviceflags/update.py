@@ -8,7 +8,6 @@ import shlex
 from sampan.cli.command import Exit
 from sampan.cli.flags import Flags
 from sampan.cli.hints import Any, Callable, Document
-from sampan.cli.runflags.keyvalues import read_environment
 from sampan.cli.serviceflags.references import resolve_files
 from sampan.cli.serviceflags.shared import (
     ensure_member,
@@ -44,6 +43,10 @@ def change_spec(client: Client, spec: Document, flags: Flags) -> None:
     _change_ports(spec, flags)
 
 
+def _is_changed(flags: Flags, stem: str) -> bool:
+    return flags.given(f"{stem}-add") or flags.given(f"{stem}-rm")
+
+
 def _change_maps(spec: Document, container: Document, flags: Flags) -> None:
     """Apply the `-add` and `-rm` flags of labels, container labels and sysctls."""
     for owner, key, stem in (
@@ -51,7 +54,7 @@ def _change_maps(spec: Document, container: Document, flags: Flags) -> None:
         (container, "Labels", "container-label"),
         (container, "Sysctls", "sysctl"),
     ):
-        if flags.given(f"{stem}-add") or flags.given(f"{stem}-rm"):
+        if _is_changed(flags, stem):
             held = dict(owner.get(key) or {})
             for name in flags.items(f"{stem}-rm"):
                 held.pop(name, None)
@@ -62,34 +65,13 @@ def _change_container(container: Document, flags: Flags) -> None:
     """Apply `service update`'s flags that add and remove items to the container spec."""
     for stem, key in _LISTS.items():
         _change_list(container, key, flags, stem)
-    if any(flags.given(f"{stem}-{act}") for stem in _DNS for act in ("add", "rm")):
+    if any(_is_changed(flags, stem) for stem in _DNS):
         settings = ensure_member(container, "DNSConfig")
         for stem, key in _DNS.items():
             _change_list(settings, key, flags, stem)
-    if flags.given("env-add") or flags.given("env-rm"):
-        _change_by_name(
-            container,
-            "Env",
-            lambda pair: str(pair).partition("=")[0],
-            flags.items("env-rm"),
-            list(read_environment([], flags.items("env-add"))),
-        )
-    if flags.given("mount-add") or flags.given("mount-rm"):
-        _change_by_name(
-            container,
-            "Mounts",
-            lambda mount: str(mount.get("Target")),
-            flags.items("mount-rm"),
-            flags.objects("mount-add"),
-        )
-    if flags.given("ulimit-add") or flags.given("ulimit-rm"):
-        _change_by_name(
-            container,
-            "Ulimits",
-            lambda limit: str(limit.get("Name")),
-            flags.items("ulimit-rm"),
-            flags.objects("ulimit-add"),
-        )
+    _change_by_name(container, "Env", flags, "env", lambda pair: pair.partition("=")[0])
+    _change_by_name(container, "Mounts", flags, "mount", lambda mount: mount.get("Target"))
+    _change_by_name(container, "Ulimits", flags, "ulimit", lambda limit: limit.get("Name"))
     if flags.given("cap-add") or flags.given("cap-drop"):
         added, dropped = merge_capabilities(
             flags.items("cap-add"), flags.items("cap-drop"), container
@@ -99,7 +81,7 @@ def _change_container(container: Document, flags: Flags) -> None:
 
 def _change_list(owner: Document, key: str, flags: Flags, stem: str) -> None:
     """Apply `--STEM-add` and `--STEM-rm` to the list `owner[key]`, and sort it."""
-    if flags.given(f"{stem}-add") or flags.given(f"{stem}-rm"):
+    if _is_changed(flags, stem):
         removed = flags.items(f"{stem}-rm")
         held = [each for each in owner.get(key) or () if each not in removed]
         held += [each for each in flags.items(f"{stem}-add") if each not in held]
@@ -107,18 +89,14 @@ def _change_list(owner: Document, key: str, flags: Flags, stem: str) -> None:
 
 
 def _change_by_name(
-    owner: Document,
-    key: str,
-    name_of: Callable[[Any], str],
-    removed: list[str],
-    added: list[Any],
+    owner: Document, key: str, flags: Flags, stem: str, name_of: Callable[[Any], object]
 ) -> None:
-    """Remove and add items of the list `owner[key]`; an added item replaces its namesake."""
-    items = {name_of(each): each for each in owner.get(key) or ()}
-    for name in removed:
-        items.pop(name, None)
-    items.update({name_of(each): each for each in added})
-    owner[key] = list(items.values())
+    """Apply `--STEM-add` and `--STEM-rm` to `owner[key]`; an added item replaces its namesake."""
+    if _is_changed(flags, stem):
+        removed = flags.items(f"{stem}-rm")
+        kept = [each for each in owner.get(key) or () if name_of(each) not in removed]
+        items = {name_of(each): each for each in (*kept, *flags.objects(f"{stem}-add"))}
+        owner[key] = list(items.values())
 
 
 def _change_files(client: Client, container: Document, flags: Flags) -> None:
@@ -136,22 +114,21 @@ def _change_files(client: Client, container: Document, flags: Flags) -> None:
 
 def _change_task(client: Client, task: Document, flags: Flags) -> None:
     """Apply the constraint, preference, generic resource and network flags to a task."""
-    if flags.given("constraint-add") or flags.given("constraint-rm"):
+    if _is_changed(flags, "constraint"):
         _change_list(ensure_member(task, "Placement"), "Constraints", flags, "constraint")
-    if flags.given("placement-pref-add") or flags.given("placement-pref-rm"):
+    if _is_changed(flags, "placement-pref"):
         placement, removed = ensure_member(task, "Placement"), flags.objects("placement-pref-rm")
         held = [each for each in placement.get("Preferences") or () if each not in removed]
         placement["Preferences"] = held + flags.objects("placement-pref-add")
-    if flags.given("generic-resource-add") or flags.given("generic-resource-rm"):
-        _change_by_name(
-            ensure_member(task, "Resources", "Reservations"),
-            "GenericResources",
-            lambda each: str((each.get("DiscreteResourceSpec") or {}).get("Kind")),
-            flags.items("generic-resource-rm"),
-            flags.objects("generic-resource-add"),
-        )
-    if flags.given("network-add") or flags.given("network-rm"):
+    if _is_changed(flags, "generic-resource"):
+        reserved = ensure_member(task, "Resources", "Reservations")
+        _change_by_name(reserved, "GenericResources", flags, "generic-resource", _get_kind)
+    if _is_changed(flags, "network"):
         _change_networks(client, task, flags)
+
+
+def _get_kind(resource: Document) -> object:
+    return (resource.get("DiscreteResourceSpec") or {}).get("Kind")
 
 
 def _change_networks(client: Client, task: Document, flags: Flags) -> None:

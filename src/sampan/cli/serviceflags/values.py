@@ -42,17 +42,10 @@ def parse_ports(text: str) -> list[Document]:
         if binding["HostIp"]:
             raise ValueError("hostip is not supported")
         target, _, protocol = container.partition("/")
-        published = binding["HostPort"]
-        if "-" in published:
-            first, _, last = published.partition("-")
-            numbers = [str(number) for number in range(int(first), int(last) + 1)]
-        else:
-            numbers = [published]
-        for number in numbers:
-            port: Document = {"Protocol": protocol, "TargetPort": int(target)}
-            if number:
-                port["PublishedPort"] = int(number)
-            found.append({**port, "PublishMode": "ingress"})
+        first, _, last = binding["HostPort"].partition("-")
+        port = {"Protocol": protocol, "TargetPort": int(target), "PublishMode": "ingress"}
+        numbers = range(int(first), int(last or first) + 1) if first else ()
+        found += [port | {"PublishedPort": number} for number in numbers] or [port]
     return found
 
 
@@ -87,7 +80,7 @@ def _parse_long_port(text: str) -> Document:
         else:
             raise ValueError(f"invalid field key: {key}")
     if "TargetPort" not in port:
-        raise ValueError(f"missing mandatory field '{'target'}'")
+        raise ValueError("missing mandatory field 'target'")
     _check_note(port)
     return port
 

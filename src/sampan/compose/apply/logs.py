@@ -108,21 +108,11 @@ def _decode_line(line: bytes) -> str:
 
 
 def make_logs_query(
-    *,
-    follow: bool = False,
-    since: str = "",
-    until: str = "",
-    tail: str = "",
-    timestamps: bool = False,
+    *, follow: bool = False, since: str = "", tail: str = "", timestamps: bool = False
 ) -> Query:
     query = [("stdout", "1"), ("stderr", "1")]
     query += [(name, "1") for name, on in (("follow", follow), ("timestamps", timestamps)) if on]
-    query += [
-        (name, value)
-        for name, value in (("since", since), ("until", until), ("tail", tail))
-        if value
-    ]
-    return query
+    return query + [(name, value) for name, value in (("since", since), ("tail", tail)) if value]
 
 
 def copy_logs(api: EngineApi, container: str, query: Query, sink: Callable[[str], None]) -> None:

@@ -5,12 +5,10 @@ import sys
 import pytest
 
 import sampan.hub
-from sampan.cli.commands.hub import accounts, hub
+from sampan.cli.commands import hub
 
 
-@pytest.mark.parametrize(
-    "command", [hub.HUB, hub.GC, hub.AUDIT, accounts.USER, accounts.ORG, accounts.RULES]
-)
+@pytest.mark.parametrize("command", [hub.HUB, hub.GC, hub.AUDIT, hub.USER, hub.ORG, hub.RULES])
 def test_without_its_libraries_it_says_what_to_type(command, monkeypatch, capsys):
     monkeypatch.setattr(sampan, "hub", sampan.hub)  # importing it anew puts another one there
     for name in [name for name in sys.modules if name.startswith("sampan.hub")]:

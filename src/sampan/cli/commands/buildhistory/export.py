@@ -137,8 +137,8 @@ EXPORT = Command(
     "[OPTIONS] [REF...]",
     flags=(
         *COMMON,
-        Flag("all", "", "bool", "Export all build records"),
-        Flag("finalize", "", "bool", "No effect: records are whole", hidden=True),
-        Flag("output", "o", "string", "Output file path"),
+        Flag("--all", "Export all build records"),
+        Flag("--finalize", "No effect: records are whole", hidden=True),
+        Flag("-o, --output string", "Output file path"),
     ),
 )

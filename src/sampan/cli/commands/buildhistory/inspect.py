@@ -9,6 +9,7 @@ from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Document, Iterator, Sequence
 from sampan.client.buildkit.calls import CONTROL, ask_for_each
+from sampan.lib.jsontext import encode_indented
 from sampan.wire.buildkit.common import Status
 from sampan.wire.buildkit.control import StatusRequest, StatusResponse
 from sampan.wire.buildkit.history import HistoryRecord
@@ -57,8 +58,6 @@ def run_buildx_history_inspect(context: Context, flags: Flags, names: list[str])
     found = describe(context, record)
     format_text = flags.text("format")
     if format_text == "json":
-        from sampan.lib.jsontext import encode_indented
-
         context.out(encode_indented(drop_empty(found), "  ") + "\n")
     elif format_text not in {"", "pretty"}:
         from sampan.cli.output import render_document
@@ -168,11 +167,11 @@ INSPECT = Command(
     "[OPTIONS] [REF]",
     flags=(
         *COMMON,
-        Flag("format", "", "string", "Format output: pretty, json, or a Go template"),
+        Flag("--format string", "Format output: pretty, json, or a Go template"),
     ),
 )
 ATTACHMENT = Command(
     run_buildx_history_inspect_attachment,
     "[OPTIONS] [REF [DIGEST]]",
-    flags=(*COMMON, Flag("type", "", "string", "Type of attachment: provenance, sbom or its URL")),
+    flags=(*COMMON, Flag("--type string", "Type of attachment: provenance, sbom or its URL")),
 )

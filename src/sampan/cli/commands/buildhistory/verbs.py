@@ -154,22 +154,22 @@ LS = Command(
     "[OPTIONS]",
     flags=(
         *COMMON,
-        Flag("filter", "", "list", "Filter by ref, repository, status, startedAt, duration, ..."),
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("local", "", "bool", "Only builds of the repository around here"),
-        Flag("no-trunc", "", "bool", "Don't truncate output"),
+        Flag("--filter list", "Filter by ref, repository, status, startedAt, duration, ..."),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("--local", "Only builds of the repository around here"),
+        Flag("--no-trunc", "Don't truncate output"),
     ),
 )
 RM = Command(
     run_buildx_history_rm,
     "[OPTIONS] [REF...]",
-    flags=(*COMMON, Flag("all", "", "bool", "Remove all build records")),
+    flags=(*COMMON, Flag("--all", "Remove all build records")),
 )
 LOGS = Command(
     run_buildx_history_logs,
     "[OPTIONS] [REF]",
     flags=(
         *COMMON,
-        Flag("progress", "", "string", "Display: plain, tty or rawjson", default="plain"),
+        Flag("--progress string", "Display: plain, tty or rawjson", default="plain"),
     ),
 )

@@ -4,9 +4,9 @@ from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags, parse
 from sampan.cli.hints import Sequence
 
-DEBUG = Flag("debug", "D", "bool", "No effect: messages are whole already", hidden=True)
-BUILDER = Flag("builder", "", "string", "Name of the builder: all are the engine's own")
-TIMEOUT = Flag("timeout", "", "duration", "No effect: the builder is in the engine", hidden=True)
+DEBUG = Flag("-D, --debug", "No effect: messages are whole already", hidden=True)
+BUILDER = Flag("--builder string", "Name of the builder: all are the engine's own")
+TIMEOUT = Flag("--timeout duration", "No effect: the builder is in the engine", hidden=True)
 COMMON = (BUILDER, DEBUG)
 
 

@@ -103,8 +103,8 @@ LS = Command(
     "[OPTIONS]",
     flags=(
         *(*COMMON, TIMEOUT),
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("no-trunc", "", "bool", "No effect: nothing is cut", hidden=True),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("--no-trunc", "No effect: nothing is cut", hidden=True),
     ),
 )
 INSPECT = Command(
@@ -112,6 +112,6 @@ INSPECT = Command(
     "[OPTIONS] [NAME]",
     flags=(
         *(*COMMON, TIMEOUT),
-        Flag("bootstrap", "", "bool", "No effect: the builder runs with the engine"),
+        Flag("--bootstrap", "No effect: the builder runs with the engine"),
     ),
 )

@@ -123,8 +123,8 @@ DU = Command(
     "[OPTIONS]",
     flags=(
         *(*COMMON, TIMEOUT),
-        Flag("filter", "", "filter", "Provide filter values (type=regular)"),
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("verbose", "", "bool", "Provide a more verbose output"),
+        Flag("--filter filter", "Provide filter values (type=regular)"),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("--verbose", "Provide a more verbose output"),
     ),
 )

@@ -75,17 +75,17 @@ CREATE = Command(
     "[OPTIONS] [CONTEXT|ENDPOINT]",
     flags=(
         *(*COMMON, TIMEOUT),
-        Flag("append", "", "bool", "Append a node to a builder: refused", hidden=True),
-        Flag("bootstrap", "", "bool", "No effect: the builder runs with the engine"),
-        Flag("buildkitd-config", "", "string", "No effect", hidden=True),
-        Flag("buildkitd-flags", "", "string", "No effect", hidden=True),
-        Flag("driver", "", "string", "docker or docker-container: both are the engine's builder"),
-        Flag("driver-opt", "", "list", "No effect", hidden=True),
-        Flag("leave", "", "bool", "Remove a node from a builder: refused", hidden=True),
-        Flag("name", "", "string", "Builder instance name"),
-        Flag("node", "", "string", "No effect", hidden=True),
-        Flag("platform", "", "list", "No effect", hidden=True),
-        Flag("use", "", "bool", "Set the current builder instance"),
+        Flag("--append", "Append a node to a builder: refused", hidden=True),
+        Flag("--bootstrap", "No effect: the builder runs with the engine"),
+        Flag("--buildkitd-config string", "No effect", hidden=True),
+        Flag("--buildkitd-flags string", "No effect", hidden=True),
+        Flag("--driver string", "docker or docker-container: both are the engine's builder"),
+        Flag("--driver-opt list", "No effect", hidden=True),
+        Flag("--leave", "Remove a node from a builder: refused", hidden=True),
+        Flag("--name string", "Builder instance name"),
+        Flag("--node string", "No effect", hidden=True),
+        Flag("--platform list", "No effect", hidden=True),
+        Flag("--use", "Set the current builder instance"),
     ),
 )
 USE = Command(
@@ -93,8 +93,8 @@ USE = Command(
     "[OPTIONS] NAME",
     flags=(
         *COMMON,
-        Flag("default", "", "bool", "No effect: there is one engine", hidden=True),
-        Flag("global", "", "bool", "No effect: there is one engine", hidden=True),
+        Flag("--default", "No effect: there is one engine", hidden=True),
+        Flag("--global", "No effect: there is one engine", hidden=True),
     ),
 )
 RM = Command(
@@ -102,9 +102,9 @@ RM = Command(
     "[OPTIONS] [NAME...]",
     flags=(
         *(*COMMON, TIMEOUT),
-        Flag("all-inactive", "", "bool", "Remove all inactive builders"),
-        Flag("force", "f", "bool", "Do not complain about a name that isn't there"),
-        Flag("keep-daemon", "", "bool", "No effect", hidden=True),
-        Flag("keep-state", "", "bool", "No effect", hidden=True),
+        Flag("--all-inactive", "Remove all inactive builders"),
+        Flag("-f, --force", "Do not complain about a name that isn't there"),
+        Flag("--keep-daemon", "No effect", hidden=True),
+        Flag("--keep-state", "No effect", hidden=True),
     ),
 )

@@ -1,5 +1,7 @@
 """`commit`, `export` and `cp`: an image, a tar archive or files from a service's container."""
 
+import sys
+
 from sampan.cli.archive import save_body
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.context import ComposeContext
@@ -22,7 +24,7 @@ def _find_container(context: ComposeContext, service: str, index: int) -> Observ
     raise Exit(1, f'service "{service}" has no container{number}')
 
 
-def run_compose_commit(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_commit(context: ComposeContext, flags: Flags, words: list[str]) -> None:
     from sampan.cli.references import split_reference
 
     container = _find_container(context, words[0], flags.number("index"))
@@ -42,11 +44,9 @@ def run_compose_commit(context: ComposeContext, flags: Flags, words: list[str]) 
         reporter.working(f"Commit {container.name} Committing")
         identity = context.cli.client.post("/commit", query)["Id"]
         reporter.done(f"Commit {container.name} Committed as {identity}")
-    return 0
 
 
-def run_compose_export(context: ComposeContext, flags: Flags, words: list[str]) -> int:
-    import sys
+def run_compose_export(context: ComposeContext, flags: Flags, words: list[str]) -> None:
 
     container = _find_container(context, words[0], flags.number("index"))
     output = flags.text("output")
@@ -54,18 +54,17 @@ def run_compose_export(context: ComposeContext, flags: Flags, words: list[str]) 
         raise Exit(1, "output option is required when exporting to terminal")
     response = context.cli.client.call("GET", f"/containers/{container.id}/export")
     save_body(response, output)
-    return 0
 
 
 COMMIT = Verb(
     run_compose_commit,
     "[OPTIONS] SERVICE [REPOSITORY[:TAG]]",
     flags=(
-        Flag("author", "a", "string", 'Author (e.g., "Ada <ada@example.com>")'),
-        Flag("change", "c", "list", "Apply Dockerfile instruction to the created image"),
+        Flag("-a, --author string", 'Author (e.g., "Ada <ada@example.com>")'),
+        Flag("-c, --change list", "Apply Dockerfile instruction to the created image"),
         INDEX,
-        Flag("message", "m", "string", "Commit message"),
-        Flag("pause", "p", "bool", "Pause container during commit", default=True),
+        Flag("-m, --message string", "Commit message"),
+        Flag("-p, --pause", "Pause container during commit", default=True),
     ),
     least=1,
     most=2,
@@ -73,7 +72,7 @@ COMMIT = Verb(
 EXPORT = Verb(
     run_compose_export,
     "[OPTIONS] SERVICE",
-    flags=(INDEX, Flag("output", "o", "string", "Write to a file, instead of STDOUT")),
+    flags=(INDEX, Flag("-o, --output string", "Write to a file, instead of STDOUT")),
     least=1,
     most=1,
 )
@@ -91,7 +90,7 @@ def _list_copy_containers(
     return found if several else found[:1]
 
 
-def run_compose_cp(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_cp(context: ComposeContext, flags: Flags, words: list[str]) -> None:
     source, target = words
     from_service, from_path = split_spec(source)
     to_service, to_path = split_spec(target)
@@ -112,7 +111,6 @@ def run_compose_cp(context: ComposeContext, flags: Flags, words: list[str]) -> i
             CONTAINER_CP.run(context.cli, flags, pair)
             if "-" not in words:
                 reporter.done(f"{text} Copied")
-    return 0
 
 
 CP = Verb(
@@ -120,11 +118,11 @@ CP = Verb(
     "[OPTIONS] SERVICE:SRC_PATH DEST_PATH|-\n\tsampan compose cp [OPTIONS] SRC_PATH|- "
     "SERVICE:DEST_PATH",
     flags=(
-        Flag("all", "", "bool", "Include containers created by the run command"),
-        Flag("archive", "a", "bool", "Archive mode (copy all uid/gid information)"),
-        Flag("follow-link", "L", "bool", "Always follow symbol link in SRC_PATH"),
+        Flag("--all", "Include containers created by the run command"),
+        Flag("-a, --archive", "Archive mode (copy all uid/gid information)"),
+        Flag("-L, --follow-link", "Always follow symbol link in SRC_PATH"),
         INDEX,
-        Flag("quiet", "", "bool", "Never report", default=True, hidden=True),
+        Flag("--quiet", "Never report", default=True, hidden=True),
     ),
     least=2,
     most=2,

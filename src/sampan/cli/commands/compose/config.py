@@ -41,33 +41,32 @@ _LISTS = (  # the first that is asked for counts
 )
 
 
-def run_compose_config(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_config(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     asked = next((name for name in _LISTS if flags.value(name)), "")
     if asked == "variables":
         _print_variables(context, flags, names)
     elif asked:
         context.cli.out("".join(f"{line}\n" for line in _list_lines(context, flags, names, asked)))
     if asked:
-        return 0
+        return
     kind = flags.text("format") or "yaml"
     if kind not in {"yaml", "json"}:
         raise Exit(1, f'unsupported format "{kind}"')
     whole = flags.on("no-interpolate")
     if flags.on("quiet") and not whole:
         _load_checked(context, flags, names)
-        return 0
+        return
     text = (
         _format_tree(context, flags, names, kind)
         if whole
         else _format_project(context, flags, names, kind)
     )
     if flags.on("quiet"):
-        return 0
+        return
     if flags.text("output"):
         Path(flags.text("output")).write_text(text, encoding="utf-8")
     else:
         context.cli.out(text)
-    return 0
 
 
 def _make_load_options(context: ComposeContext, flags: Flags, names: list[str]) -> LoadOptions:
@@ -202,32 +201,29 @@ def _print_variables(context: ComposeContext, flags: Flags, names: list[str]) ->
 
 CONFIG = Verb(
     run_compose_config,
-    "[OPTIONS] [SERVICE...]",
     flags=(
-        Flag("environment", "", "bool", "Print environment used for interpolation."),
-        Flag("format", "", "string", "Format the output. Values: [yaml | json]"),
-        Flag("hash", "", "string", "Print the service config hash, one per line."),
-        Flag("images", "", "bool", "Print the image names, one per line."),
-        Flag("lock-image-digests", "", "bool", "Produces an override file with image digests"),
-        Flag("models", "", "bool", "Print the model names, one per line."),
-        Flag("networks", "", "bool", "Print the network names, one per line."),
+        Flag("--environment", "Print environment used for interpolation."),
+        Flag("--format string", "Format the output. Values: [yaml | json]"),
+        Flag("--hash string", "Print the service config hash, one per line."),
+        Flag("--images", "Print the image names, one per line."),
+        Flag("--lock-image-digests", "Produces an override file with image digests"),
+        Flag("--models", "Print the model names, one per line."),
+        Flag("--networks", "Print the network names, one per line."),
         Flag(
-            "no-consistency",
-            "",
-            "bool",
+            "--no-consistency",
             "Don't check model consistency - warning: may produce invalid Compose output",
         ),
-        Flag("no-env-resolution", "", "bool", "Don't resolve service env files"),
-        Flag("no-interpolate", "", "bool", "Don't interpolate environment variables"),
-        Flag("no-normalize", "", "bool", "Don't normalize compose model"),
-        Flag("no-path-resolution", "", "bool", "Don't resolve file paths"),
-        Flag("output", "o", "string", "Save to file (default to stdout)"),
-        Flag("profiles", "", "bool", "Print the profile names, one per line."),
-        Flag("quiet", "q", "bool", "Only validate the configuration, don't print anything"),
-        Flag("resolve-image-digests", "", "bool", "Pin image tags to digests"),
-        Flag("services", "", "bool", "Print the service names, one per line."),
-        Flag("variables", "", "bool", "Print model variables and default values."),
-        Flag("volumes", "", "bool", "Print the volume names, one per line."),
+        Flag("--no-env-resolution", "Don't resolve service env files"),
+        Flag("--no-interpolate", "Don't interpolate environment variables"),
+        Flag("--no-normalize", "Don't normalize compose model"),
+        Flag("--no-path-resolution", "Don't resolve file paths"),
+        Flag("-o, --output string", "Save to file (default to stdout)"),
+        Flag("--profiles", "Print the profile names, one per line."),
+        Flag("-q, --quiet", "Only validate the configuration, don't print anything"),
+        Flag("--resolve-image-digests", "Pin image tags to digests"),
+        Flag("--services", "Print the service names, one per line."),
+        Flag("--variables", "Print model variables and default values."),
+        Flag("--volumes", "Print the volume names, one per line."),
     ),
 )
 

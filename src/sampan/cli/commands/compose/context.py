@@ -7,6 +7,7 @@ env files may be missing.
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from functools import cached_property
@@ -113,7 +114,7 @@ class ComposeContext:
                     self.warn(warning)
         return self._projects[key]
 
-    def project_if_any(self, names: Sequence[str] = (), *, needed: bool = True) -> Project | None:
+    def project_if_any(self, names: Sequence[str] = ()) -> Project | None:
         """Load the project, or return None if only its name is known.
 
         That is so with `-p` but no `-f`, and with COMPOSE_PROJECT_NAME if the files can't be read.
@@ -121,7 +122,7 @@ class ComposeContext:
         if self.flags.text("project-name") and not self.flags.items("file"):
             return None
         try:
-            return self.project(names, needed=needed, complete=False)
+            return self.project(names, complete=False)
         except SampanError:
             if self._get_given_name():
                 return None
@@ -153,7 +154,6 @@ class ComposeContext:
 
     def colours(self, descriptor: int) -> bool:
         """Return whether escape sequences may be written to a descriptor."""
-        import os
 
         wanted = self.flags.text("ansi")
         if not self.flags.given("ansi"):
@@ -171,7 +171,7 @@ class ComposeContext:
         on_output = self.environment.get("COMPOSE_STATUS_STDOUT", "").lower() in TRUE
         out = sys.stdout if on_output else sys.stderr
         coloured = self.colours(out.fileno())
-        return make_display(self.progress, title, out, terminal=coloured, coloured=coloured)
+        return make_display(self.progress, title, out, coloured=coloured)
 
     @property
     def progress(self) -> str:

@@ -28,22 +28,20 @@ REMOVE_ORPHANS = "COMPOSE_REMOVE_ORPHANS"
 IGNORE_ORPHANS = "COMPOSE_IGNORE_ORPHANS"
 
 SHARED_FLAGS = (
-    Flag("build", "", "bool", "Build images before starting containers"),
-    Flag("force-recreate", "", "bool", "Recreate containers even if nothing has changed"),
-    Flag("no-build", "", "bool", "Don't build an image, even if it's policy"),
-    Flag("no-recreate", "", "bool", "If containers already exist, don't recreate them"),
+    Flag("--build", "Build images before starting containers"),
+    Flag("--force-recreate", "Recreate containers even if nothing has changed"),
+    Flag("--no-build", "Don't build an image, even if it's policy"),
+    Flag("--no-recreate", "If containers already exist, don't recreate them"),
     Flag(
-        "pull",
-        "",
-        "string",
+        "--pull string",
         'Pull image before running ("always"|"missing"|"never"|"build")',
         default="policy",
     ),
-    Flag("quiet-pull", "", "bool", "Pull without printing progress information"),
-    Flag("remove-orphans", "", "bool", "Remove containers for services not in the Compose file"),
-    Flag("scale", "", "stringArray", "Scale SERVICE to NUM instances"),
-    Flag("yes", "y", "bool", 'Assume "yes" as answer to all prompts'),
-    Flag("y", "", "bool", "The same", hidden=True, stands_for="yes"),
+    Flag("--quiet-pull", "Pull without printing progress information"),
+    Flag("--remove-orphans", "Remove containers for services not in the Compose file"),
+    Flag("--scale stringArray", "Scale SERVICE to NUM instances"),
+    Flag("-y, --yes", 'Assume "yes" as answer to all prompts'),
+    Flag("--y", "The same", hidden=True, stands_for="yes"),
 )
 
 
@@ -118,12 +116,8 @@ def load_scaled_project(
     return scale_services(context.project(names, needed=needed), parse_counts(flags.items("scale")))
 
 
-def _make_convergence(
-    context: ComposeContext,
-    project: Project,
-    display: StepDisplay,
-    choices: UpOptions,
-    flags: Flags,
+def make_convergence(
+    context: ComposeContext, project: Project, display: StepDisplay, wanted: UpOptions, flags: Flags
 ) -> Convergence:
     """Create the object that brings a project's containers to their desired state."""
     from sampan.cli.commands.compose.image_provider import CliImages
@@ -131,31 +125,15 @@ def _make_convergence(
     check_names(project)
     quiet, quiet_build = (flags.on("quiet") or flags.on(f"quiet-{of}") for of in ("pull", "build"))
     images = CliImages(context, project, display, quiet=quiet, quiet_build=quiet_build)
-    return Convergence(context.api, project, display, images, choices)
-
-
-def prepare_plan(
-    context: ComposeContext,
-    project: Project,
-    display: StepDisplay,
-    choices: UpOptions,
-    flags: Flags,
-) -> tuple[Apply, ProjectPlan]:
-    """Pull and build the images, then return the plan and its runner; print the plan's warnings."""
-    apply, plan = _make_convergence(context, project, display, choices, flags).plan()
-    _print_warnings(context, plan)
-    return apply, plan
+    return Convergence(context.api, project, display, images, wanted)
 
 
 def converge(
-    context: ComposeContext,
-    project: Project,
-    display: StepDisplay,
-    choices: UpOptions,
-    flags: Flags,
+    context: ComposeContext, project: Project, display: StepDisplay, wanted: UpOptions, flags: Flags
 ) -> Apply:
     """Bring the project to the wanted state; return the runner, which knows its containers."""
-    apply, plan = prepare_plan(context, project, display, choices, flags)
+    apply, plan = make_convergence(context, project, display, wanted, flags).plan()
+    print_warnings(context, plan)
     apply.run(plan)
     return apply
 
@@ -192,7 +170,7 @@ def plan_jobs(
 def print_dry_run(context: ComposeContext, project: Project, choices: UpOptions) -> int:
     """Print the plan without changing anything; return 0 if there is nothing to do, else 2."""
     with context.display() as display:
-        foreseen = _make_convergence(context, project, display, choices, Flags(())).foresee()
+        foreseen = make_convergence(context, project, display, choices, Flags(())).foresee()
     for action in (*foreseen.images, *foreseen.plan.actions):
         context.say(str(action))
     missing = [job.name for job in project.jobs.values() if job.schedule]
@@ -203,11 +181,11 @@ def print_dry_run(context: ComposeContext, project: Project, choices: UpOptions)
         missing = [key for key in missing if key not in there]
     for key in missing:
         context.say(f"create   job       {project.name}.{key}: it doesn't exist")
-    _print_warnings(context, foreseen.plan)
+    print_warnings(context, foreseen.plan)
     return CHANGES_STATUS if foreseen.images or foreseen.plan.changes or missing else 0
 
 
-def _print_warnings(context: ComposeContext, plan: ProjectPlan) -> None:
+def print_warnings(context: ComposeContext, plan: ProjectPlan) -> None:
     """Print the plan's warnings, and the containers that belong to no service."""
     for warning in plan.warnings:
         context.warn(warning)

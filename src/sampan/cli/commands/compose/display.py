@@ -45,9 +45,6 @@ class StepDisplay:
         return self
 
     def __exit__(self, *_failure: object) -> None:
-        self.close()
-
-    def close(self) -> None:
         """End the display."""
 
     @contextmanager
@@ -121,7 +118,7 @@ class TerminalProgress(StepDisplay):
             row.event = event
             row.ended_s = 0.0 if event.phase is StepPhase.WORKING else now_s
 
-    def close(self) -> None:
+    def __exit__(self, *_failure: object) -> None:
         self._ended.set()
         self._thread.join()
         self._draw()
@@ -184,12 +181,10 @@ class TerminalProgress(StepDisplay):
         )
 
 
-def make_display(
-    kind: str, title: str, out: TextIO, *, terminal: bool, coloured: bool
-) -> StepDisplay:
+def make_display(kind: str, title: str, out: TextIO, *, coloured: bool) -> StepDisplay:
     """Return the display for a `--progress` value. Raises Exit for an unknown one."""
     if kind in {"auto", ""}:
-        kind = "tty" if terminal and out.isatty() else "plain"
+        kind = "tty" if coloured and out.isatty() else "plain"
     if kind == "tty" and coloured:
         from sampan.cli.terminal import get_size
 

@@ -67,20 +67,16 @@ DOWN = Verb(
     run_compose_down,
     "[OPTIONS] [SERVICES]",
     flags=(
-        Flag("remove-orphans", "", "bool", "Remove containers for services not in the file"),
+        Flag("--remove-orphans", "Remove containers for services not in the file"),
         Flag(
-            "rmi",
-            "",
-            "string",
+            "--rmi string",
             'Remove images used by services. "local" remove only images that don\'t have a '
             'custom tag ("local"|"all")',
         ),
-        Flag("timeout", "t", "int", "Specify a shutdown timeout in seconds"),
-        Flag("volume", "", "bool", "The same as --volumes", hidden=True, stands_for="volumes"),
+        Flag("-t, --timeout int", "Specify a shutdown timeout in seconds"),
+        Flag("--volume", "The same as --volumes", hidden=True, stands_for="volumes"),
         Flag(
-            "volumes",
-            "v",
-            "bool",
+            "-v, --volumes",
             'Remove named volumes declared in the "volumes" section of the Compose file and '
             "anonymous volumes attached to containers",
         ),

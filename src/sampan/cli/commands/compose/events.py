@@ -1,6 +1,5 @@
 """`events`: the events of a project's containers."""
 
-import sys
 import time
 from typing import Any
 
@@ -59,31 +58,22 @@ def _is_wanted(event: Event, names: list[str]) -> bool:
     return not names or attributes.get(SERVICE) in names
 
 
-def run_compose_events(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    from sampan.cli.commands.system.events import parse_time_flag
+def run_compose_events(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    from sampan.cli.commands.system.events import read_times
 
     check_services(context, names)
     filters = {"label": [f"{PROJECT}={context.project_name()}"], "type": ["container"]}
-    query = encode_filters(filters)
-    query += [
-        (name, parse_time_flag(flags.text(name))) for name in ("since", "until") if flags.text(name)
-    ]
-    response = context.api.events(query)
+    response = context.api.events(encode_filters(filters) + read_times(flags))
     for event in context.cli.client.objects(response):
         if _is_wanted(event, names):
-            context.cli.out(
-                (_format_json(event) if flags.on("json") else _format_line(event)) + "\n"
-            )
-            sys.stdout.flush()
-    return 0
+            context.say(_format_json(event) if flags.on("json") else _format_line(event))
 
 
 EVENTS = Verb(
     run_compose_events,
-    "[OPTIONS] [SERVICE...]",
     flags=(
-        Flag("json", "", "bool", "Output events as a stream of json objects"),
-        Flag("since", "", "string", "Show all events created since timestamp"),
-        Flag("until", "", "string", "Stream events until this timestamp"),
+        Flag("--json", "Output events as a stream of json objects"),
+        Flag("--since string", "Show all events created since timestamp"),
+        Flag("--until string", "Stream events until this timestamp"),
     ),
 )

@@ -12,10 +12,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from functools import partial
 from queue import Empty
+from threading import Thread
 from types import FrameType
 
 from sampan.cli.commands.compose.context import ComposeContext
-from sampan.cli.commands.compose.convergence import plan_jobs, prepare_plan
+from sampan.cli.commands.compose.convergence import make_convergence, plan_jobs, print_warnings
 from sampan.cli.commands.compose.main import INTERRUPTED
 from sampan.cli.flags import Flags
 from sampan.client.api import Hijacked
@@ -95,9 +96,10 @@ class Foreground:
         previous = signal.signal(signal.SIGTERM, _interrupt)
         try:
             with self._context.display() as display:
-                apply, plan = prepare_plan(
+                apply, plan = make_convergence(
                     self._context, self._project, display, self._choices, self._flags
-                )
+                ).plan()
+                print_warnings(self._context, plan)
                 is_rolling = bool(_keep_actions(plan, ActionKind.REPLACE).actions)
                 apply.run(plan if is_rolling else _drop_actions(plan, ActionKind.START))
                 schedule(apply, display)
@@ -175,7 +177,6 @@ class Foreground:
         """Begin to record file changes for `--watch`; return a function that starts reacting."""
         if not self._flags.on("watch"):
             return lambda: None
-        from threading import Thread
 
         from sampan.cli.commands.compose.watch import Watcher
 
@@ -311,7 +312,6 @@ class OutputThread:
     """A thread that copies one container's output; `ended` is set when it is done."""
 
     def __init__(self, copy: Callable[[], None]) -> None:
-        from threading import Thread
 
         self.ended = False
         self.failure: SampanError | None = None

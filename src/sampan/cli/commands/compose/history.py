@@ -26,7 +26,7 @@ def _describe_image(former: Json) -> str:
     return f"{former['Config']['Image']} ({shorten_id(former['Images'][0])})"
 
 
-def run_compose_history(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
+def run_compose_history(context: ComposeContext, _flags: Flags, names: list[str]) -> None:
     rows = [["CHANGE", "CREATED", "COMMAND", "SERVICES", "PREVIOUS IMAGES"]]
     for change in reversed(context.api.list_changes(context.project_name())):
         found = {k: v for k, v in _group_by_service(change).items() if not names or k in names}
@@ -34,7 +34,6 @@ def run_compose_history(context: ComposeContext, _flags: Flags, names: list[str]
             head = [str(change["Number"]), format_age(change["Time"]), change["Command"]]
             rows.append([*head, ", ".join(found), ", ".join(map(_describe_image, found.values()))])
     context.cli.out(align(rows))
-    return 0
 
 
 def _choose_versions(changes: list[Json], names: list[str]) -> dict[str, Json]:
@@ -129,5 +128,5 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
 
 
 HISTORY = Verb(run_compose_history, "[SERVICE...]")
-_WITH_DATA = Flag("with-data", "", "bool", "Also return volumes to their snapshots")
-ROLLBACK = Verb(run_compose_rollback, "[OPTIONS] [SERVICE...]", flags=(_WITH_DATA,))
+_WITH_DATA = Flag("--with-data", "Also return volumes to their snapshots")
+ROLLBACK = Verb(run_compose_rollback, flags=(_WITH_DATA,))

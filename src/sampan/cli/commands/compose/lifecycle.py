@@ -20,7 +20,7 @@ from sampan.compose.plan.convergence import wait_running
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject, list_containers
 from sampan.compose.plan.plan import plan_starts
 
-TIMEOUT = Flag("timeout", "t", "int", "Specify a shutdown timeout in seconds")
+TIMEOUT = Flag("-t, --timeout int", "Specify a shutdown timeout in seconds")
 
 
 def _print_dry_run(
@@ -162,37 +162,33 @@ def run_compose_rm(context: ComposeContext, flags: Flags, names: list[str]) -> i
     return 0
 
 
-STOP = Verb(run_compose_stop, "[OPTIONS] [SERVICE...]", flags=(TIMEOUT,))
+STOP = Verb(run_compose_stop, flags=(TIMEOUT,))
 START = Verb(
     run_compose_start,
-    "[OPTIONS] [SERVICE...]",
     flags=(
-        Flag("wait", "", "bool", "Wait for services to be running|healthy."),
-        Flag("wait-timeout", "", "int", "Maximum duration in seconds to wait"),
+        Flag("--wait", "Wait for services to be running|healthy."),
+        Flag("--wait-timeout int", "Maximum duration in seconds to wait"),
     ),
 )
 RESTART = Verb(
     run_compose_restart,
-    "[OPTIONS] [SERVICE...]",
-    flags=(Flag("no-deps", "", "bool", "Don't restart dependent services"), TIMEOUT),
+    flags=(Flag("--no-deps", "Don't restart dependent services"), TIMEOUT),
 )
 KILL = Verb(
     run_compose_kill,
-    "[OPTIONS] [SERVICE...]",
     flags=(
-        Flag("remove-orphans", "", "bool", "Remove containers for services not in the file"),
-        Flag("signal", "s", "string", "SIGNAL to send to the container", default="SIGKILL"),
+        Flag("--remove-orphans", "Remove containers for services not in the file"),
+        Flag("-s, --signal string", "SIGNAL to send to the container", default="SIGKILL"),
     ),
 )
 PAUSE = Verb(partial(_pause, verb="pause"), "[SERVICE...]")
 UNPAUSE = Verb(partial(_pause, verb="unpause"), "[SERVICE...]")
 RM = Verb(
     run_compose_rm,
-    "[OPTIONS] [SERVICE...]",
     flags=(
-        Flag("all", "a", "bool", "Deprecated - no effect", hidden=True),
-        Flag("force", "f", "bool", "Don't ask to confirm removal"),
-        Flag("stop", "s", "bool", "Stop the containers, if required, before removing"),
-        Flag("volumes", "v", "bool", "Remove any anonymous volumes attached to containers"),
+        Flag("-a, --all", "Deprecated - no effect", hidden=True),
+        Flag("-f, --force", "Don't ask to confirm removal"),
+        Flag("-s, --stop", "Stop the containers, if required, before removing"),
+        Flag("-v, --volumes", "Remove any anonymous volumes attached to containers"),
     ),
 )

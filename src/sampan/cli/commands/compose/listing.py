@@ -52,18 +52,18 @@ def _split_image_name(asked: str, tags: list[str]) -> tuple[str, str]:
     return shorten_name(name), label or "latest"
 
 
-def run_compose_images(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_images(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     containers = list_service_containers(context, names, oneoff=True)
     if flags.on("quiet"):
         for identity in dict.fromkeys(container.image for container in containers):
             context.say(identity.removeprefix("sha256:"))
-        return 0
+        return
     rows = gather(
         [partial(_make_image_row, context, container) for container in containers], context.parallel
     )
     if flags.text("format") == "json":
         context.cli.out(encode([{k: v for k, v in row.items() if k != "Created"} for row in rows]))
-        return 0
+        return
     lines = [["CONTAINER", "REPOSITORY", "TAG", "PLATFORM", "IMAGE ID", "SIZE", "CREATED"]]
     for row in sorted(rows, key=lambda row: str(row["ContainerName"])):
         made = parse_seconds(row["Created"])
@@ -75,7 +75,6 @@ def run_compose_images(context: ComposeContext, flags: Flags, names: list[str]) 
         ]
         lines.append(cells)
     context.cli.out(align(lines, least=WIDTH, gap=GAP))
-    return 0
 
 
 def _list_projects(containers: Iterable[ObservedContainer]) -> list[dict[str, str]]:
@@ -101,7 +100,7 @@ def _count_states(members: list[ObservedContainer]) -> str:
     return ", ".join(f"{state}({states.count(state)})" for state in dict.fromkeys(states))
 
 
-def run_compose_ls(context: ComposeContext, flags: Flags, _names: list[str]) -> int:
+def run_compose_ls(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
     found = context.api.list_containers([PROJECT], all_states=flags.on("all"))
     rows = _list_projects(map(read_container, found))
     for key, values in flags.filters().items():
@@ -111,17 +110,16 @@ def run_compose_ls(context: ComposeContext, flags: Flags, _names: list[str]) -> 
     if flags.on("quiet"):
         for row in rows:
             context.say(row["Name"])
-        return 0
+        return
     if flags.text("format") == "json":
         context.say(encode(rows))
-        return 0
+        return
     lines = [["NAME", "STATUS", "CONFIG FILES"]]
     lines += [[row["Name"], row["Status"], row["ConfigFiles"]] for row in rows]
     context.cli.out(align(lines, least=WIDTH, gap=GAP))
-    return 0
 
 
-def run_compose_volumes(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_volumes(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     project = context.project_if_any()
     found = context.api.list_volumes([f"{PROJECT}={context.project_name()}"])
     if names:
@@ -138,41 +136,38 @@ def run_compose_volumes(context: ComposeContext, flags: Flags, names: list[str])
     if flags.on("quiet"):
         for item in found:
             context.say(item["Name"])
-        return 0
+        return
     context.cli.out(make_volume_listing().text(found, flags.text("format")))
-    return 0
 
 
 IMAGES = Verb(
     run_compose_images,
-    "[OPTIONS] [SERVICE...]",
     flags=(
-        Flag("format", "", "string", "Format the output: table or json", default="table"),
-        Flag("quiet", "q", "bool", "Only display IDs"),
+        Flag("--format string", "Format the output: table or json", default="table"),
+        Flag("-q, --quiet", "Only display IDs"),
     ),
 )
 LS = Verb(
     run_compose_ls,
     "[OPTIONS]",
     flags=(
-        Flag("all", "a", "bool", "Show all stopped Compose projects"),
-        Flag("filter", "", "filter", "Filter output based on conditions provided"),
-        Flag("format", "", "string", "Format the output: table or json", default="table"),
-        Flag("quiet", "q", "bool", "Only display project names"),
+        Flag("-a, --all", "Show all stopped Compose projects"),
+        Flag("--filter filter", "Filter output based on conditions provided"),
+        Flag("--format string", "Format the output: table or json", default="table"),
+        Flag("-q, --quiet", "Only display project names"),
     ),
     most=0,
 )
 VOLUMES = Verb(
     run_compose_volumes,
-    "[OPTIONS] [SERVICE...]",
     flags=(
-        Flag("format", "", "string", "Format output: table, json, or a template", default="table"),
-        Flag("quiet", "q", "bool", "Only display volume names"),
+        Flag("--format string", "Format output: table, json, or a template", default="table"),
+        Flag("-q, --quiet", "Only display volume names"),
     ),
 )
 
 
-def run_compose_top(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
+def run_compose_top(context: ComposeContext, _flags: Flags, names: list[str]) -> None:
     containers = list_service_containers(context, names, all_states=False, oneoff=True)
     found = gather(
         [partial(context.api.top, container.id) for container in containers], context.parallel
@@ -187,7 +182,6 @@ def run_compose_top(context: ComposeContext, _flags: Flags, names: list[str]) ->
             row = [container.service, str(container.number or "")]
             lines.append([*row, *(cells.get(title, "-") for title in titles)])
     context.cli.out(align(lines, least=0, gap=2) if lines else "\n")
-    return 0
 
 
 def run_compose_wait(context: ComposeContext, flags: Flags, names: list[str]) -> int:
@@ -201,7 +195,6 @@ def run_compose_wait(context: ComposeContext, flags: Flags, names: list[str]) ->
     status = codes[-1]
     if flags.on("down-project"):
         from sampan.cli.commands.compose.down import DOWN
-        from sampan.cli.flags import Flags
 
         return DOWN.run(context, Flags(DOWN.flags), []) or status
     return status
@@ -211,6 +204,6 @@ TOP = Verb(run_compose_top, "[SERVICES...]")
 WAIT = Verb(
     run_compose_wait,
     "SERVICE [SERVICE...] [OPTIONS]",
-    flags=(Flag("down-project", "", "bool", "Drops project when the first container stops"),),
+    flags=(Flag("--down-project", "Drops project when the first container stops"),),
     least=1,
 )

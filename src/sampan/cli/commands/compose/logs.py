@@ -80,8 +80,8 @@ class Follower:
         self._read(container, short, [*kept, ("since", ended)] if ended else kept)
 
 
-def run_compose_logs(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    from sampan.cli.commands.system.events import parse_time_flag
+def run_compose_logs(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    from sampan.cli.commands.system.events import read_times
 
     containers = list_service_containers(context, names)
     if index := flags.number("index"):
@@ -90,20 +90,13 @@ def run_compose_logs(context: ComposeContext, flags: Flags, names: list[str]) ->
     prefixed = not flags.on("no-log-prefix")
     printer = LogPrinter(sys.stdout, coloured=coloured, prefixed=prefixed)
     printer.register(container.short_name for container in containers)
-    moments = {
-        name: parse_time_flag(flags.text(name)) if flags.text(name) else ""
-        for name in ("since", "until")
-    }
     query = make_logs_query(
-        follow=flags.on("follow"),
-        since=moments["since"],
-        until=moments["until"],
-        tail=flags.text("tail"),
-        timestamps=flags.on("timestamps"),
+        follow=flags.on("follow"), tail=flags.text("tail"), timestamps=flags.on("timestamps")
     )
+    query = [*query, *read_times(flags)]
     if flags.on("follow"):
         Follower(context, printer, query).run(containers, set(names))
-        return 0
+        return
     readers = {
         each.name: start_reader(context, printer, each.id, each.short_name, query)
         for each in containers
@@ -114,22 +107,20 @@ def run_compose_logs(context: ComposeContext, flags: Flags, names: list[str]) ->
             context.warn(f'Can\'t retrieve logs for "{name}": {reader.failure.message}')
         elif reader.failure is not None:
             raise reader.failure
-    return 0
 
 
 LOGS = Verb(
     run_compose_logs,
-    "[OPTIONS] [SERVICE...]",
     flags=(
-        Flag("follow", "f", "bool", "Follow log output"),
+        Flag("-f, --follow", "Follow log output"),
         INDEX,
-        Flag("no-color", "", "bool", "Produce monochrome output"),
-        Flag("no-log-prefix", "", "bool", "Don't print prefix in logs"),
-        Flag("since", "", "string", "Show logs since a timestamp or a duration ago (42m)"),
+        Flag("--no-color", "Produce monochrome output"),
+        Flag("--no-log-prefix", "Don't print prefix in logs"),
+        Flag("--since string", "Show logs since a timestamp or a duration ago (42m)"),
         Flag(
-            "tail", "n", "string", "Number of lines to show from the end of the logs", default="all"
+            "-n, --tail string", "Number of lines to show from the end of the logs", default="all"
         ),
-        Flag("timestamps", "t", "bool", "Show timestamps"),
-        Flag("until", "", "string", "Show logs before a timestamp or a duration ago (42m)"),
+        Flag("-t, --timestamps", "Show timestamps"),
+        Flag("--until string", "Show logs before a timestamp or a duration ago (42m)"),
     ),
 )

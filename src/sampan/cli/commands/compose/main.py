@@ -15,7 +15,6 @@ import sys
 
 from sampan.cli.command import PROGRAM, Command, Exit
 from sampan.cli.flags import Flag, FlagError, parse
-from sampan.errors import SampanError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
 
-FAILED = 1
 CHANGES_STATUS = 2  # of a dry run that found something to do
 INTERRUPTED = 130
 COLLECT_AFTER = 100_000  # new objects: loading modules and files makes hardly any garbage
@@ -73,39 +71,30 @@ VERBS = {
 ALIASES = {"convert": "config"}
 
 GLOBAL_FLAGS = (
-    Flag("all-resources", "", "bool", "Include all resources, even those not used by services"),
+    Flag("--all-resources", "Include all resources, even those not used by services"),
     Flag(
-        "ansi",
-        "",
-        "string",
+        "--ansi string",
         'Control when to print ANSI control characters ("never"|"always"|"auto")',
         default="auto",
     ),
-    Flag("compatibility", "", "bool", "Run compose in backward compatibility mode"),
-    Flag("dry-run", "", "bool", "Show what would be done: exit status 0 for nothing, else 2"),
-    Flag("env-file", "", "stringArray", "Specify an alternate environment file"),
-    Flag("file", "f", "stringArray", "Compose configuration files"),
-    Flag("no-ansi", "", "bool", "Do not print ANSI control characters", hidden=True),
-    Flag(
-        "parallel",
-        "",
-        "int",
-        "Control max parallelism, -1 for unlimited",
-        default=-1,
-        shown="-1",
-    ),
-    Flag("profile", "", "stringArray", "Specify a profile to enable"),
-    Flag("progress", "", "string", "Set type of progress output (auto, tty, plain, json, quiet)"),
-    Flag("project-directory", "", "string", "Specify an alternate working directory"),
-    Flag("project-name", "p", "string", "Project name"),
-    Flag("verbose", "", "bool", "Show more output", hidden=True),
-    Flag("version", "v", "bool", "Show the Docker Compose version information", hidden=True),
-    Flag("workdir", "", "string", "Specify an alternate working directory", hidden=True),
+    Flag("--compatibility", "Run compose in backward compatibility mode"),
+    Flag("--dry-run", "Show what would be done: exit status 0 for nothing, else 2"),
+    Flag("--env-file stringArray", "Specify an alternate environment file"),
+    Flag("-f, --file stringArray", "Compose configuration files"),
+    Flag("--no-ansi", "Do not print ANSI control characters", hidden=True),
+    Flag("--parallel int", "Control max parallelism, -1 for unlimited", default=-1, shown="-1"),
+    Flag("--profile stringArray", "Specify a profile to enable"),
+    Flag("--progress string", "Set type of progress output (auto, tty, plain, json, quiet)"),
+    Flag("--project-directory string", "Specify an alternate working directory"),
+    Flag("-p, --project-name string", "Project name"),
+    Flag("--verbose", "Show more output", hidden=True),
+    Flag("-v, --version", "Show the Docker Compose version information", hidden=True),
+    Flag("--workdir string", "Specify an alternate working directory", hidden=True),
 )
 
 
-INDEX = Flag("index", "", "int", "Index of the container if service has multiple replicas")
-DRY_RUN = Flag("dry-run", "", "bool", "The same behind the verb", hidden=True)
+INDEX = Flag("--index int", "Index of the container if service has multiple replicas")
+DRY_RUN = Flag("--dry-run", "The same behind the verb", hidden=True)
 
 
 class Verb:
@@ -113,8 +102,8 @@ class Verb:
 
     def __init__(
         self,
-        run: Callable[[ComposeContext, Flags, list[str]], int],
-        usage: str,
+        run: Callable[[ComposeContext, Flags, list[str]], int | None],
+        usage: str = "[OPTIONS] [SERVICE...]",
         *,
         flags: Sequence[Flag] = (),
         least: int = 0,
@@ -136,14 +125,6 @@ class Verb:
             return f"accepts at most {self.most} arg(s), received {count}"
         return ""
 
-    def help(self, name: str, summary: str) -> str:
-        from sampan.cli.usage import format_flag_lines
-
-        parts = [f"Usage:  {PROGRAM} compose {name} {self.usage}".rstrip(), "", summary]
-        if any(not flag.hidden for flag in self.flags):
-            parts += ["", "Options:", *format_flag_lines(self.flags)]
-        return "\n".join(parts) + "\n"
-
 
 def load(name: str) -> Verb:
     """Import a verb's module and return the verb."""
@@ -154,50 +135,24 @@ def load(name: str) -> Verb:
     return verb
 
 
-def _format_help() -> str:
-    from sampan.cli.usage import format_flag_lines
-
-    width = max(map(len, VERBS)) + 1
-    return "\n".join(
-        [
-            f"Usage:  {PROGRAM} compose [OPTIONS] COMMAND",
-            "",
-            "Define and run multi-container applications",
-            "",
-            "Options:",
-            *format_flag_lines(GLOBAL_FLAGS),
-            "",
-            "Commands:",
-            *(f"  {name.ljust(width)} {summary}" for name, (_, summary) in sorted(VERBS.items())),
-            "",
-            f"Run '{PROGRAM} compose COMMAND --help' for more information on a command.",
-            "",
-        ]
-    )
-
-
 def run_compose(context: Context, _flags: Flags, words: list[str]) -> int:
     gc.set_threshold(COLLECT_AFTER)
-    if (
-        signal.getsignal(signal.SIGINT) is signal.SIG_IGN
-    ):  # so shells start what a script puts behind
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a script's background jobs
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         given, rest = parse(GLOBAL_FLAGS, words, interspersed=False)
         return _dispatch(context, given, rest)
-    except Exit as error:
-        sys.stdout.flush()
-        if error.message:
-            sys.stderr.write(error.message + "\n")
-        return error.status
-    except SampanError as error:
-        sys.stdout.flush()
-        sys.stderr.write(error.message + "\n")
-        if error.hint:
-            sys.stderr.write(f"Hint: {error.hint}\n")
-        return FAILED
     except KeyboardInterrupt:
         return INTERRUPTED
+
+
+def _format_help() -> str:
+    from sampan.cli.usage import format_commands, format_flags, format_help, format_more
+
+    verbs = format_commands(((name, summary) for name, (_, summary) in VERBS.items()), least=0)
+    sections = ("Options", format_flags(GLOBAL_FLAGS)), ("Commands", verbs)
+    page = format_help(f"compose {COMPOSE.usage}", COMPOSE.description, *sections)
+    return page + format_more("compose ")
 
 
 def _dispatch(context: Context, given: Flags, rest: list[str]) -> int:
@@ -214,7 +169,7 @@ def _dispatch(context: Context, given: Flags, rest: list[str]) -> int:
         from sampan.cli.usage import NOT_BUILT, suggest
 
         if reason := NOT_BUILT.get(f"compose {name}"):
-            raise Exit(FAILED, f"{PROGRAM} compose {name}: {reason}")
+            raise Exit(1, f"{PROGRAM} compose {name}: {reason}")
         nearest = suggest(f"{PROGRAM} compose", rest[0], VERBS)
         raise FlagError(f'unknown docker command: "compose {rest[0]}"\n{nearest}'.rstrip())
     verb = load(name)
@@ -222,20 +177,22 @@ def _dispatch(context: Context, given: Flags, rest: list[str]) -> int:
     if flags.on(DRY_RUN.name):
         given.store(DRY_RUN, "true")
     if flags.on("help"):
-        context.out(verb.help(name, VERBS[name][1]))
+        from sampan.cli.usage import format_flags, format_help
+
+        options = ("Options", format_flags(verb.flags))
+        context.out(format_help(f"compose {name} {verb.usage}", VERBS[name][1], options))
         return 0
     if complaint := verb.count_complaint(len(arguments)):
         raise FlagError(complaint)
     from sampan.cli.commands.compose.context import ComposeContext
 
     context.words = f"compose {name}"
-    return verb.run(ComposeContext(context, given), flags, arguments)
+    return verb.run(ComposeContext(context, given), flags, arguments) or 0
 
 
 COMPOSE = Command(
     run_compose,
     "[OPTIONS] COMMAND",
-    most=None,
     raw=True,
     description="Define and run multi-container applications",
 )

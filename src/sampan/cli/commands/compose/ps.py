@@ -8,6 +8,7 @@ from sampan.cli.commands.compose.main import INDEX, Verb
 from sampan.cli.commands.compose.selection import check_services, find_running_container
 from sampan.cli.commands.containers.listing import (
     count_local_volumes,
+    format_binding,
     format_command,
     format_mounts,
     format_networks,
@@ -131,41 +132,39 @@ def _list_items(context: ComposeContext, flags: Flags, names: list[str]) -> list
     return sorted(items, key=_get_container_name)
 
 
-def run_compose_ps(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_ps(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     items = _list_items(context, flags, names)
     if flags.on("quiet"):
         for item in items:
             context.say(item["Id"])
-        return 0
+        return
     if flags.on("services"):
         for service in dict.fromkeys(_get_label(item, SERVICE) for item in items):
             context.say(service)
-        return 0
+        return
     format_text = flags.text("format") or context.cli.config.text("psFormat")
     engines = any(_get_label(item, ENGINE) for item in items)
     context.cli.out(
         make_listing(full=flags.on("no-trunc"), engines=engines).text(items, format_text)
     )
-    return 0
 
 
 PS = Verb(
     run_compose_ps,
-    "[OPTIONS] [SERVICE...]",
     flags=(
-        Flag("all", "a", "bool", "Show all stopped containers (including run command's)"),
-        Flag("filter", "", "string", "Filter services by a property (supported filters: status)"),
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("no-trunc", "", "bool", "Don't truncate output"),
-        Flag("orphans", "", "bool", "Include orphaned services", default=True),
-        Flag("quiet", "q", "bool", "Only display IDs"),
-        Flag("services", "", "bool", "Display services"),
-        Flag("status", "", "stringArray", "Filter services by status"),
+        Flag("-a, --all", "Show all stopped containers (including run command's)"),
+        Flag("--filter string", "Filter services by a property (supported filters: status)"),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("--no-trunc", "Don't truncate output"),
+        Flag("--orphans", "Include orphaned services", default=True),
+        Flag("-q, --quiet", "Only display IDs"),
+        Flag("--services", "Display services"),
+        Flag("--status stringArray", "Filter services by status"),
     ),
 )
 
 
-def run_compose_port(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_port(context: ComposeContext, flags: Flags, words: list[str]) -> None:
     service, text = (*words, "")[:2]
     if words[1:] and (not text.isdecimal() or int(text) > 65535):
         raise Exit(1, f'strconv.ParseUint: parsing "{text}": invalid syntax')
@@ -175,21 +174,13 @@ def run_compose_port(context: ComposeContext, flags: Flags, words: list[str]) ->
     if not text:
         for key, bound in sorted(ports.items(), key=lambda item: (len(item[0]), item[0])):
             if key.endswith(f"/{protocol}") or not flags.given("protocol"):
-                context.cli.out(
-                    "".join(f"{key} -> {_format_binding(one)}\n" for one in bound or ())
-                )
-        return 0
+                context.cli.out("".join(f"{key} -> {format_binding(one)}\n" for one in bound or ()))
+        return
     bindings = ports.get(f"{text}/{protocol}")
     if not bindings:
         known = ", ".join(sorted(key for key, value in ports.items() if value)) or "<none>"
         raise Exit(1, f"no port {text}/{protocol} for container {container.name}: {known}")
-    context.say(_format_binding(bindings[0]))
-    return 0
-
-
-def _format_binding(binding: Item) -> str:
-    host = binding["HostIp"]
-    return f"[{host}]:{binding['HostPort']}" if ":" in host else f"{host}:{binding['HostPort']}"
+    context.say(format_binding(bindings[0]))
 
 
 PORT = Verb(
@@ -197,7 +188,7 @@ PORT = Verb(
     "[OPTIONS] SERVICE [PRIVATE_PORT]",
     flags=(
         INDEX,
-        Flag("protocol", "", "string", "tcp or udp", default="tcp"),
+        Flag("--protocol string", "tcp or udp", default="tcp"),
     ),
     least=1,
     most=2,

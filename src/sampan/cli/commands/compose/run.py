@@ -4,7 +4,7 @@ import os
 import sys
 
 from sampan.cli.attachment import Detached, stay_attached
-from sampan.cli.command import Exit
+from sampan.cli.command import Exit, check_terminal
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import converge, read_up_options
 from sampan.cli.commands.compose.display import StepDisplay
@@ -61,8 +61,7 @@ def _wants_terminal(flags: Flags) -> bool:
     if not (flags.given("tty") or flags.given("no-tty")):
         return sys.stdout.isatty() and sys.stdin.isatty()
     wanted = flags.on("tty") and not flags.on("no-tty")
-    if wanted and flags.on("interactive") and not sys.stdin.isatty():
-        raise Exit(1, "the input device is not a TTY")
+    check_terminal(wanted and flags.on("interactive"))
     return wanted
 
 
@@ -223,35 +222,35 @@ RUN = Verb(
     run_compose_run,
     "[OPTIONS] SERVICE [COMMAND] [ARGS...]",
     flags=(
-        Flag("build", "", "bool", "Build image before starting container"),
-        Flag("cap-add", "", "list", "Add Linux capabilities"),
-        Flag("cap-drop", "", "list", "Drop Linux capabilities"),
-        Flag("detach", "d", "bool", "Run container in background and print container ID"),
-        Flag("entrypoint", "", "string", "Override the entrypoint of the image"),
-        Flag("env", "e", "stringArray", "Set environment variables"),
-        Flag("env-from-file", "", "stringArray", "Set environment variables from file"),
-        Flag("interactive", "i", "bool", "Keep STDIN open even if not attached", default=True),
-        Flag("label", "l", "stringArray", "Add or override a label"),
-        Flag("labels", "", "stringArray", "The same", hidden=True, stands_for="label"),
-        Flag("name", "", "string", "Assign a name to the container"),
-        Flag("no-deps", "", "bool", "Don't start linked services"),
-        Flag("no-recreate", "", "bool", "Don't recreate dependencies that exist"),
-        Flag("no-TTY", "T", "bool", "Disable pseudo-TTY allocation", stands_for="no-tty"),
-        Flag("no-tty", "", "bool", "The same"),
-        Flag("publish", "p", "stringArray", "Publish a container's port(s) to the host"),
-        Flag("pull", "", "string", "Pull image before running", default="policy"),
-        Flag("quiet", "q", "bool", "Don't print anything to STDOUT"),
-        Flag("quiet-build", "", "bool", "Suppress progress output from the build process"),
-        Flag("quiet-pull", "", "bool", "Pull without printing progress information"),
-        Flag("remove-orphans", "", "bool", "Remove containers for services not in the file"),
-        Flag("rm", "", "bool", "Automatically remove the container when it exits"),
-        Flag("service-ports", "P", "bool", "Run command with all service's ports enabled"),
-        Flag("tty", "t", "bool", "Allocate a pseudo-TTY", hidden=True, default=True),
-        Flag("use-aliases", "", "bool", "Use the service's network useAliases"),
-        Flag("user", "u", "string", "Run as specified username or uid"),
-        Flag("volume", "v", "stringArray", "Bind mount a volume"),
-        Flag("volumes", "", "stringArray", "The same", hidden=True, stands_for="volume"),
-        Flag("workdir", "w", "string", "Working directory inside the container"),
+        Flag("--build", "Build image before starting container"),
+        Flag("--cap-add list", "Add Linux capabilities"),
+        Flag("--cap-drop list", "Drop Linux capabilities"),
+        Flag("-d, --detach", "Run container in background and print container ID"),
+        Flag("--entrypoint string", "Override the entrypoint of the image"),
+        Flag("-e, --env stringArray", "Set environment variables"),
+        Flag("--env-from-file stringArray", "Set environment variables from file"),
+        Flag("-i, --interactive", "Keep STDIN open even if not attached", default=True),
+        Flag("-l, --label stringArray", "Add or override a label"),
+        Flag("--labels stringArray", "The same", hidden=True, stands_for="label"),
+        Flag("--name string", "Assign a name to the container"),
+        Flag("--no-deps", "Don't start linked services"),
+        Flag("--no-recreate", "Don't recreate dependencies that exist"),
+        Flag("-T, --no-TTY", "Disable pseudo-TTY allocation", stands_for="no-tty"),
+        Flag("--no-tty", "The same"),
+        Flag("-p, --publish stringArray", "Publish a container's port(s) to the host"),
+        Flag("--pull string", "Pull image before running", default="policy"),
+        Flag("-q, --quiet", "Don't print anything to STDOUT"),
+        Flag("--quiet-build", "Suppress progress output from the build process"),
+        Flag("--quiet-pull", "Pull without printing progress information"),
+        Flag("--remove-orphans", "Remove containers for services not in the file"),
+        Flag("--rm", "Automatically remove the container when it exits"),
+        Flag("-P, --service-ports", "Run command with all service's ports enabled"),
+        Flag("-t, --tty", "Allocate a pseudo-TTY", hidden=True, default=True),
+        Flag("--use-aliases", "Use the service's network useAliases"),
+        Flag("-u, --user string", "Run as specified username or uid"),
+        Flag("-v, --volume stringArray", "Bind mount a volume"),
+        Flag("--volumes stringArray", "The same", hidden=True, stands_for="volume"),
+        Flag("-w, --workdir string", "Working directory inside the container"),
     ),
     least=1,
     interspersed=False,

@@ -79,7 +79,7 @@ STATS = Verb(
     "[OPTIONS] [SERVICE]",
     flags=(
         *stats.STATS.flags,
-        Flag("aggregate", "", "bool", "Show one row for each project"),
-        Flag("all-projects", "", "bool", "Show the containers of all projects"),
+        Flag("--aggregate", "Show one row for each project"),
+        Flag("--all-projects", "Show the containers of all projects"),
     ),
 )

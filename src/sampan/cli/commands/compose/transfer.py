@@ -97,7 +97,7 @@ def _pull(
             raise
 
 
-def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     project = context.project(names, needed=flags.on("include-deps"), complete=False)
     with context.display("Pushing") as display:
         calls = []
@@ -109,7 +109,6 @@ def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) ->
             elif not context.dry_run:
                 calls.append(partial(_push_service_image, context, display, service, flags))
         gather(calls, context.parallel)
-    return 0
 
 
 def _push_service_image(
@@ -130,24 +129,22 @@ def _push_service_image(
 
 PULL = Verb(
     run_compose_pull,
-    "[OPTIONS] [SERVICE...]",
     flags=(
-        Flag("ignore-buildable", "", "bool", "Ignore images that can be built"),
-        Flag("ignore-pull-failures", "", "bool", "Ignore images with pull failures"),
-        Flag("include-deps", "", "bool", "Also pull services declared as dependencies"),
-        Flag("no-parallel", "", "bool", "No effect", hidden=True),
-        Flag("parallel", "", "bool", "No effect", hidden=True, default=True),
-        Flag("policy", "", "string", 'Apply pull policy ("missing"|"always")'),
-        Flag("quiet", "q", "bool", "Pull without printing progress information"),
+        Flag("--ignore-buildable", "Ignore images that can be built"),
+        Flag("--ignore-pull-failures", "Ignore images with pull failures"),
+        Flag("--include-deps", "Also pull services declared as dependencies"),
+        Flag("--no-parallel", "No effect", hidden=True),
+        Flag("--parallel", "No effect", hidden=True, default=True),
+        Flag("--policy string", 'Apply pull policy ("missing"|"always")'),
+        Flag("-q, --quiet", "Pull without printing progress information"),
     ),
 )
 PUSH = Verb(
     run_compose_push,
-    "[OPTIONS] [SERVICE...]",
     flags=(
-        Flag("ignore-missing", "", "bool", "Skip images that aren't there"),
-        Flag("ignore-push-failures", "", "bool", "Ignore images with push failures"),
-        Flag("include-deps", "", "bool", "Also push images of services declared as dependencies"),
-        Flag("quiet", "q", "bool", "Push without printing progress information"),
+        Flag("--ignore-missing", "Skip images that aren't there"),
+        Flag("--ignore-push-failures", "Ignore images with push failures"),
+        Flag("--include-deps", "Also push images of services declared as dependencies"),
+        Flag("-q, --quiet", "Push without printing progress information"),
     ),
 )

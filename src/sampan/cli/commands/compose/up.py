@@ -96,75 +96,45 @@ def run_compose_create(context: ComposeContext, flags: Flags, names: list[str]) 
 
 UP = Verb(
     run_compose_up,
-    "[OPTIONS] [SERVICE...]",
     flags=(
         *SHARED_FLAGS,
         Flag(
-            "abort-on-container-exit",
-            "",
-            "bool",
+            "--abort-on-container-exit",
             "Stops all containers if any container was stopped. Incompatible with -d",
         ),
         Flag(
-            "abort-on-container-failure",
-            "",
-            "bool",
+            "--abort-on-container-failure",
             "Stops all containers if any container exited with failure. Incompatible with -d",
         ),
         Flag(
-            "always-recreate-deps",
-            "",
-            "bool",
+            "--always-recreate-deps",
             "Recreate dependent containers. Incompatible with --no-recreate.",
         ),
-        Flag("attach", "", "stringArray", "Restrict attaching to the specified services"),
+        Flag("--attach stringArray", "Restrict attaching to the specified services"),
+        Flag("--attach-dependencies", "Automatically attach to log output of dependent services"),
+        Flag("-d, --detach", "Detached mode: Run containers in the background"),
+        Flag("--exit-code-from string", "Return the exit code of the selected service container"),
+        Flag("--menu", "Enable interactive shortcuts (not supported)", hidden=True),
+        Flag("--no-attach stringArray", "Do not attach (stream logs) to the specified services"),
+        Flag("--no-color", "Produce monochrome output"),
+        Flag("--no-deps", "Don't start linked services"),
+        Flag("--no-log-prefix", "Don't print prefix in logs"),
+        Flag("--no-start", "Don't start the services after creating them"),
+        Flag("--quiet-build", "Suppress the build output"),
         Flag(
-            "attach-dependencies",
-            "",
-            "bool",
-            "Automatically attach to log output of dependent services",
-        ),
-        Flag("detach", "d", "bool", "Detached mode: Run containers in the background"),
-        Flag(
-            "exit-code-from",
-            "",
-            "string",
-            "Return the exit code of the selected service container",
-        ),
-        Flag("menu", "", "bool", "Enable interactive shortcuts (not supported)", hidden=True),
-        Flag(
-            "no-attach", "", "stringArray", "Do not attach (stream logs) to the specified services"
-        ),
-        Flag("no-color", "", "bool", "Produce monochrome output"),
-        Flag("no-deps", "", "bool", "Don't start linked services"),
-        Flag("no-log-prefix", "", "bool", "Don't print prefix in logs"),
-        Flag("no-start", "", "bool", "Don't start the services after creating them"),
-        Flag("quiet-build", "", "bool", "Suppress the build output"),
-        Flag(
-            "renew-anon-volumes",
-            "V",
-            "bool",
+            "-V, --renew-anon-volumes",
             "Recreate anonymous volumes instead of retrieving data from the previous containers",
         ),
-        Flag("rolling", "", "bool", "Replace running containers without downtime, or not at all"),
-        Flag(
-            "timeout",
-            "t",
-            "int",
-            "Use this timeout in seconds for container shutdown",
-        ),
-        Flag("timestamps", "", "bool", "Show timestamps"),
-        Flag("wait", "", "bool", "Wait for services to be running|healthy. Implies detached mode."),
-        Flag("wait-timeout", "", "int", "Maximum duration in seconds to wait for the project"),
-        Flag("watch", "w", "bool", "Watch source code and rebuild/refresh containers"),
+        Flag("--rolling", "Replace running containers without downtime, or not at all"),
+        Flag("-t, --timeout int", "Use this timeout in seconds for container shutdown"),
+        Flag("--timestamps", "Show timestamps"),
+        Flag("--wait", "Wait for services to be running|healthy. Implies detached mode."),
+        Flag("--wait-timeout int", "Maximum duration in seconds to wait for the project"),
+        Flag("-w, --watch", "Watch source code and rebuild/refresh containers"),
     ),
 )
 
-CREATE = Verb(
-    run_compose_create,
-    "[OPTIONS] [SERVICE...]",
-    flags=SHARED_FLAGS,
-)
+CREATE = Verb(run_compose_create, flags=SHARED_FLAGS)
 
 
 def run_compose_scale(context: ComposeContext, flags: Flags, words: list[str]) -> int:
@@ -187,6 +157,6 @@ def run_compose_scale(context: ComposeContext, flags: Flags, words: list[str]) -
 SCALE = Verb(
     run_compose_scale,
     "[SERVICE=REPLICAS...]",
-    flags=(Flag("no-deps", "", "bool", "Don't start linked services"),),
+    flags=(Flag("--no-deps", "Don't start linked services"),),
     least=1,
 )

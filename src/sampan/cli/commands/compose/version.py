@@ -5,11 +5,12 @@ import sys
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import Verb
 from sampan.cli.flags import Flag, Flags
+from sampan.cli.main import VERSION as OWN
 from sampan.compose.model.labels import COMPOSE_VERSION
 from sampan.lib.jsontext import encode
 
 
-def run_compose_version(context: ComposeContext, flags: Flags, _words: list[str]) -> int:
+def run_compose_version(context: ComposeContext, flags: Flags, _words: list[str]) -> None:
     if flags.on("short"):
         context.say(COMPOSE_VERSION)
     elif flags.text("format") == "json":
@@ -17,17 +18,14 @@ def run_compose_version(context: ComposeContext, flags: Flags, _words: list[str]
     else:
         context.say(f"Docker Compose version v{COMPOSE_VERSION}")
         if sys.stdout.isatty():  # scripts read the line above, some of them its last word
-            from sampan.cli.main import VERSION as OWN
-
             context.say(f"(Sampan {OWN}, which does what that version does)")
-    return 0
 
 
 VERSION = Verb(
     run_compose_version,
     "[OPTIONS]",
     flags=(
-        Flag("format", "f", "string", "Format the output: pretty or json", default="pretty"),
-        Flag("short", "", "bool", "Shows only Compose's version number"),
+        Flag("-f, --format string", "Format the output: pretty or json", default="pretty"),
+        Flag("--short", "Shows only Compose's version number"),
     ),
 )

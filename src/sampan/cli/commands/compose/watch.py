@@ -221,22 +221,21 @@ def _pack_files(files: Mapping[Path, str]) -> Iterator[bytes]:
     yield END
 
 
-def run_compose_watch(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_watch(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     project = context.project(names)
     watcher = Watcher(context, project, quiet=flags.on("quiet"), prune=flags.on("prune"))
     if not flags.on("no-up"):
         _build_and_start(context, project, names, "Running")
     watcher.begin()
     watcher.run()
-    return 0
 
 
 WATCH = Verb(
     run_compose_watch,
     "[SERVICE...]",
     flags=(
-        Flag("no-up", "", "bool", "Do not build & start services before watching"),
-        Flag("prune", "", "bool", "Prune dangling images on rebuild", default=True),
-        Flag("quiet", "", "bool", "hide build output"),
+        Flag("--no-up", "Do not build & start services before watching"),
+        Flag("--prune", "Prune dangling images on rebuild", default=True),
+        Flag("--quiet", "hide build output"),
     ),
 )

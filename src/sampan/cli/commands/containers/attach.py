@@ -1,9 +1,7 @@
 """`attach`: our streams joined to those of a running container."""
 
-import sys
-
 from sampan.cli.attachment import Detached, ExitWait, stay_attached
-from sampan.cli.command import Command, Exit
+from sampan.cli.command import Command, Exit, check_terminal
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
@@ -30,8 +28,7 @@ def run_attach(context: Context, flags: Flags, names: list[str]) -> int:
     _check_running(inspected)
     tty = bool(inspected["Config"]["Tty"])
     stdin = bool(inspected["Config"]["OpenStdin"]) and not flags.on("no-stdin")
-    if stdin and tty and not sys.stdin.isatty():
-        raise Exit(1, "the input device is not a TTY")
+    check_terminal(stdin and tty)
     try:
         return stay_attached(
             client,
@@ -54,8 +51,8 @@ ATTACH = Command(
     run_attach,
     "[OPTIONS] CONTAINER",
     flags=(
-        Flag("detach-keys", "", "string", "Override the key sequence for detaching a container"),
-        Flag("no-stdin", "", "bool", "Do not attach STDIN"),
-        Flag("sig-proxy", "", "bool", "Proxy all received signals to the process", default=True),
+        Flag("--detach-keys string", "Override the key sequence for detaching a container"),
+        Flag("--no-stdin", "Do not attach STDIN"),
+        Flag("--sig-proxy", "Proxy all received signals to the process", default=True),
     ),
 )

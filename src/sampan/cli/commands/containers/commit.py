@@ -27,10 +27,10 @@ COMMIT = Command(
     run_commit,
     "[OPTIONS] CONTAINER [REPOSITORY[:TAG]]",
     flags=(
-        Flag("author", "a", "string", 'Author (e.g., "Ada <ada@example.com>")'),
-        Flag("change", "c", "list", "Apply Dockerfile instruction to the created image"),
-        Flag("message", "m", "string", "Commit message"),
-        Flag("no-pause", "", "bool", "Disable pausing container during commit"),
-        Flag("pause", "p", "bool", "Pause container during commit", default=True),
+        Flag("-a, --author string", 'Author (e.g., "Ada <ada@example.com>")'),
+        Flag("-c, --change list", "Apply Dockerfile instruction to the created image"),
+        Flag("-m, --message string", "Commit message"),
+        Flag("--no-pause", "Disable pausing container during commit"),
+        Flag("-p, --pause", "Pause container during commit", default=True),
     ),
 )

@@ -4,6 +4,7 @@ import os
 import posixpath
 import sys
 
+from sampan.cli.archive import pieces, save_body
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.cp_paths import (
     ContainerPath,
@@ -68,8 +69,6 @@ def _copy_from_container(
     query = [("path", path)]
     response = context.client.call("GET", api_path(container, "/archive"), query=query)
     if target is None:
-        from sampan.cli.archive import save_body
-
         save_body(response, "")
         return 0
     source = CopySource(path, is_directory=ContainerPath(response).is_directory)
@@ -142,7 +141,6 @@ def _copy_to_container(
     if source is None:
         if not target.is_directory:
             raise Exit(1, f'destination "{container}:{inside}" must be a directory')
-        from sampan.cli.archive import pieces
 
         folder, body = target.path, pieces(sys.stdin.buffer)
     else:
@@ -189,9 +187,9 @@ CP = Command(
     "[OPTIONS] CONTAINER:SRC_PATH DEST_PATH|-\n"
     "\tsampan cp [OPTIONS] SRC_PATH|- CONTAINER:DEST_PATH",
     flags=(
-        Flag("archive", "a", "bool", "Archive mode (copy all uid/gid information)"),
-        Flag("follow-link", "L", "bool", "Always follow symbol link in SRC_PATH"),
-        Flag("quiet", "q", "bool", "Suppress progress output during copy"),
+        Flag("-a, --archive", "Archive mode (copy all uid/gid information)"),
+        Flag("-L, --follow-link", "Always follow symbol link in SRC_PATH"),
+        Flag("-q, --quiet", "Suppress progress output during copy"),
     ),
     least=2,
     most=2,

@@ -25,13 +25,10 @@ SOCKET = "/var/run/docker.sock"
 _FOLDER = "run/secrets/docker"
 
 
-def make_usage_error(context: Context, error: SampanError) -> Exit:
-    """Return the Exit with status 125 for flags that contradict each other."""
-    return Exit(
-        BAD_FLAGS_STATUS,
-        f"{PROGRAM}: {error.message}\n\n"
-        f"Run '{PROGRAM} {context.words} --help' for more information",
-    )
+def make_usage_error(context: Context, error: SampanError, status: int = BAD_FLAGS_STATUS) -> Exit:
+    """Return the Exit for an error, with a pointer to the verb's help."""
+    more = f"Run '{PROGRAM} {context.words} --help' for more information"
+    return Exit(status, f"{PROGRAM}: {error.message}\n\n{more}")
 
 
 def make_create_body(context: Context, flags: Flags, words: list[str]) -> dict[str, object]:
@@ -86,12 +83,15 @@ class CidFile:
             os.unlink(self._path)
 
 
-def _pull(context: Context, image: str, platform: str, *, quiet: bool) -> None:
+def _pull(context: Context, flags: Flags, image: str, *, is_missing: bool) -> None:
     from sampan.cli.commands.images.transfer import request_pull
     from sampan.cli.progress import show_progress
 
     name, label = split_reference(image)
-    response = request_pull(context, name, label or "latest", platform)
+    label, quiet = label or "latest", flags.on("quiet")
+    if is_missing and not quiet:
+        context.err(f"Unable to find image '{join_reference(shorten_name(name), label)}' locally\n")
+    response = request_pull(context, name, label, flags.text("platform"))
     show_progress(context.client.objects(response), None if quiet else sys.stderr)
 
 
@@ -120,46 +120,27 @@ def create_container(
     """
     reference = _parse_image(image)
     cidfile = CidFile(flags.text("cidfile"))
-    logins = b""
-    if flags.on("use-api-socket"):
-        logins = lend_socket(context, body)
+    logins = lend_socket(context, body) if flags.on("use-api-socket") else b""
+    post = post or (lambda query: context.client.post("/containers/create", query, body))
+    policy = flags.text("pull") if reference else NEVER
+    query = [(key, flags.text(key)) for key in ("name", "platform") if flags.text(key)]
     try:
-        post = post or (lambda query: context.client.post("/containers/create", query, body))
-        container = _create_or_pull(context, flags, post, image, reference)
+        if policy == ALWAYS:
+            _pull(context, flags, image, is_missing=False)
+        try:
+            answer = post(query)
+        except EngineError as error:
+            if error.status != 404 or policy not in {MISSING, ""}:
+                raise
+            _pull(context, flags, image, is_missing=True)
+            answer = post(query)
+        for warning in answer.get("Warnings") or ():
+            context.err(f"WARNING: {warning}\n")
         if logins:
-            copy_logins(context, container, logins)
-        cidfile.write(container)
+            copy_logins(context, answer["Id"], logins)
+        cidfile.write(answer["Id"])
     finally:
         cidfile.discard()
-    return container
-
-
-def _create_or_pull(
-    context: Context,
-    flags: Flags,
-    post: Callable[[list[tuple[str, str]]], Any],
-    image: str,
-    reference: tuple[str, str] | None,
-) -> str:
-    """Create a container with `post`, pulling as `--pull` says; return its id."""
-    platform, policy = flags.text("platform"), flags.text("pull")
-    quiet = flags.on("quiet")
-    query = [(key, flags.text(key)) for key in ("name", "platform") if flags.text(key)]
-    if policy == ALWAYS and reference is not None:
-        _pull(context, image, platform, quiet=quiet)
-    try:
-        answer = post(query)
-    except EngineError as error:
-        if error.status != 404 or policy not in {MISSING, ""} or reference is None:
-            raise
-        name, label = reference
-        if not quiet:
-            wanted = join_reference(shorten_name(name), label or "latest")
-            context.err(f"Unable to find image '{wanted}' locally\n")
-        _pull(context, image, platform, quiet=quiet)
-        answer = post(query)
-    for warning in answer.get("Warnings") or ():
-        context.err(f"WARNING: {warning}\n")
     return str(answer["Id"])
 
 

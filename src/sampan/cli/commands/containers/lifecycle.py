@@ -69,11 +69,11 @@ def run_wait(context: Context, _flags: Flags, names: list[str]) -> int:
     return for_each(context, names, until_stopped)
 
 
-_SIGNAL = Flag("signal", "s", "string", "Signal to send to the container")
+_SIGNAL = Flag("-s, --signal string", "Signal to send to the container")
 _TIMEOUT = (
     _SIGNAL,
-    Flag("timeout", "t", "int", "Seconds to wait before killing the container"),
-    Flag("time", "", "int", "Old spelling of --timeout", hidden=True),
+    Flag("-t, --timeout int", "Seconds to wait before killing the container"),
+    Flag("--time int", "Old spelling of --timeout", hidden=True),
 )
 
 STOP = Command(_make_poster("/stop", together=True), NAMES, flags=_TIMEOUT)
@@ -85,9 +85,9 @@ RM = Command(
     run_rm,
     NAMES,
     flags=(
-        Flag("force", "f", "bool", "Force the removal of a running container (uses SIGKILL)"),
-        Flag("link", "l", "bool", "Remove the specified link"),
-        Flag("volumes", "v", "bool", "Remove anonymous volumes of the container"),
+        Flag("-f, --force", "Force the removal of a running container (uses SIGKILL)"),
+        Flag("-l, --link", "Remove the specified link"),
+        Flag("-v, --volumes", "Remove anonymous volumes of the container"),
     ),
 )
 RENAME = Command(run_rename, "CONTAINER NEW_NAME")

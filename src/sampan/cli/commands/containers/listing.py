@@ -128,6 +128,11 @@ def _format_host(address: str) -> str:
     return f"[{address}]" if ":" in address else address
 
 
+def format_binding(binding: Item) -> str:
+    """Format the host's address and port of a published port."""
+    return f"{_format_host(binding.get('HostIp') or '')}:{binding['HostPort']}"
+
+
 def _format_range(address: str, kind: str, held: list[int]) -> str:
     """Format the ports `held` (first, last) of protocol `kind` as `ps` shows them."""
     first, last = held
@@ -158,7 +163,7 @@ def make_listing(*, full: bool, with_size: bool = False, as_json: bool = False) 
     return Listing(TYPE_NAME, columns, (*FIELDS, "Size") if with_size else FIELDS)
 
 
-def run_ps(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_ps(context: Context, flags: Flags, _arguments: list[str]) -> None:
     format_text = flags.text("format")
     quiet, with_size = flags.on("quiet"), flags.on("size")
     if not format_text and not quiet:
@@ -181,20 +186,19 @@ def run_ps(context: Context, flags: Flags, _arguments: list[str]) -> int:
         full=flags.on("no-trunc"), with_size=with_size, as_json="json" in format_text
     )
     context.out(shown.text(items, format_text, strict=not quiet))
-    return 0
 
 
 LS = Command(
     run_ps,
     "[OPTIONS]",
     flags=(
-        Flag("all", "a", "bool", "Show all containers (default shows just running)"),
-        Flag("filter", "f", "filter", "Filter output based on conditions provided"),
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("last", "n", "int", "Show n last created containers (in any state)", default=-1),
-        Flag("latest", "l", "bool", "Show the latest created container (in any state)"),
-        Flag("no-trunc", "", "bool", "Don't truncate output"),
-        Flag("quiet", "q", "bool", "Only display container IDs"),
-        Flag("size", "s", "bool", "Display total file sizes"),
+        Flag("-a, --all", "Show all containers (default shows just running)"),
+        Flag("-f, --filter filter", "Filter output based on conditions provided"),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("-n, --last int", "Show n last created containers (in any state)", default=-1),
+        Flag("-l, --latest", "Show the latest created container (in any state)"),
+        Flag("--no-trunc", "Don't truncate output"),
+        Flag("-q, --quiet", "Only display container IDs"),
+        Flag("-s, --size", "Display total file sizes"),
     ),
 )

@@ -32,17 +32,13 @@ LOGS = Command(
     run_logs,
     "[OPTIONS] CONTAINER",
     flags=(
-        Flag("details", "", "bool", "Show extra details provided to logs"),
-        Flag("follow", "f", "bool", "Follow log output"),
-        Flag("since", "", "string", "Show logs since a timestamp or a duration ago (42m)"),
+        Flag("--details", "Show extra details provided to logs"),
+        Flag("-f, --follow", "Follow log output"),
+        Flag("--since string", "Show logs since a timestamp or a duration ago (42m)"),
         Flag(
-            "tail",
-            "n",
-            "string",
-            "Number of lines to show from the end of the logs",
-            default="all",
+            "-n, --tail string", "Number of lines to show from the end of the logs", default="all"
         ),
-        Flag("timestamps", "t", "bool", "Show timestamps"),
-        Flag("until", "", "string", "Show logs before a timestamp or a duration ago (42m)"),
+        Flag("-t, --timestamps", "Show timestamps"),
+        Flag("--until string", "Show logs before a timestamp or a duration ago (42m)"),
     ),
 )

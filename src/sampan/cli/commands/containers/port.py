@@ -2,13 +2,9 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
+from sampan.cli.commands.containers.listing import format_binding
 from sampan.cli.context import Context
 from sampan.cli.flags import Flags
-
-
-def _format_address(binding: dict[str, str]) -> str:
-    host = binding.get("HostIp") or ""
-    return f"[{host}]:{binding['HostPort']}" if ":" in host else f"{host}:{binding['HostPort']}"
 
 
 def _make_sort_key(port: str) -> tuple[int, str]:
@@ -28,11 +24,11 @@ def run_port(context: Context, _flags: Flags, words: list[str]) -> None:
         if not ports.get(wanted):
             raise Exit(1, f"Error: No public port '{words[1]}' published for {words[0]}")
         for binding in ports[wanted]:
-            context.out(_format_address(binding) + "\n")
+            context.out(format_binding(binding) + "\n")
         return
     for port in sorted(ports, key=_make_sort_key):
         for binding in ports[port] or ():
-            context.out(f"{port} -> {_format_address(binding)}\n")
+            context.out(f"{port} -> {format_binding(binding)}\n")
 
 
 PORT = Command(run_port, "CONTAINER [PRIVATE_PORT[/PROTO]]")

@@ -7,10 +7,12 @@ start and exit is missed. If the image is missing, it is pulled and the first re
 
 from __future__ import annotations
 
-import sys
-
-from sampan.cli.command import PROGRAM, Command, Exit
-from sampan.cli.commands.containers.creation import create_container, make_create_body
+from sampan.cli.command import Command, Exit, check_terminal
+from sampan.cli.commands.containers.creation import (
+    create_container,
+    make_create_body,
+    make_usage_error,
+)
 from sampan.cli.flags import Flag
 from sampan.cli.runflags.table import SHARED
 from sampan.client.errors import EngineError
@@ -49,8 +51,7 @@ def _prepare(flags: Flags, body: dict[str, Any]) -> None:
     """Refuse flags that don't fit our streams, and put the terminal's size into `body`."""
     if flags.on("detach") and flags.items("attach"):
         raise Exit(1, "conflicting options: cannot specify both --attach and --detach")
-    if body["AttachStdin"] and body["Tty"] and not sys.stdin.isatty():
-        raise Exit(1, "the input device is not a TTY")
+    check_terminal(body["AttachStdin"] and body["Tty"])
     if body["Tty"]:  # a resize comes after the start, and the program may have asked by then
         from sampan.cli.terminal import get_size
 
@@ -58,11 +59,7 @@ def _prepare(flags: Flags, body: dict[str, Any]) -> None:
 
 
 def _make_start_error(context: Context, error: SampanError) -> Exit:
-    return Exit(
-        choose_start_status(error.message),
-        f"{PROGRAM}: {error.message}\n\n"
-        f"Run '{PROGRAM} {context.words} --help' for more information",
-    )
+    return make_usage_error(context, error, choose_start_status(error.message))
 
 
 def _print_id(context: Context, container: str, body: dict[str, Any]) -> None:
@@ -195,30 +192,25 @@ RUN = Command(
     "[OPTIONS] IMAGE [COMMAND] [ARG...]",
     flags=(
         *SHARED,
-        Flag("detach", "d", "bool", "Run container in background and print container ID"),
-        Flag("detach-keys", "", "string", "Override the key sequence for detaching a container"),
-        Flag("help", "", "bool", "Print usage"),
-        Flag("sig-proxy", "", "bool", "Proxy received signals to the process", default=True),
+        Flag("-d, --detach", "Run container in background and print container ID"),
+        Flag("--detach-keys string", "Override the key sequence for detaching a container"),
+        Flag("--help", "Print usage"),
+        Flag("--sig-proxy", "Proxy received signals to the process", default=True),
     ),
-    least=1,
-    most=None,
     interspersed=False,
     failure_status=FAILURE_STATUS,
 )
 
 
-def run_create(context: Context, flags: Flags, words: list[str]) -> int:
+def run_create(context: Context, flags: Flags, words: list[str]) -> None:
     """Create a container without starting it, and print its id."""
     body = make_create_body(context, flags, words)
     context.say(create_container(context, flags, body, words[0]))
-    return 0
 
 
 CREATE = Command(
     run_create,
     "[OPTIONS] IMAGE [COMMAND] [ARG...]",
-    flags=(*SHARED, Flag("help", "", "bool", "Print usage")),
-    least=1,
-    most=None,
+    flags=(*SHARED, Flag("--help", "Print usage")),
     interspersed=False,
 )

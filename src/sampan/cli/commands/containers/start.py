@@ -1,9 +1,7 @@
 """`start`: stopped containers again; with -a or -i one of them attached."""
 
-import sys
-
 from sampan.cli.attachment import Detached, stay_attached
-from sampan.cli.command import Command, Exit
+from sampan.cli.command import Command, Exit, check_terminal
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
@@ -32,8 +30,7 @@ def _start_attached(context: Context, flags: Flags, name: str) -> int:
     container, config = inspected["Id"], inspected["Config"]
     tty = bool(config["Tty"])
     stdin = flags.on("interactive") and bool(config["OpenStdin"])
-    if stdin and tty and not sys.stdin.isatty():
-        raise Exit(1, "the input device is not a TTY")
+    check_terminal(stdin and tty)
     try:
         return stay_attached(
             client,
@@ -61,9 +58,9 @@ START = Command(
     run_start,
     "[OPTIONS] CONTAINER [CONTAINER...]",
     flags=(
-        Flag("attach", "a", "bool", "Attach STDOUT/STDERR and forward signals"),
-        Flag("detach-keys", "", "string", "Override the key sequence for detaching a container"),
-        Flag("interactive", "i", "bool", "Attach container's STDIN"),
-        Flag("sig-proxy", "", "bool", "Forward signals", default=True, hidden=True),
+        Flag("-a, --attach", "Attach STDOUT/STDERR and forward signals"),
+        Flag("--detach-keys string", "Override the key sequence for detaching a container"),
+        Flag("-i, --interactive", "Attach container's STDIN"),
+        Flag("--sig-proxy", "Forward signals", default=True, hidden=True),
     ),
 )

@@ -202,10 +202,10 @@ STATS = Command(
     run_stats,
     "[OPTIONS] [CONTAINER...]",
     flags=(
-        Flag("all", "a", "bool", "Show all containers (default shows just running)"),
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("no-stream", "", "bool", "Print one result and end"),
-        Flag("no-trunc", "", "bool", "Do not truncate output"),
+        Flag("-a, --all", "Show all containers (default shows just running)"),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("--no-stream", "Print one result and end"),
+        Flag("--no-trunc", "Do not truncate output"),
     ),
     most=None,
 )

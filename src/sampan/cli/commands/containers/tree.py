@@ -39,5 +39,5 @@ TOP = Command(run_top, "CONTAINER [ps OPTIONS]", least=1, most=None, intersperse
 EXPORT = Command(
     run_export,
     "[OPTIONS] CONTAINER",
-    flags=(Flag("output", "o", "string", "Write to a file, instead of STDOUT"),),
+    flags=(Flag("-o, --output string", "Write to a file, instead of STDOUT"),),
 )

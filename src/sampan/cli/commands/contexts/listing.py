@@ -63,7 +63,7 @@ LS = Command(
     run_context_ls,
     "[OPTIONS]",
     flags=(
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("quiet", "q", "bool", "Only show context names"),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("-q, --quiet", "Only show context names"),
     ),
 )

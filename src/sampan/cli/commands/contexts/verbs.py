@@ -9,6 +9,7 @@ from sampan.cli.contexts import ENGINE, TLS_NAMES, StoredContext, check_name, re
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
+from sampan.client.transport import EngineAddress
 
 DEFAULT_DESCRIPTION = "Current DOCKER_HOST based configuration"
 IN_MEMORY = "<IN MEMORY>"
@@ -71,8 +72,6 @@ def _set_endpoint(context: Context, target: StoredContext, text: str) -> dict[st
         return _copy(_read(context, source), target)
     host = given.get("host", "")
     if host:
-        from sampan.client.transport import EngineAddress
-
         EngineAddress(host)  # a typing error shows here, not at first use
     skip = given.get("skip-tls-verify", "").lower() in _TRUE
     target.values["Endpoints"] = {
@@ -189,28 +188,26 @@ def run_context_inspect(context: Context, flags: Flags, names: list[str]) -> int
 
 
 _DOCKER = Flag(
-    "docker",
-    "",
-    "stringToString",
+    "--docker stringToString",
     "The engine's endpoint: host=URL, ca=, cert= and key=FILE, skip-tls-verify=true, from=CONTEXT",
 )
-_DESCRIPTION = Flag("description", "", "string", "Description of the context")
+_DESCRIPTION = Flag("--description string", "Description of the context")
 
 CREATE = Command(
     run_context_create,
     "[OPTIONS] CONTEXT",
-    flags=(_DESCRIPTION, _DOCKER, Flag("from", "", "string", "Copy the context of this name")),
+    flags=(_DESCRIPTION, _DOCKER, Flag("--from string", "Copy the context of this name")),
 )
 UPDATE = Command(run_context_update, "[OPTIONS] CONTEXT", flags=(_DESCRIPTION, _DOCKER))
 RM = Command(
     run_context_rm,
     "CONTEXT [CONTEXT...]",
-    flags=(Flag("force", "f", "bool", "Force the removal of a context in use"),),
+    flags=(Flag("-f, --force", "Force the removal of a context in use"),),
 )
 USE = Command(run_context_use, "CONTEXT")
 SHOW = Command(run_context_show, "")
 INSPECT = Command(
     run_context_inspect,
     "[OPTIONS] [CONTEXT] [CONTEXT...]",
-    flags=(Flag("format", "f", "string", "Format output: json, or a Go template"),),
+    flags=(Flag("-f, --format string", "Format output: json, or a Go template"),),
 )

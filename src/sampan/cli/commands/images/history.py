@@ -60,10 +60,10 @@ HISTORY = Command(
     run_history,
     "[OPTIONS] IMAGE",
     flags=(
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("human", "H", "bool", "Print sizes and dates in human readable format", default=True),
-        Flag("no-trunc", "", "bool", "Don't truncate output"),
-        Flag("platform", "", "string", "Show the history of this platform"),
-        Flag("quiet", "q", "bool", "Only show image IDs"),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("-H, --human", "Print sizes and dates in human readable format", default=True),
+        Flag("--no-trunc", "Don't truncate output"),
+        Flag("--platform string", "Show the history of this platform"),
+        Flag("-q, --quiet", "Only show image IDs"),
     ),
 )

@@ -70,25 +70,25 @@ LOAD = Command(
     run_load,
     "[OPTIONS]",
     flags=(
-        Flag("input", "i", "string", "Read from tar archive file, instead of STDIN"),
-        Flag("platform", "", "string", "Load only this platform (os[/arch[/variant]])"),
-        Flag("quiet", "q", "bool", "Suppress the load output"),
+        Flag("-i, --input string", "Read from tar archive file, instead of STDIN"),
+        Flag("--platform string", "Load only this platform (os[/arch[/variant]])"),
+        Flag("-q, --quiet", "Suppress the load output"),
     ),
 )
 SAVE = Command(
     run_save,
     "[OPTIONS] IMAGE [IMAGE...]",
     flags=(
-        Flag("output", "o", "string", "Write to a file, instead of STDOUT"),
-        Flag("platform", "", "string", "Save only this platform (os[/arch[/variant]])"),
+        Flag("-o, --output string", "Write to a file, instead of STDOUT"),
+        Flag("--platform string", "Save only this platform (os[/arch[/variant]])"),
     ),
 )
 IMPORT = Command(
     run_import,
     "[OPTIONS] file|URL|- [REPOSITORY[:TAG]]",
     flags=(
-        Flag("change", "c", "list", "Apply Dockerfile instruction to the created image"),
-        Flag("message", "m", "string", "Set commit message for imported image"),
-        Flag("platform", "", "string", "Platform of the image, such as linux/amd64"),
+        Flag("-c, --change list", "Apply Dockerfile instruction to the created image"),
+        Flag("-m, --message string", "Set commit message for imported image"),
+        Flag("--platform string", "Platform of the image, such as linux/amd64"),
     ),
 )

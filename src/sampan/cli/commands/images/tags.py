@@ -53,8 +53,8 @@ RM = Command(
     run_rmi,
     "[OPTIONS] IMAGE [IMAGE...]",
     flags=(
-        Flag("force", "f", "bool", "Force removal of the image"),
-        Flag("no-prune", "", "bool", "Do not delete untagged parents"),
-        Flag("platform", "", "strings", "Remove only this platform (os[/arch[/variant]])"),
+        Flag("-f, --force", "Force removal of the image"),
+        Flag("--no-prune", "Do not delete untagged parents"),
+        Flag("--platform strings", "Remove only this platform (os[/arch[/variant]])"),
     ),
 )

@@ -22,10 +22,10 @@ PULL = Command(
     run_pull,
     "[OPTIONS] NAME[:TAG|@DIGEST]",
     flags=(
-        Flag("all-tags", "a", "bool", "Download all tagged images in the repository"),
-        Flag("disable-content-trust", "", "bool", "Skip image verification", default=True),
-        Flag("platform", "", "string", "Platform of the image, such as linux/amd64"),
-        Flag("quiet", "q", "bool", "Suppress verbose output"),
+        Flag("-a, --all-tags", "Download all tagged images in the repository"),
+        Flag("--disable-content-trust", "Skip image verification", default=True),
+        Flag("--platform string", "Platform of the image, such as linux/amd64"),
+        Flag("-q, --quiet", "Suppress verbose output"),
     ),
 )
 
@@ -73,9 +73,9 @@ PUSH = Command(
     run_push,
     "[OPTIONS] NAME[:TAG]",
     flags=(
-        Flag("all-tags", "a", "bool", "Push all tags of an image to the repository"),
-        Flag("disable-content-trust", "", "bool", "Skip image signing", default=True),
-        Flag("platform", "", "string", "Push only this platform of the image"),
-        Flag("quiet", "q", "bool", "Suppress verbose output"),
+        Flag("-a, --all-tags", "Push all tags of an image to the repository"),
+        Flag("--disable-content-trust", "Skip image signing", default=True),
+        Flag("--platform string", "Push only this platform of the image"),
+        Flag("-q, --quiet", "Suppress verbose output"),
     ),
 )

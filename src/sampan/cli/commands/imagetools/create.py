@@ -79,7 +79,7 @@ def _locate(wishes: list[SourceArgument], tags: list[Reference]) -> list[Referen
     return found
 
 
-def run_buildx_imagetools_create(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_imagetools_create(context: Context, flags: Flags, names: list[str]) -> None:
     tags = [parse_reference(tag).with_default_tag() for tag in flags.items("tag")]
     if not tags and not flags.on("dry-run"):
         raise Exit(1, "ERROR: can't push with no tags specified, please set --tag or --dry-run")
@@ -104,7 +104,6 @@ def run_buildx_imagetools_create(context: Context, flags: Flags, names: list[str
         context.out(found.data.decode() + "\n")
     elif flags.text("metadata-file"):
         _write_metadata(flags.text("metadata-file"), found, tags)
-    return 0
 
 
 async def _push(
@@ -140,14 +139,14 @@ CREATE = Command(
     "[OPTIONS] [SOURCE...]",
     flags=(
         *COMMON,
-        Flag("annotation", "", "list", "Add an annotation (index:NAME=VALUE)"),
-        Flag("append", "", "bool", "Append to the image that the first tag names"),
-        Flag("dry-run", "", "bool", "Show the new image instead of pushing it"),
-        Flag("file", "f", "list", "Read a source's descriptor from a file"),
-        Flag("metadata-file", "", "string", "Write the result as JSON to the file"),
-        Flag("platform", "p", "list", "Only these platforms of the sources"),
-        Flag("prefer-index", "", "bool", "Make an index of a single image, too", default=True),
-        Flag("progress", "", "string", "No effect: each copy is one line", hidden=True),
-        Flag("tag", "t", "list", "Name of the new image"),
+        Flag("--annotation list", "Add an annotation (index:NAME=VALUE)"),
+        Flag("--append", "Append to the image that the first tag names"),
+        Flag("--dry-run", "Show the new image instead of pushing it"),
+        Flag("-f, --file list", "Read a source's descriptor from a file"),
+        Flag("--metadata-file string", "Write the result as JSON to the file"),
+        Flag("-p, --platform list", "Only these platforms of the sources"),
+        Flag("--prefer-index", "Make an index of a single image, too", default=True),
+        Flag("--progress string", "No effect: each copy is one line", hidden=True),
+        Flag("-t, --tag list", "Name of the new image"),
     ),
 )

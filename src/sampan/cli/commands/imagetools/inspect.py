@@ -222,7 +222,7 @@ INSPECT = Command(
     "[OPTIONS] NAME",
     flags=(
         *COMMON,
-        Flag("format", "", "string", 'Format output by a Go template (default "{{.Manifest}}")'),
-        Flag("raw", "", "bool", "Show the original manifest"),
+        Flag("--format string", 'Format output by a Go template (default "{{.Manifest}}")'),
+        Flag("--raw", "Show the original manifest"),
     ),
 )

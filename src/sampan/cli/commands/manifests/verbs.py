@@ -70,7 +70,7 @@ async def _describe(
     return make_image_manifest(name, described, blob.data, parsed)
 
 
-def run_manifest_create(context: Context, flags: Flags, names: list[str]) -> int:
+def run_manifest_create(context: Context, flags: Flags, names: list[str]) -> None:
     lists, chosen = _open_lists(context), _parse_name(names[0])
     if lists.names(chosen) and not flags.on("amend"):
         raise Exit(1, "refusing to amend an existing manifest list with no --amend flag")
@@ -84,7 +84,6 @@ def run_manifest_create(context: Context, flags: Flags, names: list[str]) -> int
     for image, manifest in zip(unknown, asyncio.run(fetch()), strict=True):
         lists.put(chosen, image, manifest)
     context.say(f"Created manifest list {chosen}")
-    return 0
 
 
 def run_manifest_annotate(context: Context, flags: Flags, names: list[str]) -> None:
@@ -203,35 +202,35 @@ CREATE = Command(
     run_manifest_create,
     "MANIFEST_LIST MANIFEST [MANIFEST...]",
     flags=(
-        Flag("amend", "a", "bool", "Amend an existing manifest list"),
-        Flag("insecure", "", "bool", _INSECURE),
+        Flag("-a, --amend", "Amend an existing manifest list"),
+        Flag("--insecure", _INSECURE),
     ),
 )
 ANNOTATE = Command(
     run_manifest_annotate,
     "[OPTIONS] MANIFEST_LIST MANIFEST",
     flags=(
-        Flag("arch", "", "string", "Set architecture"),
-        Flag("os", "", "string", "Set operating system"),
-        Flag("os-features", "", "strings", "Set operating system feature"),
-        Flag("os-version", "", "string", "Set operating system version"),
-        Flag("variant", "", "string", "Set architecture variant"),
+        Flag("--arch string", "Set architecture"),
+        Flag("--os string", "Set operating system"),
+        Flag("--os-features strings", "Set operating system feature"),
+        Flag("--os-version string", "Set operating system version"),
+        Flag("--variant string", "Set architecture variant"),
     ),
 )
 INSPECT = Command(
     run_manifest_inspect,
     "[OPTIONS] [MANIFEST_LIST] MANIFEST",
     flags=(
-        Flag("insecure", "", "bool", _INSECURE),
-        Flag("verbose", "v", "bool", "Output additional info including layers and platform"),
+        Flag("--insecure", _INSECURE),
+        Flag("-v, --verbose", "Output additional info including layers and platform"),
     ),
 )
 PUSH = Command(
     run_manifest_push,
     "[OPTIONS] MANIFEST_LIST",
     flags=(
-        Flag("insecure", "", "bool", "Allow push to an insecure registry"),
-        Flag("purge", "p", "bool", "Remove the local manifest list after push"),
+        Flag("--insecure", "Allow push to an insecure registry"),
+        Flag("-p, --purge", "Remove the local manifest list after push"),
     ),
 )
 RM = Command(run_manifest_rm, "MANIFEST_LIST [MANIFEST_LIST...]")

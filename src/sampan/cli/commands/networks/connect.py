@@ -37,17 +37,17 @@ CONNECT = Command(
     run_network_connect,
     "[OPTIONS] NETWORK CONTAINER",
     flags=(
-        Flag("alias", "", "strings", "Add network-scoped alias for the container"),
-        Flag("driver-opt", "", "strings", "Options for the network's driver"),
-        Flag("gw-priority", "", "int", "The highest priority provides the default gateway"),
-        Flag("ip", "", "string", 'IPv4 address (e.g., "172.30.100.104")'),
-        Flag("ip6", "", "string", 'IPv6 address (e.g., "2001:db8::33")'),
-        Flag("link", "", "list", "Add link to another container"),
-        Flag("link-local-ip", "", "strings", "Add a link-local address for the container"),
+        Flag("--alias strings", "Add network-scoped alias for the container"),
+        Flag("--driver-opt strings", "Options for the network's driver"),
+        Flag("--gw-priority int", "The highest priority provides the default gateway"),
+        Flag("--ip string", 'IPv4 address (e.g., "172.30.100.104")'),
+        Flag("--ip6 string", 'IPv6 address (e.g., "2001:db8::33")'),
+        Flag("--link list", "Add link to another container"),
+        Flag("--link-local-ip strings", "Add a link-local address for the container"),
     ),
 )
 DISCONNECT = Command(
     run_network_disconnect,
     "[OPTIONS] NETWORK CONTAINER",
-    flags=(Flag("force", "f", "bool", "Disconnect even a stopped or broken container"),),
+    flags=(Flag("-f, --force", "Disconnect even a stopped or broken container"),),
 )

@@ -72,14 +72,14 @@ LS = Command(
     run_network_ls,
     "[OPTIONS]",
     flags=(
-        Flag("filter", "f", "filter", 'Provide filter values (e.g. "driver=bridge")'),
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("no-trunc", "", "bool", "Do not truncate the output"),
-        Flag("quiet", "q", "bool", "Only display network IDs"),
+        Flag("-f, --filter filter", 'Provide filter values (e.g. "driver=bridge")'),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("--no-trunc", "Do not truncate the output"),
+        Flag("-q, --quiet", "Only display network IDs"),
     ),
 )
 RM = Command(
     run_network_rm,
     "NETWORK [NETWORK...]",
-    flags=(Flag("force", "f", "bool", "Do not error if the network does not exist"),),
+    flags=(Flag("-f, --force", "Do not error if the network does not exist"),),
 )

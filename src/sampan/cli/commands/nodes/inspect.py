@@ -1,11 +1,13 @@
 """`node inspect`."""
 
 from sampan.cli.command import Command
-from sampan.cli.commands.inspect import show_or_describe
+from sampan.cli.commands.inspect import PRETTY_FLAGS, show_or_describe
 from sampan.cli.commands.nodes.verbs import node_path, resolve_self
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
+from sampan.cli.flags import Flags
 from sampan.cli.hints import Any
+from sampan.cli.human import format_label_lines, format_utc
+from sampan.lib.units import binary_size
 
 
 def run_node_inspect(context: Context, flags: Flags, names: list[str]) -> int:
@@ -18,16 +20,11 @@ def run_node_inspect(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def format_node(node: dict[str, Any]) -> str:
-    from sampan.cli.human import format_utc
-
     spec, status, description = node["Spec"], node["Status"], node["Description"]
     text = f"ID:\t\t\t{node['ID']}\n"
     if spec.get("Name"):
         text += f"Name:\t\t\t{spec['Name']}\n"
-    if labels := spec.get("Labels"):
-        text += "Labels:\n" + "".join(
-            f" - {key}={value}\n" for key, value in sorted(labels.items())
-        )
+    text += format_label_lines("Labels", spec.get("Labels"))
     text += (
         f"Hostname:              \t{description.get('Hostname', '')}\n"
         f"Joined at:             \t{format_utc(node['CreatedAt'])}\n"
@@ -51,8 +48,6 @@ def format_node(node: dict[str, Any]) -> str:
 
 def _format_machine(description: dict[str, Any]) -> str:
     """Format a node's platform, resources, plugins, engine and TLS details as text."""
-    from sampan.lib.units import binary_size
-
     platform, resources = description.get("Platform") or {}, description.get("Resources") or {}
     engine = description.get("Engine") or {}
     text = (
@@ -70,9 +65,7 @@ def _format_machine(description: dict[str, Any]) -> str:
         text += "Plugins:\n"
         text += "".join(f" {kind}:\t\t{', '.join(names)}\n" for kind, names in kinds.items())
     text += f"Engine Version:\t\t{engine.get('EngineVersion', '')}\n"
-    if labels := engine.get("Labels"):
-        text += "Engine Labels:\n"
-        text += "".join(f" - {key}={value}\n" for key, value in sorted(labels.items()))
+    text += format_label_lines("Engine Labels", engine.get("Labels"))
     tls = description.get("TLSInfo") or {}
     if tls:
         text += (
@@ -83,11 +76,4 @@ def _format_machine(description: dict[str, Any]) -> str:
     return text
 
 
-INSPECT = Command(
-    run_node_inspect,
-    "[OPTIONS] self|NODE [NODE...]",
-    flags=(
-        Flag("format", "f", "string", "Format output: json, or a Go template"),
-        Flag("pretty", "", "bool", "Print the information in a human friendly format"),
-    ),
-)
+INSPECT = Command(run_node_inspect, "[OPTIONS] self|NODE [NODE...]", flags=PRETTY_FLAGS)

@@ -69,8 +69,8 @@ LS = Command(
     run_node_ls,
     "[OPTIONS]",
     flags=(
-        Flag("filter", "f", "filter", "Filter output based on conditions provided"),
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("quiet", "q", "bool", "Only display IDs"),
+        Flag("-f, --filter filter", "Filter output based on conditions provided"),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("-q, --quiet", "Only display IDs"),
     ),
 )

@@ -81,16 +81,14 @@ UPDATE = Command(
     run_node_update,
     "[OPTIONS] NODE",
     flags=(
-        Flag("availability", "", "string", 'Availability ("active", "pause", "drain")'),
-        Flag(
-            "label-add", "", "list", 'Add or update a node label ("key=value")', check=parse_label
-        ),
-        Flag("label-rm", "", "list", "Remove a node label if exists"),
-        Flag("role", "", "string", 'Role of the node ("worker", "manager")'),
+        Flag("--availability string", 'Availability ("active", "pause", "drain")'),
+        Flag("--label-add list", 'Add or update a node label ("key=value")', check=parse_label),
+        Flag("--label-rm list", "Remove a node label if exists"),
+        Flag("--role string", 'Role of the node ("worker", "manager")'),
     ),
 )
 RM = Command(
     run_node_rm,
     "[OPTIONS] NODE [NODE...]",
-    flags=(Flag("force", "f", "bool", "Force remove a node from the swarm"),),
+    flags=(Flag("-f, --force", "Force remove a node from the swarm"),),
 )

@@ -97,9 +97,9 @@ LOGIN = Command(
     run_login,
     "[OPTIONS] [SERVER]",
     flags=(
-        Flag("password", "p", "string", "Password or personal access token"),
-        Flag("password-stdin", "", "bool", "Take the password from stdin"),
-        Flag("username", "u", "string", "Username"),
+        Flag("-p, --password string", "Password or personal access token"),
+        Flag("--password-stdin", "Take the password from stdin"),
+        Flag("-u, --username string", "Username"),
     ),
 )
 LOGOUT = Command(run_logout, "[SERVER]")

@@ -57,9 +57,9 @@ SEARCH = Command(
     run_search,
     "[OPTIONS] TERM",
     flags=(
-        Flag("filter", "f", "filter", "Filter output based on conditions provided"),
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("limit", "", "int", "Max number of search results"),
-        Flag("no-trunc", "", "bool", "Don't truncate output"),
+        Flag("-f, --filter filter", "Filter output based on conditions provided"),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("--limit int", "Max number of search results"),
+        Flag("--no-trunc", "Don't truncate output"),
     ),
 )

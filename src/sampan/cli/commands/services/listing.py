@@ -105,8 +105,8 @@ def run_service_ls(context: Context, flags: Flags, _words: list[str]) -> None:
 
 
 LIST_FLAGS = (
-    Flag("filter", "f", "filter", "Filter output based on conditions provided"),
-    Flag("format", "", "string", "Format output: table, json, or a Go template"),
-    Flag("quiet", "q", "bool", "Only display IDs"),
+    Flag("-f, --filter filter", "Filter output based on conditions provided"),
+    Flag("--format string", "Format output: table, json, or a Go template"),
+    Flag("-q, --quiet", "Only display IDs"),
 )
 LS = Command(run_service_ls, "[OPTIONS]", flags=LIST_FLAGS)

@@ -9,26 +9,14 @@ from sampan.cli.commands.services.ps import IdResolver, name_task
 from sampan.cli.commands.services.verbs import service_path
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
-from sampan.cli.hints import Any, Iterable, Iterator
+from sampan.cli.hints import Any
 from sampan.cli.human import SHORT_ID
-from sampan.cli.streams import HEADER_SIZE, STDERR, SYSTEM_ERROR
+from sampan.cli.streams import STDERR, SYSTEM_ERROR
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
+from sampan.wire.stdcopy import Demultiplexer
 
 LABEL = "com.docker.swarm"
-
-
-def read_frames(chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
-    """Yield the stream number and the payload of each complete frame."""
-    held = bytearray()
-    for chunk in chunks:
-        held += chunk
-        while len(held) >= HEADER_SIZE:
-            end = HEADER_SIZE + int.from_bytes(held[4:8], "big")
-            if len(held) < end:
-                break
-            yield held[0], bytes(held[HEADER_SIZE:end])
-            del held[:end]
 
 
 class TaskPrefixes:
@@ -88,36 +76,31 @@ def _format_line(record: bytes, names: TaskPrefixes, flags: Flags) -> bytes:
 def _find_target(context: Context, name: str) -> tuple[str, dict[str, Any]]:
     """Return the API path of a service's or task's logs, and its container spec. Raises Exit."""
     if service := context.client.find(service_path(name), [("insertDefaults", "false")]):
-        return service_path(name, "/logs"), service["Spec"]["TaskTemplate"].get(
-            "ContainerSpec"
-        ) or {}
+        template = service["Spec"]["TaskTemplate"]
+        return service_path(name, "/logs"), template.get("ContainerSpec") or {}
     if task := context.client.find(f"/tasks/{quote(name)}"):
         return f"/tasks/{quote(name)}/logs", task["Spec"].get("ContainerSpec") or {}
     raise Exit(1, f"no such task or service: {name}")
 
 
 def run_service_logs(context: Context, flags: Flags, words: list[str]) -> None:
-    from sampan.cli.commands.system.events import parse_time_flag
+    from sampan.cli.commands.system.events import read_times
 
     target, container = _find_target(context, words[0])
     is_raw = flags.on("raw") or bool(container.get("TTY"))
     if container.get("TTY") and not flags.on("raw"):
-        raise Exit(
-            1,
-            "tty service logs only supported with --raw",
-        )
+        raise Exit(1, "tty service logs only supported with --raw")
     query = [(name, "1") for name in ("follow", "timestamps") if flags.on(name)]
     query += [("details", "1")] if not is_raw or flags.on("details") else []
     query += [("stderr", "1"), ("stdout", "1"), ("tail", flags.text("tail"))]
-    if flags.text("since"):
-        query.append(("since", parse_time_flag(flags.text("since"))))
+    query += read_times(flags)
     chunks = context.client.call("GET", target, query=query).chunks()
     if container.get("TTY"):
         for chunk in chunks:
             _write_and_flush(sys.stdout, chunk)
         return
-    names = TaskPrefixes(context, flags)
-    for stream, record in read_frames(chunks):
+    names, frames = TaskPrefixes(context, flags), Demultiplexer()
+    for stream, record in (frame for chunk in chunks for frame in frames.feed(chunk)):
         if stream == SYSTEM_ERROR:
             raise Exit(1, record.decode("utf-8", "replace").strip())
         line = record if is_raw else _format_line(record, names, flags)
@@ -133,14 +116,14 @@ LOGS = Command(
     run_service_logs,
     "[OPTIONS] SERVICE|TASK",
     flags=(
-        Flag("details", "", "bool", "Show extra details provided to logs"),
-        Flag("follow", "f", "bool", "Follow log output"),
-        Flag("no-resolve", "", "bool", "Do not map IDs to Names in output"),
-        Flag("no-task-ids", "", "bool", "Do not include task IDs in output"),
-        Flag("no-trunc", "", "bool", "Do not truncate output"),
-        Flag("raw", "", "bool", "Do not neatly format logs"),
-        Flag("since", "", "string", "Show logs since a timestamp or a duration ago (42m)"),
-        Flag("tail", "n", "string", "Lines to show from the end of the logs", default="all"),
-        Flag("timestamps", "t", "bool", "Show timestamps"),
+        Flag("--details", "Show extra details provided to logs"),
+        Flag("-f, --follow", "Follow log output"),
+        Flag("--no-resolve", "Do not map IDs to Names in output"),
+        Flag("--no-task-ids", "Do not include task IDs in output"),
+        Flag("--no-trunc", "Do not truncate output"),
+        Flag("--raw", "Do not neatly format logs"),
+        Flag("--since string", "Show logs since a timestamp or a duration ago (42m)"),
+        Flag("-n, --tail string", "Lines to show from the end of the logs", default="all"),
+        Flag("-t, --timestamps", "Show timestamps"),
     ),
 )

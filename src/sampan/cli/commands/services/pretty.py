@@ -1,10 +1,10 @@
 """`service inspect`, and its text for people (`--pretty`)."""
 
 from sampan.cli.command import Command
-from sampan.cli.commands.inspect import show_or_describe
+from sampan.cli.commands.inspect import PRETTY_FLAGS, show_or_describe
 from sampan.cli.commands.services.verbs import service_path
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
+from sampan.cli.flags import Flags
 from sampan.cli.hints import Any, Document
 from sampan.cli.human import format_age, parse_seconds
 from sampan.client.api import Client
@@ -220,11 +220,4 @@ def run_service_inspect(context: Context, flags: Flags, names: list[str]) -> int
     )
 
 
-INSPECT = Command(
-    run_service_inspect,
-    "[OPTIONS] SERVICE [SERVICE...]",
-    flags=(
-        Flag("format", "f", "string", "Format output: json, or a Go template"),
-        Flag("pretty", "", "bool", "Print the information in a human friendly format"),
-    ),
-)
+INSPECT = Command(run_service_inspect, "[OPTIONS] SERVICE [SERVICE...]", flags=PRETTY_FLAGS)

@@ -218,11 +218,11 @@ def run_node_ps(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 TASK_FLAGS = (
-    Flag("filter", "f", "filter", "Filter output based on conditions provided"),
-    Flag("format", "", "string", "Format output: table, json, or a Go template"),
-    Flag("no-resolve", "", "bool", "Do not map IDs to Names"),
-    Flag("no-trunc", "", "bool", "Do not truncate output"),
-    Flag("quiet", "q", "bool", "Only display task IDs"),
+    Flag("-f, --filter filter", "Filter output based on conditions provided"),
+    Flag("--format string", "Format output: table, json, or a Go template"),
+    Flag("--no-resolve", "Do not map IDs to Names"),
+    Flag("--no-trunc", "Do not truncate output"),
+    Flag("-q, --quiet", "Only display task IDs"),
 )
 PS = Command(run_service_ps, "[OPTIONS] SERVICE [SERVICE...]", flags=TASK_FLAGS)
 NODE_PS = Command(run_node_ps, "[OPTIONS] [NODE...]", flags=TASK_FLAGS)

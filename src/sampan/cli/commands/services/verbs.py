@@ -13,6 +13,7 @@ from sampan.errors import SampanError
 from sampan.lib.jsontext import decode
 
 JSON_HEADERS = {"Content-Type": "application/json"}
+KEPT_LOGIN = ("registryAuthFrom", "spec")  # of an update that brings none
 
 
 def service_path(name: str, act: str = "") -> str:
@@ -26,26 +27,24 @@ def get_service(context: Context, name: str) -> Document:
 
 
 def post_spec(
-    context: Context,
-    target: str,
-    spec: Document,
-    *,
-    query: list[tuple[str, str]] | None = None,
-    headers: dict[str, str] | None = None,
+    context: Context, target: str, spec: Document, headers: dict[str, str], *query: tuple[str, str]
 ) -> Document:
     """Post a service's spec, print the answer's warnings, and return the answer."""
-    answer = decode(
-        context.client.call(
-            "POST",
-            target,
-            query=query or (),
-            headers={**JSON_HEADERS, **(headers or {})},
-            body=encode_body(spec),
-        ).read()
-    )
+    headers, body = JSON_HEADERS | headers, encode_body(spec)
+    response = context.client.call("POST", target, query=query, headers=headers, body=body)
+    answer: Document = decode(response.read())
     for warning in answer.get("Warnings") or ():
         context.err(f"{warning}\n")
-    return dict(answer)
+    return answer
+
+
+def post_update(
+    context: Context, service: Document, headers: dict[str, str], *query: tuple[str, str]
+) -> None:
+    """Post the service's own spec as the one that follows its version."""
+    version = ("version", str(service["Version"]["Index"]))
+    target = service_path(service["ID"], "/update")
+    post_spec(context, target, service["Spec"], headers, version, *query)
 
 
 def wait_for(context: Context, flags: Flags, service_id: str) -> None:
@@ -64,34 +63,29 @@ def run_service_create(context: Context, flags: Flags, words: list[str]) -> None
     spec = make_service_spec(context.client, flags, words)
     note = "" if flags.on("no-resolve-image") else pin_image(context, spec)
     headers = make_auth_headers(context, spec, send=flags.on("with-registry-auth"))
-    created = post_spec(context, "/services/create", spec, headers=headers)
+    created = post_spec(context, "/services/create", spec, headers)
     context.err(note)
     context.say(created["ID"])
     wait_for(context, flags, created["ID"])
 
 
 def run_service_update(context: Context, flags: Flags, words: list[str]) -> None:
+    if flags.on("rollback"):
+        given = {flag.name for flag in UPDATE_FLAGS if flags.given(flag.name)}
+        if given - {"rollback", "detach", "quiet"}:
+            raise Exit(1, "other flags may not be combined with --rollback")
+        run_service_rollback(context, flags, words)
+        return
+    from sampan.cli.serviceflags.references import make_auth_headers, pin_image
+    from sampan.cli.serviceflags.update import change_spec
+
     service = get_service(context, words[0])
     spec = service["Spec"]
-    query = [("version", str(service["Version"]["Index"]))]
-    headers: dict[str, str] = {}
-    note = ""
-    if flags.on("rollback"):
-        others = [flag.name for flag in UPDATE_FLAGS if flags.given(flag.name)]
-        if set(others) - {"rollback", "detach", "quiet"}:
-            raise Exit(1, "other flags may not be combined with --rollback")
-        query.append(("rollback", "previous"))
-    else:
-        from sampan.cli.serviceflags.references import make_auth_headers, pin_image
-        from sampan.cli.serviceflags.update import change_spec
-
-        change_spec(context.client, spec, flags)
-        if flags.given("image") and not flags.on("no-resolve-image"):
-            note = pin_image(context, spec)
-        headers = make_auth_headers(context, spec, send=flags.on("with-registry-auth"))
-        if not headers:
-            query.append(("registryAuthFrom", "spec"))
-    post_spec(context, service_path(service["ID"], "/update"), spec, query=query, headers=headers)
+    change_spec(context.client, spec, flags)
+    resolves = flags.given("image") and not flags.on("no-resolve-image")
+    note = pin_image(context, spec) if resolves else ""
+    headers = make_auth_headers(context, spec, send=flags.on("with-registry-auth"))
+    post_update(context, service, headers, *([] if headers else [KEPT_LOGIN]))
     context.err(note)
     context.say(words[0])
     wait_for(context, flags, service["ID"])
@@ -99,8 +93,7 @@ def run_service_update(context: Context, flags: Flags, words: list[str]) -> None
 
 def run_service_rollback(context: Context, flags: Flags, words: list[str]) -> None:
     service = get_service(context, words[0])
-    query = [("version", str(service["Version"]["Index"])), ("rollback", "previous")]
-    post_spec(context, service_path(service["ID"], "/update"), service["Spec"], query=query)
+    post_update(context, service, {}, ("rollback", "previous"))
     context.say(words[0])
     wait_for(context, flags, service["ID"])
 
@@ -137,8 +130,7 @@ def _scale_one(context: Context, name: str, count: int) -> str:
         mode["ReplicatedJob"]["TotalCompletions"] = count
     else:
         raise SampanError("scale can only be used with replicated or replicated-job mode")
-    query = [("version", str(service["Version"]["Index"]))]
-    post_spec(context, service_path(service["ID"], "/update"), service["Spec"], query=query)
+    post_update(context, service, {})
     context.say(f"{name} scaled to {count}")
     return str(service["ID"])
 
@@ -164,23 +156,14 @@ def run_service_rm(context: Context, _flags: Flags, names: list[str]) -> int:
     return for_each(context, names, lambda name: context.client.delete(service_path(name)) or name)
 
 
-_DETACH = Flag(
-    "detach", "d", "bool", "Exit immediately instead of waiting for the service to converge"
-)
+_DETACH = Flag("-d, --detach", "Exit immediately instead of waiting for the service to converge")
 
 CREATE = Command(
     run_service_create, "[OPTIONS] IMAGE [COMMAND] [ARG...]", flags=CREATE_FLAGS, interspersed=False
 )
 UPDATE = Command(run_service_update, "[OPTIONS] SERVICE", flags=UPDATE_FLAGS)
-ROLLBACK = Command(
-    run_service_rollback,
-    "[OPTIONS] SERVICE",
-    flags=(_DETACH, Flag("quiet", "q", "bool", "Suppress progress output")),
-)
-REBALANCE = Command(
-    run_service_rebalance,
-    "[OPTIONS] SERVICE [SERVICE...]",
-    flags=(_DETACH, Flag("quiet", "q", "bool", "Suppress progress output")),
-)
+_WAITING = (_DETACH, Flag("-q, --quiet", "Suppress progress output"))
+ROLLBACK = Command(run_service_rollback, "[OPTIONS] SERVICE", flags=_WAITING)
+REBALANCE = Command(run_service_rebalance, "[OPTIONS] SERVICE [SERVICE...]", flags=_WAITING)
 SCALE = Command(run_service_scale, "SERVICE=REPLICAS [SERVICE=REPLICAS...]", flags=(_DETACH,))
 RM = Command(run_service_rm, "SERVICE [SERVICE...]")

@@ -5,7 +5,7 @@ networks are kept.
 """
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.services.verbs import post_spec, service_path
+from sampan.cli.commands.services.verbs import KEPT_LOGIN, post_spec, post_update, service_path
 from sampan.cli.commands.stacks.dry_run import show_plan
 from sampan.cli.commands.stacks.files import FILES, load_stack
 from sampan.cli.commands.stacks.objects import (
@@ -123,16 +123,11 @@ def _make_services(context: Context, flags: Flags, project: Project, policy: str
         if held is None:
             context.say(f"Creating service {spec['Name']}")
             context.err(note)
-            changed.append(post_spec(context, "/services/create", spec, headers=headers)["ID"])
+            changed.append(post_spec(context, "/services/create", spec, headers)["ID"])
         else:
             context.say(f"Updating service {spec['Name']} (id: {held['ID']})")
             context.err(note)
-            query = [("version", str(held["Version"]["Index"]))]
-            if not headers:
-                query.append(("registryAuthFrom", "spec"))
-            post_spec(
-                context, service_path(held["ID"], "/update"), spec, query=query, headers=headers
-            )
+            post_update(context, held | {"Spec": spec}, headers, *([] if headers else [KEPT_LOGIN]))
             changed.append(held["ID"])
     return changed
 
@@ -143,28 +138,19 @@ DEPLOY = Command(
     flags=(
         FILES,
         Flag(
-            "detach",
-            "d",
-            "bool",
+            "-d, --detach",
             "Exit immediately instead of waiting for the services to converge",
             default=True,
             shown="true",
         ),
+        Flag("--dry-run", "Show what would change, and why: exit status 0 for nothing, else 2"),
+        Flag("--prune", "Prune services that are no longer referenced"),
+        Flag("-q, --quiet", "Suppress progress output"),
         Flag(
-            "dry-run",
-            "",
-            "bool",
-            "Show what would change, and why: exit status 0 for nothing, else 2",
-        ),
-        Flag("prune", "", "bool", "Prune services that are no longer referenced"),
-        Flag("quiet", "q", "bool", "Suppress progress output"),
-        Flag(
-            "resolve-image",
-            "",
-            "string",
+            "--resolve-image string",
             'Query the registry to resolve image digest ("always", "changed", "never")',
             default="always",
         ),
-        Flag("with-registry-auth", "", "bool", "Send registry authentication details to agents"),
+        Flag("--with-registry-auth", "Send registry authentication details to agents"),
     ),
 )

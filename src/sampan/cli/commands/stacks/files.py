@@ -13,7 +13,7 @@ from sampan.compose.stack.config import render_stack
 from sampan.compose.stack.spec import find_unsupported_key
 from sampan.lib.records import replace
 
-FILES = Flag("compose-file", "c", "strings", 'Path to a Compose file, or "-" to read from stdin')
+FILES = Flag("-c, --compose-file strings", 'Path to a Compose file, or "-" to read from stdin')
 NAME = "stack"  # a file of a stack has no name of its own
 
 
@@ -59,6 +59,6 @@ CONFIG = Command(
     "[OPTIONS]",
     flags=(
         FILES,
-        Flag("skip-interpolation", "", "bool", "Skip interpolation and output only merged config"),
+        Flag("--skip-interpolation", "Skip interpolation and output only merged config"),
     ),
 )

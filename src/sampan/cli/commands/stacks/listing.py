@@ -51,7 +51,7 @@ def run_stack_services(context: Context, flags: Flags, words: list[str]) -> None
 LS = Command(
     run_stack_ls,
     "[OPTIONS]",
-    flags=(Flag("format", "", "string", "Format output: table, json, or a Go template"),),
+    flags=(Flag("--format string", "Format output: table, json, or a Go template"),),
 )
 PS = Command(run_stack_ps, "[OPTIONS] STACK", flags=TASK_FLAGS)
 SERVICES = Command(run_stack_services, "[OPTIONS] STACK", flags=LIST_FLAGS)

@@ -64,14 +64,5 @@ def _wait_for_tasks(context: Context, name: str) -> None:
 RM = Command(
     run_stack_rm,
     "[OPTIONS] STACK [STACK...]",
-    flags=(
-        Flag(
-            "detach",
-            "d",
-            "bool",
-            "Do not wait for stack removal",
-            default=True,
-            shown="true",
-        ),
-    ),
+    flags=(Flag("-d, --detach", "Do not wait for stack removal", default=True, shown="true"),),
 )

@@ -34,25 +34,16 @@ def add_default_port(text: str) -> str:
 
 
 _COMMON = (
+    Flag("--advertise-addr string", 'Advertised address (format: "<ip|interface>[:port]")'),
     Flag(
-        "advertise-addr",
-        "",
-        "string",
-        'Advertised address (format: "<ip|interface>[:port]")',
-    ),
-    Flag(
-        "availability",
-        "",
-        "string",
+        "--availability string",
         'Availability of the node ("active", "pause", "drain")',
         shown="active",
         check=_check_availability,
     ),
-    Flag("data-path-addr", "", "string", "Address or interface to use for data path traffic"),
+    Flag("--data-path-addr string", "Address or interface to use for data path traffic"),
     Flag(
-        "listen-addr",
-        "",
-        "node-addr",
+        "--listen-addr node-addr",
         'Listen address (format: "<ip|interface>[:port]")',
         default=LISTEN,
         check=add_default_port,
@@ -136,27 +127,25 @@ INIT = Command(
     flags=(
         *_COMMON,
         *SETTINGS,
-        Flag("autolock", "", "bool", "Enable manager autolocking"),
-        Flag("data-path-port", "", "uint32", "Port number to use for data path traffic"),
-        Flag("default-addr-pool", "", "ipNetSlice", "Default address pool in CIDR format"),
+        Flag("--autolock", "Enable manager autolocking"),
+        Flag("--data-path-port uint32", "Port number to use for data path traffic"),
+        Flag("--default-addr-pool ipNetSlice", "Default address pool in CIDR format"),
         Flag(
-            "default-addr-pool-mask-length",
-            "",
-            "uint32",
+            "--default-addr-pool-mask-length uint32",
             "Default address pool subnet mask length",
             default=24,
         ),
-        Flag("force-new-cluster", "", "bool", "Force create a new cluster from current state"),
+        Flag("--force-new-cluster", "Force create a new cluster from current state"),
     ),
 )
 JOIN = Command(
     run_swarm_join,
     "[OPTIONS] HOST:PORT",
-    flags=(*_COMMON, Flag("token", "", "string", "Token for entry into the swarm")),
+    flags=(*_COMMON, Flag("--token string", "Token for entry into the swarm")),
 )
 LEAVE = Command(
     run_swarm_leave,
     "[OPTIONS]",
-    flags=(Flag("force", "f", "bool", "Force this node to leave the swarm, ignoring warnings"),),
+    flags=(Flag("-f, --force", "Force this node to leave the swarm, ignoring warnings"),),
 )
 UNLOCK = Command(run_swarm_unlock, "")

@@ -4,18 +4,12 @@ import time
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.swarm.settings_flags import SETTINGS, apply_settings, parse_external_ca
-from sampan.cli.commands.swarm.tokens import format_unlock_notice
+from sampan.cli.commands.swarm.tokens import format_unlock_notice, update_swarm
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
-from sampan.cli.hints import Any
 from sampan.client.api import Client
 
 PAUSE_S = 0.2
-KEEP = [(f"rotate{name}", "false") for name in ("WorkerToken", "ManagerToken", "ManagerUnlockKey")]
-
-
-def _post_swarm_update(client: Client, swarm: dict[str, Any], spec: dict[str, Any]) -> None:
-    client.post("/swarm/update", [("version", str(swarm["Version"]["Index"])), *KEEP], spec)
 
 
 def run_swarm_update(context: Context, flags: Flags, _words: list[str]) -> None:
@@ -26,7 +20,7 @@ def run_swarm_update(context: Context, flags: Flags, _words: list[str]) -> None:
     spec = swarm["Spec"]
     locked = spec["EncryptionConfig"]["AutoLockManagers"]
     apply_settings(spec, flags)
-    _post_swarm_update(client, swarm, spec)
+    update_swarm(client, swarm)
     context.say("Swarm updated.")
     if flags.on("autolock") and not locked:
         context.out(format_unlock_notice(client.get("/swarm/unlockkey")["UnlockKey"]))
@@ -52,7 +46,7 @@ def run_swarm_ca(context: Context, flags: Flags, _words: list[str]) -> None:
     config["ForceRotate"] = config.get("ForceRotate", 0) + 1
     config["SigningCACert"] = flags.text("ca-cert")
     config["SigningCAKey"] = flags.text("ca-key")
-    _post_swarm_update(client, swarm, spec)
+    update_swarm(client, swarm)
     if flags.on("detach"):
         return
     context.out(_wait_for_rotation(client))
@@ -79,26 +73,18 @@ def _read_pem(path: str) -> str:
 UPDATE = Command(
     run_swarm_update,
     "[OPTIONS]",
-    flags=(*SETTINGS, Flag("autolock", "", "bool", "Change manager autolocking setting")),
+    flags=(*SETTINGS, Flag("--autolock", "Change manager autolocking setting")),
 )
 CA = Command(
     run_swarm_ca,
     "[OPTIONS]",
     flags=(
-        Flag(
-            "ca-cert", "", "pem-file", "File with the new cluster's CA certificate", check=_read_pem
-        ),
-        Flag("ca-key", "", "pem-file", "File with the new cluster's CA key", check=_read_pem),
-        Flag("cert-expiry", "", "duration", "Validity period for node certificates"),
-        Flag("detach", "d", "bool", "Exit immediately instead of waiting for the rotation"),
-        Flag(
-            "external-ca",
-            "",
-            "external-ca",
-            "Certificate signing endpoints",
-            check=parse_external_ca,
-        ),
-        Flag("quiet", "q", "bool", "Suppress progress output"),
-        Flag("rotate", "", "bool", "Rotate the swarm CA"),
+        Flag("--ca-cert pem-file", "File with the new cluster's CA certificate", check=_read_pem),
+        Flag("--ca-key pem-file", "File with the new cluster's CA key", check=_read_pem),
+        Flag("--cert-expiry duration", "Validity period for node certificates"),
+        Flag("-d, --detach", "Exit immediately instead of waiting for the rotation"),
+        Flag("--external-ca external-ca", "Certificate signing endpoints", check=parse_external_ca),
+        Flag("-q, --quiet", "Suppress progress output"),
+        Flag("--rotate", "Rotate the swarm CA"),
     ),
 )

@@ -38,18 +38,16 @@ def parse_external_ca(text: str) -> dict[str, Any]:
 
 
 SETTINGS = (
-    Flag("cert-expiry", "", "duration", "Validity period for node certificates", shown="2160h0m0s"),
-    Flag("dispatcher-heartbeat", "", "duration", "Dispatcher heartbeat period", shown="5s"),
+    Flag("--cert-expiry duration", "Validity period for node certificates", shown="2160h0m0s"),
+    Flag("--dispatcher-heartbeat duration", "Dispatcher heartbeat period", shown="5s"),
     Flag(
-        "external-ca",
-        "",
-        "external-ca",
+        "--external-ca external-ca",
         "Specifications of one or more certificate signing endpoints",
         check=parse_external_ca,
     ),
-    Flag("max-snapshots", "", "uint", "Number of additional snapshots to retain"),
-    Flag("snapshot-interval", "", "uint", "Number of entries between snapshots", shown="10000"),
-    Flag("task-history-limit", "", "int", "Task history retention limit", shown="5"),
+    Flag("--max-snapshots uint", "Number of additional snapshots to retain"),
+    Flag("--snapshot-interval uint", "Number of entries between snapshots", shown="10000"),
+    Flag("--task-history-limit int", "Task history retention limit", shown="5"),
 )
 
 

@@ -3,10 +3,12 @@
 from sampan.cli.command import PROGRAM, Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
 from sampan.client.api import Client
 from sampan.client.exchange import quote
 
 ROLES = ("worker", "manager")
+ROTATED = ("WorkerToken", "ManagerToken", "ManagerUnlockKey")
 
 
 def format_join_command(client: Client, node_id: str, role: str) -> str:
@@ -16,7 +18,7 @@ def format_join_command(client: Client, node_id: str, role: str) -> str:
     manager = node.get("ManagerStatus")
     if not manager:
         return ""
-    token = tokens["Manager" if role == "manager" else "Worker"]
+    token = tokens[role.capitalize()]
     return (
         f"To add a {role} to this swarm, run the following command:\n\n"
         f"    {PROGRAM} swarm join --token {token} {manager.get('Addr', '')}\n\n"
@@ -32,17 +34,10 @@ def format_unlock_notice(key: str) -> str:
     )
 
 
-def rotate(
-    client: Client, *, worker: bool = False, manager: bool = False, key: bool = False
-) -> None:
-    """Make the swarm renew the chosen join tokens or its unlock key."""
-    swarm = client.get("/swarm")
-    query = [
-        ("version", str(swarm["Version"]["Index"])),
-        ("rotateWorkerToken", "true" if worker else "false"),
-        ("rotateManagerToken", "true" if manager else "false"),
-        ("rotateManagerUnlockKey", "true" if key else "false"),
-    ]
+def update_swarm(client: Client, swarm: dict[str, Any], rotated: str = "") -> None:
+    """Post the swarm's spec; it renews what `rotated` names, one of ROTATED."""
+    query = [(f"rotate{name}", str(name == rotated).lower()) for name in ROTATED]
+    query.append(("version", str(swarm["Version"]["Index"])))
     client.post("/swarm/update", query, swarm["Spec"])
 
 
@@ -51,12 +46,12 @@ def run_swarm_join_token(context: Context, flags: Flags, words: list[str]) -> No
     if role not in ROLES:
         raise Exit(1, f"unknown role {role}")
     if flags.on("rotate"):
-        rotate(client, worker=role == "worker", manager=role == "manager")
+        update_swarm(client, client.get("/swarm"), f"{role.capitalize()}Token")
         if not flags.on("quiet"):
             context.out(f"Successfully rotated {role} join token.\n\n")
     if flags.on("quiet"):
         tokens = client.get("/swarm")["JoinTokens"]
-        context.say(tokens["Manager" if role == "manager" else "Worker"])
+        context.say(tokens[role.capitalize()])
         return
     node = client.get("/info")["Swarm"]["NodeID"]
     context.out(format_join_command(client, node, role))
@@ -65,9 +60,10 @@ def run_swarm_join_token(context: Context, flags: Flags, words: list[str]) -> No
 def run_swarm_unlock_key(context: Context, flags: Flags, _words: list[str]) -> None:
     client = context.client
     if flags.on("rotate"):
-        if not client.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
+        swarm = client.get("/swarm")
+        if not swarm["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
             raise Exit(1, "cannot rotate because autolock is not turned on")
-        rotate(client, key=True)
+        update_swarm(client, swarm, "ManagerUnlockKey")
         if not flags.on("quiet"):
             context.out("Successfully rotated manager unlock key.\n\n")
     key = client.get("/swarm/unlockkey")["UnlockKey"]
@@ -76,14 +72,14 @@ def run_swarm_unlock_key(context: Context, flags: Flags, _words: list[str]) -> N
     context.out(key + "\n" if flags.on("quiet") else format_unlock_notice(key))
 
 
-_QUIET = Flag("quiet", "q", "bool", "Only display token")
+_QUIET = Flag("-q, --quiet", "Only display token")
 JOIN_TOKEN = Command(
     run_swarm_join_token,
     "[OPTIONS] (worker|manager)",
-    flags=(_QUIET, Flag("rotate", "", "bool", "Rotate join token")),
+    flags=(_QUIET, Flag("--rotate", "Rotate join token")),
 )
 UNLOCK_KEY = Command(
     run_swarm_unlock_key,
     "[OPTIONS]",
-    flags=(_QUIET, Flag("rotate", "", "bool", "Rotate unlock key")),
+    flags=(_QUIET, Flag("--rotate", "Rotate unlock key")),
 )

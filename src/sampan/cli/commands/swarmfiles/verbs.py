@@ -1,15 +1,17 @@
 """`secret` and `config` with all their verbs, which differ only in their words."""
 
+import base64
 import sys
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.inspect import show_or_describe
+from sampan.cli.commands.inspect import PRETTY_FLAGS, show_or_describe
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import (
     format_age,
+    format_label_lines,
     format_labels,
     format_utc,
     make_label_getter,
@@ -24,12 +26,11 @@ from sampan.client.exchange import quote
 
 
 def _read_content(path: str) -> bytes:
-    from pathlib import Path
-
     if path == "-":
         return sys.stdin.buffer.read()
     try:
-        return Path(path).read_bytes()
+        with open(path, "rb") as file:
+            return file.read()
     except OSError as error:
         raise Exit(
             1, f"error reading from {path}: open {path}: {str(error.strerror).lower()}"
@@ -38,16 +39,11 @@ def _read_content(path: str) -> bytes:
 
 def format_file(item: dict[str, Any], kind: str) -> str:
     """Format a secret or config, as `kind` says, for `inspect --pretty`."""
-    import base64
-
     spec = item["Spec"]
     is_secret = kind == "secret"  # Docker aligns secrets with spaces
     gap = " " * 14 if is_secret else "\t\t\t"
     text = f"ID:{gap}{item['ID']}\nName:{gap}{spec['Name']}\n"
-    if labels := spec.get("Labels"):
-        text += "Labels:\n" + "".join(
-            f" - {key}={value}\n" for key, value in sorted(labels.items())
-        )
+    text += format_label_lines("Labels", spec.get("Labels"))
     if is_secret:
         text += f"Driver:            {(spec.get('Driver') or {}).get('Name', '')}\n"
     gap = " " * 8 if is_secret else " " * 12 + "\t"
@@ -71,10 +67,8 @@ class SwarmFileVerbs:
         """Return the API path of the named secret or config."""
         return f"/{self.name}s/{quote(name)}"
 
-    def create(self, context: Context, flags: Flags, words: list[str]) -> int:
+    def create(self, context: Context, flags: Flags, words: list[str]) -> None:
         """Create a secret or config from a file or stdin, and print its id."""
-        import base64
-
         driver = flags.text("driver")
         if driver and len(words) > 1:
             raise Exit(1, "when using secret driver secret data must be empty")
@@ -88,7 +82,6 @@ class SwarmFileVerbs:
         if template := flags.text("template-driver"):
             body["Templating"] = {"Name": template}
         context.say(context.client.post(f"/{self.name}s/create", body=body)["ID"])
-        return 0
 
     def inspect(self, context: Context, flags: Flags, names: list[str]) -> int:
         """Print the details of the named secrets or configs."""
@@ -98,17 +91,16 @@ class SwarmFileVerbs:
 
         return show_or_describe(context, flags, get, names, lambda one: format_file(one, self.name))
 
-    def show_all(self, context: Context, flags: Flags, _words: list[str]) -> int:
+    def show_all(self, context: Context, flags: Flags, _words: list[str]) -> None:
         """List the secrets or configs, sorted by name."""
         query = encode_filters(flags.filters())
         items = context.client.get(f"/{self.name}s", query)
         items.sort(key=lambda item: make_natural_key(item["Spec"]["Name"]))
         if flags.on("quiet"):
             context.out("".join(item["ID"] + "\n" for item in items))
-            return 0
+            return
         format_text = flags.text("format") or context.config.text(f"{self.name}Format")
         context.out(self._make_listing().text(items, format_text))
-        return 0
 
     def _make_listing(self) -> Listing:
         """Define the table of `secret ls` or `config ls`."""
@@ -129,18 +121,14 @@ class SwarmFileVerbs:
             fields.remove("Driver")
         return Listing(f"*{self.name}.{self.name}Context", columns, fields)
 
-    def update(self, context: Context, flags: Flags, words: list[str]) -> int:
+    def update(self, context: Context, flags: Flags, words: list[str]) -> None:
         """Give a secret or config new content from a file or stdin."""
-        import base64
-
         data = base64.b64encode(_read_content(words[1])).decode()
         self._change(context, flags, words[0], "new", {"Data": data})
-        return 0
 
-    def rollback(self, context: Context, flags: Flags, words: list[str]) -> int:
+    def rollback(self, context: Context, flags: Flags, words: list[str]) -> None:
         """Return a secret or config to its previous content."""
         self._change(context, flags, words[0], "previous", {})
-        return 0
 
     def _change(
         self, context: Context, flags: Flags, name: str, content: str, more: dict[str, str]
@@ -163,33 +151,29 @@ class SwarmFileVerbs:
 
 
 _SECRET, _CONFIG = SwarmFileVerbs("secret"), SwarmFileVerbs("config")
-_LABEL = Flag("label", "l", "list", "Labels", check=parse_label)
-_TEMPLATE = Flag("template-driver", "", "string", "Template driver")
+_LABEL = Flag("-l, --label list", "Labels", check=parse_label)
+_TEMPLATE = Flag("--template-driver string", "Template driver")
 _LIST = (
-    Flag("filter", "f", "filter", "Filter output based on conditions provided"),
-    Flag("format", "", "string", "Format output: table, json, or a Go template"),
-    Flag("quiet", "q", "bool", "Only display IDs"),
-)
-_INSPECT = (
-    Flag("format", "f", "string", "Format output: json, or a Go template"),
-    Flag("pretty", "", "bool", "Print the information in a human friendly format"),
+    Flag("-f, --filter filter", "Filter output based on conditions provided"),
+    Flag("--format string", "Format output: table, json, or a Go template"),
+    Flag("-q, --quiet", "Only display IDs"),
 )
 
 _THEN = (
-    Flag("restart", "", "bool", "Replace the tasks that use it, as their services update"),
-    Flag("signal", "s", "string", "Signal to the containers that use it, once they have it"),
+    Flag("--restart", "Replace the tasks that use it, as their services update"),
+    Flag("-s, --signal string", "Signal to the containers that use it, once they have it"),
 )
 
 SECRET_CREATE = Command(
     _SECRET.create,
     "[OPTIONS] SECRET [file|-]",
-    flags=(Flag("driver", "d", "string", "Secret driver"), _LABEL, _TEMPLATE),
+    flags=(Flag("-d, --driver string", "Secret driver"), _LABEL, _TEMPLATE),
 )
-SECRET_INSPECT = Command(_SECRET.inspect, "[OPTIONS] SECRET [SECRET...]", flags=_INSPECT)
+SECRET_INSPECT = Command(_SECRET.inspect, "[OPTIONS] SECRET [SECRET...]", flags=PRETTY_FLAGS)
 SECRET_LS = Command(_SECRET.show_all, "[OPTIONS]", flags=_LIST)
 SECRET_RM = Command(_SECRET.remove, "SECRET [SECRET...]")
 CONFIG_CREATE = Command(_CONFIG.create, "[OPTIONS] CONFIG file|-", flags=(_LABEL, _TEMPLATE))
-CONFIG_INSPECT = Command(_CONFIG.inspect, "[OPTIONS] CONFIG [CONFIG...]", flags=_INSPECT)
+CONFIG_INSPECT = Command(_CONFIG.inspect, "[OPTIONS] CONFIG [CONFIG...]", flags=PRETTY_FLAGS)
 CONFIG_LS = Command(_CONFIG.show_all, "[OPTIONS]", flags=_LIST)
 CONFIG_RM = Command(_CONFIG.remove, "CONFIG [CONFIG...]")
 _UPDATE, _ROLLBACK = "[OPTIONS] {} file|-", "[OPTIONS] {}"

@@ -9,7 +9,6 @@ from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import format_age, parse_seconds
 from sampan.cli.output import Listing, parse_template, render, unescape
-from sampan.lib.jsontext import encode
 from sampan.lib.units import human_size
 
 Usage = dict[str, Any]
@@ -18,26 +17,8 @@ Usage = dict[str, Any]
 RUNNING = frozenset({"running", "paused", "restarting"})
 SUMMARY_TYPE = "*formatter.diskUsageImagesContext"
 SUMMARY_FIELDS = ("Type", "TotalCount", "Active", "Size", "Reclaimable")
-IMAGE_FIELDS = (
-    "Repository",
-    "Tag",
-    "ID",
-    "CreatedSince",
-    "Size",
-    "SharedSize",
-    "UniqueSize",
-    "Containers",
-)
-CONTAINER_FIELDS = (
-    "ID",
-    "Image",
-    "Command",
-    "LocalVolumes",
-    "Size",
-    "RunningFor",
-    "Status",
-    "Names",
-)
+IMAGE_FIELDS = "Repository Tag ID CreatedSince Size SharedSize UniqueSize Containers"
+CONTAINER_FIELDS = "ID Image Command LocalVolumes Size RunningFor Status Names"
 CACHE_FIELDS = ("ID", "CacheType", "Size", "CreatedSince", "LastUsedSince", "UsageCount", "Shared")
 
 
@@ -46,20 +27,12 @@ def _format_reclaimable(size_bytes: int, total_bytes: int) -> str:
     return f"{text} ({size_bytes * 100 // total_bytes}%)" if total_bytes > 0 else text
 
 
-def _make_row(
-    kind: str, count: int, active: int, size_bytes: int, reclaimable: str
-) -> dict[str, str]:
-    """Build one row of the `system df` summary."""
-    return {
-        "Type": kind,
-        "TotalCount": str(count),
-        "Active": str(active),
-        "Size": human_size(size_bytes),
-        "Reclaimable": reclaimable,
-    }
+def _make_row(kind: str, count: int, active: int, size_bytes: int, reclaimable: str) -> list[str]:
+    """Return the cells of one row of the summary, in the order of SUMMARY_FIELDS."""
+    return [kind, str(count), str(active), human_size(size_bytes), reclaimable]
 
 
-def _make_images_row(usage: Usage) -> dict[str, str]:
+def _make_images_row(usage: Usage) -> list[str]:
     found = usage.get("Images") or []
     total = usage.get("LayersSize") or 0
     used = sum(
@@ -73,7 +46,7 @@ def _make_images_row(usage: Usage) -> dict[str, str]:
     )
 
 
-def _make_containers_row(usage: Usage) -> dict[str, str]:
+def _make_containers_row(usage: Usage) -> list[str]:
     found = usage.get("Containers") or []
     total = sum(item.get("SizeRw") or 0 for item in found)
     free = sum(item.get("SizeRw") or 0 for item in found if item.get("State") not in RUNNING)
@@ -81,7 +54,7 @@ def _make_containers_row(usage: Usage) -> dict[str, str]:
     return _make_row("Containers", len(found), active, total, _format_reclaimable(free, total))
 
 
-def _make_volumes_row(usage: Usage) -> dict[str, str]:
+def _make_volumes_row(usage: Usage) -> list[str]:
     found = usage.get("Volumes") or []
     sizes = [(item.get("UsageData") or {}).get("Size", 0) for item in found]
     counts = [(item.get("UsageData") or {}).get("RefCount", 0) for item in found]
@@ -91,7 +64,7 @@ def _make_volumes_row(usage: Usage) -> dict[str, str]:
     return _make_row("Local Volumes", len(found), active, total, _format_reclaimable(free, total))
 
 
-def _make_cache_row(usage: Usage) -> dict[str, str]:
+def _make_cache_row(usage: Usage) -> list[str]:
     found = usage.get("BuildCache") or []
     total = sum(item["Size"] for item in found if not item.get("Shared"))
     used = sum(item["Size"] for item in found if item.get("InUse") and not item.get("Shared"))
@@ -103,8 +76,7 @@ def _make_summary_listing() -> Listing:
     """Define the table of `system df`, with one row for each kind of object."""
     headings = ("TYPE", "TOTAL", "ACTIVE", "SIZE", "RECLAIMABLE")
     columns: dict[str, Any] = {
-        name: (heading, lambda item, name=name: item[name])
-        for name, heading in zip(SUMMARY_FIELDS, headings, strict=True)
+        name: (headings[at], lambda row, at=at: row[at]) for at, name in enumerate(SUMMARY_FIELDS)
     }
     return Listing(SUMMARY_TYPE, columns, SUMMARY_FIELDS)
 
@@ -138,8 +110,8 @@ def _make_verbose_listings(*, full_ids: bool) -> dict[str, Listing]:
     image = images.make_listing(full=full_ids)
     container = containers.make_listing(full=full_ids)
     return {
-        "Images": Listing(image.type_name, image.columns, IMAGE_FIELDS),
-        "Containers": Listing(container.type_name, container.columns, CONTAINER_FIELDS),
+        "Images": Listing(image.type_name, image.columns, IMAGE_FIELDS.split()),
+        "Containers": Listing(container.type_name, container.columns, CONTAINER_FIELDS.split()),
         "Volumes": volumes.make_listing(("Name", "Links", "Size")),
         "BuildCache": _make_cache_listing(),
     }
@@ -173,23 +145,15 @@ def _render_verbose(usage: Usage, text: str) -> str:
     from sampan.lib.gotemplate.values import TemplateRow
 
     listings, items = _make_verbose_listings(full_ids=True), _list_verbose_items(usage)
+    if text in {"json", "{{json .}}", "{{ json . }}"}:
+        rows = {name: one.text(items[name], "json").splitlines() for name, one in listings.items()}
+        members = ",".join(f'"{name}":[{",".join(lines)}]' for name, lines in rows.items())
+        return "{" + members + ("}\n" if text == "json" else "}")
     records: dict[str, object] = {
         name: [TemplateRow(listing.type_name, listing.columns, item) for item in items[name]]
         for name, listing in listings.items()
     }
-    if text == "json":
-        return _format_verbose_json(listings, items) + "\n"
-    if text in {"{{json .}}", "{{ json . }}"}:
-        return _format_verbose_json(listings, items)
     return render(parse_template(unescape(text)), records)
-
-
-def _format_verbose_json(listings: dict[str, Listing], items: dict[str, list[Any]]) -> str:
-    parts = []
-    for name, listing in listings.items():
-        rows = ",".join(line for line in listing.text(items[name], "json").splitlines())
-        parts.append(f"{encode(name)}:[{rows}]")
-    return "{" + ",".join(parts) + "}"
 
 
 def run_system_df(context: Context, flags: Flags, _arguments: list[str]) -> None:
@@ -216,7 +180,7 @@ DF = Command(
     run_system_df,
     "[OPTIONS]",
     flags=(
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("verbose", "v", "bool", "Show detailed information on space usage"),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("-v, --verbose", "Show detailed information on space usage"),
     ),
 )

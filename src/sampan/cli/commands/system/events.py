@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import time
 
 from sampan.cli.command import Command, Exit
@@ -53,6 +52,12 @@ def parse_time_flag(text: str) -> str:
     return f"{seconds}.{nanos:09d}"
 
 
+def read_times(flags: Flags) -> list[tuple[str, str]]:
+    """Return `--since` and `--until` as parameters of a query, if they are given."""
+    given = filter(flags.text, ("since", "until"))
+    return [(name, parse_time_flag(flags.text(name))) for name in given]
+
+
 def _format_local_time(event: dict[str, Any]) -> str:
     nanos = event.get("timeNano") or event.get("time", 0) * 10**9
     seconds, fraction = divmod(nanos, 10**9)
@@ -92,30 +97,24 @@ def _to_go_struct(event: dict[str, Any]) -> object:
 
 
 def run_events(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    query = [
-        (name, parse_time_flag(flags.text(name))) for name in ("since", "until") if flags.text(name)
-    ]
-    query += encode_filters(flags.filters())
+    query = read_times(flags) + encode_filters(flags.filters())
     format_text = flags.text("format")
     template = _parse_format(format_text)
     response = context.client.call("GET", "/events", query=query)
     for event in context.client.objects(response):
         if template is not None:
-            context.out(render(template, _to_go_struct(event)) + "\n")
-        elif format_text == "json":
-            context.out(encode(event) + "\n")
+            context.say(render(template, _to_go_struct(event)))
         else:
-            context.out(_format_line(event) + "\n")
-        sys.stdout.flush()
+            context.say(encode(event) if format_text else _format_line(event))
 
 
 EVENTS = Command(
     run_events,
     "[OPTIONS]",
     flags=(
-        Flag("filter", "f", "filter", "Filter output based on conditions provided"),
-        Flag("format", "", "string", "Format output: json, or a Go template"),
-        Flag("since", "", "string", "Show all events created since timestamp"),
-        Flag("until", "", "string", "Stream events until this timestamp"),
+        Flag("-f, --filter filter", "Filter output based on conditions provided"),
+        Flag("--format string", "Format output: json, or a Go template"),
+        Flag("--since string", "Show all events created since timestamp"),
+        Flag("--until string", "Stream events until this timestamp"),
     ),
 )

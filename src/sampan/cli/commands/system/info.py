@@ -8,6 +8,7 @@ from sampan.cli.human import format_bool
 from sampan.cli.main import get_version
 from sampan.cli.output import render_document
 from sampan.lib.jsontext import encode
+from sampan.lib.units import binary_size, human_duration
 
 Info = dict[str, Any]
 
@@ -85,7 +86,6 @@ def _format_swarm(info: Info) -> str:
 
 
 def _format_cluster(cluster: Info) -> str:
-    from sampan.lib.units import human_duration
 
     spec = cluster.get("Spec") or {}
     orchestration, raft = spec.get("Orchestration") or {}, spec.get("Raft") or {}
@@ -149,7 +149,6 @@ def _format_security(info: Info) -> str:
 
 def _format_machine(info: Info) -> str:
     """Format the host's lines of `info`: system, resources, debug state and proxies."""
-    from sampan.lib.units import binary_size
 
     text = _format_present(
         info,
@@ -249,5 +248,5 @@ def run_info(context: Context, flags: Flags, _arguments: list[str]) -> None:
 INFO = Command(
     run_info,
     "[OPTIONS]",
-    flags=(Flag("format", "f", "string", "Format output: json, or a Go template"),),
+    flags=(Flag("-f, --format string", "Format output: json, or a Go template"),),
 )

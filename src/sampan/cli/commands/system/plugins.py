@@ -28,9 +28,9 @@ LS = Command(
     run_plugin_ls,
     "[OPTIONS]",
     flags=(
-        Flag("filter", "f", "filter", 'Provide filter values (e.g. "enabled=true")'),
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("no-trunc", "", "bool", "Don't truncate output"),
-        Flag("quiet", "q", "bool", "Only display plugin IDs"),
+        Flag("-f, --filter filter", 'Provide filter values (e.g. "enabled=true")'),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("--no-trunc", "Don't truncate output"),
+        Flag("-q, --quiet", "Only display plugin IDs"),
     ),
 )

@@ -134,5 +134,5 @@ def run_version(context: Context, flags: Flags, _arguments: list[str]) -> None:
 VERSION = Command(
     run_version,
     "[OPTIONS]",
-    flags=(Flag("format", "f", "string", "Format output: json, or a Go template"),),
+    flags=(Flag("-f, --format string", "Format output: json, or a Go template"),),
 )

@@ -84,27 +84,27 @@ def run_import(context: Context, _flags: Flags, words: list[str]) -> None:
     context.say(words[0])
 
 
-_PAUSE = Flag("pause", "", "bool", "Pause the containers that write to the volume meanwhile")
+_PAUSE = Flag("--pause", "Pause the containers that write to the volume meanwhile")
 
 SNAPSHOT = Command(
     run_snapshot,
     "[OPTIONS] VOLUME [SNAPSHOT]",
     flags=(
-        Flag("list", "l", "bool", "List the volume's snapshots"),
+        Flag("-l, --list", "List the volume's snapshots"),
         _PAUSE,
-        Flag("rm", "", "bool", "Delete the snapshot"),
+        Flag("--rm", "Delete the snapshot"),
     ),
 )
 ROLLBACK = Command(run_rollback, "VOLUME [SNAPSHOT]")
 CLONE = Command(
     run_clone,
     "[OPTIONS] VOLUME NEW_VOLUME",
-    flags=(_PAUSE, Flag("snapshot", "", "string", "Copy this snapshot of the volume")),
+    flags=(_PAUSE, Flag("--snapshot string", "Copy this snapshot of the volume")),
 )
 RENAME = Command(run_rename, "VOLUME NEW_NAME")
 EXPORT = Command(
     run_export,
     "[OPTIONS] VOLUME",
-    flags=(Flag("output", "o", "string", "Write to a file, instead of STDOUT"), _PAUSE),
+    flags=(Flag("-o, --output string", "Write to a file, instead of STDOUT"), _PAUSE),
 )
 IMPORT = Command(run_import, "VOLUME file|-")

@@ -52,8 +52,8 @@ LS = Command(
     run_volume_ls,
     "[OPTIONS]",
     flags=(
-        Flag("filter", "f", "filter", 'Provide filter values (e.g. "dangling=true")'),
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("quiet", "q", "bool", "Only display volume names"),
+        Flag("-f, --filter filter", 'Provide filter values (e.g. "dangling=true")'),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("-q, --quiet", "Only display volume names"),
     ),
 )

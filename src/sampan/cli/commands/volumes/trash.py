@@ -65,17 +65,17 @@ LS = Command(
     run_trash_ls,
     "[OPTIONS]",
     flags=(
-        Flag("format", "", "string", "Format output: table, json, or a Go template"),
-        Flag("quiet", "q", "bool", "Only display ids"),
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("-q, --quiet", "Only display ids"),
     ),
 )
 RESTORE = Command(
     run_trash_restore,
     "[OPTIONS] NAME|ID [NAME|ID...]",
-    flags=(Flag("as", "", "string", "Restore under this name"),),
+    flags=(Flag("--as string", "Restore under this name"),),
 )
 EMPTY = Command(
     run_trash_empty,
     "[OPTIONS] [NAME|ID...]",
-    flags=(Flag("force", "f", "bool", "Do not prompt for confirmation"),),
+    flags=(Flag("-f, --force", "Do not prompt for confirmation"),),
 )

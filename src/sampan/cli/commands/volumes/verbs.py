@@ -37,14 +37,14 @@ CREATE = Command(
     run_volume_create,
     "[OPTIONS] [VOLUME]",
     flags=(
-        Flag("driver", "d", "string", "Specify volume driver name", default="local"),
-        Flag("label", "", "list", "Set metadata for a volume", check=parse_label),
-        Flag("opt", "o", "map", "Set driver specific options"),
+        Flag("-d, --driver string", "Specify volume driver name", default="local"),
+        Flag("--label list", "Set metadata for a volume", check=parse_label),
+        Flag("-o, --opt map", "Set driver specific options"),
     ),
 )
 RM = Command(
     run_volume_rm,
     "[OPTIONS] VOLUME [VOLUME...]",
-    flags=(Flag("force", "f", "bool", "Force the removal of one or more volumes"),),
+    flags=(Flag("-f, --force", "Force the removal of one or more volumes"),),
 )
 SEND = Command(run_volume_send, "VOLUME NODE")

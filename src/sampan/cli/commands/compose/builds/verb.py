@@ -8,7 +8,7 @@ from sampan.cli.flags import Flag, Flags
 from sampan.compose.apply.translate import name_image
 
 BUILDER = "default"
-PROGRESS = Flag("progress", "", "string")
+PROGRESS = Flag("--progress string")
 PASSED = ("check", "no-cache", "pull", "push", "quiet")
 
 
@@ -55,25 +55,24 @@ def run_compose_build(context: ComposeContext, flags: Flags, names: list[str]) -
 
 BUILD = Verb(
     run_compose_build,
-    "[OPTIONS] [SERVICE...]",
     flags=(
-        Flag("build-arg", "", "stringArray", "Set build-time variables for services"),
-        Flag("builder", "", "string", 'Set builder to use: there is one, "default"'),
-        Flag("check", "", "bool", "Check build configuration"),
-        Flag("compress", "", "bool", "No effect", hidden=True, default=True),
-        Flag("force-rm", "", "bool", "No effect", hidden=True, default=True),
-        Flag("memory", "m", "bytes", "Set memory limit for the build container"),
-        Flag("no-cache", "", "bool", "Do not use cache when building the image"),
-        Flag("no-rm", "", "bool", "No effect", hidden=True),
-        Flag("parallel", "", "bool", "No effect", hidden=True, default=True),
-        Flag("print", "", "bool", "Print equivalent bake file"),
-        Flag("progress", "", "string", "The same before the verb", hidden=True),
-        Flag("provenance", "", "string", "Add a provenance attestation"),
-        Flag("pull", "", "bool", "Always attempt to pull a newer version of the image"),
-        Flag("push", "", "bool", "Push service images"),
-        Flag("quiet", "q", "bool", "Suppress the build output"),
-        Flag("sbom", "", "string", "Add a SBOM attestation"),
-        Flag("ssh", "", "string", "Set SSH authentications used when building service images"),
-        Flag("with-dependencies", "", "bool", "Also build dependencies (transitively)"),
+        Flag("--build-arg stringArray", "Set build-time variables for services"),
+        Flag("--builder string", 'Set builder to use: there is one, "default"'),
+        Flag("--check", "Check build configuration"),
+        Flag("--compress", "No effect", hidden=True, default=True),
+        Flag("--force-rm", "No effect", hidden=True, default=True),
+        Flag("-m, --memory bytes", "Set memory limit for the build container"),
+        Flag("--no-cache", "Do not use cache when building the image"),
+        Flag("--no-rm", "No effect", hidden=True),
+        Flag("--parallel", "No effect", hidden=True, default=True),
+        Flag("--print", "Print equivalent bake file"),
+        Flag("--progress string", "The same before the verb", hidden=True),
+        Flag("--provenance string", "Add a provenance attestation"),
+        Flag("--pull", "Always attempt to pull a newer version of the image"),
+        Flag("--push", "Push service images"),
+        Flag("-q, --quiet", "Suppress the build output"),
+        Flag("--sbom string", "Add a SBOM attestation"),
+        Flag("--ssh string", "Set SSH authentications used when building service images"),
+        Flag("--with-dependencies", "Also build dependencies (transitively)"),
     ),
 )

@@ -1,0 +1,57 @@
+"""`hub` runs a registry in this process, its verbs work on its files; the flags are the hub's."""
+
+import sys
+
+from sampan.cli.command import Command
+from sampan.cli.context import Context
+from sampan.cli.flags import Flags
+from sampan.cli.hints import Sequence
+from sampan.cli.output import Columns, Listing
+
+
+def enter_hub(module: str, entry: str, *given: object) -> int:
+    """Import a module of the hub, call its function `entry`, and return the exit status.
+
+    The import is by name, because the command line may not depend on the hub.
+    """
+    try:
+        found = __import__(module, fromlist=[entry])
+    except ModuleNotFoundError as error:
+        missing = f"the hub's libraries are not installed ({error.name} is missing)"
+        sys.stderr.write(f"{missing}; in Sampan's source folder: pip install '.[hub]'\n")
+        return 1
+    return int(getattr(found, entry)(*given))
+
+
+def run_hub(_context: Context, _flags: Flags, words: list[str]) -> int:
+    """Run the image registry server in this process."""
+    if words and not words[0].startswith("-"):
+        from sampan.cli.usage import complain
+
+        return complain("hub", words[0])
+    return enter_hub("sampan.hub.main", "entry", words)
+
+
+def _show(columns: Columns, items: Sequence[object], format_text: str) -> str:
+    """Format a listing as every other command prints it."""
+    return Listing("*hub.listContext", columns, tuple(columns)).text(items, format_text)
+
+
+def _delegate(entry: str, usage: str, *more: object) -> Command:
+    """Return the verb that hands its words, and `more`, to "module:function" of the hub."""
+    module, _, name = f"sampan.hub.commands.{entry}".partition(":")
+    return Command(lambda _, __, words: enter_hub(module, name, words, *more), usage, raw=True)
+
+
+_ROOT = "--root DIR [OPTIONS]"
+_NAMED = f"{_ROOT} [NAME]"
+HUB = Command(run_hub, _ROOT, raw=True)
+AUDIT = _delegate("audit:audit_entry", _NAMED)
+GC = _delegate("gc:entry", _ROOT)
+LOGINS = _delegate("logins:logins_entry", _ROOT)
+COPY = _delegate("copies:copy_entry", f"add|list|log|remove|run {_NAMED}", _show)
+RULES = _delegate("tag_rules:rules_entry", f"apply|immutable|list|retention {_NAMED}", _show)
+USER = _delegate("accounts:user_entry", f"add|list|passwd|quota|remove {_NAMED}", _show)
+ORG = _delegate(
+    "accounts:organisation_entry", f"add|list|member|quota|remove|token {_NAMED}", _show
+)
