@@ -4,7 +4,8 @@ The first failure stops the others; a client is told one error, not a group of t
 the expected one (a registry's refusal, a full disk) goes before what is a bug of ours.
 """
 
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
 from sampan.errors import SampanError
@@ -13,16 +14,23 @@ from sampan.lib.concurrency.tasks import TaskGroup
 Item = TypeVar("Item")
 
 
+@asynccontextmanager
+async def open_transfers() -> AsyncIterator[TaskGroup]:
+    """Yield a task group whose first failure stops the others and is raised alone."""
+    try:
+        async with TaskGroup() as group:
+            yield group
+    except BaseExceptionGroup as failures:
+        raise _pick_error(failures) from None
+
+
 async def run_concurrently(
     items: Sequence[Item], action: Callable[[Item], Coroutine[Any, Any, object]]
 ) -> None:
-    """Run `action` for all; the first failure stops the others and is raised alone."""
-    try:
-        async with TaskGroup() as group:
-            for item in items:
-                group.create_task(action(item))
-    except BaseExceptionGroup as failures:
-        raise _pick_error(failures) from None
+    """Run `action` for all items at once, as `open_transfers` does."""
+    async with open_transfers() as group:
+        for item in items:
+            group.create_task(action(item))
 
 
 def _pick_error(group: BaseExceptionGroup[BaseException]) -> BaseException:

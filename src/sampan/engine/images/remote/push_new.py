@@ -9,6 +9,7 @@ the same digest. Layers that had to be compressed stay so, in the place of the p
 import msgspec
 
 from sampan.engine.images.progress import status
+from sampan.engine.images.remote.layer_tasks import open_transfers
 from sampan.engine.images.remote.push_layers import LayerPusher
 from sampan.lib.ids import short
 from sampan.oci import manifest as manifests
@@ -35,9 +36,11 @@ class NewPusher(LayerPusher):
         ]
         for layer in reversed(local):
             self.report(status("Preparing", short(layer.diff_id)))
-        blobs = await self.push_layers(local[::-1])
+        async with open_transfers() as group:
+            sending = group.create_task(self.push_config(image.id, mediatypes.DOCKER_CONFIG))
+            blobs = await self.push_layers(local[::-1])
         sent = [blobs[layer.diff_id] for layer in local]
-        config = await self.push_config(image.id, mediatypes.DOCKER_CONFIG)
+        config = sending.result()
         media_type, data = await self.workers.run(self._make_manifest, image, config, sent)
         await self.pusher.put_manifest(self.reference.tag or "latest", data, media_type)
         pairs = [(layer.diff_id, blob) for layer, blob in zip(local, sent, strict=True)]
