@@ -342,7 +342,7 @@ class NodeNetworking:
         await self._call(self._controller.rename, container_id, name)
 
     async def publish(
-        self, container_id: str, _endpoint: SandboxEndpoint, requests: Sequence[PortRequest]
+        self, container_id: str, requests: Sequence[PortRequest]
     ) -> tuple[PublishedPort, ...]:
         """Publish all of the ports or none, and start the relays that they need."""
         ports = await self._call(self._controller.publish, container_id, requests)

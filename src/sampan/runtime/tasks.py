@@ -136,9 +136,7 @@ class TaskService:
                 self._programs.annotate(config)
         files.write(f"{spec.state_dir}/task.json", self._render_task_file(spec, program))
 
-    async def adopt(
-        self, task_id: str, spec: ContainerTaskSpec
-    ) -> ContainerTask | ExitStatus | None:
+    async def adopt(self, spec: ContainerTaskSpec) -> ContainerTask | ExitStatus | None:
         """Find a task after the daemon's restart: return it if it runs, else its exit status, or
         None if it was never launched.
 

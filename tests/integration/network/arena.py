@@ -194,7 +194,7 @@ class Box(Place):
         await self.arena.service.leave(self.id, getattr(network, "id", network))
 
     async def publish(self, *requests):
-        ports = await self.arena.service.publish(self.id, self.endpoint, requests or [HTTP])
+        ports = await self.arena.service.publish(self.id, requests or [HTTP])
         self.ports += ports
         return ports
 

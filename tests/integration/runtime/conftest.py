@@ -92,7 +92,7 @@ class Bench:
         await self.service.start()
 
     async def adopt(self, spec):
-        return await asyncio.wait_for(self.service.adopt(spec.id, spec), 60)
+        return await asyncio.wait_for(self.service.adopt(spec), 60)
 
     def spec(self, *args, host=None, log=True, **options):
         name = secrets.token_hex(8)

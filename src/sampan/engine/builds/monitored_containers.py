@@ -71,7 +71,7 @@ class HeldTasks:
         """End the containers that a dead daemon left. Call it at start."""
         for folder in list(self.root.iterdir()) if self.root.exists() else ():
             spec = self.spec(folder.name, folder / "bundle")
-            found = await self.tasks.adopt(folder.name, spec)
+            found = await self.tasks.adopt(spec)
             if isinstance(found, ContainerTask):
                 await found.end()
             else:

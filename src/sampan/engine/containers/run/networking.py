@@ -201,7 +201,7 @@ class Networking:
         if not wanted or endpoint is None:
             return ()
         try:
-            return await self.service.publish(container.id, endpoint, wanted)
+            return await self.service.publish(container.id, wanted)
         except SampanError as error:
             message = (
                 "failed to set up container networking: driver failed programming external "

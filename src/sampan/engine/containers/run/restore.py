@@ -116,7 +116,7 @@ class Restorer(ContainerVerb):
 
         async def reach(container: Container) -> ContainerTask | ExitStatus | None:
             async with room:
-                return await self.tasks.adopt(container.id, self.task_files.spec(container))
+                return await self.tasks.adopt(self.task_files.spec(container))
 
         folders = await self.workers.run(self._list_task_folders)
         known = [one for one in self.registry.list() if one.id in folders]
