@@ -3,6 +3,7 @@ import random
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from cryptography import x509
 
 from sampan.errors import InvalidArgument
 from sampan.swarm import ca
@@ -26,6 +27,8 @@ def test_a_certificate_says_who_one_is(root):
     assert ca.read_identity(found.certificate) == WHO
     assert ca.is_signed_by(found.certificate, root.certificate)
     assert not ca.is_signed_by(found.certificate, ca.generate_root().certificate)
+    extensions = x509.load_pem_x509_certificate(found.certificate).extensions
+    assert extensions.get_extension_for_class(x509.KeyUsage).value.digital_signature  # for TLS
 
 
 def test_the_root_is_nobody(root):

@@ -30,6 +30,13 @@ def test_each_key_merges_by_its_rule(key, base, over, expected):
     assert merged({key: base}, {key: over}) == {key: expected}
 
 
+def test_a_single_address_pool_merges_by_subnet():
+    def network(**pool):
+        return {"networks": {"n": {"ipam": {"config": [{"subnet": "a", **pool}]}}}}
+
+    assert merge(network(gateway="g"), network(ip_range="r")) == network(gateway="g", ip_range="r")
+
+
 @pytest.mark.parametrize(
     ("base", "over"),
     [({"deploy": {"mode": "x"}}, {"deploy": "y"}), ({"cap_add": []}, {"cap_add": "A"})],
