@@ -19,7 +19,7 @@ from sampan.builder.cache.mounts import CacheMounts
 from sampan.builder.cache.records import SolvedStep, StepCache
 from sampan.builder.cache.space import get_cache_space
 from sampan.builder.executor import StepExecutor
-from sampan.builder.exporters import ImageExporter, reconfigure
+from sampan.builder.exporters import store_child
 from sampan.builder.files.remote_sources import Downloader
 from sampan.builder.lower.stage import HOSTNAME_ARGUMENT
 from sampan.builder.ops.source import BaseImages, BuildContext
@@ -27,7 +27,7 @@ from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import BuildEmit
 from sampan.builder.results import ImageState
 from sampan.builder.solver import Solver
-from sampan.builder.squash import Squasher
+from sampan.builder.squash import squash
 from sampan.builder.stage_builds import StageBuilds
 from sampan.builder.step_mounts import StepMounts
 from sampan.builder.workspace import Workspaces
@@ -63,23 +63,13 @@ class Builder(StoreUser):
         `scratch` is an empty directory for this build. All steps that a cache can hold are appended
         to `steps`.
         """
-        target = spec.dockerfile.up_to(spec.target)
         async with self.opened(spec, downloader=downloader, scratch=scratch) as (parts, solver):
-            builds = StageBuilds(
-                spec=spec,
-                target=target,
-                parts=parts,
-                solver=solver,
-                base_images=self.base_images,
-                context=context,
-                emit=emit,
-            )
+            builds = StageBuilds(spec, parts, solver, self.base_images, context, emit=emit)
             built = await builds.build()
             if steps is not None:
                 steps += solver.steps
             if spec.squash:
-                squasher = Squasher(parts.workspaces)
-                return await squasher.squash(built.state, onto=built.base)
+                return await squash(parts.workspaces, built.state, onto=built.base)
             if spec.inline_cache or spec.build_args.get(INLINE_ARGUMENT) in {"1", "true"}:
                 return await self.workers.run(self._add_inline_cache, built.state, solver.steps)
             return built.state
@@ -100,16 +90,16 @@ class Builder(StoreUser):
                 epoch_ns=parse_epoch_ns(spec.build_args),
                 keep=spec.keep,
             )
+            space = get_cache_space(spec.build_args)
             parts = StepTools(
                 session=session,
                 workspaces=workspaces,
-                exporter=ImageExporter(self.images),
                 downloader=downloader,
                 workers=self.workers,
                 platform=spec.platform or host_platform(),
                 network_mode=spec.host.NetworkMode,
                 hostname=spec.build_args.get(HOSTNAME_ARGUMENT) or spec.hostname,
-                step_mounts=self._make_step_mounts(spec, workspaces),
+                step_mounts=StepMounts(workspaces, self.cache_mounts, space, spec.lent),
                 entitlements=spec.entitlements,
             )
             solver = Solver(self.cache, use_cache=spec.use_cache)
@@ -118,14 +108,10 @@ class Builder(StoreUser):
             finally:
                 await run_shielded(solver.save, what="build cache")
 
-    def _make_step_mounts(self, spec: BuildSpec, workspaces: Workspaces) -> StepMounts:
-        namespace = get_cache_space(spec.build_args)
-        return StepMounts(workspaces, self.cache_mounts, namespace=namespace, lent=spec.lent)
-
     def _add_inline_cache(self, state: ImageState, steps: Sequence[SolvedStep]) -> ImageState:
         """Store a copy of the image with its own steps in its config, and return it."""
         image = state.image
         if image is None:
             return state
         config = embed_steps(image, select_final_steps([state], steps), self.content.read)
-        return reconfigure(self.images, image, config)
+        return store_child(self.images, state, config)

@@ -29,10 +29,10 @@ class BuildSpec:
     built, to compare it with the last time. `keep`: see Workspaces.
     """
 
-    dockerfile: Dockerfile
+    dockerfile: Dockerfile = field(default_factory=lambda: Dockerfile((), (), "\\"))
     target: str = ""
     build_args: Mapping[str, str | None]
-    labels: Mapping[str, str]
+    labels: Mapping[str, str] = field(default_factory=dict)
     use_cache: bool = True
     no_cache_stages: frozenset[str] = frozenset()
     pull: bool = False

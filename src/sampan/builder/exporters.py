@@ -17,7 +17,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, Digest, chain_ids
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec, RootFS
 from sampan.oci.platform import Platform
-from sampan.store.images import Image, ImageStore
+from sampan.store.images import ImageStore
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,71 +53,50 @@ class StepRecord:
 
 def extend_chain(state: ImageState, diff_id: Digest) -> ChainId:
     """Return the chain id of `state` with one more layer."""
-    return chain_ids([*_get_diff_ids(state), diff_id])[-1]
+    return chain_ids([*state.spec.rootfs.diff_ids, diff_id])[-1]
 
 
-def _get_diff_ids(state: ImageState) -> tuple[Digest, ...]:
-    return state.image.spec.rootfs.diff_ids if state.image is not None else ()
+def store_child(
+    images: ImageStore, state: ImageState, config: ImageSpec | bytes, layer: NewLayer | None = None
+) -> ImageState:
+    """Store an image on top of `state` durably, with one more layer or the same ones. Blocks."""
+    parent = state.image
+    child = images.add(
+        config,
+        state.layers if layer is None else (*state.layers, layer.blob),
+        size_bytes=(parent.size_bytes if parent else 0) + (layer.size_bytes if layer else 0),
+        parent=parent.id if parent else None,
+        built_here=True,
+    )
+    return ImageState(child)
 
 
-class ImageExporter:
-    """Writes step images. Blocking; thread-safe."""
-
-    def __init__(self, images: ImageStore) -> None:
-        self._images = images
-
-    def commit(self, state: ImageState, layer: NewLayer | None, record: StepRecord) -> ImageState:
-        """Store the image of a step durably: the step's commit point."""
-        parent = state.image
-        spec = compose_spec(state, None if layer is None else layer.diff_id, record)
-        image = self._images.add(
-            spec,
-            (
-                *(parent.layers if parent is not None else ()),
-                *((layer.blob,) if layer is not None else ()),
-            ),
-            size_bytes=(parent.size_bytes if parent is not None else 0)
-            + (layer.size_bytes if layer is not None else 0),
-            parent=parent.id if parent is not None else None,
-            built_here=True,
-        )
-        return ImageState(image)
-
-    def stack(
-        self, layers: Sequence[OwnedLayer], size_bytes: int, record: StepRecord
-    ) -> ImageState:
-        """Store an image of layers that are unpacked in this order already, and of `size_bytes`."""
-        spec = compose_spec(ImageState(), None, record)
-        stacked = msgspec.structs.replace(
-            spec,
-            rootfs=RootFS(diff_ids=tuple(layer.diff_id for layer in layers)),
-            history=(*(layer.told for layer in layers), *spec.history),
-        )
-        image = self._images.add(
-            stacked,
-            tuple(layer.blob for layer in layers),
-            size_bytes=size_bytes,
-            parent=None,
-            built_here=True,
-        )
-        return ImageState(image)
+def store_stack(
+    images: ImageStore, layers: Sequence[OwnedLayer], size_bytes: int, record: StepRecord
+) -> ImageState:
+    """Store an image of layers that are unpacked in this order already. Blocks."""
+    spec = compose_spec(ImageState(), None, record)
+    stacked = msgspec.structs.replace(
+        spec,
+        rootfs=RootFS(diff_ids=tuple(layer.diff_id for layer in layers)),
+        history=(*(layer.told for layer in layers), *spec.history),
+    )
+    blobs = tuple(layer.blob for layer in layers)
+    return ImageState(images.add(stacked, blobs, size_bytes=size_bytes, built_here=True))
 
 
 def list_layers(state: ImageState) -> list[OwnedLayer]:
     """Return an image's layers, the lowest first, with blank entries if its history doesn't fit."""
-    image = state.image
-    if image is None:
-        return []
-    diff_ids = image.spec.rootfs.diff_ids
-    told = [entry for entry in image.spec.history if not entry.empty_layer]
+    diff_ids = state.spec.rootfs.diff_ids
+    told = [entry for entry in state.spec.history if not entry.empty_layer]
     if len(told) != len(diff_ids):
-        told = [History(created=image.spec.created) for _ in diff_ids]
-    return [OwnedLayer(*one) for one in zip(diff_ids, image.layers, told, strict=True)]
+        told = [History(created=state.spec.created) for _ in diff_ids]
+    return [OwnedLayer(*one) for one in zip(diff_ids, state.layers, told, strict=True)]
 
 
 def compose_spec(state: ImageState, diff_id: Digest | None, record: StepRecord) -> ImageSpec:
     """Return the config of `state` after one more step, with its layer if it made one."""
-    parent = state.image.spec if state.image is not None else ImageSpec()
+    parent = state.spec
     created_ns = gotime.now_ns() if record.epoch_ns is None else record.epoch_ns
     created = gotime.format_ns(created_ns)
     entry = History(
@@ -135,17 +114,6 @@ def compose_spec(state: ImageState, diff_id: Digest | None, record: StepRecord) 
         author=record.author,
         config=record.config,
         container_config={**run_config, "Cmd": list(record.command)},
-        rootfs=RootFS(
-            diff_ids=(*_get_diff_ids(state), *((diff_id,) if diff_id is not None else ()))
-        ),
+        rootfs=RootFS(diff_ids=(*parent.rootfs.diff_ids, *([diff_id] if diff_id else []))),
         history=(*parent.history, entry),
     )
-
-
-def reconfigure(images: ImageStore, image: Image, config: bytes) -> ImageState:
-    """Store a child of `image` with the same layers and another config document. Blocks."""
-    size_bytes = image.size_bytes
-    child = images.add(
-        config, image.layers, size_bytes=size_bytes, parent=image.id, built_here=True
-    )
-    return ImageState(child)

@@ -12,7 +12,6 @@ from collections.abc import Sequence
 from typing import Protocol, runtime_checkable
 
 from sampan.builder.cache.keys import CacheKey
-from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.progress import Emit, StepStarted
 from sampan.builder.results import VertexResult
 from sampan.lib.dataclass import dataclass
@@ -55,28 +54,12 @@ class LayerOp(Operation, Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True)
-class StepLabel:
-    """The line of progress that a vertex gets; see progress.StepStarted."""
-
-    number: int
-    total: int
-    text: str
-    place: str = ""
-    where: SourceRange | None = None
-    digest: str = ""
-
-    def started(self) -> StepStarted:
-        """Build the progress event that announces the start of this step."""
-        return StepStarted(self.number, self.total, self.text, self.place, self.where, self.digest)
-
-
 @dataclass(frozen=True, slots=True, eq=False)
 class Vertex:
     """An operation with its inputs, compared by identity. Without `use_cache` it always runs."""
 
     op: Operation
     inputs: tuple["Vertex", ...] = ()
-    label: StepLabel | None = None
+    label: StepStarted | None = None
     shows_result: bool = True
     use_cache: bool = True

@@ -4,12 +4,10 @@ Such a name goes before stages and images wherever FROM or --from say it. It mat
 either case, or as the image name that it is (`alpine` is `docker.io/library/alpine:latest`).
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
-from sampan.builder.graph import Uncached
 from sampan.builder.ops.source import BuildContext
-from sampan.builder.progress import Emit
-from sampan.builder.results import ImageState, VertexResult
+from sampan.builder.results import ImageState
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.oci.reference import parse_reference
@@ -62,13 +60,3 @@ def _normalise_name(name: str) -> str:
         return str(parse_reference(name.lower()).with_default_tag())
     except InvalidArgument:
         return name.lower()
-
-
-class KnownState(Uncached):
-    """An operation that returns a state which exists already."""
-
-    def __init__(self, state: ImageState) -> None:
-        self._state = state
-
-    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        return self._state

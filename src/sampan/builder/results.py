@@ -4,8 +4,9 @@ from typing import Protocol
 
 from sampan.builder.files.trees import FileTree
 from sampan.lib.dataclass import dataclass
+from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId
-from sampan.oci.image_config import ImageRunConfig
+from sampan.oci.image_config import ImageSpec
 from sampan.store.image_records import Image
 
 
@@ -29,12 +30,12 @@ class ImageState:
         return self.image.id if self.image is not None else ""
 
     @property
-    def config(self) -> ImageRunConfig:
-        return self.image.spec.config if self.image is not None else ImageRunConfig()
+    def spec(self) -> ImageSpec:
+        return self.image.spec if self.image is not None else ImageSpec()
 
     @property
-    def author(self) -> str:
-        return self.image.spec.author if self.image is not None else ""
+    def layers(self) -> tuple[Descriptor, ...]:
+        return self.image.layers if self.image is not None else ()
 
     @property
     def chain_id(self) -> ChainId | None:

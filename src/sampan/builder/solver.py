@@ -99,7 +99,7 @@ class Solver:
         """Solve the vertex's inputs, then take its result from the cache or run it."""
         inputs = [await self.solve(vertex.inputs[0], emit)] if vertex.inputs else []
         if vertex.label is not None:
-            emit(vertex.label.started())
+            emit(vertex.label)
         for other in vertex.inputs[1:]:
             inputs.append(await self.solve(other, emit))  # noqa: PERF401 - begun already
         key = await vertex.op.key(inputs)
@@ -107,9 +107,10 @@ class Solver:
         if key is not None and not use_cache:
             emit(progress.CacheMissed((Reason(Changed.NO_CACHE),)))
         elif key is not None:
-            result = await self._find_cached(key, step) or await self._put_on(
-                vertex.op, inputs, key, step
-            )
+            if (result := await self._cache.find(key, step)) is not None:
+                self.steps.append(SolvedStep(key, step, result))
+            else:
+                result = await self._put_on(vertex.op, inputs, key, step)
             missed = () if result else await self._cache.why(key, step)
             emit(progress.CacheMissed(missed) if missed else progress.CacheUsed())
         if result is None:
@@ -117,12 +118,6 @@ class Solver:
             self._note(key, step, result)
         if vertex.shows_result:
             emit(progress.StepResult(result.identity))
-        return result
-
-    async def _find_cached(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
-        result = await self._cache.find(key, step)
-        if result is not None:
-            self.steps.append(SolvedStep(key, step, result))
         return result
 
     async def _put_on(

@@ -28,13 +28,13 @@ from sampan.builder.dockerfile.lint import (
 from sampan.builder.dockerfile.rules import LintRule
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import DockerfileStage, StepNumbers, parse_trigger
-from sampan.builder.graph import StepLabel, Vertex
+from sampan.builder.graph import Vertex
 from sampan.builder.lower.dispatch import lower
 from sampan.builder.lower.scope import GlobalScope, StageScope, list_platform_arguments
 from sampan.builder.lower.stage import Lowering
 from sampan.builder.ops.source import BaseImages, BuildContext
 from sampan.builder.ops.tools import StepTools
-from sampan.builder.progress import BuildEmit, Emit
+from sampan.builder.progress import BuildEmit, Emit, StepStarted
 from sampan.builder.results import ImageState, require_state
 from sampan.builder.solver import STEPS_IN_A_ROW, Solver
 from sampan.builder.stage_sources import StageEnd, StageSources
@@ -77,10 +77,10 @@ class _Shared:
     begin: Callable[[Vertex], object]
     need: Callable[[int], object]
 
-    def label(self, number: int, step: kinds.Instruction) -> StepLabel:
+    def label(self, number: int, step: kinds.Instruction) -> StepStarted:
         """Build the progress label of the instruction that is step `number` of the build."""
         where = step.where if step.where.first_line else None
-        return StepLabel(number, self.total, step.text, self.places.of(step), where)
+        return StepStarted(number, self.total, step.text, self.places.of(step), where)
 
     def open_scope(self, stage: DockerfileStage) -> StageScope:
         """Return a new scope for a stage, with the ARGs of its base stage, which must be built."""
@@ -101,26 +101,22 @@ class StageBuilds:
 
     def __init__(
         self,
-        *,
         spec: BuildSpec,
-        target: int,
         parts: StepTools,
         solver: Solver,
         base_images: BaseImages,
         context: BuildContext,
+        *,
         emit: BuildEmit,
     ) -> None:
         self._spec = spec
         self._file = spec.dockerfile
-        self._target = target
+        self._target = self._file.up_to(spec.target)
         self._parts = parts
         self._solver = solver
         self._emit = emit
-        self._scope = GlobalScope(
-            given=spec.build_args,
-            values=list_platform_arguments(parts.platform, host_platform(), spec.target),
-            escape=self._file.escape,
-        )
+        values = list_platform_arguments(parts.platform, host_platform(), spec.target)
+        self._scope = GlobalScope(spec.build_args, values, self._file.escape)
         self._sources = StageSources(spec, self._scope, base_images, context)
         self._group = TaskGroup()
         self._planned: set[int] = set()
@@ -182,12 +178,12 @@ class StageBuilds:
         )
         self._shared, self._planned = shared, {stage.index for stage in stages}
         for place, arg in enumerate(self._file.global_args, 1):
-            self._emit(shared.label(place, arg).started())
+            self._emit(shared.label(place, arg))
         builds = []
         for stage, size in zip(stages, sizes, strict=True):
             own = labels if stage.index == self._target else ()
             emit = self._emit.stage(stage.index)
-            builds.append(_StageBuild(shared, stage, emit, number=number, labels=own))
+            builds.append(_StageBuild(shared, stage, number, emit, *own))
             number += size
         return builds
 
@@ -202,7 +198,7 @@ class StageBuilds:
             total = number + 1 + len(stage.instructions)
             self._shared = replace(self._shared, total=total)
             emit = self._emit.stage(stage.index)
-            build = _StageBuild(self._shared, stage, emit, number=number, labels=())
+            build = _StageBuild(self._shared, stage, number, emit)
             self._group.create_task(self._build_stage(build))
 
     def _begin(self, vertex: Vertex) -> None:
@@ -244,13 +240,7 @@ class _StageBuild:
     """One stage. `number` counts the steps before it."""
 
     def __init__(
-        self,
-        shared: _Shared,
-        stage: DockerfileStage,
-        emit: Emit,
-        *,
-        number: int,
-        labels: tuple[kinds.Label, ...],
+        self, shared: _Shared, stage: DockerfileStage, number: int, emit: Emit, *labels: kinds.Label
     ) -> None:
         self.stage = stage
         self.emit = emit
@@ -265,19 +255,12 @@ class _StageBuild:
         image.
         """
         shared, stage = self._shared, self.stage
-        self.emit(self._count_step(stage.base).started())
+        self.emit(self._count_step(stage.base))
         base = shared.sources.base(stage)
         self.base = state = require_state(await shared.solver.solve(base, self.emit))
         self._check_platform(stage, state)
-        lowering = Lowering(
-            base,
-            state.config,
-            author=state.author,
-            scope=shared.open_scope(stage),
-            parts=shared.parts,
-            escape=shared.spec.dockerfile.escape,
-        )
-        if not self._lower_triggers(lowering, state.config.OnBuild or ()):
+        lowering = Lowering(base, state.spec, shared.open_scope(stage), shared.parts)
+        if not self._lower_triggers(lowering, state.spec.config.OnBuild or ()):
             self.emit(progress.StepResult(state.identity))
         for instruction in self._instructions:
             lowering.label = self._count_step(instruction)
@@ -286,7 +269,7 @@ class _StageBuild:
                 await asyncio.sleep(0)
         for other in {other: None for vertex in lowering.chain for other in vertex.inputs[1:]}:
             shared.begin(other)
-        use_cache = self._can_use_cache()
+        use_cache = not {stage.name, str(stage.index)} & shared.spec.no_cache_stages
         await shared.solver.solve_chain(lowering.chain, self._steps, self.emit, use_cache=use_cache)
         state = require_state(await shared.solver.solve(lowering.last, self.emit))
         if state.image is None:
@@ -310,11 +293,7 @@ class _StageBuild:
             rule = LintRule.InvalidBaseImagePlatform
             self._warn(rule, stage.base.where, name, found, expected)
 
-    def _can_use_cache(self) -> bool:
-        names = {self.stage.name, str(self.stage.index)}
-        return not names & self._shared.spec.no_cache_stages
-
-    def _count_step(self, instruction: kinds.Instruction) -> StepLabel:
+    def _count_step(self, instruction: kinds.Instruction) -> StepStarted:
         """Advance the step counter and return the instruction's progress label."""
         self._number += 1
         return self._shared.label(self._number, instruction)
@@ -335,7 +314,7 @@ class _StageBuild:
             lower(lowering, instruction, find_source)
         except SampanError:
             if lowering.label is not None:  # say which step it is, though it was never started
-                self.emit(lowering.label.started())
+                self.emit(lowering.label)
             raise
         for name, near in lowering.take_undefined():
             if instruction.where.first_line:

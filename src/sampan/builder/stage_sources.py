@@ -10,21 +10,14 @@ from sampan.builder.build_spec import BuildSpec
 from sampan.builder.dockerfile.stages import DockerfileStage
 from sampan.builder.graph import Uncached, Vertex
 from sampan.builder.lower.scope import GlobalScope
-from sampan.builder.named_contexts import (
-    ContextImage,
-    FilesAsBase,
-    KnownState,
-    Named,
-    NamedFiles,
-    NamedSources,
-)
+from sampan.builder.named_contexts import ContextImage, FilesAsBase, Named, NamedFiles, NamedSources
 from sampan.builder.ops.source import (
     BadFrom,
     BaseImages,
     BuildContext,
     ContextSource,
     ImageSource,
-    ScratchSource,
+    KnownState,
 )
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, VertexResult
@@ -90,7 +83,7 @@ class StageSources:
         if earlier is not None:
             return self._ends[earlier.index]
         if name == SCRATCH:
-            return Vertex(ScratchSource(), shows_result=False)
+            return Vertex(KnownState(), shows_result=False)
         platform = self._spec.platform
         if stage.base.platform:
             text = self._scope.expand(stage.base.platform)
@@ -102,11 +95,7 @@ class StageSources:
         key = f"{name} {platform or ''} {flag}"
         if key not in self._images:
             source = ImageSource(
-                self._base_images,
-                name,
-                platform=platform,
-                pull=self._spec.pull,
-                is_from_flag=flag,
+                self._base_images, name, platform=platform, pull=self._spec.pull, is_from_flag=flag
             )
             self._images[key] = Vertex(source, shows_result=False)
         return self._images[key]

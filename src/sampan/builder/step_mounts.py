@@ -75,24 +75,13 @@ class PlannedMount:
     output: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class KeptMount:
-    """A mount whose content is a result: its `state` before the step, and its workspace."""
-
-    output: int
-    state: ImageState
-    work: Workspace
-
-
 @dataclass(slots=True)
 class ReadyMounts:
     mounts: list[StepMount] = field(default_factory=list)
     env: dict[str, str] = field(default_factory=dict)
-    kept: list[KeptMount] = field(default_factory=list)
+    kept: dict[int, Workspace] = field(default_factory=dict)  # results, by their outputs
     caches: dict[str, Path] = field(default_factory=dict)  # those that the step holds, by key
-    written: dict[str, tuple[ImageState, Workspace]] = field(
-        default_factory=dict
-    )  # by their targets
+    written: dict[str, Workspace] = field(default_factory=dict)  # by their targets
 
 
 def find_source(tree: FileTree, path: str) -> tuple[str, bool]:
@@ -110,12 +99,7 @@ class StepMounts:
     """Makes the mounts of steps of one build."""
 
     def __init__(
-        self,
-        workspaces: Workspaces,
-        cache_mounts: CacheMounts,
-        *,
-        namespace: str,
-        lent: ClientSecrets,
+        self, workspaces: Workspaces, cache_mounts: CacheMounts, namespace: str, lent: ClientSecrets
     ) -> None:
         self._workspaces = workspaces
         self._workers = workspaces.workers
@@ -139,11 +123,9 @@ class StepMounts:
             own = await self._mount_tmpfs(stack)
             for number, one in enumerate(sorted(planned, key=_rank)):
                 source = inputs[one.source] if one.source else None
-                if one.output is not None:
-                    found = await self._prepare_output(ready, one, source, own / str(number), stack)
-                    ready.mounts.append(found)
-                    continue
                 await self._add(ready, one.mount, source, own / str(number), stack)
+                if one.output is not None:  # of a writable bind of a state
+                    ready.kept[one.output] = ready.written[one.mount.target]
             ready.mounts.sort(key=lambda mount: mount.target.count("/"))
             yield ready
 
@@ -200,23 +182,6 @@ class StepMounts:
 
     # --- bind -------------------------------------------------------------------------------
 
-    async def _prepare_output(
-        self,
-        ready: ReadyMounts,
-        planned: PlannedMount,
-        source: VertexResult | None,
-        own: Path,
-        stack: AsyncExitStack,
-    ) -> StepMount:
-        """Prepare a mount of `source` whose changes are kept as an output of the step."""
-        assert planned.output is not None
-        mount, state = planned.mount, ImageState() if source is None else require_state(source)
-        work = await stack.enter_async_context(self._workspaces.writable(state, shown=True))
-        ready.kept.append(KeptMount(planned.output, state, work))
-        ready.written[mount.target] = state, work
-        path = await self._workers.run(_hold, work.path, mount.source, own)
-        return StepMount(target=mount.target, source=path, readonly=mount.readonly, shifted=True)
-
     async def _prepare_bind(
         self,
         ready: ReadyMounts,
@@ -235,7 +200,7 @@ class StepMounts:
         else:
             work = await stack.enter_async_context(self._workspaces.writable(state, shown=True))
             root = work.path
-            ready.written[mount.target] = state, work
+            ready.written[mount.target] = work
         return await self._workers.run(_hold, root, mount.source, own)
 
     async def _copy_context(self, mount: RunMount, tree: FileTree, stack: AsyncExitStack) -> Path:

@@ -50,33 +50,24 @@ def make_snapshot_key() -> SnapshotKey:
     return SnapshotKey(f"build-{random_id()}")
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Workspace:
     """One mounted snapshot. Methods without `async` block."""
 
-    def __init__(
-        self,
-        owner: "Workspaces",
-        state: ImageState,
-        path: Path,
-        *,
-        key: SnapshotKey | None = None,
-        ids: IdMap | None = None,
-    ) -> None:
-        """`ids`: the files are shown to programs in this user namespace."""
-        self._ids = ids
-        self._owner = owner
-        self._state = state
-        self.path = path
-        self.key = key or make_snapshot_key()
-        self._committed = False
-        self._below: tuple[str, ...] = ()
-        self._stubs: list[str] = []
+    owner: "Workspaces"
+    state: ImageState
+    path: Path
+    key: SnapshotKey = field(default_factory=make_snapshot_key)
+    ids: IdMap | None = None  # the files are shown to programs in this user namespace
+    _committed: bool = False
+    _below: tuple[str, ...] = ()
+    _stubs: list[str] = field(default_factory=list)
 
     async def commit(self, later: NewFolders | None = None) -> NewLayer | None:
         """Unmount the snapshot and make it a layer; None if nothing changed. `later` is filled
         first.
         """
-        return await self._owner.workers.run(self._commit, later)
+        return await self.owner.workers.run(self._commit, later)
 
     def set_aside(self) -> None:
         """Unmount the snapshot and keep it; somebody else has to remove it."""
@@ -85,12 +76,12 @@ class Workspace:
 
     def open(self, below: tuple[str, ...]) -> None:
         """Prepare and mount the snapshot, with the directories `below` as lowest layers."""
-        self._owner.snapshots.prepare(self.key, self._state.chain_id)
+        self.owner.snapshots.prepare(self.key, self.state.chain_id)
         self._mount(below)
 
     def acting(self) -> AbstractContextManager[None]:
         """Return a context in which the calling thread creates files as the step's root user."""
-        return act_as(self._ids.root if self._ids else None)
+        return act_as(self.ids.root if self.ids else None)
 
     def add_mount_points(self, points: Sequence[tuple[str, bool]]) -> None:
         """Make the missing mount points, given as (path, is it a directory), before anything runs.
@@ -106,7 +97,7 @@ class Workspace:
         missing = [point for point in points if not _exists(self.path, point[0])]
         if not missing:
             return
-        folder = self._owner.make_directory("stubs-")
+        folder = self.owner.make_directory("stubs-")
         for path, is_directory in missing:
             inside = "/" + str(resolve_beneath(self.path, path).relative_to(self.path))
             _make_stub(folder, inside, is_directory=is_directory)
@@ -120,8 +111,8 @@ class Workspace:
         """Mount the snapshot, with the directories `below` as extra lowest overlay layers."""
         self._below = below
         # volatile: a step of a crashed build is swept, a finished one's layer is synced
-        snapshots = self._owner.snapshots
-        wanted = snapshots.mounts(self.key, volatile=True, shifted=self._ids is not None)
+        snapshots = self.owner.snapshots
+        wanted = snapshots.mounts(self.key, volatile=True, shifted=self.ids is not None)
         if below:
             # Mount points that the runtime needs and an image may lack come from under its layers,
             # so that they don't end up in the step's layer.
@@ -137,25 +128,25 @@ class Workspace:
         """Unmount the snapshot, and remove it unless it was committed."""
         mounts.unmount(self.path, lazy=True)
         if not self._committed:
-            self._owner.snapshots.remove(self.key)
+            self.owner.snapshots.remove(self.key)
 
     def _commit(self, later: NewFolders | None) -> NewLayer | None:
         """Unmount the snapshot and store its changes as a layer; None if it has none."""
         mounts.unmount(self.path, lazy=True)  # a backup may have a file open
-        snapshots, content = self._owner.snapshots, self._owner.content
+        snapshots, content = self.owner.snapshots, self.owner.content
         upper = snapshots.upper(self.key)
         _remove_stubs(upper, self._stubs)
         if not any(upper.iterdir()):
             return None
         fill = partial(later.fill, upper) if later else None
         with content.writer() as writer:
-            epoch_ns = self._owner.epoch_ns
+            epoch_ns = self.owner.epoch_ns
             usage = Usage(*write_layer(upper, writer, latest_ns=epoch_ns, is_still=True, fill=fill))
             digest = writer.digest
-            self._owner.lease.add_content(digest)
+            self.owner.lease.add_content(digest)
             info = writer.commit()
-        name = extend_chain(self._state, digest)
-        self._owner.lease.add_snapshot(SnapshotKey(name))
+        name = extend_chain(self.state, digest)
+        self.owner.lease.add_snapshot(SnapshotKey(name))
         snapshots.commit(self.key, name, usage)
         self._committed = True
         blob = Descriptor(mediaType=DOCKER_LAYER, digest=digest, size=info.size_bytes)
@@ -275,12 +266,8 @@ class Workspaces(StoreUser):
     def _restack(self, state: ImageState, layer: LocalLayer) -> NewLayer:
         """Unpack an existing layer on top of `state`, and return it with its size."""
         self.lease.add_content(layer.blob.digest)
-        image = state.image
-        diff_ids = image.spec.rootfs.diff_ids if image is not None else ()
-        below = image.layers if image is not None else ()
-        self.unpacker.ensure_unpacked(
-            (*diff_ids, layer.diff_id), (*below, layer.blob), lease=self.lease
-        )
+        diff_ids = (*state.spec.rootfs.diff_ids, layer.diff_id)
+        self.unpacker.ensure_unpacked(diff_ids, (*state.layers, layer.blob), lease=self.lease)
         size_bytes = self.snapshots.usage(extend_chain(state, layer.diff_id)).size_bytes
         return NewLayer(layer.diff_id, layer.blob, size_bytes)
 

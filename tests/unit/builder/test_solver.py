@@ -7,7 +7,7 @@ import pytest
 
 from sampan.builder import progress
 from sampan.builder.cache.keys import make_cache_key
-from sampan.builder.graph import StepLabel, Vertex
+from sampan.builder.graph import Vertex
 from sampan.builder.solver import Solver
 from sampan.errors import NotFound
 from sampan.lib.dataclass import replace
@@ -84,7 +84,7 @@ async def test_solves_inputs_first_and_each_once():
 
 
 async def test_second_build_uses_the_cache_and_says_so():
-    cache, vertex = FakeCache(), Vertex(FakeOp("a"), label=StepLabel(1, 1, "A"))
+    cache, vertex = FakeCache(), Vertex(FakeOp("a"), label=progress.StepStarted(1, 1, "A"))
     for told in (progress.CacheMissed((NEVER,)), progress.CacheUsed()):
         _, events = await build(cache, vertex)
         assert events == [progress.StepStarted(1, 1, "A"), told, progress.StepResult("made:a")]
@@ -130,7 +130,9 @@ class TalkingOp(FakeOp):
 async def test_early_input_is_solved_once_and_told_within_the_step_that_needs_it():
     op = TalkingOp("source", cached=False)
     source = Vertex(op, shows_result=False)
-    step = Vertex(FakeOp("copy"), (Vertex(FakeOp("base")), source), StepLabel(1, 1, "COPY"))
+    step = Vertex(
+        FakeOp("copy"), (Vertex(FakeOp("base")), source), progress.StepStarted(1, 1, "COPY")
+    )
     events = Events()
     solver = Solver(FakeCache(), use_cache=True)
     await solver.begin(source)

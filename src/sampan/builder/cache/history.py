@@ -58,7 +58,7 @@ class ImageHistory:
         if key.record is None:
             return None
         state = ImageState(self._get(Digest(key.parts.base)) if key.parts.base else None)
-        below = state.image.spec if state.image is not None else ImageSpec()
+        below = state.spec
         entry = find_next(self._spec, below, key.record)
         if entry is None:
             return None

@@ -116,7 +116,7 @@ class CacheWithImports(CacheView):
         base = await self.workers.run(self._get_base, step, key)
         config = step.config.encode()
         spec = image_config.decode(config)
-        layers = list(base.layers) if base is not None else []
+        layers = list(ImageState(base).layers)
         if step.layer is not None:
             layers.append(source.document.layers[step.layer])
         check(spec, layers, base)
@@ -164,12 +164,11 @@ class CacheWithImports(CacheView):
 
 def check(spec: ImageSpec, layers: Sequence[Descriptor], base: Image | None) -> None:
     """Check that an imported step's layers and history continue `base`. Raises BadCacheDocument."""
-    diff_ids = spec.rootfs.diff_ids
-    below = base.spec.rootfs.diff_ids if base is not None else ()
+    before = ImageState(base).spec
+    diff_ids, below = spec.rootfs.diff_ids, before.rootfs.diff_ids
     if len(layers) != len(diff_ids):
         raise BadCacheDocument("a step's layers don't match its configuration")
     if diff_ids[: len(below)] != below or len(diff_ids) > len(below) + 1:
         raise BadCacheDocument("a step's layers don't continue those of the image below")
-    history = base.spec.history if base is not None else ()
-    if spec.history[:-1] != history:
+    if spec.history[:-1] != before.history:
         raise BadCacheDocument("a step's history doesn't continue that of the image below")

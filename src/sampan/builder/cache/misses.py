@@ -79,27 +79,18 @@ def _compare_arguments(before: StepInputs, now: StepInputs) -> list[Reason]:
     old, new = dict(before.parts.arguments), dict(now.parts.arguments)
     for name in {*before.arguments, *now.arguments}:
         if now.parts.kind == _RUN or re.search(rf"\$\{{?{re.escape(name)}\b", now.text):
-            old |= _select_one(before.arguments, name)
-            new |= _select_one(now.arguments, name)
+            old |= {name: before.arguments[name]} if name in before.arguments else {}
+            new |= {name: now.arguments[name]} if name in now.arguments else {}
     return list(_compare_values(Changed.ARGUMENT, old, new))
-
-
-def _select_one(values: Mapping[str, str], name: str) -> dict[str, str]:
-    """Return a dict with only the entry `name`, or an empty dict if it is absent."""
-    return {name: values[name]} if name in values else {}
 
 
 def _explain_base(before: StepInputs, now: StepInputs) -> Reason:
     """Blame a cache miss on the base image (for a first step) or on the parent step."""
-    if now.first:
-        names = "" if before.base == now.base else before.base
-        return Reason(
-            Changed.BASE,
-            now.base,
-            names or before.parts.base,
-            now.base if names else now.parts.base,
-        )
-    return Reason(Changed.PARENT)
+    if not now.first:
+        return Reason(Changed.PARENT)
+    if before.base in {"", now.base}:
+        return Reason(Changed.BASE, now.base, before.parts.base, now.parts.base)
+    return Reason(Changed.BASE, now.base, before.base, now.base)
 
 
 def _compare_values(

@@ -14,11 +14,10 @@ import hashlib
 import os
 import re
 import shutil
-import stat
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import msgspec
@@ -28,6 +27,7 @@ from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
+from sampan.store.disk import measure_allocated
 
 _RECORD = "record.json"
 _KEY = re.compile(r"[0-9a-f]{64}")
@@ -42,8 +42,8 @@ class _Record(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class CacheMountInfo:
-    """One cache, with all its copies. `id` is the Dockerfile's, `key` is ours."""
+class CacheFolder:
+    """A cache mount with all its copies, or a context's copy. `id` is the client's name for it."""
 
     key: str
     id: str
@@ -51,9 +51,6 @@ class CacheMountInfo:
     created_ns: int
     last_used_ns: int
     in_use: bool
-
-
-CacheMountInfos = list[CacheMountInfo]  # the class below has a method named list
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,7 +104,7 @@ class CacheMounts:
                 lambda: self._give_back(key, number, wish.sharing), what="cache mount"
             )
 
-    async def list(self) -> CacheMountInfos:
+    async def list(self) -> Sequence[CacheFolder]:
         """Return all caches with their sizes, which takes a while."""
         in_use = frozenset(self._held)
         return await self._workers.run(self._list, in_use)
@@ -193,12 +190,10 @@ class CacheMounts:
             except OSError:  # another step of a shared cache was first, and may have written
                 if not path.exists():
                     raise
-                shutil.rmtree(new, ignore_errors=True)
-        except BaseException:
+        finally:
             shutil.rmtree(new, ignore_errors=True)
-            raise
 
-    def _list(self, in_use: frozenset[str]) -> CacheMountInfos:
+    def _list(self, in_use: frozenset[str]) -> Sequence[CacheFolder]:
         """Describe the caches on disk; `in_use` has the keys of the held caches."""
         found = []
         for folder in sorted(self._root.iterdir()) if self._root.exists() else ():
@@ -208,17 +203,8 @@ class CacheMounts:
                 used_ns = record_file.stat().st_mtime_ns
             except (OSError, msgspec.DecodeError):
                 continue
-            size_bytes = _measure_bytes(folder)
-            found.append(
-                CacheMountInfo(
-                    folder.name,
-                    record.id,
-                    size_bytes,
-                    record.created_ns,
-                    used_ns,
-                    folder.name in in_use,
-                )
-            )
+            key, size = folder.name, measure_allocated(folder, below_only=True)
+            found += [CacheFolder(key, record.id, size, record.created_ns, used_ns, key in in_use)]
         return found
 
     def _remove(self, key: str) -> int:
@@ -226,23 +212,8 @@ class CacheMounts:
         folder = self._root / key
         if not _KEY.fullmatch(key) or not folder.is_dir():
             return 0
-        size_bytes = _measure_bytes(folder)
+        size_bytes = measure_allocated(folder, below_only=True)
         old = Path(tempfile.mkdtemp(prefix=_OLD, dir=self._root))
         folder.rename(old / key)
         shutil.rmtree(old, ignore_errors=True)
         return size_bytes
-
-
-def _measure_bytes(folder: Path) -> int:
-    """Return the bytes on disk below a folder, whose files may vanish meanwhile."""
-    total = 0
-    pending = [os.fspath(folder)]
-    while pending:
-        with suppress(OSError), os.scandir(pending.pop()) as entries:
-            for entry in entries:
-                with suppress(OSError):
-                    found = entry.stat(follow_symlinks=False)
-                    total += found.st_blocks * 512
-                    if stat.S_ISDIR(found.st_mode):
-                        pending.append(entry.path)
-    return total

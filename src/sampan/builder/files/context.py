@@ -132,6 +132,13 @@ class ContextTree:
             raise InvalidArgument(f"{path} is too large")
         return b"".join(self.data(found.entry)).decode("utf-8", "surrogateescape")
 
+    def find_text(self, path: str) -> str | None:
+        """Return a file's text, or None if it is missing, forbidden or no file."""
+        try:
+            return self.read_text(path)
+        except (ContextFileMissing, ContextPathForbidden, NotAFile):
+            return None
+
     def _place(self, path: str, entry: TarEntry) -> None:
         """Add an entry, and the folders above it that are missing."""
         if path in self._entries:
@@ -153,62 +160,51 @@ class ContextTree:
 
 def read_context(source: Readable, scratch: Path) -> ContextTree:
     """Read a tar, plain or compressed. Raises InvalidArgument or DataLoss for a bad archive."""
-    _, plain = open_decompressed(source)
-    reader = TarReader(plain)
-    spool = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
-    try:
-        entries, blobs = _index(reader, _Spooling(spool), scratch)
+    reader = TarReader(open_decompressed(source)[1])
+    with _Spooling(scratch) as spool:
+        entries, blobs = _index(reader, spool, scratch)
         reader.drain()
-        return ContextTree(spool, entries, blobs)
-    except BaseException:
-        os.close(spool)
-        raise
+        return spool.make_tree(entries, blobs)
 
 
 def read_directory(folder: Path, scratch: Path) -> ContextTree:
     """Copy a directory into a new context; the directory may be removed afterwards."""
-    spool = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
-    try:
-        files, spooling = DirectoryTree(folder), _Spooling(spool)
-        entries, blobs = {}, {}
+    files, entries, blobs = DirectoryTree(folder), {}, {}
+    with _Spooling(scratch) as spool:
         for entry in walk(files, ""):
             if entry.kind is TarKind.REGULAR:
-                blobs[entry.name] = spooling.add(files.data(entry))
+                blobs[entry.name] = spool.add(files.data(entry))
             entries[entry.name] = msgspec.structs.replace(entry, uid=0, gid=0)
-        spooling.flush()
-        return ContextTree(spool, entries, blobs)
-    except BaseException:
-        os.close(spool)
-        raise
+        return spool.make_tree(entries, blobs)
 
 
 def make_single_file(text: bytes, name: str, scratch: Path) -> ContextTree:
     """Return a context that holds one file."""
-    spool = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
-    write_all(spool, text)
     entry = TarEntry(name=name, size_bytes=len(text))
-    return ContextTree(
-        spool, {name: entry}, {name: SpooledFile(0, hashlib.sha256(text).hexdigest())}
-    )
+    with _Spooling(scratch) as spool:
+        return spool.make_tree({name: entry}, {name: spool.add([text])})
 
 
 def read_ignore_rules(context: ContextTree, dockerfile: str) -> IgnoreRules:
     """Return the rules of `<Dockerfile>.dockerignore`, or else of `.dockerignore`."""
-    for name in (f"{dockerfile}.dockerignore", ".dockerignore"):
-        try:
-            return IgnoreRules(context.read_text(name))
-        except (ContextFileMissing, ContextPathForbidden, NotAFile):
-            continue
-    return IgnoreRules()
+    own = context.find_text(f"{dockerfile}.dockerignore")
+    return IgnoreRules(context.find_text(".dockerignore") or "" if own is None else own)
 
 
 class _Spooling:
     """Appends contents through a buffer, so that small files don't cost a write each."""
 
-    def __init__(self, descriptor: int) -> None:
-        self._descriptor = descriptor
+    def __init__(self, scratch: Path) -> None:
+        self._descriptor = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
         self._buffer = bytearray()
         self.size_bytes = 0
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, failure: object, *_: object) -> None:
+        if failure is not None:
+            os.close(self._descriptor)
 
     def add(self, pieces: Iterable[bytes | memoryview]) -> SpooledFile:
         """Append one file's content, and hash it on the way."""
@@ -218,12 +214,14 @@ class _Spooling:
             self._buffer += piece
             self.size_bytes += len(piece)
             if len(self._buffer) >= _BUFFER_BYTES:
-                self.flush()
+                write_all(self._descriptor, self._buffer)
+                self._buffer = bytearray()
         return SpooledFile(offset, digest.hexdigest())
 
-    def flush(self) -> None:
+    def make_tree(self, entries: dict[str, TarEntry], blobs: dict[str, SpooledFile]) -> ContextTree:
+        """Write the rest, and hand the spool over to a tree."""
         write_all(self._descriptor, self._buffer)
-        self._buffer = bytearray()
+        return ContextTree(self._descriptor, entries, blobs)
 
 
 def _index(
@@ -249,7 +247,6 @@ def _index(
         elif kind is TarKind.REGULAR:
             blobs[path] = _spool_file(reader, entry, spool, scratch)
         entries[path] = msgspec.structs.replace(entry, name=path, uid=0, gid=0, sparse=None)
-    spool.flush()
     return entries, blobs
 
 

@@ -25,6 +25,7 @@ from pathlib import Path
 
 import msgspec
 
+from sampan.builder.cache.mounts import CacheFolder
 from sampan.builder.files.context import ContextTree, SpooledFile
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.cleanup import run_shielded
@@ -159,21 +160,6 @@ class ContextCopy:
         return True
 
 
-@dataclass(frozen=True, slots=True)
-class ContextCopyInfo:
-    """`title` is the client's name of its directory."""
-
-    key: str
-    title: str
-    size_bytes: int
-    created_ns: int
-    last_used_ns: int
-    in_use: bool
-
-
-CopyInfos = list[ContextCopyInfo]  # the class below has a method named list
-
-
 class ContextCopies:
     """The copies below `root`. All methods but `clean` run on the event loop."""
 
@@ -242,7 +228,7 @@ class ContextCopies:
         save = partial(self._save, copy, dict(files), dict(said), end=copy.end if frees else 0)
         await run_shielded(lambda: self._workers.run(save), what="context's copy")
 
-    async def list(self) -> CopyInfos:
+    async def list(self) -> Sequence[CacheFolder]:
         in_use = frozenset(key for key, copy in self._open.items() if copy.users)
         return await self._workers.run(self._list, in_use)
 
@@ -310,7 +296,7 @@ class ContextCopies:
         except OSError as error:  # the build goes on without it
             log.warning("the copy of a build context is not kept: %s", error)
 
-    def _list(self, in_use: frozenset[str]) -> CopyInfos:
+    def _list(self, in_use: frozenset[str]) -> Sequence[CacheFolder]:
         """Describe the copies on disk; `in_use` has the keys of those that builds use."""
         found = []
         for folder in sorted(self._root.iterdir()) if self._root.exists() else ():
@@ -318,9 +304,9 @@ class ContextCopies:
             with suppress(OSError):
                 data, used = (folder / _FILES).stat(), (folder / _INDEX).stat()
                 found.append(
-                    ContextCopyInfo(
+                    CacheFolder(
                         key=folder.name,
-                        title=index.title if index is not None else "",
+                        id=index.title if index is not None else "",
                         size_bytes=(data.st_blocks + used.st_blocks) * 512,
                         created_ns=data.st_ctime_ns,
                         last_used_ns=used.st_mtime_ns,

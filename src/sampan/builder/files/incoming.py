@@ -21,6 +21,7 @@ from sampan.builder.files.context import ContextTree, SpooledFile
 from sampan.builder.files.context_copies import ContextCopy, CopiedFile
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_all
+from sampan.lib.dataclass import dataclass, field
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.store.trees.members import strict_parts
 
@@ -33,17 +34,17 @@ class UnknownFile(InvalidArgument):
         super().__init__(f"content of file {index} was not asked for")
 
 
+@dataclass(slots=True)
 class _Incoming:
     """A file whose content is on its way."""
 
-    def __init__(self, path: str, offset: int, room: int, said: bytes) -> None:
-        self.path = path
-        self.said = said
-        self.offset = offset
-        self.room = room
-        self.size_bytes = 0
-        self.excess = bytearray()
-        self.digest = hashlib.sha256()
+    path: str
+    offset: int
+    room: int
+    said: bytes
+    size_bytes: int = 0
+    excess: bytearray = field(default_factory=bytearray)
+    digest: "hashlib._Hash" = field(default_factory=hashlib.sha256)
 
 
 class IncomingContext:

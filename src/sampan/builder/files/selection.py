@@ -20,6 +20,7 @@ from sampan.builder.files.trees import FileTree, resolve, walk
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.tar.reader import TarEntry, TarKind
+from sampan.store.trees.members import clean_parts
 
 _FOLDER = TarEntry(name="", kind=TarKind.DIRECTORY, mode=0o755)
 _MAGIC = re.compile(r"[*?\[\\]")
@@ -129,7 +130,7 @@ def select_with_parents(
     `select`.
     """
     before = source.partition("/./")[0] if "/./" in source else ""
-    kept_from = len(_clean(before).split("/")) if before else 0
+    kept_from = max(len(clean_parts(before)), 1) if before else 0
     found = []
     for one in select(tree, source, keyword=keyword, from_context=from_context):
         parts = one.called.split("/")[kept_from:]
@@ -142,7 +143,7 @@ def select(tree: FileTree, source: str, *, keyword: str, from_context: bool) -> 
     """Return the entries that a path or pattern names; a pattern may find none. Raises
     SourceMissing.
     """
-    path = _clean(source)
+    path = "/".join(clean_parts(source))  # `..` stops at the root, as in BuildKit
     if not _MAGIC.search(path):
         found = _select_path(tree, path)
         if found is None:
@@ -160,7 +161,7 @@ def select(tree: FileTree, source: str, *, keyword: str, from_context: bool) -> 
 
 def match_paths(tree: FileTree, pattern: str) -> list[str]:
     """Return the paths that match a pattern; a link at the end isn't followed."""
-    return list(_match_parts(tree, "", _clean(pattern).split("/")))
+    return list(_match_parts(tree, "", list(clean_parts(pattern)) or [""]))
 
 
 def _select_path(tree: FileTree, path: str) -> Selected | None:
@@ -169,17 +170,6 @@ def _select_path(tree: FileTree, path: str) -> Selected | None:
     if found is None:
         return None
     return Selected(tree, found.path, path.rpartition("/")[2], found.entry, called=path)
-
-
-def _clean(source: str) -> str:
-    """Normalise a path; `..` stops at the root, as in BuildKit."""
-    parts: list[str] = []
-    for part in source.split("/"):
-        if part == "..":
-            del parts[-1:]
-        elif part not in {"", "."}:
-            parts.append(part)
-    return "/".join(parts)
 
 
 def _match_parts(tree: FileTree, folder: str, parts: list[str]) -> Iterator[str]:

@@ -10,8 +10,8 @@ made, or copy from it.
 from collections.abc import Callable, Sequence
 
 from sampan.builder.graph import Vertex
-from sampan.builder.llb.errors import BadDefinition
 from sampan.builder.llb.files import PlannedAction
+from sampan.builder.llb.programs import BadDefinition
 from sampan.lib.dataclass import KW_ONLY, dataclass, field
 from sampan.wire.buildkit.llb import FileAction
 

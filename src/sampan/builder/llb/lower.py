@@ -10,24 +10,30 @@ configuration is no part of LLB: clients give it at the end.
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
-from sampan.builder.exporters import StepRecord
-from sampan.builder.graph import Operation, StepLabel, Uncached, Vertex
+from sampan.builder.exporters import StepRecord, store_stack
+from sampan.builder.graph import Operation, Uncached, Vertex
 from sampan.builder.llb.actions import ActionLowering
-from sampan.builder.llb.errors import BadDefinition
 from sampan.builder.llb.files import LlbFileOp, PlannedAction
-from sampan.builder.llb.programs import ProgramResult, SharedRun, find_root, plan_program
-from sampan.builder.llb.stacks import LayerStacker, LlbDiffOp, LlbMergeOp
+from sampan.builder.llb.programs import (
+    BadDefinition,
+    ProgramResult,
+    SharedRun,
+    find_root,
+    plan_program,
+)
+from sampan.builder.llb.stacks import LlbDiffOp, LlbMergeOp
 from sampan.builder.ops.exec import ROOT, RunOp
 from sampan.builder.ops.source import (
     BaseImages,
     BuildContext,
     ContextSource,
     ImageSource,
-    ScratchSource,
+    KnownState,
 )
 from sampan.builder.ops.tools import StepTools
-from sampan.builder.progress import Emit
+from sampan.builder.progress import Emit, StepStarted
 from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import Unsupported
 from sampan.lib.dataclass import dataclass
@@ -109,7 +115,7 @@ class LlbLowering:
         """
         if state.image is not None:
             return state
-        return self.parts.exporter.stack((), 0, self._make_record("scratch"))
+        return store_stack(self.parts.workspaces.images, (), 0, self._make_record("scratch"))
 
     def _lower(self, one: _Lowered) -> Outputs:
         """Convert one LLB operation to vertices, by output index."""
@@ -124,15 +130,12 @@ class LlbLowering:
                 inputs,
                 scratch=self._make_scratch(),
                 as_state=self._as_state,
-                make=self._make_files(one.told),
+                make=partial(self._make_files, one.told),
             ).outputs()
         if op.merge is not None:
             states = [self._as_state(inputs[merged.input]) for merged in op.merge.inputs]
-            return {
-                0: self._make_vertex(
-                    LlbMergeOp(self._make_stacks("merge")), states, "merge", one.told
-                )
-            }
+            merge = LlbMergeOp(self._make_record("merge"), self.parts)
+            return {0: self._make_vertex(merge, states, "merge", one.told)}
         if op.diff is not None:
             return {0: self._lower_diff(op.diff, inputs, one.told)}
         if op.passthrough is not None:
@@ -182,8 +185,8 @@ class LlbLowering:
                 return self._make_scratch()
             return self._as_state(inputs[wanted.input])
 
-        states = [find(op.lower), find(op.upper)]
-        return self._make_vertex(LlbDiffOp(self._make_stacks("diff")), states, "diff", told)
+        diff = LlbDiffOp(self._make_record("diff"), self.parts)
+        return self._make_vertex(diff, [find(op.lower), find(op.upper)], "diff", told)
 
     def _pass_on(self, places: Sequence[int], inputs: Sequence[Vertex]) -> Outputs:
         """Make outputs that forward the inputs at `places` once all inputs are solved."""
@@ -199,23 +202,15 @@ class LlbLowering:
         """Return the vertex, or for a source of files one that copies them into an empty image."""
         if not isinstance(vertex.op, ContextSource):
             return vertex
-        make = self._make_files(OpDescription())
-        return make([PlannedAction(_WHOLE, 1)], (self._make_scratch(), vertex), "copy /")
+        inputs = (self._make_scratch(), vertex)
+        return self._make_files(OpDescription(), [PlannedAction(_WHOLE, 1)], inputs, "copy /")
 
     def _make_files(
-        self, told: OpDescription
-    ) -> Callable[[Sequence[PlannedAction], Sequence[Vertex], str], Vertex]:
-        """Return a function that turns planned file actions into one vertex."""
-
-        def make(steps: Sequence[PlannedAction], inputs: Sequence[Vertex], text: str) -> Vertex:
-            op = LlbFileOp(steps, self._make_record(text), self.parts)
-            return self._make_vertex(op, inputs, text, told)
-
-        return make
-
-    def _make_stacks(self, text: str) -> LayerStacker:
-        """Create the layer stacker for a merge or diff, with `text` as its history entry."""
-        return LayerStacker(self._make_record(text), self.parts)
+        self, told: OpDescription, steps: Sequence[PlannedAction], on: Sequence[Vertex], text: str
+    ) -> Vertex:
+        """Turn planned file actions into one vertex."""
+        op = LlbFileOp(steps, self._make_record(text), self.parts)
+        return self._make_vertex(op, on, text, told)
 
     def _make_vertex(
         self, op: Operation, inputs: Sequence[Vertex], text: str, told: OpDescription
@@ -225,9 +220,9 @@ class LlbLowering:
 
     def _make_scratch(self) -> Vertex:
         """Create a vertex for the empty state, as of FROM scratch."""
-        return Vertex(ScratchSource(), shows_result=False)
+        return Vertex(KnownState(), shows_result=False)
 
-    def _make_label(self, text: str, told: OpDescription) -> StepLabel:
+    def _make_label(self, text: str, told: OpDescription) -> StepStarted:
         """Return the next step's label, with the client's own name of the operation if it has
         one.
         """
@@ -235,7 +230,7 @@ class LlbLowering:
         place = f"[{self._number}/{self._total}]"
         if told.name:
             place, _, text = told.name.partition(" ")
-        return StepLabel(self._number, self._total, text, place, digest=told.digest)
+        return StepStarted(self._number, self._total, text, place, digest=told.digest)
 
     def _make_record(self, *command: str) -> StepRecord:
         """Create a step's record with `command` for its history and an empty config."""

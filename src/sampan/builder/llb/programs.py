@@ -18,20 +18,25 @@ from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount, Sharing
 from sampan.builder.entitlements import check_step
 from sampan.builder.executor import OwnSettings
-from sampan.builder.llb.errors import BadDefinition
 from sampan.builder.lower.stage import DEFAULT_PATH
 from sampan.builder.ops.exec import ROOT, Program, RunOp
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, VertexResult
 from sampan.builder.step_mounts import PlannedMount
+from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, field
 from sampan.wire.buildkit.llb import ExecMeta, ExecMount, ExecOp, LentOptions, MountType
 from sampan.wire.buildkit.protobuf import unpack_integers
 from sampan.wire.containers import Ulimit
 
-_SHARING = (Sharing.SHARED, Sharing.PRIVATE, Sharing.LOCKED)
+SHARING = (Sharing.SHARED, Sharing.PRIVATE, Sharing.LOCKED)
 _NETWORKS = ("", "host", "none")
+
+
+class BadDefinition(InvalidArgument):
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"invalid LLB definition: {reason}")
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -195,7 +200,7 @@ def plan_mount(mount: ExecMount, cwd: str, kept: frozenset[int]) -> PlannedMount
                 source=selector,
                 readonly=mount.readonly,
                 id=mount.cache.ID,
-                sharing=_SHARING[min(max(mount.cache.sharing, 0), 2)],
+                sharing=SHARING[min(max(mount.cache.sharing, 0), 2)],
             )
         case MountType.SECRET if mount.secret is not None:
             found = _make_lent_mount(MountKind.SECRET, target, mount.secret)

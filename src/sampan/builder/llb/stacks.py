@@ -14,7 +14,7 @@ written without a change.
 from collections.abc import Sequence
 
 from sampan.builder.cache.keys import CacheKey, make_cache_key
-from sampan.builder.exporters import OwnedLayer, StepRecord, list_layers
+from sampan.builder.exporters import OwnedLayer, StepRecord, list_layers, store_stack
 from sampan.builder.llb.difference import TreeDifference, has_opaque_folder
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
@@ -43,7 +43,7 @@ class LayerStacker:
         usage = self.parts.workspaces.unpacker.ensure_unpacked(
             [layer.diff_id for layer in layers], [layer.blob for layer in layers], lease=lease
         )
-        return self.parts.exporter.stack(layers, usage.size_bytes, self.record)
+        return store_stack(self.parts.workspaces.images, layers, usage.size_bytes, self.record)
 
     async def apart(
         self, layers: Sequence[OwnedLayer], first: int, *, compares: bool
@@ -91,11 +91,8 @@ class LayerStacker:
         return OwnedLayer(made.diff_id, made.blob, told)
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class LlbMergeOp:
+class LlbMergeOp(LayerStacker):
     """See graph.Operation. Its inputs are states, the lowest first."""
-
-    stacks: LayerStacker
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         """Compute the cache key from the identities of the merged states."""
@@ -107,15 +104,12 @@ class LlbMergeOp:
         layers: list[OwnedLayer] = []
         for state in map(require_state, inputs):
             own = list_layers(state)
-            layers += await self.stacks.apart(own, 0, compares=False) if layers else own
-        return await self.stacks.commit(layers)
+            layers += await self.apart(own, 0, compares=False) if layers else own
+        return await self.commit(layers)
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class LlbDiffOp:
+class LlbDiffOp(LayerStacker):
     """See graph.Operation. Its inputs are the lower and the upper state."""
-
-    stacks: LayerStacker
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         """Compute the cache key from the identities of the lower and the upper state."""
@@ -129,8 +123,6 @@ class LlbDiffOp:
             return upper
         below, above = list_layers(lower), list_layers(upper)
         if [one.diff_id for one in above[: len(below)]] == [one.diff_id for one in below]:
-            return await self.stacks.commit(
-                await self.stacks.apart(above, len(below), compares=True)
-            )
-        made = await self.stacks.compare(lower.chain_id, upper.chain_id, None)
-        return await self.stacks.commit([made] if made is not None else [])
+            return await self.commit(await self.apart(above, len(below), compares=True))
+        made = await self.compare(lower.chain_id, upper.chain_id, None)
+        return await self.commit([made] if made is not None else [])

@@ -1,14 +1,12 @@
 """COPY, ADD, WORKDIR."""
 
-import posixpath
-
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.files.modes import parse_mode
 from sampan.builder.files.remote_sources import CopySources
 from sampan.builder.graph import Vertex
-from sampan.builder.lower.stage import Lowering
+from sampan.builder.lower.stage import Lowering, resolve_path
+from sampan.builder.ops.config import ConfigOp
 from sampan.builder.ops.file import CopyOp, CopyPlan
-from sampan.builder.ops.workdir import WorkdirOp
 from sampan.lib.web.url_secrets import hide_credentials
 
 
@@ -18,15 +16,10 @@ def lower_copy(lowering: Lowering, instruction: kinds.CopyInstruction, source: V
     destination = resolve_destination(
         lowering.expand(instruction.destination), lowering.config.WorkingDir
     )
-    inline = tuple(
-        (
-            heredoc.name,
-            (lowering.expand_body(heredoc.body) if heredoc.expand else heredoc.body).encode(
-                "utf-8", "surrogateescape"
-            ),
-        )
-        for heredoc in instruction.heredocs
-    )
+    inline = []
+    for heredoc in instruction.heredocs:
+        body = lowering.expand_body(heredoc.body) if heredoc.expand else heredoc.body
+        inline.append((heredoc.name, body.encode("utf-8", "surrogateescape")))
     chown = lowering.expand(instruction.chown)
     chmod = lowering.expand(instruction.chmod)
     note = f"{instruction.keyword} "
@@ -39,7 +32,7 @@ def lower_copy(lowering: Lowering, instruction: kinds.CopyInstruction, source: V
             sources=tuple(
                 lowering.expand(name) for name in instruction.sources if name not in inline_names
             ),
-            inline=inline,
+            inline=tuple(inline),
             is_add=instruction.is_add,
             checksum=lowering.expand(instruction.checksum),
             keep_git_dir=instruction.keep_git_dir,
@@ -56,22 +49,19 @@ def lower_copy(lowering: Lowering, instruction: kinds.CopyInstruction, source: V
         written_sources=hide_credentials(" ".join([*origin, *instruction.sources])),
     )
     op = CopyOp(transfer, lowering.record(*lowering.shell), lowering.parts)
-    lowering.add(Vertex(op, (lowering.last, source), lowering.label, lowering.shows_result))
+    lowering.add(op, source)
 
 
 def resolve_destination(text: str, workdir: str) -> str:
     """Return the absolute, clean destination, which ends in "/" if it means a directory."""
     is_folder = text.endswith(("/", "/.")) or text in {".", ""}
-    cleaned = posixpath.normpath(posixpath.join("/", workdir, text))
-    cleaned = "/" + cleaned.lstrip("/")
+    cleaned = resolve_path(workdir, text)
     return cleaned + "/" if is_folder and not cleaned.endswith("/") else cleaned
 
 
 def lower_workdir(lowering: Lowering, instruction: kinds.Workdir) -> None:
     """Add a WORKDIR step to the stage: set the working directory and create it."""
-    path = lowering.expand(instruction.path)
-    path = posixpath.normpath(posixpath.join("/", lowering.config.WorkingDir, path))
-    path = "/" + path.lstrip("/")
+    path = resolve_path(lowering.config.WorkingDir, lowering.expand(instruction.path))
     lowering.change(WorkingDir=path)
-    op = WorkdirOp(path, lowering.record(*lowering.shell, f"#(nop) WORKDIR {path}"), lowering.parts)
-    lowering.add(Vertex(op, (lowering.last,), lowering.label, lowering.shows_result))
+    record = lowering.record(*lowering.shell, f"#(nop) WORKDIR {path}")
+    lowering.add(ConfigOp(record, lowering.parts, workdir=path))

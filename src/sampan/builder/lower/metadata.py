@@ -3,7 +3,7 @@
 import re
 
 from sampan.builder.dockerfile import instructions as kinds
-from sampan.builder.lower.stage import Lowering, format_environment
+from sampan.builder.lower.stage import Lowering, format_environment, parse_environment
 from sampan.errors import InvalidArgument
 from sampan.lib.portspec import PROTOCOLS, read_range
 from sampan.runtime.signals import parse_signal
@@ -34,11 +34,11 @@ def lower_arg(lowering: Lowering, instruction: kinds.Arg) -> None:
 
 def lower_env(lowering: Lowering, instruction: kinds.Env) -> None:
     """Add the vertex of an ENV; all its values see the variables from before the line."""
-    variables = lowering.environment
+    variables = parse_environment(lowering.config)
     pairs = [(lowering.expand(name), lowering.expand(value)) for name, value in instruction.pairs]
     variables.update(pairs)
     for name, _ in pairs:
-        lowering.scope.take_over(name)
+        lowering.scope.values.pop(name, None)  # it beats an earlier ARG
     lowering.change(Env=format_environment(variables))
     lowering.nop("ENV " + " ".join(f"{name}={value}" for name, value in pairs))
 
@@ -60,15 +60,10 @@ def lower_maintainer(lowering: Lowering, instruction: kinds.Maintainer) -> None:
 
 def lower_expose(lowering: Lowering, instruction: kinds.Expose) -> None:
     """Add an EXPOSE step to the stage, adding its ports to the image config."""
-    words: list[str] = []
-    for word in instruction.ports:
-        words += lowering.expand_words(word)
+    words = [word for text in instruction.ports for word in lowering.expand_words(text)]
     ports = dict(lowering.config.ExposedPorts or {})
-    for word in words:
-        for port in parse_ports(word):
-            ports[port] = {}
-    lowering.change(ExposedPorts=ports)
-    lowering.nop(f"EXPOSE {' '.join(sorted(words))}")
+    ports.update({port: {} for word in words for port in parse_ports(word)})
+    lowering.nop(f"EXPOSE {' '.join(sorted(words))}", ExposedPorts=ports)
 
 
 def parse_ports(text: str) -> list[str]:
@@ -92,23 +87,20 @@ def lower_volume(lowering: Lowering, instruction: kinds.VolumeInstruction) -> No
         raise InvalidArgument("VOLUME specified can not be an empty string")
     volumes = dict(lowering.config.Volumes or {})
     volumes.update({path: {} for path in paths})
-    lowering.change(Volumes=volumes)
-    lowering.nop(f"VOLUME [{' '.join(paths)}]")
+    lowering.nop(f"VOLUME [{' '.join(paths)}]", Volumes=volumes)
 
 
 def lower_user(lowering: Lowering, instruction: kinds.UserInstruction) -> None:
     """Add a USER step to the stage, setting the user in the image config."""
     user = lowering.expand(instruction.user)
-    lowering.change(User=user)
-    lowering.nop(f"USER {user}")
+    lowering.nop(f"USER {user}", User=user)
 
 
 def lower_stop_signal(lowering: Lowering, instruction: kinds.StopSignal) -> None:
     """Add a STOPSIGNAL step to the stage, setting the signal in the image config."""
     signal = lowering.expand(instruction.signal)
     parse_signal(signal)
-    lowering.change(StopSignal=signal)
-    lowering.nop(f"STOPSIGNAL {signal}")
+    lowering.nop(f"STOPSIGNAL {signal}", StopSignal=signal)
 
 
 def lower_onbuild(lowering: Lowering, instruction: kinds.OnBuild) -> None:

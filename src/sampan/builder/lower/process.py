@@ -1,7 +1,5 @@
 """RUN, CMD, ENTRYPOINT, SHELL, HEALTHCHECK: programs that run at build time or later."""
 
-import posixpath
-
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.lexer import Heredoc
 from sampan.builder.dockerfile.run_mounts import MountKind, resolve_mount
@@ -14,6 +12,7 @@ from sampan.builder.lower.stage import (
     SourceOf,
     format_go_list,
     quote_like_go,
+    resolve_path,
 )
 from sampan.builder.ops.exec import Program, RunOp
 from sampan.builder.step_mounts import PlannedMount
@@ -31,8 +30,8 @@ def lower_run(lowering: Lowering, instruction: kinds.RunInstruction, source_of: 
     mounts, sources = _plan_mounts(lowering, instruction, source_of)
     argv, script = _make_argv(lowering, instruction), _find_script(instruction)
     shown = tuple(argv) if script is None else (f"<<{script.name}\n{script.body}{script.name}",)
-    if arguments := lowering.scope.referenced():
-        told = [f"{name}={value}" for name, value in arguments.items()]
+    if arguments := sorted(lowering.scope.values.items()):
+        told = [f"{name}={value}" for name, value in arguments]
         shown = (f"|{len(told)}", *told, *shown)
     program = Program(
         argv=tuple(argv),
@@ -49,9 +48,7 @@ def lower_run(lowering: Lowering, instruction: kinds.RunInstruction, source_of: 
         own=OwnSettings(privileged=True) if insecure else None,
         keyed_own={"security": "insecure"} if insecure else {},
     )
-    op = RunOp(program, lowering.record(*shown), lowering.parts)
-    inputs = (lowering.last, *sources)
-    lowering.add(Vertex(op, inputs, lowering.label, lowering.shows_result))
+    lowering.add(RunOp(program, lowering.record(*shown), lowering.parts), *sources)
 
 
 def _check_allowed(lowering: Lowering, instruction: kinds.RunInstruction) -> bool:
@@ -81,7 +78,10 @@ def _plan_mounts(
             target = mount.target or f"/run/buildkit/ssh_agent.{agents}"
             mount, agents = replace(mount, target=target), agents + 1
         if mount.target:
-            mount = replace(mount, target=_resolve_target(lowering, mount.target))
+            target = resolve_path(lowering.config.WorkingDir, mount.target)
+            if target == "/":
+                raise InvalidArgument(f'invalid mount target "{mount.target}"')
+            mount = replace(mount, target=target)
         number = 0
         if mount.kind is MountKind.BIND or (mount.kind is MountKind.CACHE and mount.source_name):
             sources.append(source_of(mount.source_name))
@@ -90,19 +90,13 @@ def _plan_mounts(
     return tuple(planned), tuple(sources)
 
 
-def _resolve_target(lowering: Lowering, text: str) -> str:
-    """Resolve a mount target against the working directory; refuse the root."""
-    target = posixpath.normpath(posixpath.join("/", lowering.config.WorkingDir, text))
-    target = "/" + target.lstrip("/")
-    if target == "/":
-        raise InvalidArgument(f'invalid mount target "{text}"')
-    return target
-
-
 def _make_argv(lowering: Lowering, instruction: kinds.RunInstruction) -> list[str]:
     """Return a RUN's arguments; a lone here-document is the script, others go to the shell."""
     if not instruction.heredocs:
-        return instruction.command.argv(lowering.shell) or _get_own_command(lowering)
+        argv = instruction.command.argv(lowering.shell) or lowering.config.Cmd  # `RUN []`
+        if not argv:
+            raise InvalidArgument("no command specified")
+        return list(argv)
     script = _find_script(instruction)
     if script is not None:
         return [f"{_SCRIPTS}/{script.name.replace('/', '_')}"]
@@ -112,14 +106,6 @@ def _make_argv(lowering: Lowering, instruction: kinds.RunInstruction) -> list[st
         return [*lowering.shell, first.body]
     bodies = "".join(f"\n{heredoc.body}{heredoc.name}" for heredoc in instruction.heredocs)
     return [*lowering.shell, text + bodies]
-
-
-def _get_own_command(lowering: Lowering) -> list[str]:
-    """Return the image's CMD, which `RUN []` runs."""
-    command = list(lowering.config.Cmd or ())
-    if not command:
-        raise InvalidArgument("no command specified")
-    return command
 
 
 def _find_script(instruction: kinds.RunInstruction) -> Heredoc | None:
@@ -136,18 +122,16 @@ def _find_script(instruction: kinds.RunInstruction) -> Heredoc | None:
 def lower_cmd(lowering: Lowering, instruction: kinds.Cmd) -> None:
     """Add a CMD step to the stage, setting the default command in the image config."""
     argv = _make_stored_argv(lowering, instruction.command)
-    lowering.change(Cmd=argv)
     lowering.cmd_set = True
-    lowering.nop(f"CMD {format_go_list(argv or [])}")
+    lowering.nop(f"CMD {format_go_list(argv or [])}", Cmd=argv)
 
 
 def lower_entrypoint(lowering: Lowering, instruction: kinds.Entrypoint) -> None:
     """Add the vertex of an ENTRYPOINT, and drop a CMD that came from the base image."""
     argv = _make_stored_argv(lowering, instruction.command)
-    lowering.change(Entrypoint=argv)
     if not lowering.cmd_set:
         lowering.change(Cmd=None)
-    lowering.nop(f"ENTRYPOINT {format_go_list(argv or [])}")
+    lowering.nop(f"ENTRYPOINT {format_go_list(argv or [])}", Entrypoint=argv)
 
 
 def _make_stored_argv(lowering: Lowering, command: kinds.ProgramLine) -> list[str] | None:
@@ -158,8 +142,7 @@ def _make_stored_argv(lowering: Lowering, command: kinds.ProgramLine) -> list[st
 def lower_shell(lowering: Lowering, instruction: kinds.Shell) -> None:
     """Add a SHELL step to the stage, setting the shell in the image config."""
     words = [lowering.expand(word) for word in instruction.words]
-    lowering.change(Shell=words)
-    lowering.nop(f"SHELL [{' '.join(words)}]")
+    lowering.nop(f"SHELL [{' '.join(words)}]", Shell=words)
 
 
 def lower_health(lowering: Lowering, instruction: kinds.HealthCheck) -> None:
@@ -168,23 +151,8 @@ def lower_health(lowering: Lowering, instruction: kinds.HealthCheck) -> None:
     notice = ""
     if previous is not None and previous.Test and previous.Test[0] != "NONE":
         notice = f"Note: overriding previous HEALTHCHECK: [{' '.join(previous.Test)}]\n"
-    command = instruction.command
-    if command is None:
-        test = ["NONE"]
-    elif command.shell_form:
-        test = ["CMD-SHELL", *command.words]
-    else:
-        test = ["CMD", *command.words]
-    spec = HealthSpec(
-        Test=test,
-        Interval=instruction.interval_ns,
-        Timeout=instruction.timeout_ns,
-        StartPeriod=instruction.start_period_ns,
-        StartInterval=instruction.start_interval_ns,
-        Retries=instruction.retries,
-    )
-    lowering.change(Healthcheck=spec)
-    lowering.nop(f"HEALTHCHECK {_format_health(spec)}", notice=notice)
+    spec = make_health_spec(instruction)
+    lowering.nop(f"HEALTHCHECK {_format_health(spec)}", notice=notice, Healthcheck=spec)
 
 
 def _format_health(spec: HealthSpec) -> str:
@@ -194,3 +162,19 @@ def _format_health(spec: HealthSpec) -> str:
     retries = chr(spec.Retries)
     shown = retries if 0x20 <= spec.Retries < 0x7F else f"\\x{spec.Retries:02x}"
     return f"&{{{format_go_list(spec.Test or [])} {times} '{shown}'}}"
+
+
+def make_health_spec(instruction: kinds.HealthCheck) -> HealthSpec:
+    command = instruction.command
+    if command is None:
+        test = ["NONE"]
+    else:
+        test = ["CMD-SHELL" if command.shell_form else "CMD", *command.words]
+    return HealthSpec(
+        Test=test,
+        Interval=instruction.interval_ns,
+        Timeout=instruction.timeout_ns,
+        StartPeriod=instruction.start_period_ns,
+        StartInterval=instruction.start_interval_ns,
+        Retries=instruction.retries,
+    )

@@ -91,18 +91,6 @@ class StageScope:
         """Return a copy for a stage that begins where this one ended."""
         return StageScope(self.globals, dict(self.values), set(self.declared))
 
-    def take_over(self, name: str) -> None:
-        """Forget an argument's value, because an ENV has set that name."""
-        self.values.pop(name, None)
-
-    def visible(self, environment: Mapping[str, str]) -> dict[str, str]:
-        """Return the variables that expansion and programs see: `environment` and the arguments."""
-        return {**environment, **self.values}
-
-    def referenced(self) -> dict[str, str]:
-        """Return the arguments that the history shows for a RUN, sorted by name."""
-        return dict(sorted(self.values.items()))
-
     def proxies(self) -> dict[str, str]:
         """Return the proxy variables that the client gave and no ARG declares."""
         return {

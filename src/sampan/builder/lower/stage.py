@@ -4,17 +4,19 @@
 the one after it. Nothing here touches files: a whole stage is lowered before its first step runs.
 """
 
+import posixpath
 from collections.abc import Callable, Mapping
 
 import msgspec
 
 from sampan.builder.dockerfile.expand import WatchedVariables, expand, expand_body, expand_words
 from sampan.builder.exporters import StepRecord
-from sampan.builder.graph import StepLabel, Vertex
+from sampan.builder.graph import Operation, Vertex
 from sampan.builder.lower.scope import StageScope
 from sampan.builder.ops.config import ConfigOp
 from sampan.builder.ops.tools import StepTools
-from sampan.oci.image_config import ImageRunConfig
+from sampan.builder.progress import StepStarted
+from sampan.oci.image_config import ImageRunConfig, ImageSpec
 
 # By the name of a stage, a named context or an image; "" is the build context.
 SourceOf = Callable[[str], Vertex]
@@ -27,33 +29,23 @@ DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 class Lowering:
     """Turns one stage's instructions into a chain of vertices; `last` is its end so far."""
 
-    def __init__(
-        self,
-        base: Vertex,
-        config: ImageRunConfig,
-        *,
-        author: str,
-        scope: StageScope,
-        parts: StepTools,
-        escape: str,
-    ) -> None:
+    def __init__(self, base: Vertex, spec: ImageSpec, scope: StageScope, parts: StepTools) -> None:
         self.last = base
         self.chain: list[Vertex] = []
-        self.config = _prepare_config(config)
-        self.author = author
+        variables = parse_environment(spec.config)
+        variables.setdefault("PATH", DEFAULT_PATH)
+        self.config = spec.config
+        self.change(Env=format_environment(variables), OnBuild=None)  # its triggers run now
+        self.author = spec.author
         self.scope = scope
         self.parts = parts
-        self.escape = escape
+        self.escape = scope.globals.escape
         self.cmd_set = False
         self._undefined: dict[str, str] = {}
-        self.label: StepLabel | None = None
+        self.label: StepStarted | None = None
         self.shows_result = True
 
     # --- what instructions read -------------------------------------------------------------
-
-    @property
-    def environment(self) -> dict[str, str]:
-        return parse_environment(self.config)
 
     @property
     def shell(self) -> tuple[str, ...]:
@@ -61,7 +53,7 @@ class Lowering:
 
     def variables(self) -> dict[str, str]:
         """Return the variables that an instruction sees: build arguments and ENV."""
-        return self.scope.visible(self.environment)
+        return parse_environment(self.config) | self.scope.values
 
     def expand(self, word: str) -> str:
         """Substitute the stage's variables in a word, and note the undefined names."""
@@ -100,45 +92,36 @@ class Lowering:
             epoch_ns=self.parts.workspaces.epoch_ns,
         )
 
-    def nop(self, text: str, *, notice: str = "") -> None:
-        """Add a step that only changes the configuration; `text` is for the history."""
-        op = ConfigOp(self.record(*self.shell, "#(nop) ", text), self.parts, notice=notice)
-        self.add(Vertex(op, (self.last,), self.label, self.shows_result))
+    def nop(self, text: str, *, notice: str = "", **fields: object) -> None:
+        """Add a step that only sets `fields` of the configuration; `text` is for the history."""
+        self.change(**fields)
+        self.add(ConfigOp(self.record(*self.shell, "#(nop) ", text), self.parts, notice=notice))
 
-    def add(self, vertex: Vertex) -> None:
-        """Append a vertex to the stage's chain of steps."""
-        self.last = vertex
-        self.chain.append(vertex)
+    def add(self, op: Operation, *sources: Vertex) -> None:
+        """Append a step to the stage's chain; `sources` are its inputs beside the step before."""
+        self.last = Vertex(op, (self.last, *sources), self.label, self.shows_result)
+        self.chain.append(self.last)
 
 
 def parse_environment(config: ImageRunConfig) -> dict[str, str]:
-    found = {}
-    for entry in config.Env or ():
-        name, _, value = entry.partition("=")
-        found[name] = value
-    return found
+    return dict(entry.partition("=")[::2] for entry in config.Env or ())
+
+
+def resolve_path(*parts: str) -> str:
+    """Join paths to a clean, absolute one."""
+    return "/" + posixpath.normpath(posixpath.join("/", *parts)).lstrip("/")
 
 
 def format_environment(variables: Mapping[str, str]) -> list[str]:
     return [f"{name}={value}" for name, value in variables.items()]
 
 
-def _prepare_config(config: ImageRunConfig) -> ImageRunConfig:
-    """Return a base's configuration with a PATH, and without its triggers, which run now."""
-    variables = parse_environment(config)
-    if "PATH" not in variables:
-        variables["PATH"] = DEFAULT_PATH
-    return msgspec.structs.replace(config, Env=format_environment(variables), OnBuild=None)
-
-
 def quote_like_go(text: str) -> str:
     """Quote a string as Go's %q does."""
     out = ""
     for char in text:
-        if char in '"\\':
-            out += "\\" + char
-        elif char in _GO_ESCAPES:
-            out += _GO_ESCAPES[char]
+        if char in _GO_ESCAPES:
+            out += "\\" + _GO_ESCAPES[char]
         elif char.isprintable():
             out += char
         elif ord(char) < 0x80:
@@ -148,15 +131,7 @@ def quote_like_go(text: str) -> str:
     return f'"{out}"'
 
 
-_GO_ESCAPES = {
-    "\a": "\\a",
-    "\b": "\\b",
-    "\f": "\\f",
-    "\n": "\\n",
-    "\r": "\\r",
-    "\t": "\\t",
-    "\v": "\\v",
-}
+_GO_ESCAPES = dict(zip('\a\b\f\n\r\t\v"\\', 'abfnrtv"\\', strict=True))
 
 
 def format_go_list(words: list[str]) -> str:

@@ -1,39 +1,71 @@
-"""Instructions that change the configuration only: ENV, LABEL, CMD and the like."""
+"""Instructions that change the configuration: ENV, LABEL, CMD and the like, and WORKDIR."""
 
 from collections.abc import Sequence
+from pathlib import Path
 
 import msgspec
 
 from sampan.builder import progress
 from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.exporters import StepRecord
+from sampan.builder.files.owner import resolve_owner
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
 from sampan.builder.results import VertexResult, require_state
+from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import random_id
+from sampan.linux.beneath import make_dirs_beneath
 
 
 @dataclass(slots=True, eq=False, repr=False)
 class ConfigOp:
-    """Stores an image with the configuration in `record`, and no new layer."""
+    """Stores an image with the configuration in `record`.
+
+    It has a new layer only for the missing parts of `workdir`, which are made for the present USER
+    with mode 0755, as BuildKit does.
+    """
 
     record: StepRecord
     parts: StepTools
     notice: str = ""
+    workdir: str = ""
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         """Compute the cache key from the parent state and the new image config."""
-        record = msgspec.to_builtins(self.record)
-        return replace(make_cache_key("config", inputs[0].identity, **record), record=self.record)
+        kind, own = ("workdir", {"path": self.workdir}) if self.workdir else ("config", {})
+        key = make_cache_key(kind, inputs[0].identity, **(own | msgspec.to_builtins(self.record)))
+        return replace(key, record=self.record)
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        """Commit an image with the new config and no new layer."""
+        """Commit an image with the new config."""
+        state, layer, parts = require_state(inputs[0]), None, self.parts
         if self.notice:
             emit(progress.UserNotice(self.notice))
         # The classic builder makes a container even for these, and clients expect its lines.
         container = random_id()
         emit(progress.Running(container))
-        state = await self.parts.commit(require_state(inputs[0]), None, self.record)
+        if self.workdir:
+            async with parts.workspaces.writable(state) as work:
+                await parts.workers.run(_make, work.path, self.workdir, self.record.config.User)
+                layer = await work.commit()
+        result = await parts.commit(state, layer, self.record)
         emit(progress.RunEnded(container))
-        return state
+        return result
+
+
+class NotADirectory(InvalidArgument):
+    def __init__(self, path: str) -> None:
+        super().__init__(f"cannot mkdir: {path} is not a directory")
+
+
+def _make(root: Path, path: str, user: str) -> None:
+    """Create the directory `path` below `root`, owned by `user` or, if unknown, root."""
+    try:
+        owner = resolve_owner(root, user) if user else (0, 0)
+    except InvalidArgument:  # nobody, until a step or a container wants to be that user
+        owner = (0, 0)
+    try:
+        make_dirs_beneath(root, path, owner=owner)
+    except NotADirectoryError:
+        raise NotADirectory(path) from None

@@ -128,10 +128,8 @@ class RunOp:
             return [*known, mount.source]
         source = inputs[planned.source]
         if isinstance(source, SourceFiles):
-            return [
-                *known,
-                await self.parts.workers.run(_hash_source, source.tree, mount.source, files),
-            ]
+            hashed = await self.parts.workers.run(_hash_source, source.tree, mount.source, files)
+            return [*known, hashed]
         if planned.output is not None:  # the rest of its files are in the result, too
             return [*known, mount.source, source.identity]
         if not mount.source.strip("/"):
@@ -173,11 +171,10 @@ class RunOp:
                 left = await self._set_aside(inputs, work, ready)
                 raise RunFailed(program.argv, code, left)
             results = {ROOT: await self.parts.commit(state, await work.commit(), self.record)}
-            for kept in ready.kept:
-                layer = await kept.work.commit()
-                results[kept.output] = kept.state
+            for output, kept in ready.kept.items():
+                layer, results[output] = await kept.commit(), kept.state
                 if layer is not None or kept.state.image is None:
-                    results[kept.output] = await self.parts.commit(kept.state, layer, self.record)
+                    results[output] = await self.parts.commit(kept.state, layer, self.record)
         emit(progress.RunEnded(container))
         return results
 
@@ -193,10 +190,10 @@ class RunOp:
         for place, planned in enumerate(self.program.mounts):
             source = shown.get(planned.mount.target)
             if planned.mount.target in ready.written:
-                state, changed = ready.written[planned.mount.target]
+                changed = ready.written[planned.mount.target]
                 keep(changed.key)
                 await self.parts.workers.run(changed.set_aside)
-                written[place] = state, changed.key
+                written[place] = changed.state, changed.key
             elif source is not None and isinstance(inputs[planned.source], SourceFiles):
                 files[place] = make_snapshot_key()
                 keep(files[place])

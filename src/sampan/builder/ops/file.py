@@ -17,12 +17,7 @@ from sampan.builder.files.modes import ModeChange
 from sampan.builder.files.new_folders import NewFolders
 from sampan.builder.files.placement import CopyRules, place
 from sampan.builder.files.remote_sources import CopySources, FetchedSources
-from sampan.builder.files.selection import (
-    Selected,
-    hash_selection,
-    select,
-    select_with_parents,
-)
+from sampan.builder.files.selection import Selected, hash_selection, select, select_with_parents
 from sampan.builder.files.trees import FileTree
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit

@@ -8,7 +8,7 @@ from sampan.builder.graph import Uncached
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, SourceFiles, VertexResult
 from sampan.errors import InvalidArgument, SampanError
-from sampan.lib.dataclass import KW_ONLY, dataclass
+from sampan.lib.dataclass import KW_ONLY, dataclass, field
 from sampan.oci.platform import Platform
 from sampan.store.image_records import Image
 
@@ -55,11 +55,14 @@ class ImageSource(Uncached):
         return ImageState(image)
 
 
-class ScratchSource(Uncached):
-    """Returns the empty state of FROM scratch."""
+@dataclass(slots=True, eq=False, repr=False)
+class KnownState(Uncached):
+    """Returns a state that exists already, or else the empty one of FROM scratch."""
+
+    state: ImageState = field(default_factory=ImageState)
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        return ImageState()
+        return self.state
 
 
 class BuildContext(Protocol):

@@ -1,7 +1,7 @@
 """The services that the operations of one build share."""
 
 from sampan.builder.executor import StepSession
-from sampan.builder.exporters import ImageExporter, NewLayer, StepRecord
+from sampan.builder.exporters import NewLayer, StepRecord, compose_spec, store_child
 from sampan.builder.files.remote_sources import Downloader
 from sampan.builder.results import ImageState
 from sampan.builder.step_mounts import StepMounts
@@ -17,7 +17,6 @@ class StepTools:
 
     session: StepSession
     workspaces: Workspaces
-    exporter: ImageExporter
     downloader: Downloader
     workers: Workers
     platform: Platform
@@ -30,4 +29,5 @@ class StepTools:
         self, state: ImageState, layer: NewLayer | None, record: StepRecord
     ) -> ImageState:
         """Store the image of a step that continues `state`; this is the step's commit point."""
-        return await self.workers.run(self.exporter.commit, state, layer, record)
+        spec = compose_spec(state, None if layer is None else layer.diff_id, record)
+        return await self.workers.run(store_child, self.workspaces.images, state, spec, layer)

@@ -88,9 +88,10 @@ class StoredBases:
     ) -> Image:
         """Return the stored image for the platform, pulled first if missing or if `pull`."""
         if not pull:
-            found = await self._find(reference, platform)
-            if found is not None and _is_for_platform(found, platform):
-                return found
+            with suppress(NotFound):
+                found = await self.workers.run(self._resolve, reference, platform)
+                if _is_for_platform(found, platform):
+                    return found
         wanted = parse_reference(reference)
         await self._pull(wanted.with_default_tag(), platform, emit)
         return await self.workers.run(self._resolve, reference, platform)
@@ -100,12 +101,6 @@ class StoredBases:
         with suppress(PlatformMismatch):
             return self.images.resolve(reference, platform)
         return self.images.resolve(reference)
-
-    async def _find(self, reference: str, platform: Platform | None) -> Image | None:
-        try:
-            return await self.workers.run(self._resolve, reference, platform)
-        except NotFound:
-            return None
 
     async def _pull(self, reference: Reference, platform: Platform | None, emit: Emit) -> None:
         credentials = await self.credentials.for_domain(reference.domain)

@@ -18,9 +18,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.builder.cache.mounts import CacheMountInfo, CacheMounts
+from sampan.builder.cache.mounts import CacheFolder, CacheMounts
 from sampan.builder.cache.records import BuildCache, CachedStep
-from sampan.builder.files.context_copies import ContextCopies, ContextCopyInfo
+from sampan.builder.files.context_copies import ContextCopies
 from sampan.engine.builds.prune_wish import PruneWish
 from sampan.engine.events import EventLog
 from sampan.engine.images.layers import list_chain_ids
@@ -87,7 +87,7 @@ class BuildCacheUse(StoreUser):
         found = [
             *steps,
             *(_describe_files(one, CACHE_MOUNT, f"cached mount {one.id}") for one in mounts),
-            *(_describe_files(one, LOCAL, f"local source for {one.title}") for one in copies),
+            *(_describe_files(one, LOCAL, f"local source for {one.id}") for one in copies),
         ]
         return sorted(found, key=lambda record: (-record.used_ns, record.id))
 
@@ -270,9 +270,7 @@ def _get_command(image: Image) -> str:
     return image.spec.history[-1].created_by if image.spec.history else ""
 
 
-def _describe_files(
-    info: CacheMountInfo | ContextCopyInfo, kind: str, description: str
-) -> CacheRecord:
+def _describe_files(info: CacheFolder, kind: str, description: str) -> CacheRecord:
     return CacheRecord(
         id=info.key,
         kind=kind,

@@ -136,7 +136,7 @@ class BuildExecutor:
         host = _add_own(host, step.own)
         joined = await network.join(step.network)
         async with self._reserve_bundle(step) as (bundle, shown):
-            await self._workers.run(self.write_bundle, bundle, shown, host, network, joined)
+            await self._workers.run(self._write_bundle, bundle, shown, host, network, joined)
             program = self._program(group=self._place(step.id, host.CgroupParent))
             return await self._run(program, bundle, shown, output)
 
@@ -146,10 +146,19 @@ class BuildExecutor:
     ) -> AsyncIterator[HeldContainer]:
         """Prepare a container for several programs; kill them when the context is left."""
         joined = await network.join(step.network)
+
+        def write(first: ExecStep) -> Path:
+            shutil.rmtree(bundle, ignore_errors=True)  # of a program that couldn't be started
+            self._write_bundle(bundle, first, _add_own(host, first.own), network, joined)
+            return bundle
+
+        def describe(other: ExecStep) -> dict[str, Any]:
+            own = _add_own(host, other.own)
+            return build_process(self._make_spec_input(other, own, joined, ()))
+
         async with self._reserve_bundle(step) as (bundle, shown):
-            bundles = _Bundles(self, bundle, host, network, joined)
             cgroup = self._place(step.id, host.CgroupParent)
-            container = MonitoredContainer(self._held, bundles, shown, cgroup)
+            container = MonitoredContainer(self._held, write, describe, shown, cgroup)
             try:
                 yield container
             finally:
@@ -176,7 +185,7 @@ class BuildExecutor:
 
     # --- the bundle -------------------------------------------------------------------------
 
-    def write_bundle(
+    def _write_bundle(
         self,
         bundle: Path,
         step: ExecStep,
@@ -202,12 +211,6 @@ class BuildExecutor:
         config = bundle / "config.json"
         config.write_bytes(msgspec.json.encode(spec))
         config.chmod(0o600)  # its environment may hold secrets
-
-    def describe_process(
-        self, step: ExecStep, host: HostSettings, joined: StepNetwork
-    ) -> dict[str, Any]:
-        """Build the `process` part of the OCI runtime spec for a step."""
-        return build_process(self._make_spec_input(step, host, joined, ()))
 
     def _make_spec_input(
         self, step: ExecStep, host: HostSettings, joined: StepNetwork, mounts: tuple[SpecMount, ...]
@@ -337,25 +340,3 @@ class _Session:
     def hold(self, step: ExecStep) -> AbstractAsyncContextManager[HeldContainer]:
         """Keep a container with the step's settings, in which several programs can run."""
         return self.executor.hold(step, self.host, self.network)
-
-
-@dataclass(frozen=True, slots=True)
-class _Bundles:
-    """See held.BundleWriter."""
-
-    executor: BuildExecutor
-    folder: Path
-    host: HostSettings
-    network: BuildNetwork
-    joined: StepNetwork
-
-    def write(self, step: ExecStep) -> Path:
-        """Write the step's OCI bundle afresh, and return its folder."""
-        shutil.rmtree(self.folder, ignore_errors=True)  # of a program that couldn't be started
-        host = _add_own(self.host, step.own)
-        self.executor.write_bundle(self.folder, step, host, self.network, self.joined)
-        return self.folder
-
-    def describe_process(self, step: ExecStep) -> dict[str, Any]:
-        """Build the `process` part of the OCI runtime spec for a step."""
-        return self.executor.describe_process(step, _add_own(self.host, step.own), self.joined)

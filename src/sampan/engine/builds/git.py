@@ -83,10 +83,7 @@ class GitClones:
 
         Raises GitMissing, NoAgent, CloneFailed, WrongCommit, SubdirMissing.
         """
-        folder = self._scratch / f"git-{random_id()[:12]}"
-        repository = folder / "tree"
-        await self._workers.run(repository.mkdir, parents=True)
-        git, remote = await self._begin(repository, url.remote)
+        git, repository, remote = await self._begin(url.remote)
         await git.run("init", "--quiet")
         await git.run("remote", "add", "origin", remote)
         await self._fetch(git, url.commit or url.ref)
@@ -109,9 +106,7 @@ class GitClones:
         """Return the commit that `url` means now, without fetching files. Raises as `clone`."""
         if url.commit:
             return url.commit
-        repository = self._scratch / f"git-{random_id()[:12]}" / "tree"
-        await self._workers.run(repository.mkdir, parents=True)
-        git, remote = await self._begin(repository, url.remote)
+        git, _, remote = await self._begin(url.remote)
         ref = url.ref or "HEAD"
         listed = await git.run("ls-remote", remote, ref, f"{ref}^{{}}")
         lines = (line.partition("\t") for line in listed.splitlines())
@@ -123,10 +118,11 @@ class GitClones:
             raise CloneFailed(url.remote, f"{_NO_REF} {ref}")
         return commit
 
-    async def _begin(self, repository: Path, remote: str) -> tuple["_Git", str]:
-        """Write the credentials; return a git that uses them, and the address without them."""
-        home = repository.parent
-        agent = None
+    async def _begin(self, remote: str) -> tuple["_Git", Path, str]:
+        """Write the credentials; return a git that uses them, its folder, and the bare address."""
+        home = self._scratch / f"git-{random_id()[:12]}"
+        repository, agent = home / "tree", None
+        await self._workers.run(repository.mkdir, parents=True)
         if _is_ssh(remote):
             agent = await self._lent.ssh.open(_AGENT)
             if agent is None:
@@ -144,7 +140,7 @@ class GitClones:
             config_file=str(home / _CONFIG),
             agent=agent,
         )
-        return _Git(program, remote), remote
+        return _Git(program, remote), repository, remote
 
     async def _fetch(self, git: "_Git", ref: str) -> None:
         """Fetch and check out `ref`; of a branch and a tag with one name take the branch."""

@@ -10,15 +10,15 @@ are a monitor's business; the others are execs in it. The monitor outlives a kil
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from sampan.builder.executor import ExecStep, HeldProgram
 from sampan.errors import Cancelled, Conflict
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, replace
+from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import random_id
-from sampan.runtime.exec_task import LARGEST_EXTENT
+from sampan.runtime.exec_task import LARGEST_EXTENT, ExecTask
 from sampan.runtime.monitor.control import MonitorGone
 from sampan.runtime.runtimes import OciRuntime
 from sampan.runtime.streams import TaskStream
@@ -33,18 +33,6 @@ _CANCELLED = "context canceled"  # BuildKit's word for what is released
 class ContainerEnded(Conflict):
     def __init__(self) -> None:
         super().__init__("the container's first program has ended")
-
-
-class StepBundleWriter(Protocol):
-    """Writes the runtime's files for a container. Both methods block."""
-
-    def write(self, step: ExecStep) -> Path:
-        """Write the bundle anew, and return its folder."""
-        ...
-
-    def describe_process(self, step: ExecStep) -> dict[str, Any]:
-        """Return OCI's process object for one more program."""
-        ...
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -78,24 +66,24 @@ class HeldTasks:
                 await self.tasks.discard(spec)
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class MonitoredContainer:
     """See executor.HeldContainer. `step` has the settings that its programs share."""
 
-    def __init__(
-        self, held: HeldTasks, bundles: StepBundleWriter, step: ExecStep, cgroup: str
-    ) -> None:
-        self._held = held
-        self._bundles = bundles
-        self._step = step
-        self._cgroup = cgroup
-        self._task: ContainerTask | None = None
-        self._ended = self._closed = False
-        self._lock = asyncio.Lock()
+    held: HeldTasks
+    write_bundle: Callable[[ExecStep], Path]  # anew; blocks
+    describe_process: Callable[[ExecStep], dict[str, Any]]  # OCI's object for one more; blocks
+    step: ExecStep
+    cgroup: str
+    _task: ContainerTask | None = None
+    _ended: bool = False
+    _closed: bool = False
+    _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def start(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
         """Start a program: as the container's first process, or else as an exec in it."""
         step = replace(
-            self._step,
+            self.step,
             argv=step.argv,
             env=step.env,
             cwd=step.cwd,
@@ -114,16 +102,16 @@ class MonitoredContainer:
 
     async def _begin(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
         """Start the container's first program, as a task."""
-        bundle = await self._held.workers.run(self._bundles.write, step)
-        spec = self._held.spec(
+        bundle = await self.held.workers.run(self.write_bundle, step)
+        spec = self.held.spec(
             step.id,
             bundle,
             terminal=step.terminal,
             open_stdin=stdin,
             stdin_once=True,
-            cgroup_path=self._cgroup,
+            cgroup_path=self.cgroup,
         )
-        task = await self._held.tasks.create(spec)
+        task = await self.held.tasks.create(spec)
         try:
             stream = await task.attach(stdin=stdin, stdout=True, stderr=True)
             await task.launch()
@@ -152,7 +140,7 @@ class MonitoredContainer:
 
     async def _join(self, task: ContainerTask, step: ExecStep, *, stdin: bool) -> HeldProgram:
         """Start a further program, as an exec."""
-        process = await self._held.workers.run(self._bundles.describe_process, step)
+        process = await self.held.workers.run(self.describe_process, step)
         spec = ExecSpec(
             id=random_id(),
             process=process,
@@ -175,21 +163,13 @@ class MonitoredContainer:
                 await task.end()
 
 
-class _Handle(Protocol):
-    """The common part of a task and an exec."""
-
-    async def resize(self, rows: int, columns: int) -> None: ...
-    async def kill(self, number: int) -> None:
-        """Send the signal with this number to the process."""
-
-
 class _Program:
     """See executor.HeldProgram."""
 
     def __init__(
         self,
         stream: TaskStream,
-        handle: _Handle,
+        handle: ContainerTask | ExecTask,
         wait: Callable[[], Awaitable[int]],
         *,
         terminal: bool,

@@ -10,9 +10,10 @@ from sampan.builder.dockerfile.expand import expand, expand_words
 from sampan.builder.dockerfile.source import BadInstruction
 from sampan.builder.dockerfile.stages import parse_changes
 from sampan.builder.lower.metadata import parse_ports
+from sampan.builder.lower.process import make_health_spec
 from sampan.builder.lower.stage import DEFAULT_SHELL, format_environment, parse_environment
 from sampan.errors import InvalidArgument
-from sampan.oci.image_config import HealthSpec, ImageRunConfig
+from sampan.oci.image_config import ImageRunConfig
 from sampan.runtime.signals import parse_signal
 
 _ESCAPE = "\\"
@@ -50,7 +51,7 @@ class _Changing:
                 if not self._cmd_set:
                     self._set(Cmd=None)
             case kinds.HealthCheck():
-                self._set(Healthcheck=_make_health_spec(instruction))
+                self._set(Healthcheck=make_health_spec(instruction))
             case kinds.OnBuild():
                 self._set(OnBuild=[*(self.config.OnBuild or ()), instruction.expression])
             case kinds.StopSignal():
@@ -102,19 +103,3 @@ class _Changing:
 
     def _to_argv(self, command: kinds.ProgramLine) -> list[str]:
         return command.argv(tuple(self.config.Shell or DEFAULT_SHELL)) if command.words else []
-
-
-def _make_health_spec(instruction: kinds.HealthCheck) -> HealthSpec:
-    command = instruction.command
-    if command is None:
-        test = ["NONE"]
-    else:
-        test = ["CMD-SHELL" if command.shell_form else "CMD", *command.words]
-    return HealthSpec(
-        Test=test,
-        Interval=instruction.interval_ns,
-        Timeout=instruction.timeout_ns,
-        StartPeriod=instruction.start_period_ns,
-        StartInterval=instruction.start_interval_ns,
-        Retries=instruction.retries,
-    )

@@ -14,7 +14,6 @@ from sampan.builder.build_spec import BuildSpec
 from sampan.builder.cache.imports import ImportedCache
 from sampan.builder.cache.records import SolvedStep
 from sampan.builder.cache.space import SPACE_ARGUMENT
-from sampan.builder.dockerfile.stages import Dockerfile
 from sampan.builder.files.context import ContextTree
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.results import ImageState
@@ -74,9 +73,7 @@ class BuildJob:
     ) -> tuple[StepTools, Solver]:
         """Prepare for steps that come from no Dockerfile, and run with the settings `host`."""
         spec = BuildSpec(
-            dockerfile=Dockerfile((), (), "\\"),
             build_args={SPACE_ARGUMENT: self.call.space},
-            labels={},
             host=host,
             lent=self.lent,
             entitlements=self.call.entitlements,

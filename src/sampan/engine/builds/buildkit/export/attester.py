@@ -1,13 +1,13 @@
 """The attestations of one build, made when its images have manifests, or its files are known."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
 from sampan.builder.results import ImageState
+from sampan.engine.builds.buildkit.build_call import BuildResult
 from sampan.engine.builds.buildkit.export.attestations import (
     SBOM_TYPE,
-    AttestationOptions,
     BuildFacts,
     make_provenance,
     make_statement,
@@ -16,30 +16,26 @@ from sampan.engine.builds.buildkit.export.attestations import (
 from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.sbom.document import make_document
 from sampan.engine.builds.sbom.scan import ScannedPackages, read_packages
-from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import Digest
 from sampan.oci.platform import Platform
 from sampan.oci.reference import Reference
 from sampan.store.images import Image, ImageStore
 from sampan.store.index_writer import Attestation
+from sampan.wire.buildkit.control import Exporter
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class Attester:
     """Makes the attestations of the build `reference`; `packages` are by image id."""
 
-    facts: BuildFacts | None = None
-    reference: str = ""
-    packages: Mapping[Digest, ScannedPackages] = field(default_factory=dict)
+    images: ImageStore
+    facts: BuildFacts | None
+    reference: str
+    packages: Mapping[Digest, ScannedPackages]
 
     def attest(
-        self,
-        images: ImageStore,
-        image: Image,
-        manifest: Digest,
-        names: Sequence[Reference],
-        platform: Platform,
+        self, image: Image, manifest: Digest, names: Sequence[Reference], platform: Platform
     ) -> tuple[Attestation, ...]:
         """Return the attestations about an image's manifest, for the requested `platform`.
         Blocks.
@@ -47,35 +43,30 @@ class Attester:
         subjects = name_subjects(image, manifest, names)
         return tuple(
             Attestation(kind, make_statement(kind, one, subjects))
-            for _, kind, one in self._list_predicates(images, image, platform)
+            for _, kind, one in self._list_predicates(image, platform)
         )
 
     def tell_of_files(
-        self,
-        images: ImageStore,
-        image: Image,
-        platform: Platform,
-        files: Callable[[], Mapping[str, str]],
+        self, image: Image, platform: Platform, files: Callable[[], Mapping[str, str]]
     ) -> dict[str, bytes]:
         """Return the statements about exported files, by file name. Blocks.
 
         `files` returns the files' sha256 by path; it is called only if there is a statement.
         """
-        predicates = self._list_predicates(images, image, platform)
+        predicates = self._list_predicates(image, platform)
         subjects = files() if predicates else {}
         return {
             name: msgspec.json.format(make_statement(kind, one, subjects))
             for name, kind, one in predicates
         }
 
-    def _list_predicates(
-        self, images: ImageStore, image: Image, platform: Platform
-    ) -> list[tuple[str, str, object]]:
+    def _list_predicates(self, image: Image, platform: Platform) -> list[tuple[str, str, object]]:
         """Return file name, type and content of each predicate."""
         told: list[tuple[str, str, object]] = []
         if self.facts is not None and self.facts.attested.provenance:
             facts = self.facts.of_platform(platform)
-            digests = {name: _find_digest(images, one) for name, one in facts.bases.items()}
+            find_digest = self.images.tops.of_image  # by which a registry knows it
+            digests = {name: find_digest(one.id) or "" for name, one in facts.bases.items()}
             kind, predicate = make_provenance(facts, reference=self.reference, digests=digests)
             told.append((facts.attested.filename, kind, predicate))
         if image.id in self.packages:
@@ -87,23 +78,22 @@ class Attester:
         return told
 
 
-async def make_attester(
-    facts: BuildFacts | None,
-    images: Iterable[Image],
-    *,
-    reference: str,
-    builds: Builds,
-    workers: Workers,
-) -> Attester:
+async def make_attester(result: BuildResult, builds: Builds) -> Attester:
     """Return the build's attester; scan the images first if the built-in SBOM is wanted."""
-    packages = {}
-    attested = AttestationOptions() if facts is None else facts.attested
-    for image in images if attested.sbom and not attested.generator else ():
-        async with builds.files_of(ImageState(image)) as tree:
-            packages[image.id] = await read_packages(tree, workers)
-    return Attester(facts=facts, reference=reference, packages=packages)
+    facts, packages = result.facts if result.attested else None, {}
+    if facts is not None and facts.attested.sbom and not facts.attested.generator:
+        for image in result.images.values():
+            async with builds.files_of(ImageState(image)) as tree:
+                packages[image.id] = await read_packages(tree, builds.workers)
+    return Attester(builds.images, facts, result.reference, packages)
 
 
-def _find_digest(images: ImageStore, base: Image) -> str:
-    """Return the digest by which a registry knows the image, or ""."""
-    return images.tops.of_image(base.id) or ""
+@dataclass(frozen=True, slots=True)
+class ExportCall:
+    """A result with its attestations, for the exporter `number` of the client in `session`."""
+
+    result: BuildResult
+    evidence: Attester
+    exporter: Exporter
+    number: int
+    session: str

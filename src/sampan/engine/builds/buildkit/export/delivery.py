@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from sampan.engine.builds.buildkit.export.attester import ExportCall
 from sampan.engine.builds.buildkit.export.attributes import is_off, is_on
 from sampan.engine.builds.buildkit.export.file_send import NoOutput, send_bytes
 from sampan.engine.builds.buildkit.export.manifests import StoredResult
@@ -34,7 +35,6 @@ from sampan.store.layout.save import ImageSaver
 from sampan.store.layout.save_published import PublishedCopy, find_copy
 from sampan.store.storage import StoreUser
 from sampan.wire.buildkit.content import EXPORT_STORE, WRITE
-from sampan.wire.buildkit.control import Exporter
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -46,14 +46,13 @@ class Deliverer(StoreUser):
         self,
         found: NamedImage,
         names: Sequence[Reference],
-        exporter: Exporter,
-        session: str,
+        call: ExportCall,
         vertex: VertexProgress,
     ) -> dict[str, str]:
         """Push the image under each name in turn; return the client's answers for the last."""
         answer: dict[str, str] = {}
         for name in names:
-            digest = await self._push(found, name, exporter, session, vertex)
+            digest = await self._push(found, name, call, vertex)
             if digest:
                 found = NamedImage(found.image, digest)
                 top = await self.workers.run(self.images.tops.descriptor, digest)
@@ -61,40 +60,31 @@ class Deliverer(StoreUser):
         return answer
 
     async def _push(
-        self,
-        found: NamedImage,
-        name: Reference,
-        exporter: Exporter,
-        session: str,
-        vertex: VertexProgress,
+        self, found: NamedImage, name: Reference, call: ExportCall, vertex: VertexProgress
     ) -> Digest | None:
         """Push the image under one name, and return its digest in the registry."""
-        credentials = await SessionCredentials(partial(self.sessions.get, session)).for_domain(
-            name.domain
-        )
+        client = SessionCredentials(partial(self.sessions.get, call.session))
         told: Mapping[str, Any] = {}
         async for item in self.pusher.push_image(
             found,
             name,
-            credentials=credentials,
-            insecure=is_on(exporter, "registry.insecure"),
-            remembers=not is_off(exporter, "store"),
+            credentials=await client.for_domain(name.domain),
+            insecure=is_on(call.exporter, "registry.insecure"),
+            remembers=not is_off(call.exporter, "store"),
         ):
             told = item.get("aux") or told
             _show_push(item, name, vertex)
         vertex.status(f"pushing manifest for {name}", done=True)
         return told.get("Digest")
 
-    async def send(
-        self, published: StoredResult, exporter: Exporter, number: int, session: str
-    ) -> dict[str, str]:
+    async def send(self, published: StoredResult, call: ExportCall) -> dict[str, str]:
         """Send the image to the client, as an archive or blob by blob; return the answers for
         it.
         """
-        caller = await self.sessions.get(session)
-        names = list_names(exporter)
+        caller = await self.sessions.get(call.session)
+        names = list_names(call.exporter)
         copy = await self.workers.run(self._find_blobs, published, names)
-        if is_off(exporter, "tar"):
+        if is_off(call.exporter, "tar"):
             if not caller.supports(WRITE):
                 raise NoOutput
             store = ClientStore(caller, EXPORT_STORE)
@@ -104,7 +94,7 @@ class Deliverer(StoreUser):
                 await copy_blob(store, blob, self.content, self.workers)
         else:
             write = partial(self._write_archive, copy)
-            await send_bytes(caller, number, stream_from_thread(write))
+            await send_bytes(caller, call.number, stream_from_thread(write))
         named = {"image.name": ",".join(map(str, names))} if names else {}
         return {**make_answer(published.top), **named}
 

@@ -14,7 +14,7 @@ from functools import partial
 
 from sampan.engine.builds.buildkit.build_call import BuildResult
 from sampan.engine.builds.buildkit.export.annotations import select_image_annotations
-from sampan.engine.builds.buildkit.export.attester import Attester, make_attester
+from sampan.engine.builds.buildkit.export.attester import ExportCall, make_attester
 from sampan.engine.builds.buildkit.export.attributes import (
     FILES,
     TO_STORE,
@@ -83,13 +83,7 @@ class ResultExporter(ResultWriter):
 
         Raises the failures of the registry or the client.
         """
-        evidence = await make_attester(
-            result.facts if result.attested else None,
-            result.images.values(),
-            reference=result.reference,
-            builds=self.builds,
-            workers=self.workers,
-        )
+        evidence = await make_attester(result, self.builds)
         answer: dict[str, str] = {}
         if exporters and not result.is_index:
             identifier = str(result.image.id)
@@ -97,41 +91,21 @@ class ResultExporter(ResultWriter):
                 ("containerimage.digest", "containerimage.config.digest"), identifier
             )
         for number, exporter in enumerate(exporters):
+            call = ExportCall(result, evidence, exporter, number, session)
             with vertices.begin(_TITLES.get(exporter.Type, "exporting to image")) as vertex:
                 if exporter.Type in FILES:
-                    await self.files.send(result, evidence, exporter, number, session)
+                    await self.files.send(call)
                 elif exporter.Type in TO_STORE:
-                    answer |= await self._store(result, evidence, exporter, session, vertex)
-                else:
-                    answer |= await self._send_to_client(
-                        result, evidence, exporter, number, session
-                    )
+                    answer |= await self._store(call, vertex)
+                else:  # an archive or a layout, which gets no name here
+                    with self.leases.hold() as lease:
+                        published = await self.workers.run(self.write, call, lease)
+                        answer |= await self.deliverer.send(published, call)
         return answer
 
-    async def _send_to_client(
-        self,
-        result: BuildResult,
-        evidence: Attester,
-        exporter: Exporter,
-        number: int,
-        session: str,
-    ) -> dict[str, str]:
-        """Send the image as an archive or a layout; it gets no name here."""
-        with self.leases.hold() as lease:
-            write = partial(self.write, result, exporter, evidence, lease)
-            return await self.deliverer.send(
-                await self.workers.run(write), exporter, number, session
-            )
-
-    async def _store(
-        self,
-        result: BuildResult,
-        evidence: Attester,
-        exporter: Exporter,
-        session: str,
-        vertex: VertexProgress,
-    ) -> dict[str, str]:
+    async def _store(self, call: ExportCall, vertex: VertexProgress) -> dict[str, str]:
         """Give the image its names here, push it if that is asked for, and return the answers."""
+        result, exporter = call.result, call.exporter
         vertex.status("exporting layers", done=True)
         naming, answer = plan_naming(exporter), {}
         for image in result.images.values():
@@ -140,8 +114,7 @@ class ResultExporter(ResultWriter):
                 await self.builds.keep_result(image.id)
         with self.leases.hold() as lease:
             if result.is_index or naming.goes_by_digest or (naming.tags and has_form(exporter)):
-                write = partial(self.write, result, exporter, evidence, lease, naming)
-                published = await self.workers.run(write)
+                published = await self.workers.run(self.write, call, lease, naming)
                 kind = "manifest list" if result.is_index else "manifest"
                 vertex.status(f"exporting {kind} {published.top.digest}", done=True)
                 answer, found = make_answer(published.top), published.found
@@ -154,7 +127,7 @@ class ResultExporter(ResultWriter):
                 else:
                     self.builds.events.named("tag", found.image, name.familiar)
                 vertex.status(f"naming to {name}", done=True)
-            answer |= await self.deliverer.push(found, naming.pushes, exporter, session, vertex)
+            answer |= await self.deliverer.push(found, naming.pushes, call, vertex)
         return answer | ({"image.name": naming.told} if naming.told else {})
 
     async def _describe(self, image: Image, exporter: Exporter) -> Image:

@@ -14,8 +14,7 @@ from sampan.builder.files.directory import DirectoryTree
 from sampan.builder.files.trees import FileTree, walk
 from sampan.builder.files.virtual_trees import FlatTree, JoinedTree, MergedTree
 from sampan.builder.results import ImageState
-from sampan.engine.builds.buildkit.build_call import BuildResult
-from sampan.engine.builds.buildkit.export.attester import Attester
+from sampan.engine.builds.buildkit.export.attester import ExportCall
 from sampan.engine.builds.buildkit.export.attributes import is_on
 from sampan.engine.builds.buildkit.export.file_send import send_bytes, send_files, write_tar
 from sampan.engine.builds.buildkit.session.sessions import ClientSessions
@@ -25,8 +24,6 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.lib.tar.reader import TarEntry, TarKind
-from sampan.oci.platform import Platform
-from sampan.store.images import Image
 from sampan.store.trees.diff import write_tree
 from sampan.wire.buildkit.control import Exporter
 
@@ -37,49 +34,38 @@ class FilesExporter:
     sessions: ClientSessions
     workers: Workers
 
-    async def send(
-        self,
-        result: BuildResult,
-        evidence: Attester,
-        exporter: Exporter,
-        number: int,
-        session: str,
-    ) -> None:
+    async def send(self, call: ExportCall) -> None:
         """Send the result's files to the client. Raises FileTwice, and the client's failure."""
-        caller = await self.sessions.get(session)
+        caller, epoch_ns = await self.sessions.get(call.session), call.result.epoch_ns
         async with AsyncExitStack() as stack:
-            tree = await self._join(result, evidence, exporter, stack)
-            if exporter.Type == "tar":
+            tree = await self._join(call, stack)
+            if call.exporter.Type == "tar":
                 if isinstance(tree, DirectoryTree):
-                    write = partial(write_tree, tree.root, latest_ns=result.epoch_ns)
+                    write = partial(write_tree, tree.root, latest_ns=epoch_ns)
                 else:
-                    write = partial(write_tar, tree, result.epoch_ns)
-                await send_bytes(caller, number, stream_from_thread(write))
+                    write = partial(write_tar, tree, epoch_ns)
+                await send_bytes(caller, call.number, stream_from_thread(write))
                 return
+            is_whole = call.exporter.Attrs.get("mode") == "delete"
             await send_files(
-                caller,
-                number,
-                tree,
-                self.workers,
-                latest_ns=result.epoch_ns,
-                is_whole=exporter.Attrs.get("mode") == "delete",
+                caller, call.number, tree, self.workers, latest_ns=epoch_ns, is_whole=is_whole
             )
 
-    async def _join(
-        self, result: BuildResult, evidence: Attester, exporter: Exporter, stack: AsyncExitStack
-    ) -> FileTree:
+    async def _join(self, call: ExportCall, stack: AsyncExitStack) -> FileTree:
         """Return one tree with the files of all platforms, and their attestations."""
+        result, exporter = call.result, call.exporter
         splits = result.by_platform
         if "platform-split" in exporter.Attrs:
             splits = is_on(exporter, "platform-split")
         trees: dict[str, FileTree] = {}
         for platform, image in result.images.items():
-            folder = _name_folder(platform)
+            folder = str(platform).replace("/", "_")
             tree: FileTree = await stack.enter_async_context(
                 self.builds.files_of(ImageState(image))
             )
             if result.attested:
-                told = await self.workers.run(self._attest_files, tree, evidence, platform, image)
+                files = partial(_hash_files, tree)
+                told = await self.workers.run(call.evidence.tell_of_files, image, platform, files)
                 suffix = f".{folder}" if len(result.images) > 1 and not splits else ""
                 named = _lay_out(told, exporter, suffix)
                 tree = await self.workers.run(MergedTree, {folder: tree, "attestations": named})
@@ -90,21 +76,9 @@ class FilesExporter:
             return next(iter(trees.values()))
         return await self.workers.run(MergedTree, trees)
 
-    def _attest_files(
-        self, tree: FileTree, evidence: Attester, platform: Platform, image: Image
-    ) -> dict[str, bytes]:
-        """Return the statements about the tree's files, by file name. Blocks."""
 
-        def files() -> dict[str, str]:
-            entries = walk(tree, "")
-            return {one.name: tree.digest(one) for one in entries if one.kind is TarKind.REGULAR}
-
-        return evidence.tell_of_files(self.builds.images, image, platform, files)
-
-
-def _name_folder(platform: Platform) -> str:
-    """Return a platform's output folder name, such as "linux_amd64"."""
-    return str(platform).replace("/", "_")
+def _hash_files(tree: FileTree) -> dict[str, str]:
+    return {one.name: tree.digest(one) for one in walk(tree, "") if one.kind is TarKind.REGULAR}
 
 
 def _lay_out(statements: Mapping[str, bytes], exporter: Exporter, suffix: str) -> FileTree:

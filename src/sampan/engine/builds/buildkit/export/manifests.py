@@ -16,7 +16,7 @@ from sampan.engine.builds.buildkit.export.annotations import (
     select_annotations,
     select_image_annotations,
 )
-from sampan.engine.builds.buildkit.export.attester import Attester
+from sampan.engine.builds.buildkit.export.attester import ExportCall
 from sampan.engine.builds.buildkit.export.attributes import is_on, parse_exporter_form
 from sampan.engine.builds.buildkit.export.names import ImageNaming, list_names
 from sampan.errors import InvalidArgument
@@ -53,19 +53,13 @@ class StoredResult:
 class ResultWriter(IndexWriter):
     """Writes manifests and indexes. Its methods block; `lease` keeps their blobs."""
 
-    def write(
-        self,
-        result: BuildResult,
-        exporter: Exporter,
-        evidence: Attester,
-        lease: Lease,
-        naming: ImageNaming = NO_NAMES,
-    ) -> StoredResult:
+    def write(self, call: ExportCall, lease: Lease, naming: ImageNaming = NO_NAMES) -> StoredResult:
         """Write the result's manifest or index, and give it its names: the commit point. Raises
         OnlyOci.
         """
+        result, exporter = call.result, call.exporter
         if result.is_index:
-            top, parts = self._write_index(result, exporter, evidence, lease)
+            top, parts = self._write_index(call, lease)
             told = select_annotations(exporter, INDEX_ENTRY)
         else:
             image = result.image
@@ -80,13 +74,10 @@ class ResultWriter(IndexWriter):
         return StoredResult(top, NamedImage(found, top.digest))
 
     def _write_index(
-        self,
-        result: BuildResult,
-        exporter: Exporter,
-        evidence: Attester,
-        lease: Lease,
+        self, call: ExportCall, lease: Lease
     ) -> tuple[Descriptor, Sequence[IndexPart]]:
         """Write each platform's manifest and attestations, then the index over them."""
+        result, exporter = call.result, call.exporter
         parts, form = [], parse_exporter_form(exporter)
         if not form.is_oci:
             _check_docker_types(result, exporter)
@@ -97,7 +88,7 @@ class ResultWriter(IndexWriter):
             part = IndexPart(
                 image,
                 manifest,
-                evidence.attest(self.images, image, manifest.digest, names, platform),
+                call.evidence.attest(image, manifest.digest, names, platform),
                 platform=platform,
                 annotations=select_annotations(exporter, MANIFEST_ENTRY, platform),
             )

@@ -18,7 +18,7 @@ import msgspec
 
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
 from sampan.builder.executor import ExecStep
-from sampan.builder.lower.stage import DEFAULT_PATH
+from sampan.builder.lower.stage import DEFAULT_PATH, parse_environment
 from sampan.builder.ops.exec import RunFailed, make_mount_points
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.results import ImageState
@@ -107,7 +107,7 @@ async def _run(
             argv=argv,
             env={
                 "PATH": DEFAULT_PATH,
-                **dict(one.partition("=")[::2] for one in config.Env or ()),
+                **parse_environment(config),
                 "BUILDKIT_SCAN_DESTINATION": f"{_DESTINATION}/",
                 "BUILDKIT_SCAN_SOURCE": _SOURCE,
                 **{f"BUILDKIT_SCAN_{name}": one for name, one in attested.parameters.items()},

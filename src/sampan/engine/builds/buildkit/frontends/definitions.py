@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.builder.exporters import reconfigure
+from sampan.builder.exporters import store_child
 from sampan.builder.files.directory import DirectoryTree
 from sampan.builder.files.remote_sources import Downloaded, DownloadMismatch, digest_file
 from sampan.builder.files.trees import FileTree
@@ -28,6 +28,7 @@ from sampan.engine.builds.buildkit.failures import list_source_details, make_fai
 from sampan.engine.builds.buildkit.jobs import BuildJob, BuildJobs
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.engine.builds.buildkit.session.client_files import ClientFiles
+from sampan.engine.builds.buildkit.session.filesync import PathChoice
 from sampan.errors import InvalidArgument, SampanError, Unsupported
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.tar.reader import TarEntry
@@ -103,7 +104,7 @@ def configure(images: ImageStore, state: ImageState, config: bytes) -> ImageStat
         rootfs=image.spec.rootfs,
         history=image.spec.history,
     )
-    return reconfigure(images, image, image_config.encode(whole))
+    return store_child(images, state, image_config.encode(whole))
 
 
 def _make_files(job: BuildJob, definition: Definition) -> ClientFiles:
@@ -136,27 +137,23 @@ def _make_context(files: ClientFiles, source: SourceOp) -> BuildContext:
     return _Remote(_parse_address(source), source.attrs, files.job)
 
 
+@dataclass(frozen=True, slots=True)
 class _Local:
     """See ops.source.BuildContext."""
 
-    def __init__(self, files: ClientFiles, source: SourceOp) -> None:
-        self._files = files
-        self._source = source
+    files: ClientFiles
+    source: SourceOp
 
     async def tree(self, *, whole: bool) -> FileTree:
         """Fetch the client's directory, narrowed by the LLB source's patterns."""
-        name = self._source.identifier.removeprefix(_LOCAL)
-        return await self._files.directory(
-            f"[internal] load {name}",
-            name,
-            only=self._parse_list("local.followpaths"),
-            without=self._parse_list("local.excludepatterns"),
-            within=self._parse_list("local.includepattern"),
-        )
+        name = self.source.identifier.removeprefix(_LOCAL)
+        lists = ("local.followpaths", "local.excludepatterns", "local.includepattern")
+        choice = PathChoice(*map(self._parse_list, lists))
+        return await self.files.directory(f"[internal] load {name}", name, choice)
 
     def _parse_list(self, attribute: str) -> list[str]:
         """Decode a source attribute as a JSON list of strings; empty if it is absent."""
-        text = self._source.attrs.get(attribute, "")
+        text = self.source.attrs.get(attribute, "")
         try:
             return msgspec.json.decode(text, type=list[str] | None) or [] if text else []
         except msgspec.MsgspecError as error:

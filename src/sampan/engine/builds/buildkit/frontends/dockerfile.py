@@ -73,11 +73,9 @@ async def build_dockerfile(
         call.vertices.explain = options.explain
         for name in options.unknown:
             call.vertices.warn(f"[Warning] the frontend attribute {name} has no effect here")
-        async with jobs.open(replace(call, space=get_cache_space(options.build_args))) as job:
-            files, run = (
-                ClientFiles(job, options.sessions, options.shared_keys),
-                job.builds.workers.run,
-            )
+        async with jobs.open(replace(call, space=get_cache_space(options.spec.build_args))) as job:
+            files = ClientFiles(job, options.sessions, options.shared_keys)
+            run = job.builds.workers.run
             named = await run(resolve_named, {} if options.question else options.named, files)
             tree, source = await _read_dockerfile(files, options, posted)
             syntax = None if _TOLD_SYNTAX in attributes else find_syntax(source.text)
@@ -92,7 +90,7 @@ async def build_dockerfile(
                 rules = IgnoreRules(ignore)
             if options.question:
                 return await run(_answer_question, job, options, source, rules)
-            dockerfile = await run(_parse, source, options.target, call.vertices)
+            dockerfile = await run(_parse, source, options.spec.target, call.vertices)
             if tree is None:
                 only = list_named_paths(dockerfile)
                 context: BuildContext = FetchedContext(
@@ -112,7 +110,7 @@ async def _read_dockerfile(
     """Return the context, unless it is a directory of the client, and the Dockerfile."""
     job, tree = files.job, None
     if (path := await _fetch_context(job, options, posted)) is not None:
-        tree, name = await job.open_context(path, options.filename)
+        tree, name = await job.open_context(path, options.spec.filename)
         inputs = job.call.inputs
         is_apart = (
             options.context_directory in inputs and options.dockerfile_directory not in inputs
@@ -123,7 +121,7 @@ async def _read_dockerfile(
     elif job.policy is not None:
         for directory in (options.dockerfile_directory, options.context_directory):
             await job.policy.check_directory(directory)
-    return tree, await files.dockerfile(options.dockerfile_directory, options.filename)
+    return tree, await files.dockerfile(options.dockerfile_directory, options.spec.filename)
 
 
 async def _fetch_context(
@@ -154,11 +152,11 @@ def _answer_question(
         except (NotFound, InvalidArgument):
             return None
 
-    text, given = source.text, options.build_args
+    text, given = source.text, options.spec.build_args
     if options.question == TARGETS_REQUEST:
         found = describe_targets(parse_dockerfile(text), text)
     elif options.question == OUTLINE_REQUEST:
-        found = describe_outline(parse_dockerfile(text), text, given, options.target)
+        found = describe_outline(parse_dockerfile(text), text, given, options.spec.target)
     else:
         found = describe_lint(
             source.name, text, given, excluded=rules.certain, environment_of=find_environment
@@ -190,27 +188,17 @@ def _make_spec(
     """Return the build's spec; narrow named directories to the paths that the file uses."""
     for name, one in named.items():
         if isinstance(one, NamedFiles) and isinstance(one.context, FetchedContext):
-            one.context.narrow(list_named_paths(dockerfile, name.partition(FOR_PLATFORM)[0]))
-    return BuildSpec(
+            one.context.only = list_named_paths(dockerfile, name.partition(FOR_PLATFORM)[0])
+    return replace(
+        options.spec,
         dockerfile=dockerfile,
-        target=options.target,
-        build_args=options.build_args,
-        labels=options.labels,
-        use_cache=options.use_cache,
-        no_cache_stages=options.no_cache_stages,
-        pull=options.pull,
-        squash=options.squash,
-        platform=options.platform,
-        host=options.host,
         named=named,
         lent=job.lent,
         entitlements=job.call.entitlements,
         excluded=rules.certain,
         inline_cache=any(one.kind == INLINE for one in job.call.exports),
-        hostname=options.hostname,
         name=job.call.name,
         keep=job.call.keep,
-        filename=options.filename,
     )
 
 
@@ -238,11 +226,11 @@ async def _build_platforms(
     except SampanError as error:
         vertices.fail(word_failure(error))
         raise _add_lines(error, source, vertices.where) from error
-    if names := list_unused_arguments(spec.dockerfile, options.build_args):
+    if names := list_unused_arguments(spec.dockerfile, options.spec.build_args):
         vertices.warn(f"[Warning] One or more build-args [{' '.join(names)}] were not consumed")
     return FrontendResult(
         states[0],
-        epoch_ns=parse_epoch_ns(options.build_args),
+        epoch_ns=parse_epoch_ns(options.spec.build_args),
         answers=await job.export_caches(steps, states),
         platforms=dict(zip(options.platforms, states, strict=False)),
         facts=BuildFacts(

@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from sampan.builder.executor import ExecStep
-from sampan.builder.lower.stage import DEFAULT_PATH
+from sampan.builder.lower.stage import DEFAULT_PATH, parse_environment
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
 from sampan.engine.builds.buildkit.frontends.options import ATTEST
@@ -213,14 +213,13 @@ def _make_environment(
             ],
         }
     ]
-    own = dict(one.partition("=")[::2] for one in image.spec.config.Env or ())
     options = {
         f"BUILDKIT_FRONTEND_OPT_{number}": f"{name}={value}"
         for number, (name, value) in enumerate(attributes.items())
     }
     return {
         "PATH": DEFAULT_PATH,
-        **own,
+        **parse_environment(image.spec.config),
         **options,
         "BUILDKIT_SESSION_ID": session,
         "BUILDKIT_WORKERS": msgspec.json.encode(workers).decode(),

@@ -4,10 +4,8 @@ The answer is metadata: `result.json` is a LintResults as BuildKit's subrequests
 `result.txt` the same for people, `result.statuscode` the client's exit status. Pure.
 """
 
-import base64
 import re
 from collections.abc import Callable, Mapping
-from functools import partial
 
 import msgspec
 
@@ -15,7 +13,7 @@ from sampan.builder.dockerfile.bases import check_bases
 from sampan.builder.dockerfile.excerpt import render_excerpt
 from sampan.builder.dockerfile.lint import Linted, LintFailed, lint
 from sampan.builder.dockerfile.source import SourceRange
-from sampan.builder.dockerfile.stages import Dockerfile, parse_dockerfile
+from sampan.builder.dockerfile.stages import parse_dockerfile
 from sampan.builder.dockerfile.undefined import EnvironmentOf
 from sampan.engine.builds.buildkit.failures import word_failure
 from sampan.errors import SampanError
@@ -34,36 +32,6 @@ class LintSpan(msgspec.Struct, frozen=True):
     end: LintPosition
 
 
-class _Location(msgspec.Struct, frozen=True, kw_only=True):
-    sourceIndex: int = 0
-    ranges: list[LintSpan] = []
-
-
-class _Warning(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    ruleName: str = ""
-    description: str = ""
-    url: str = ""
-    detail: str = ""
-    location: _Location | None = None
-
-
-class _Source(msgspec.Struct, frozen=True, kw_only=True):
-    filename: str
-    data: str
-    language: str = "Dockerfile"
-
-
-class _Error(msgspec.Struct, frozen=True, kw_only=True):
-    message: str
-    location: _Location
-
-
-class _Results(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    warnings: list[_Warning]
-    sources: list[_Source]
-    buildError: _Error | None = None
-
-
 def describe_lint(
     name: str,
     text: str,
@@ -73,14 +41,35 @@ def describe_lint(
     environment_of: EnvironmentOf | None = None,
 ) -> Mapping[str, bytes]:
     """Lint a Dockerfile and return the answer. `given` are the build arguments."""
-    body = base64.b64encode(text.encode("utf-8", "surrogateescape")).decode()
-    check = partial(lint, given=given, excluded=excluded, environment_of=environment_of)
-    results = _collect_results(text, given, check, [_Source(filename=name, data=body)])
-    failed = bool(results.warnings or results.buildError)
+    linted, failure = Linted((), is_error=False), None
+    try:
+        file = parse_dockerfile(text)
+        linted = lint(file, given, excluded=excluded, environment_of=environment_of)
+        check_bases(file, given)
+        if linted.is_error and linted.warnings:
+            raise LintFailed(linted)
+    except SampanError as error:
+        failure = error
+    warnings, lines = [], []
+    for one in linted.warnings:
+        rule, url = one.rule, make_rule_url(one.rule.name)
+        about = {"ruleName": rule.name, "description": rule.description, "url": url}
+        warnings.append({**about, "detail": one.message, "location": _locate(one.where)})
+        marked = range(one.where.first_line, one.where.last_line + 1)
+        excerpt = render_excerpt(name, text.split("\n"), marked)
+        lines += [f"WARNING: {rule.name} - {url}", one.message, *excerpt, ""]
+    data = text.encode("utf-8", "surrogateescape")  # becomes base64
+    source = {"filename": name, "data": data, "language": "Dockerfile"}
+    results: dict[str, object] = {"warnings": warnings, "sources": [source]}
+    if failure is not None:
+        message, where = word_failure(failure), getattr(failure, "where", None)
+        results["buildError"] = {"message": message, "location": _locate(where)}
+        lines.append(f"ERROR: {message}")
+    shown = "\n".join(lines).rstrip("\n") + "\n" if lines else ""
     return {
         "result.json": msgspec.json.encode(results),
-        "result.txt": _render_text(name, text, results).encode("utf-8", "replace"),
-        "result.statuscode": b"1" if failed else b"0",
+        "result.txt": shown.encode("utf-8", "replace"),
+        "result.statuscode": b"1" if lines else b"0",
         "version": VERSION,
     }
 
@@ -91,56 +80,10 @@ def make_rule_url(rule: str) -> str:
     return f"https://docs.docker.com/go/dockerfile/rule/{words.lower()}/"
 
 
-def _collect_results(
-    text: str,
-    given: Mapping[str, str | None],
-    check: Callable[[Dockerfile], Linted],
-    sources: list[_Source],
-) -> _Results:
-    """Parse and lint a Dockerfile's text; return its warnings and any build error."""
-    linted = Linted((), is_error=False)
-    failed: _Error | None = None
-    try:
-        file = parse_dockerfile(text)
-        linted = check(file)
-        check_bases(file, given)
-        if linted.is_error and linted.warnings:
-            raise LintFailed(linted)
-    except SampanError as error:
-        where = getattr(error, "where", None)
-        failed = _Error(message=word_failure(error), location=_locate(where))
-    warnings = [
-        _Warning(
-            ruleName=one.rule.name,
-            description=one.rule.description,
-            url=make_rule_url(one.rule.name),
-            detail=one.message,
-            location=_locate(one.where),
-        )
-        for one in linted.warnings
-    ]
-    return _Results(warnings=warnings, sources=sources, buildError=failed)
+def make_span(where: SourceRange) -> LintSpan:
+    return LintSpan(LintPosition(where.first_line), LintPosition(where.last_line))
 
 
-def _locate(where: SourceRange | None) -> _Location:
+def _locate(where: SourceRange | None) -> dict[str, object]:
     """Convert a range of Dockerfile lines to a location in the lint result."""
-    if where is None:
-        return _Location()
-    return _Location(
-        ranges=[LintSpan(LintPosition(where.first_line), LintPosition(where.last_line))]
-    )
-
-
-def _render_text(name: str, text: str, results: _Results) -> str:
-    """Format lint warnings with excerpts of the Dockerfile `text`, then any error."""
-    lines: list[str] = []
-    source = text.split("\n")
-    for warning in results.warnings:
-        url = f" - {warning.url}" if warning.url else ""
-        lines += [f"WARNING: {warning.ruleName or 'Warning'}{url}", warning.detail or ""]
-        for span in warning.location.ranges if warning.location is not None else ():
-            lines += render_excerpt(name, source, range(span.start.line, span.end.line + 1))
-        lines.append("")
-    if results.buildError is not None:
-        lines.append(f"ERROR: {results.buildError.message}")
-    return "\n".join(lines).rstrip("\n") + "\n" if lines else ""
+    return {"sourceIndex": 0, "ranges": [] if where is None else [make_span(where)]}

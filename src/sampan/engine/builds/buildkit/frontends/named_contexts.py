@@ -94,8 +94,7 @@ def resolve_named(named: Mapping[str, str], files: ClientFiles) -> dict[str, Nam
         if value.startswith(_IMAGE):
             found[name] = ContextImage(value.removeprefix(_IMAGE))
         elif value.startswith(_LOCAL):
-            directory = value.removeprefix(_LOCAL)
-            found[name] = NamedFiles(FetchedContext(files, directory, ignore=None, only=None))
+            found[name] = NamedFiles(FetchedContext(files, value.removeprefix(_LOCAL)))
         elif value.startswith(_INPUT):
             found[name] = NamedState(get_input(files.job, value.removeprefix(_INPUT)))
         elif parse_git_url(value) is not None or value.startswith(("http://", "https://")):

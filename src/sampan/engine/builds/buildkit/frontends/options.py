@@ -21,6 +21,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from sampan.builder.build_spec import BuildSpec
 from sampan.engine.builds.buildkit.export.attestations import AttestationOptions, parse_attested
 from sampan.engine.builds.buildkit.frontends.outline import QUESTIONS
 from sampan.engine.builds.caches import REGISTRY, CacheOption
@@ -77,16 +78,8 @@ class _CacheEntry(msgspec.Struct, frozen=True, rename={"type": "Type", "attrs": 
 class FrontendOptions:
     """`sessions` names the session of each directory that the build's own doesn't serve."""
 
-    filename: str
-    target: str
-    build_args: Mapping[str, str | None]
-    labels: Mapping[str, str]
-    use_cache: bool
-    no_cache_stages: frozenset[str]
-    pull: bool
-    platform: Platform | None
+    spec: BuildSpec  # as far as the attributes tell
     platforms: tuple[Platform, ...]  # an image for several (platforms.py)
-    host: HostSettings
     context_directory: str
     dockerfile_directory: str
     has_own_dockerfile: bool  # the client's, whatever the context is
@@ -95,8 +88,6 @@ class FrontendOptions:
     sessions: Mapping[str, str]
     shared_keys: Mapping[str, str]  # of directories: equal ones are the same on the client
     named: Mapping[str, str]
-    hostname: str
-    squash: bool
     explain: bool  # say of each step why it isn't cached
     question: str  # about the Dockerfile; nothing is built then
     imports: tuple[CacheOption, ...]
@@ -117,14 +108,12 @@ def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptio
     )
     several = (attributes.get(BUILD_ARG + _MULTI_PLATFORM), attributes.get("multi-platform"))
     is_index = len(platforms) > 1 or any(is_true(text) for text in several)
-    return FrontendOptions(
+    build_args = strip_prefix(attributes, BUILD_ARG)
+    explain = build_args.pop(EXPLAIN_ARGUMENT, "") not in {"", "0", "false"}
+    spec = BuildSpec(
         filename=attributes.get("filename", "") or DEFAULT_DOCKERFILE,
         target=attributes.get("target", ""),
-        build_args={
-            name: value
-            for name, value in strip_prefix(attributes, BUILD_ARG).items()
-            if name != EXPLAIN_ARGUMENT
-        },
+        build_args=build_args,
         labels=strip_prefix(attributes, _LABEL),
         use_cache=attributes.get("no-cache") != "",
         no_cache_stages=frozenset(
@@ -132,8 +121,14 @@ def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptio
         ),
         pull=attributes.get("image-resolve-mode", "") == "pull",
         platform=platforms[0] if platforms else None,
-        platforms=(platforms or (host_platform(),)) if is_index else (),
         host=parse_host_settings(attributes),
+        hostname=attributes.get("hostname", "") or DEFAULT_HOSTNAME,
+        squash=is_true(attributes.get("squash", "")),
+    )
+    return FrontendOptions(
+        spec=spec,
+        platforms=(platforms or (host_platform(),)) if is_index else (),
+        explain=explain,
         context_directory=attributes.get("contextkey", "") or "context",
         dockerfile_directory=attributes.get("dockerfilekey", "") or "dockerfile",
         has_own_dockerfile="dockerfilekey" in attributes,
@@ -142,9 +137,6 @@ def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptio
         sessions=strip_prefix(attributes, _SESSION),
         shared_keys=strip_prefix(attributes, _SHARED_KEY),
         named=strip_prefix(attributes, _CONTEXT),
-        hostname=attributes.get("hostname", "") or DEFAULT_HOSTNAME,
-        squash=is_true(attributes.get("squash", "")),
-        explain=attributes.get(BUILD_ARG + EXPLAIN_ARGUMENT, "") not in {"", "0", "false"},
         question=attributes.get("requestid", ""),
         imports=_parse_imports(attributes),
         attested=parse_attested(strip_prefix(attributes, ATTEST)),

@@ -17,12 +17,7 @@ from sampan.builder.dockerfile.expand import expand
 from sampan.builder.dockerfile.run_mounts import Expand, MountKind, RunMount, resolve_mount
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, DockerfileStage
-from sampan.engine.builds.buildkit.frontends.lint import (
-    LINT_REQUEST,
-    VERSION,
-    LintPosition,
-    LintSpan,
-)
+from sampan.engine.builds.buildkit.frontends.lint import LINT_REQUEST, VERSION, LintSpan, make_span
 
 TARGETS_REQUEST, OUTLINE_REQUEST = "frontend.targets", "frontend.outline"
 
@@ -202,7 +197,7 @@ def _get_line(arg: _Arg) -> int:
 
 def _locate(where: SourceRange) -> _Location:
     """Convert a range of Dockerfile lines to a location in the outline."""
-    return _Location([LintSpan(LintPosition(where.first_line), LintPosition(where.last_line))])
+    return _Location([make_span(where)])
 
 
 def _encode_text(text: str) -> bytes:

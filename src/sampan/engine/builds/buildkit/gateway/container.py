@@ -21,7 +21,7 @@ class NoSuchMount(InvalidArgument):
         super().__init__(f"mount index {index} is out of bounds ({count} available)")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True)
 class ClientContainer:
     """`step` has the settings that its programs share; `roots` are the paths of its mounts in the
     client's order, None for a tmpfs.

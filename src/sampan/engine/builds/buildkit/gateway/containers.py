@@ -171,13 +171,6 @@ class ClientContainers:
                 for mount in request.Mounts
             ]
             async with parts.session.hold(step) as container:
-                slot.made.set_result(
-                    ClientContainer(
-                        container=container,
-                        step=step,
-                        roots=roots,
-                        lent=lent,
-                        entitlements=parts.entitlements,
-                    )
-                )
+                made = ClientContainer(container, step, roots, lent, parts.entitlements)
+                slot.made.set_result(made)
                 await slot.released.wait()

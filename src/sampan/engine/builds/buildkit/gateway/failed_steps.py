@@ -11,7 +11,8 @@ import asyncio
 
 import msgspec
 
-from sampan.builder.dockerfile.run_mounts import MountKind, RunMount, Sharing
+from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
+from sampan.builder.llb.programs import SHARING
 from sampan.builder.ops.exec import FailedStep, Program, RunFailed
 from sampan.builder.results import ImageState, LeftState, require_state
 from sampan.engine.builds.builds import LEFT_LAYERS
@@ -25,7 +26,6 @@ from sampan.wire.buildkit.llb import MountType
 
 DETAIL = "github.com/moby/buildkit/errdefs.Solve+json"
 _NETWORKS = {"host": 1, "none": 2}
-_SHARING = (Sharing.SHARED, Sharing.PRIVATE, Sharing.LOCKED)
 
 
 def find_left(error: BaseException) -> FailedStep | None:
@@ -157,7 +157,7 @@ def _encode_mount(mount: RunMount, *, in_files: bool) -> dict[str, object]:
         case MountKind.BIND:
             return found
         case MountKind.CACHE:
-            sharing = _SHARING.index(mount.sharing)
+            sharing = SHARING.index(mount.sharing)
             options = {"ID": mount.id, "sharing": sharing}
             return {**found, "mountType": MountType.CACHE, "cacheOpt": options}
         case MountKind.TMPFS:

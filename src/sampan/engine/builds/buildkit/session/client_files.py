@@ -12,17 +12,14 @@ from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.run_mounts import MountKind
 from sampan.builder.dockerfile.stages import Dockerfile
 from sampan.builder.files.context import (
-    ContextFileMissing,
-    ContextPathForbidden,
     ContextTree,
-    NotAFile,
 )
 from sampan.builder.files.context_copies import ContextCopy
 from sampan.builder.files.trees import FileTree
 from sampan.builder.files.virtual_trees import FlatTree
 from sampan.builder.named_contexts import is_same_name
 from sampan.engine.builds.buildkit.jobs import BuildJob
-from sampan.engine.builds.buildkit.session.filesync import fetch
+from sampan.engine.builds.buildkit.session.filesync import PathChoice, fetch
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, field
 
@@ -72,76 +69,51 @@ class ClientFiles:
         """
         own_ignore = f"{name}{IGNORE_FILE}"
         lower = name.lower()
-        tree = await self._fetch(
-            f"[internal] load build definition from {name}",
-            "transferring dockerfile:",
-            directory,
-            only=list(dict.fromkeys((name, own_ignore, lower))),
-        )
+        choice = PathChoice(list(dict.fromkeys((name, own_ignore, lower))))
+        title = f"[internal] load build definition from {name}"
+        tree = await self._fetch(title, directory, choice, what="dockerfile")
         for wanted in dict.fromkeys((name, lower)):
-            text = _find_text(tree, wanted)
+            text = tree.find_text(wanted)
             if text is not None:
-                return DockerfileText(wanted, text, _find_text(tree, own_ignore))
+                return DockerfileText(wanted, text, tree.find_text(own_ignore))
         raise DockerfileMissing(name)
 
     async def ignore_rules(self, directory: str) -> str:
         """Fetch the text of `.dockerignore`; return "" if there is none."""
-        tree = await self._fetch(
-            f"[internal] load {IGNORE_FILE}", "transferring context:", directory, only=[IGNORE_FILE]
-        )
-        return _find_text(tree, IGNORE_FILE) or ""
+        choice = PathChoice([IGNORE_FILE])
+        tree = await self._fetch(f"[internal] load {IGNORE_FILE}", directory, choice)
+        return tree.find_text(IGNORE_FILE) or ""
 
-    async def directory(
-        self,
-        title: str,
-        directory: str,
-        *,
-        only: Sequence[str] = (),
-        without: Sequence[str] = (),
-        within: Sequence[str] = (),
-    ) -> ContextTree:
-        """Fetch a directory, reusing its last copy; see transfer.fetch for the patterns."""
-        copy = await self._open_copy(directory)
-        return await self._fetch(
-            title, "transferring context:", directory, only, without, within=within, copy=copy
-        )
+    async def directory(self, title: str, directory: str, choice: PathChoice) -> ContextTree:
+        """Fetch a directory, reusing its last copy."""
+        return await self._fetch(title, directory, choice, await self._open_copy(directory))
 
     async def _fetch(
         self,
         title: str,
-        label: str,
         directory: str,
-        only: Sequence[str] = (),
-        without: Sequence[str] = (),
-        *,
-        within: Sequence[str] = (),
+        choice: PathChoice,
         copy: ContextCopy | None = None,
+        what: str = "context",
     ) -> ContextTree:
         """Transfer a client's directory, shown as a progress step called `title`."""
-        vertex = self.job.call.vertices.begin(title)
-        size_bytes = 0
+        job, label, size_bytes = self.job, f"transferring {what}:", 0
 
         def on_progress(current: int) -> None:
             nonlocal size_bytes
             size_bytes = current
             vertex.status(label, current=current, name="transferring")
 
-        with vertex:
-            caller = await self.job.sessions.get(self._get_session(directory))
+        with job.call.vertices.begin(title) as vertex:
+            caller = await job.sessions.get(self._get_session(directory))
             tree = await fetch(
-                caller,
-                directory,
-                scratch=self.job.scratch,
-                on_progress=on_progress,
-                only=only,
-                without=without,
-                within=within,
-                copy=copy,
+                caller, directory, choice, scratch=job.scratch, on_progress=on_progress, copy=copy
             )
             vertex.status(label, current=size_bytes, done=True, name="transferring")
-        return self.job.stack.enter_context(tree)
+        return job.stack.enter_context(tree)
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class FetchedContext:
     """A client's directory, fetched when a step first needs it (ops.source.BuildContext).
 
@@ -149,38 +121,28 @@ class FetchedContext:
     file has still to be fetched.
     """
 
-    def __init__(
-        self, files: ClientFiles, directory: str, *, ignore: str | None, only: Sequence[str] | None
-    ) -> None:
-        self._files = files
-        self._directory = directory
-        self._ignore = ignore
-        self._only = only
-        self._trees: dict[bool, ContextTree] = {}
-
-    def narrow(self, only: Sequence[str] | None) -> None:
-        """Fetch only these paths, or all with None. Call it before the first fetch."""
-        self._only = only
+    files: ClientFiles
+    directory: str
+    ignore: str | None = None
+    only: Sequence[str] | None = None
+    _trees: dict[bool, ContextTree] = field(default_factory=dict)
 
     async def tree(self, *, whole: bool) -> FileTree:
         """Fetch the context without ignored files: the needed paths, or all if `whole`."""
-        whole = whole or self._only is None
-        if not whole and not self._only:
+        whole = whole or self.only is None
+        if not whole and not self.only:
             return FlatTree()  # nothing is named, and no path at all would mean everything
         if whole not in self._trees:
-            if self._ignore is None:
-                self._ignore = await self._files.ignore_rules(self._directory)
-            rules = IgnoreRules(self._ignore)
-            tree = await self._files.directory(
-                "[internal] load build context",
-                self._directory,
-                only=[] if whole else self._only or [],
-                without=list_ignore_patterns(self._ignore),
-            )
-            if rules and self._ignore not in tree.known:
+            if self.ignore is None:
+                self.ignore = await self.files.ignore_rules(self.directory)
+            rules = IgnoreRules(self.ignore)
+            choice = PathChoice(() if whole else self.only or (), list_ignore_patterns(self.ignore))
+            title = "[internal] load build context"
+            tree = await self.files.directory(title, self.directory, choice)
+            if rules and self.ignore not in tree.known:
                 # Links that lead to an excluded path bring it along.
-                tree.known[self._ignore] = tree.without(rules.excluded)
-            self._trees[whole] = tree.known[self._ignore] if rules else tree
+                tree.known[self.ignore] = tree.without(rules.excluded)
+            self._trees[whole] = tree.known[self.ignore] if rules else tree
         return self._trees[whole]
 
 
@@ -233,11 +195,3 @@ def _list_sources(step: kinds.Instruction, name: str) -> list[str]:
             and (mount.source_name or mount.kind != MountKind.CACHE)
         ]
     return []
-
-
-def _find_text(tree: ContextTree, name: str) -> str | None:
-    """Return a context file's text, or None if it is missing, forbidden or no file."""
-    try:
-        return tree.read_text(name)
-    except (ContextFileMissing, ContextPathForbidden, NotAFile):
-        return None

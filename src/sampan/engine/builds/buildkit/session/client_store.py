@@ -5,7 +5,7 @@ index of the directory themselves, from what the build answers.
 """
 
 from collections.abc import AsyncIterator
-from contextlib import suppress
+from functools import partial
 
 from sampan.engine.builds.buildkit.session.sessions import ClientSessions
 from sampan.engine.builds.cache_store import BlobStore, StoreOf
@@ -45,49 +45,27 @@ class ClientStore:
 
     async def write(self, digest: Digest, size_bytes: int, data: AsyncIterator[bytes]) -> None:
         """Send a blob, unless the client has it already. Raises CallFailed, DataLoss."""
-        with suppress(_Exists):
-            await self._write(digest, size_bytes, data)
-
-    async def _write(self, digest: Digest, size_bytes: int, data: AsyncIterator[bytes]) -> None:
-        """Stream a blob to the client's content store and commit it."""
+        request = partial(WriteContentRequest, ref=digest, total=size_bytes, expected=digest)
         offset = 0
         try:
             async with self._caller.call(WRITE, self._headers) as exchange:
                 async for piece in data:
                     for start in range(0, len(piece), CHUNK_BYTES):
                         part = piece[start : start + CHUNK_BYTES]
-                        request = WriteContentRequest(
-                            action=WriteAction.WRITE,
-                            ref=digest,
-                            total=size_bytes,
-                            expected=digest,
-                            offset=offset,
-                            data=part,
-                        )
-                        await exchange.send(encode(request))
+                        message = request(action=WriteAction.WRITE, offset=offset, data=part)
+                        await exchange.send(encode(message))
                         await exchange.receive()
                         offset += len(part)
-                end = WriteContentRequest(
-                    action=WriteAction.COMMIT,
-                    ref=digest,
-                    total=size_bytes,
-                    expected=digest,
-                    offset=offset,
-                )
-                await exchange.send(encode(end))
+                await exchange.send(encode(request(action=WriteAction.COMMIT, offset=offset)))
                 await exchange.finish()
                 while await exchange.receive() is not None:
                     pass
         except CallFailed as error:
             if error.status.code == Code.ALREADY_EXISTS:
-                raise _Exists from error
+                return
             raise
         if offset != size_bytes:
             raise DataLoss(f"{digest} has {offset} bytes instead of {size_bytes}")
-
-
-class _Exists(Exception):
-    pass
 
 
 def make_store_finder(sessions: ClientSessions, session: str) -> StoreOf:

@@ -15,6 +15,7 @@ from sampan.builder.files.context import ContextTree
 from sampan.builder.files.context_copies import ContextCopy
 from sampan.builder.files.incoming import IncomingContext
 from sampan.errors import Unsupported
+from sampan.lib.dataclass import dataclass
 from sampan.rpc.calls import GrpcCaller, Metadata
 from sampan.rpc.filesync import FileReceiver, OnProgress
 from sampan.wire.buildkit.session import (
@@ -26,21 +27,26 @@ from sampan.wire.buildkit.session import (
 )
 
 
+@dataclass(frozen=True, slots=True)
+class PathChoice:
+    """The part of a directory to fetch: `only` are paths, `without` and `within` patterns."""
+
+    only: Sequence[str] = ()
+    without: Sequence[str] = ()
+    within: Sequence[str] = ()
+
+
 async def fetch(
     caller: GrpcCaller,
     directory: str,
+    choice: PathChoice,
     *,
     scratch: Path,
     on_progress: OnProgress,
-    only: Sequence[str] = (),
-    without: Sequence[str] = (),
-    within: Sequence[str] = (),
     copy: ContextCopy | None = None,
 ) -> ContextTree:
-    """Fetch the client's directory of that name; contents that `copy` has aren't sent again.
-
-    `only` are paths, `within` and `without` patterns. Raises CallFailed, SenderFailed.
-    """
+    """Fetch a directory but the contents that `copy` has. Raises CallFailed, SenderFailed."""
+    only, without, within = choice.only, choice.without, choice.within
     if not caller.supports(FILES_IN):
         raise Unsupported("the client's session doesn't offer its files")
     headers = [

@@ -89,20 +89,16 @@ class SessionUploads:
         self._lock = asyncio.Lock()
 
     async def take(self, url: str) -> Path:
-        """Return the path of an upload; fetch it the first time. Raises as `take_upload`."""
+        """Return the path of an upload; fetch it the first time. Raises Unsupported, CallFailed."""
         async with self._lock:
             if url not in self._taken:
                 path = await self._make_folder() / "upload"
-                await take_upload(await self._get_caller(), url, path)
+                caller = await self._get_caller()
+                if not caller.supports(UPLOAD):
+                    raise Unsupported("the client's session has no upload")
+                await _write(_receive_pieces(caller, url), path)
                 self._taken[url] = path
             return self._taken[url]
-
-
-async def take_upload(caller: GrpcCaller, url: str, path: Path) -> None:
-    """Write the upload to `path`. Raises Unsupported, CallFailed, SessionLost."""
-    if not caller.supports(UPLOAD):
-        raise Unsupported("the client's session has no upload")
-    await _write(_receive_pieces(caller, url), path)
 
 
 async def _write(pieces: AsyncIterator[bytes], path: Path) -> None:
