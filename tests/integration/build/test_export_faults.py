@@ -46,7 +46,7 @@ def test_a_killed_push_by_digest_can_be_made_again(file_engine, hub, put):
     context = put("FROM scratch\nCOPY big /\n", {"big": os.urandom(32 * MIB)})
     told, name = context.parent / "told.json", f"{hub.address}/captain/app"
     output = f"type=image,name={name},push-by-digest=true,name-canonical=true,push=true"
-    build = ("buildx", "build", "-o", output, "--metadata-file", told, context)
+    build = ("build", "-o", f"{output},compression-level=0", "--metadata-file", told, context)
     staged = (hub.root / "staging").iterdir
     kill_during(file_engine, build, lambda: wait_until(lambda: any(staged()), "nothing is pushed"))
     check_nothing_is_left(file_engine)

@@ -16,6 +16,7 @@ from sampan.oci.digest import chain_ids, sha256_of
 from sampan.store.layout.load import ImageLoader
 from stores import open_storage
 from tarballs import make_tar
+from turns import choose_by_turn
 
 # loads one archive after the other until it is killed
 LOADER = """
@@ -66,7 +67,10 @@ def archives(tmp_path_factory):
     return folder
 
 
-@pytest.mark.parametrize("delay_ms", [5, 20, 45, 80, 130, 200, 320])
+DELAYS_MS = [*choose_by_turn([5, 20, 45], "early"), *choose_by_turn([80, 130, 200, 320], "late")]
+
+
+@pytest.mark.parametrize("delay_ms", DELAYS_MS)
 def test_a_kill_at_any_moment_tears_nothing(tmp_path, archives, delay_ms):
     here = Path(__file__).parents[2]
     command = [sys.executable, "-c", LOADER, here, str(tmp_path), str(archives)]
