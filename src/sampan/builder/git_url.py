@@ -60,7 +60,7 @@ def is_commit(ref: str) -> bool:
 
 
 def parse_git_url(text: str) -> GitUrl | None:
-    """Parse the address of a repository; return None if it is none. Raises BadGitUrl."""
+    """Parse the address of a repository; return None if it is none. Raises BadGitSource."""
     address, _, fragment = text.partition("#")
     if not _is_git_url(address):
         return None
@@ -119,7 +119,7 @@ def _agree(what: str, values: list[str]) -> str:
 
 
 def check_git_url(url: GitUrl) -> GitUrl:
-    """Return `url` if no part of it can be taken for an option of git. Raises BadGitUrl."""
+    """Return `url` if no part of it can be taken for an option of git. Raises BadGitSource."""
     if url.ref.startswith("-") or any(char.isspace() or ord(char) < 0x20 for char in url.ref):
         raise BadGitSource(url.remote, "a ref can't look like that")
     if url.remote.startswith("-") or any(ord(char) < 0x20 for char in url.remote + url.subdir):

@@ -46,11 +46,6 @@ from sampan.oci.platform import host_platform
 _OWN_SYNTAX = re.compile(r"(?:docker\.io/)?docker/dockerfile(?:-upstream)?(?:[:@]|$)")
 
 
-class NothingBuilt(InvalidArgument):
-    def __init__(self) -> None:
-        super().__init__("No image was generated. Is your Dockerfile empty?")
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BuiltStage:
     """The target's image, and the `base` that its FROM names."""
@@ -273,7 +268,7 @@ class _StageBuild:
         await shared.solver.solve_chain(lowering.chain, self._steps, self.emit, use_cache=use_cache)
         state = require_state(await shared.solver.solve(lowering.last, self.emit))
         if state.image is None:
-            raise NothingBuilt
+            raise InvalidArgument("No image was generated. Is your Dockerfile empty?")
         return state
 
     def _warn(self, rule: LintRule, where: SourceRange, *facts: object) -> None:

@@ -27,11 +27,6 @@ from sampan.oci.platform import Platform, parse_platform
 SCRATCH = "scratch"
 
 
-class BlankBase(InvalidArgument):
-    def __init__(self, text: str) -> None:
-        super().__init__(f"base name ({text}) should not be blank")
-
-
 class StageEnd(Uncached):
     """An operation that waits for another stage's result. It is cancelled if that stage fails."""
 
@@ -70,10 +65,10 @@ class StageSources:
         return names
 
     def base(self, stage: DockerfileStage) -> Vertex:
-        """Return the vertex that a stage's FROM names. Raises BlankBase, FilesAsBase."""
+        """Return the vertex that a stage's FROM names. Raises InvalidArgument, FilesAsBase."""
         name = self._scope.expand(stage.base.base)
         if not name:
-            raise BlankBase(stage.base.base)
+            raise InvalidArgument(f"base name ({stage.base.base}) should not be blank")
         named = self._named.find(name)
         if isinstance(named, NamedFiles):
             raise FilesAsBase(name)

@@ -51,11 +51,6 @@ class SecretMissing(NotFound):
         super().__init__(f"secret {name}: not found")
 
 
-class AgentMissing(NotFound):
-    def __init__(self, name: str) -> None:
-        super().__init__(f'no SSH key "{name}" forwarded from the client')
-
-
 class SourceNotThere(InvalidArgument):
     def __init__(self, path: str) -> None:
         super().__init__(
@@ -113,7 +108,7 @@ class StepMounts:
     ) -> AsyncIterator[ReadyMounts]:
         """Yield a step's mounts and variables; unmount and release everything at the end.
 
-        Raises SourceNotThere, SecretMissing, AgentMissing.
+        Raises SourceNotThere, SecretMissing, NotFound.
         """
         ready = ReadyMounts()
         if not planned:
@@ -275,7 +270,7 @@ class StepMounts:
         socket = await self._lent.ssh.open(mount.id)
         if socket is None:
             if mount.required:
-                raise AgentMissing(mount.id)
+                raise NotFound(f'no SSH key "{mount.id}" forwarded from the client')
             return None
         await self._workers.run(self._give, socket, mount, 0o600)
         ready.env.setdefault(_AGENT_VARIABLE, mount.target)

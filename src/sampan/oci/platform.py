@@ -13,7 +13,6 @@ from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.mediatypes import INDEXES, MANIFESTS
 
 __all__ = [
-    "NoMatch",
     "Platform",
     "PlatformMismatch",
     "best",
@@ -63,11 +62,6 @@ class PlatformMismatch(NotFound):
             f"image with reference {name} was found but its platform ({actual}) does not match "
             f"the specified platform ({wanted})"
         )
-
-
-class NoMatch(NotFound):
-    def __init__(self, platform: Platform) -> None:
-        super().__init__(f"no matching manifest for {platform} in the manifest list entries")
 
 
 def host_platform() -> Platform:
@@ -121,7 +115,7 @@ def _parse_single(word: str) -> Platform:
 def select(index: _HasManifests, platform: Platform) -> Descriptor:
     """Return the index entry that fits a platform best, else one without a platform.
 
-    Raises NoMatch. Attestations (platform unknown/unknown) never fit.
+    Raises NotFound. Attestations (platform unknown/unknown) never fit.
     """
     entries = [(_read_platform(entry), entry) for entry in index.manifests]
     for wanted in _list_compatible(normalise(platform)):
@@ -131,7 +125,7 @@ def select(index: _HasManifests, platform: Platform) -> Descriptor:
     for offered, entry in entries:  # in the index of a build cache they are layers
         if offered is None and entry.mediaType in MANIFESTS | INDEXES:
             return entry
-    raise NoMatch(platform)
+    raise NotFound(f"no matching manifest for {platform} in the manifest list entries")
 
 
 def serves(offered: Platform, wanted: Platform) -> bool:

@@ -45,11 +45,6 @@ class IdentifierAsName(InvalidArgument):
         )
 
 
-class NameTooLong(InvalidArgument):
-    def __init__(self) -> None:
-        super().__init__(f"repository name must not be more than {MAX_NAME} characters")
-
-
 class InvalidTag(InvalidArgument):
     def __init__(self) -> None:
         super().__init__("invalid tag format")
@@ -124,7 +119,7 @@ def parse_reference(text: str) -> Reference:
         raise InvalidReference
     name, path, tag, digest = match.groups()
     if len(name) + 1 + len(path) > MAX_NAME:
-        raise NameTooLong
+        raise InvalidArgument(f"repository name must not be more than {MAX_NAME} characters")
     return Reference(name, path, tag, parse_digest(digest) if digest else None)
 
 

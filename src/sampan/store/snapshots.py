@@ -89,22 +89,10 @@ class ShiftedView:
     ids: IdMap
 
 
-class SnapshotHasChildren(Conflict):
-    def __init__(self, key: str) -> None:
-        super().__init__(f"snapshot {key} has dependent snapshots")
-
-
-class TooManyLayers(Conflict):
-    def __init__(self) -> None:
-        super().__init__(
-            "max depth exceeded", hint=f"the kernel mounts {MAX_LAYERS} layers at most"
-        )
-
-
 def check_depth(layers: int) -> None:
-    """Raise TooManyLayers for a stack that the kernel can't mount."""
+    """Raise Conflict for a stack that the kernel can't mount."""
     if layers > MAX_LAYERS:
-        raise TooManyLayers
+        raise Conflict("max depth exceeded", hint=f"the kernel mounts {MAX_LAYERS} layers at most")
 
 
 class Snapshotter(SnapshotRows):
@@ -248,7 +236,7 @@ class Snapshotter(SnapshotRows):
             self._discard(directory)
 
     def remove(self, key: str) -> None:
-        """Delete a snapshot and its files. Idempotent. Raises SnapshotHasChildren."""
+        """Delete a snapshot and its files. Idempotent. Raises Conflict."""
         row = self._find(key)
         if row is None:
             return
@@ -258,7 +246,7 @@ class Snapshotter(SnapshotRows):
             with self._database.transaction(durable=bool(row[2])) as cursor:
                 cursor.execute(statement, (key, row[3]))
         except sqlite3.IntegrityError as error:
-            raise SnapshotHasChildren(key) from error
+            raise Conflict(f"snapshot {key} has dependent snapshots") from error
         self._discard(row[3])
 
     def unlink(self, keys: Iterable[str]) -> dict[str, Path]:

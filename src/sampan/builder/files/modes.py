@@ -26,7 +26,7 @@ class InvalidChmod(InvalidArgument):
 
 def parse_mode(text: str) -> ModeChange:
     """Parse --chmod into a function of a file's mode and whether it is a directory. Raises
-    InvalidMode.
+    InvalidChmod.
     """
     if _OCTAL.fullmatch(text):
         fixed = int(text, 8)

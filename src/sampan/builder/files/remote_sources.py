@@ -21,11 +21,6 @@ from sampan.lib.web.url_secrets import hide_credentials
 _WEB = ("http://", "https://")
 
 
-class DownloadFailed(InvalidArgument):
-    def __init__(self, reason: str) -> None:
-        super().__init__(f"ADD failed: {reason}")
-
-
 class DownloadMismatch(InvalidArgument):
     def __init__(self, url: str, *, expected: str, found: str) -> None:
         shown = hide_credentials(url)
@@ -82,7 +77,7 @@ class FetchedSources:
         self.local: list[str] = []
 
     async def fetch(self) -> None:
-        """Download and clone all remote sources, once. Raises DownloadFailed, WrongDigest,
+        """Download and clone all remote sources, once. Raises InvalidArgument, DownloadMismatch,
         BadChecksum.
         """
         wanted = self._wanted
@@ -111,7 +106,7 @@ class FetchedSources:
         except DownloadMismatch:
             raise
         except SampanError as error:
-            raise DownloadFailed(error.message) from error
+            raise InvalidArgument(f"ADD failed: {error.message}") from error
 
     async def _download(self, url: str) -> None:
         found = await self._downloader.download(url)

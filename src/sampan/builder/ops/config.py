@@ -54,11 +54,6 @@ class ConfigOp:
         return result
 
 
-class NotADirectory(InvalidArgument):
-    def __init__(self, path: str) -> None:
-        super().__init__(f"cannot mkdir: {path} is not a directory")
-
-
 def _make(root: Path, path: str, user: str) -> None:
     """Create the directory `path` below `root`, owned by `user` or, if unknown, root."""
     try:
@@ -68,4 +63,4 @@ def _make(root: Path, path: str, user: str) -> None:
     try:
         make_dirs_beneath(root, path, owner=owner)
     except NotADirectoryError:
-        raise NotADirectory(path) from None
+        raise InvalidArgument(f"cannot mkdir: {path} is not a directory") from None

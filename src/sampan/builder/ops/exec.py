@@ -33,11 +33,6 @@ from sampan.store.snapshots import SnapshotKey
 ROOT = -1  # the number of the root among a step's results
 
 
-class MountPointInTheWay(InvalidArgument):
-    def __init__(self, path: str) -> None:
-        super().__init__(f"cannot mount: {path} is not what is to be mounted there")
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Program:
     """`env` decides, `unkeyed_env` (proxies) is only handed over. `script` is what argv[0] names,
@@ -230,13 +225,15 @@ def _hash_source(tree: FileTree, path: str, files: dict[str, str]) -> str:
 
 def make_mount_points(work: Workspace, wanted: Sequence[StepMount]) -> None:
     """Make the missing mount points, outside the step's layer. Blocks. Raises
-    MountPointInTheWay.
+    InvalidArgument.
     """
     points = [(one.target, one.source is None or one.source.is_dir()) for one in wanted]
     try:
         work.add_mount_points(points)
     except (NotADirectoryError, IsADirectoryError, FileExistsError) as error:
-        raise MountPointInTheWay(error.filename or "") from error
+        raise InvalidArgument(
+            f"cannot mount: {error.filename or ''} is not what is to be mounted there"
+        ) from error
 
 
 def _make_volumes(work: Workspace, volumes: Iterable[str]) -> None:

@@ -20,16 +20,6 @@ _TERMS = re.compile(r"""(?:[^,"']|"[^"]*"|'[^']*'|["'])+""")  # commas within qu
 _TERM = re.compile(r"(?P<name>[\w.-]+)(?:(?P<operator>==|~=|!=)(?P<value>.*))?", re.DOTALL)
 
 
-class BadNumber(InvalidArgument):
-    def __init__(self, name: str, text: str) -> None:
-        super().__init__(f"{name} is in bytes and expects an integer, got {text}")
-
-
-class BadTerm(InvalidArgument):
-    def __init__(self, text: str) -> None:
-        super().__init__(f"failed to parse prune filters {text}")
-
-
 def parse_prune_query(text: Callable[[str], str]) -> PruneWish:
     """Parse the query of POST /build/prune; `text` returns a parameter or "". Raises
     InvalidArgument.
@@ -57,7 +47,7 @@ def parse_terms(terms: Sequence[str]) -> Filters:
     for term in (one for text in terms for one in _TERMS.findall(text) if one.strip()):
         match = _TERM.fullmatch(term.strip())
         if match is None or match["operator"] == "!=":
-            raise BadTerm(term)
+            raise InvalidArgument(f"failed to parse prune filters {term}")
         value = match["value"] if match["operator"] else "true"
         found[match["name"]] = (*found.get(match["name"], ()), value.strip("\"'"))
     return Filters(found)
@@ -69,4 +59,4 @@ def _parse_bytes(text: Callable[[str], str], name: str) -> int:
     try:
         return max(int(given or "0"), 0)
     except ValueError:
-        raise BadNumber(name, given) from None
+        raise InvalidArgument(f"{name} is in bytes and expects an integer, got {given}") from None

@@ -78,11 +78,6 @@ class CacheOptionUnsupported(Unsupported):
         super().__init__(f"{name}={value} of build caches of type {kind} is not supported")
 
 
-class MissingCacheOption(InvalidArgument):
-    def __init__(self, kind: str, option: str) -> None:
-        super().__init__(f"build cache of type {kind} needs {option}=")
-
-
 @dataclass(frozen=True, slots=True)
 class CacheOption:
     """One `--cache-from` or `--cache-to`."""
@@ -91,10 +86,10 @@ class CacheOption:
     options: Mapping[str, str] = field(default_factory=dict)
 
     def get(self, name: str) -> str:
-        """Return a required option. Raises MissingCacheOption."""
+        """Return a required option. Raises InvalidArgument."""
         value = self.options.get(name, "")
         if not value:
-            raise MissingCacheOption(self.kind, name)
+            raise InvalidArgument(f"build cache of type {self.kind} needs {name}=")
         return value
 
     @property

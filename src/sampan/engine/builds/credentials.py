@@ -17,11 +17,6 @@ from sampan.errors import InvalidArgument
 _ANYBODY = "x-access-token"  # what GitHub, GitLab and others take beside a token
 
 
-class UnsendableSecret(InvalidArgument):
-    def __init__(self, name: str) -> None:
-        super().__init__(f"the secret {name} can't be a header: it has more than one line")
-
-
 async def find_git_authorization(secrets: BuildSecrets, remote: str) -> str:
     """Return the Authorization header for a repository, or "" if no secret is lent for it."""
     parts = urlsplit(remote)
@@ -59,5 +54,5 @@ async def _get(secrets: BuildSecrets, name: str) -> str:
     value = await secrets.get(name)
     text = (value or b"").decode("utf-8", "replace").strip()
     if any(ord(char) < 0x20 for char in text):
-        raise UnsendableSecret(name)
+        raise InvalidArgument(f"the secret {name} can't be a header: it has more than one line")
     return text

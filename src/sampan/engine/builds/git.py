@@ -60,11 +60,6 @@ class NoAgent(NotFound):
         )
 
 
-class WrongCommit(InvalidArgument):
-    def __init__(self, expected: str, found: str) -> None:
-        super().__init__(f"expected checksum to match {expected}, got {found}")
-
-
 class SubdirMissing(InvalidArgument):
     def __init__(self, subdir: str) -> None:
         super().__init__(f"invalid subdir {subdir}: no such directory in the repository")
@@ -81,7 +76,7 @@ class GitClones:
     async def clone(self, url: GitUrl, *, keep_git_dir: bool = False, checksum: str = "") -> Path:
         """Check out the commit that `url` means, and return the requested directory.
 
-        Raises GitMissing, NoAgent, CloneFailed, WrongCommit, SubdirMissing.
+        Raises BuildNeedsGit, NoAgent, CloneFailed, InvalidArgument, SubdirMissing.
         """
         git, repository, remote = await self._begin(url.remote)
         await git.run("init", "--quiet")
@@ -90,7 +85,7 @@ class GitClones:
         commit = (await git.run("rev-parse", "HEAD")).strip()
         for expected in filter(None, (checksum, url.checksum)):
             if not commit.startswith(expected.lower()):
-                raise WrongCommit(expected, commit)
+                raise InvalidArgument(f"expected checksum to match {expected}, got {commit}")
         if url.by_commit and url.ref not in {"", url.commit}:
             await git.run("update-ref", f"{_BRANCHES}{url.ref.removeprefix(_BRANCHES)}", commit)
         if url.submodules and (repository / ".gitmodules").is_file():

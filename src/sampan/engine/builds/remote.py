@@ -41,11 +41,6 @@ class BadRemoteContext(InvalidArgument):
         super().__init__(f"unable to prepare context: {shown} is neither a URL nor a repository")
 
 
-class NoFileName(InvalidArgument):
-    def __init__(self, url: str) -> None:
-        super().__init__(f"cannot determine filename from url: {hide_credentials(url)}")
-
-
 class UrlDownloader:
     """See fetched.Downloader. Each build has one, with its client's secrets and policy."""
 
@@ -65,7 +60,7 @@ class UrlDownloader:
     async def download(self, url: str) -> Downloaded:
         name = unquote(posixpath.basename(urlsplit(url).path))
         if name in {"", ".", ".."} or "/" in name or "\0" in name:
-            raise NoFileName(url)
+            raise InvalidArgument(f"cannot determine filename from url: {hide_credentials(url)}")
         path = self._scratch / f"download-{random_id()[:12]}"
         modified = await self._fetch_allowed(url, path)
         return Downloaded(path, name, path.stat().st_size, _parse_time_ns(modified))

@@ -198,7 +198,7 @@ class BadReferencePattern(InvalidArgument):
 def matches_pattern(pattern: str, reference: Reference) -> bool:
     """Return whether a pattern of Go's path.Match fits the name, with or without its tag.
 
-    A pattern that begins with docker.io/ is matched against the full name. Raises BadPattern.
+    A pattern that begins with docker.io/ is matched against all of it. Raises BadReferencePattern.
     """
     names = [reference.familiar, reference.familiar_name]
     if pattern.startswith(f"{DEFAULT_DOMAIN}/"):

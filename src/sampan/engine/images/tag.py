@@ -10,16 +10,6 @@ from sampan.oci.reference import Reference, parse_reference
 from sampan.store.images import Image, ImageStore
 
 
-class AmbiguousName(InvalidArgument):
-    def __init__(self) -> None:
-        super().__init__("refusing to create an ambiguous tag using digest algorithm as name")
-
-
-class DigestAsTag(InvalidArgument):
-    def __init__(self) -> None:
-        super().__init__("refusing to create a tag with a digest reference")
-
-
 class Tagger:
     def __init__(self, *, images: ImageStore, events: ImageEvents, workers: Workers) -> None:
         self._images = images
@@ -45,9 +35,9 @@ def parse_new_name(repo: str, tag: str = "") -> Reference:
     """Parse a name to give, with `latest` as default tag. Raises InvalidArgument."""
     reference = parse_reference(repo)
     if reference.digest is not None:
-        raise DigestAsTag
+        raise InvalidArgument("refusing to create a tag with a digest reference")
     if tag:
         reference = reference.with_tag(tag)
     if reference.familiar_name == "sha256":
-        raise AmbiguousName
+        raise InvalidArgument("refusing to create an ambiguous tag using digest algorithm as name")
     return reference.with_default_tag()

@@ -40,16 +40,6 @@ from sampan.store.storage import StoreUser
 from sampan.wire.progress import Progress, failure
 
 
-class DigestImport(InvalidArgument):
-    def __init__(self) -> None:
-        super().__init__("cannot import digest reference")
-
-
-class UnsupportedSystem(InvalidArgument):
-    def __init__(self) -> None:
-        super().__init__("operating system is not supported")
-
-
 @dataclass(frozen=True, slots=True)
 class _Wanted:
     """The config, history and name of an image that is being imported."""
@@ -279,7 +269,7 @@ def _plan_import(
     reference = _parse_import_name(repo, tag) if repo else None
     target = platform or host_platform()
     if target.os != "linux":
-        raise UnsupportedSystem
+        raise InvalidArgument("operating system is not supported")
     created = gotime.format_ns(gotime.now_ns())
     comment = message or f"Imported from {hide_in_address(source)}"
     spec = ImageSpec(
@@ -297,7 +287,7 @@ def _parse_import_name(repo: str, tag: str) -> Reference:
     """Parse the name for an imported image; refuse a digest."""
     reference = parse_reference(repo)
     if reference.digest is not None:
-        raise DigestImport
+        raise InvalidArgument("cannot import digest reference")
     return parse_new_name(repo, tag)
 
 

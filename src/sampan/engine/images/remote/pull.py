@@ -60,11 +60,6 @@ SCRATCH = "scratch"
 ATTEMPTS = 3
 
 
-class ReservedName(Denied):
-    def __init__(self, name: str) -> None:
-        super().__init__(f"'{name}' is a reserved name")
-
-
 @dataclass(frozen=True, slots=True)
 class Pulled:
     """`is_new`: the name didn't mean this image before, for any platform."""
@@ -328,7 +323,7 @@ def _parse_pull_name(name: str, tag: str) -> Reference:
         except InvalidDigest:
             reference = reference.without_tag().with_tag(tag)
     if reference.familiar_name == SCRATCH:
-        raise ReservedName(SCRATCH)
+        raise Denied(f"'{SCRATCH}' is a reserved name")
     return reference
 
 

@@ -43,11 +43,6 @@ _TITLES = {
 }
 
 
-class ExporterUnsupported(Unsupported):
-    def __init__(self, kind: str) -> None:
-        super().__init__(f"exporter {kind!r} is not supported by this engine")
-
-
 def list_exporters(request: SolveRequest) -> list[Exporter]:
     """Return the request's exporters, checked. Raises Unsupported, InvalidArgument."""
     found = list(request.Exporters)
@@ -55,7 +50,7 @@ def list_exporters(request: SolveRequest) -> list[Exporter]:
         found = [Exporter(request.ExporterDeprecated, request.ExporterAttrsDeprecated)]
     for exporter in found:
         if exporter.Type not in TO_STORE and exporter.Type not in _TITLES:
-            raise ExporterUnsupported(exporter.Type)
+            raise Unsupported(f"exporter {exporter.Type!r} is not supported by this engine")
         check_attributes(exporter)
         if exporter.Type in TO_STORE:
             plan_naming(exporter)

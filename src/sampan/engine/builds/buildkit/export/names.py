@@ -18,16 +18,6 @@ from sampan.oci.reference import Reference, parse_reference
 from sampan.wire.buildkit.control import Exporter
 
 
-class NothingToName(InvalidArgument):
-    def __init__(self) -> None:
-        super().__init__("tag is needed when pushing to registry")
-
-
-class TagWithDigest(InvalidArgument):
-    def __init__(self, name: Reference) -> None:
-        super().__init__(f"can't push tagged ref {name} by digest")
-
-
 @dataclass(frozen=True, slots=True)
 class ImageNaming:
     """`tags` are names here; in the repositories `known_as` the image is known by its digest. A
@@ -55,19 +45,17 @@ def list_names(exporter: Exporter) -> list[Reference]:
 
 
 def plan_naming(exporter: Exporter) -> ImageNaming:
-    """Return the names that an image in the store gets and is pushed under. Raises NothingToName,
-    TagWithDigest.
-    """
+    """Return the names that an image gets here and is pushed under. Raises InvalidArgument."""
     given, is_pushed = _parse_names(exporter), is_on(exporter, "push")
     if is_pushed and not given:
-        raise NothingToName
+        raise InvalidArgument("tag is needed when pushing to registry")
     names = tuple(name.with_default_tag() for name in given)
     tags = () if is_off(exporter, "store") else names
     pushes = names if is_pushed else ()
     if is_pushed and is_on(exporter, "push-by-digest"):
         for name in given:
             if name != name.without_tag():
-                raise TagWithDigest(name)
+                raise InvalidArgument(f"can't push tagged ref {name} by digest")
         tags, pushes = (), tuple(given)
     return ImageNaming(tags, tuple(_list_repositories(exporter, given)), pushes)
 

@@ -119,7 +119,7 @@ def _make_files(job: BuildJob, definition: Definition) -> ClientFiles:
 
 
 def _parse_address(source: SourceOp) -> GitUrl | str:
-    """Return the repository or the URL of a source. Raises Unsupported, BadGitUrl."""
+    """Return the repository or the URL of a source. Raises Unsupported, BadGitSource."""
     if source.identifier.startswith(("http://", "https://")):
         return source.identifier
     if not source.identifier.startswith(_GIT):

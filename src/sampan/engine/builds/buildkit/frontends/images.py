@@ -50,11 +50,6 @@ class NoFrontend(InvalidArgument):
         super().__init__(f"{name} is no frontend for builds: {reason}")
 
 
-class MissingCapability(Unsupported):
-    def __init__(self, name: str, capability: str) -> None:
-        super().__init__(f"unsupported frontend capability {capability} of {name}")
-
-
 def is_built_in(name: str) -> bool:
     """Return whether the image is docker/dockerfile, which the built-in frontend replaces."""
     try:
@@ -72,7 +67,7 @@ async def run_frontend_image(
 ) -> None:
     """Run a frontend's image until it has returned a result, or ends.
 
-    Raises NoFrontend, MissingCapability, and what pulling the image raises.
+    Raises NoFrontend, Unsupported, and what pulling the image raises.
     """
     attributes = {name: one for name, one in attributes.items() if not name.startswith(ATTEST)}
     image = await job.resolve_image(talking.name)
@@ -180,13 +175,13 @@ class FrontendConnection:
 def _check_capabilities(
     name: str, image: Image, attributes: Mapping[str, str], call: BuildCall
 ) -> None:
-    """Raise MissingCapability if the client needs a capability that the image's label lacks."""
+    """Raise Unsupported if the client needs a capability that the image's label lacks."""
     wanted = _parse_capabilities(attributes.get("frontend.caps", ""))
     if call.inputs:
         wanted.add(_INPUTS)
     labels = image.spec.config.Labels or {}
     for missing in sorted(wanted - _parse_capabilities(labels.get(_CAPABILITIES, ""))):
-        raise MissingCapability(name, missing)
+        raise Unsupported(f"unsupported frontend capability {missing} of {name}")
 
 
 def _parse_capabilities(text: str) -> set[str]:

@@ -32,11 +32,6 @@ _RESULT = f"{_IMAGE}{RESULT}"
 _FAILED = f"{_IMAGE}build-result.invalid/failed@"
 
 
-class UnknownInput(InvalidArgument):
-    def __init__(self, name: str) -> None:
-        super().__init__(f"the input {name} is not a result of this engine")
-
-
 def define_state(state: ImageState) -> Definition | None:
     """Return a definition that names a result by its image's id; None for the empty state."""
     return None if state.image is None else _define(f"{_RESULT}{state.image.id}")
@@ -88,7 +83,7 @@ class RemoteContext:
 
 
 def resolve_named(named: Mapping[str, str], files: ClientFiles) -> dict[str, Named]:
-    """Return the meaning of each `context:NAME`. Blocks. Raises Unsupported, UnknownInput."""
+    """Return the meaning of each `context:NAME`. Blocks. Raises Unsupported, InvalidArgument."""
     found: dict[str, Named] = {}
     for name, value in named.items():
         if value.startswith(_IMAGE):
@@ -106,11 +101,11 @@ def resolve_named(named: Mapping[str, str], files: ClientFiles) -> dict[str, Nam
 
 
 def get_input(job: BuildJob, key: str) -> ImageState:
-    """Return another build's result, which came with the request. Blocks. Raises UnknownInput."""
+    """Return another build's result, from the request. Blocks. Raises InvalidArgument."""
     for op in job.call.inputs.get(key, Definition()).ops:
         source = decode(Op, op).source
         if source is not None and source.identifier.startswith(_RESULT):
             return ImageState(
                 job.builds.images.get(Digest(source.identifier.removeprefix(_RESULT)))
             )
-    raise UnknownInput(key)
+    raise InvalidArgument(f"the input {key} is not a result of this engine")

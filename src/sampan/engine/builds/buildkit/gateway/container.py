@@ -16,11 +16,6 @@ from sampan.wire.buildkit.processes import InitMessage
 from sampan.wire.buildkit.protobuf import unpack_integers
 
 
-class NoSuchMount(InvalidArgument):
-    def __init__(self, index: int, count: int) -> None:
-        super().__init__(f"mount index {index} is out of bounds ({count} available)")
-
-
 @dataclass(frozen=True, slots=True)
 class ClientContainer:
     """`step` has the settings that its programs share; `roots` are the paths of its mounts in the
@@ -34,9 +29,11 @@ class ClientContainer:
     entitlements: frozenset[str]
 
     def root(self, index: int) -> Path:
-        """Return the path of the mount with that index. Raises NoSuchMount, InvalidArgument."""
+        """Return the path of the mount with that index. Raises InvalidArgument."""
         if not 0 <= index < len(self.roots):
-            raise NoSuchMount(index, len(self.roots))
+            raise InvalidArgument(
+                f"mount index {index} is out of bounds ({len(self.roots)} available)"
+            )
         found = self.roots[index]
         if found is None:
             raise InvalidArgument(f"mountable {index} not found")

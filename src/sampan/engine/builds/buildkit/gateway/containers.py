@@ -43,16 +43,6 @@ class NoBuildContainer(NotFound):
         super().__init__(f'container "{identifier}" previously released or not created')
 
 
-class ContainerExists(AlreadyExists):
-    def __init__(self, identifier: str) -> None:
-        super().__init__(f"Container {identifier} already exists")
-
-
-class TooManyContainers(Conflict):
-    def __init__(self) -> None:
-        super().__init__(f"a build can have {_LIMIT} containers at once")
-
-
 def _note_end(holding: "asyncio.Future[None]") -> None:
     """Log a container's failure, since nobody may be waiting for it once the build has ended."""
     if not holding.cancelled() and (error := holding.exception()) is not None:
@@ -77,14 +67,14 @@ class ClientContainers:
     ) -> None:
         """Make a container with the requested mounts; it runs nothing yet.
 
-        Raises ContainerExists, TooManyContainers, NotEntitled, what mounts lack, and CallFailed
+        Raises AlreadyExists, Conflict, NotEntitled, what mounts lack, and CallFailed
         when the build has ended.
         """
         identifier, containers = request.ContainerID, build.containers
         if identifier in containers:
-            raise ContainerExists(identifier)
+            raise AlreadyExists(f"Container {identifier} already exists")
         if len(containers) >= _LIMIT:
-            raise TooManyContainers
+            raise Conflict(f"a build can have {_LIMIT} containers at once")
         slot = containers[identifier] = ContainerSlot()
         hold = build.within(self._hold, build, request, find, slot)
         slot.holding = asyncio.ensure_future(hold)
@@ -100,7 +90,7 @@ class ClientContainers:
                 slot.holding.cancel()
 
     def find(self, build: RunningBuild, identifier: str) -> ClientContainer:
-        """Return the build's container with that id. Raises NoContainer."""
+        """Return the build's container with that id. Raises NoBuildContainer."""
         slot = build.containers.get(identifier)
         if slot is None or not slot.made.done():
             raise NoBuildContainer(identifier)
@@ -108,7 +98,7 @@ class ClientContainers:
 
     async def release(self, build: RunningBuild, identifier: str) -> None:
         """Kill a container's programs and remove it; return when nothing is left. Raises
-        NoContainer.
+        NoBuildContainer.
         """
         slot = build.containers.pop(identifier, None)
         if slot is None or slot.holding is None:

@@ -26,11 +26,6 @@ from sampan.lib.dataclass import dataclass, field
 IGNORE_FILE = ".dockerignore"
 
 
-class DockerfileMissing(InvalidArgument):
-    def __init__(self, name: str) -> None:
-        super().__init__(f"failed to read dockerfile: open {name}: no such file or directory")
-
-
 @dataclass(frozen=True, slots=True)
 class DockerfileText:
     """`ignore` is the text of `<name>.dockerignore`, None when there is no such file."""
@@ -65,7 +60,7 @@ class ClientFiles:
 
     async def dockerfile(self, directory: str, name: str) -> DockerfileText:
         """Fetch the Dockerfile and its own ignore file from a directory. Raises
-        DockerfileMissing.
+        InvalidArgument.
         """
         own_ignore = f"{name}{IGNORE_FILE}"
         lower = name.lower()
@@ -76,7 +71,7 @@ class ClientFiles:
             text = tree.find_text(wanted)
             if text is not None:
                 return DockerfileText(wanted, text, tree.find_text(own_ignore))
-        raise DockerfileMissing(name)
+        raise InvalidArgument(f"failed to read dockerfile: open {name}: no such file or directory")
 
     async def ignore_rules(self, directory: str) -> str:
         """Fetch the text of `.dockerignore`; return "" if there is none."""

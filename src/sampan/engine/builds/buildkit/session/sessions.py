@@ -13,16 +13,6 @@ from sampan.rpc.calls import GrpcCaller
 WAIT_S = 10.0
 
 
-class NoSession(NotFound):
-    def __init__(self, identifier: str) -> None:
-        super().__init__(f"no active session for {identifier}")
-
-
-class SessionTaken(InvalidArgument):
-    def __init__(self, identifier: str) -> None:
-        super().__init__(f"session {identifier} already exists")
-
-
 class ClientSessions:
     """The open sessions, in memory."""
 
@@ -32,11 +22,11 @@ class ClientSessions:
         self._changed = asyncio.Condition()
 
     def check_free(self, identifier: str) -> None:
-        """Check that a new session can have this id. Raises InvalidArgument, SessionTaken."""
+        """Check that a new session can have this id. Raises InvalidArgument."""
         if not identifier:
             raise InvalidArgument("a session needs an id")
         if identifier in self._callers:
-            raise SessionTaken(identifier)
+            raise InvalidArgument(f"session {identifier} already exists")
 
     async def add(self, identifier: str, caller: GrpcCaller, shared_key: str = "") -> None:
         """Register a session. Clients give equal `shared_key`s to sessions with the same
@@ -57,13 +47,13 @@ class ClientSessions:
         return self._shared_keys.get(_strip_prefix(identifier), "")
 
     async def get(self, identifier: str) -> GrpcCaller:
-        """Return a session; wait a moment for one that is about to come. Raises NoSession."""
+        """Return a session; wait a moment for one that is about to come. Raises NotFound."""
         identifier = _strip_prefix(identifier)
         try:
             async with asyncio.timeout(WAIT_S), self._changed:
                 await self._changed.wait_for(lambda: identifier in self._callers)
         except TimeoutError:
-            raise NoSession(identifier) from None
+            raise NotFound(f"no active session for {identifier}") from None
         return self._callers[identifier]
 
 
