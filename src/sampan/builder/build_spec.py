@@ -39,7 +39,7 @@ class BuildSpec:
     squash: bool = False
     inline_cache: bool = False
     platform: Platform | None = None
-    host: HostSettings
+    host: HostSettings = field(default_factory=HostSettings)
     named: Mapping[str, Named] = field(default_factory=dict)
     lent: ClientSecrets = field(default_factory=ClientSecrets)
     entitlements: frozenset[str] = frozenset()

@@ -26,7 +26,7 @@ class BadIgnorePattern(InvalidArgument):
 class IgnoreRules:
     """Rules of one `.dockerignore`, or the patterns of --exclude.
 
-    Raises BadPattern for patterns that can't be read.
+    Raises BadIgnorePattern for patterns that can't be read.
     """
 
     def __init__(self, text: str = "", *, patterns: Sequence[str] = ()) -> None:

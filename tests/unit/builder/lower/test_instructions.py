@@ -13,7 +13,7 @@ from sampan.builder.lower.stage import Lowering
 from sampan.builder.ops.tools import StepTools
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import fields
-from sampan.oci.image_config import ImageRunConfig
+from sampan.oci.image_config import ImageRunConfig, ImageSpec
 from sampan.oci.platform import parse_platform
 
 ARM = parse_platform("linux/arm64/v8")
@@ -31,8 +31,8 @@ def stage(text, config=None, given=None, **more):
     tools = dict.fromkeys(field.name for field in fields(StepTools))
     tools |= {"platform": ARM, "network_mode": "", "entitlements": frozenset()}
     parts = StepTools(**tools | {"workspaces": SimpleNamespace(epoch_ns=None)} | more)
-    config, own = config or ImageRunConfig(), StageScope(scope)
-    lowering = Lowering(Vertex(None), config, author="", scope=own, parts=parts, escape=file.escape)
+    spec = ImageSpec(config=config or ImageRunConfig())
+    lowering = Lowering(Vertex(None), spec, StageScope(scope), parts)
     for instruction in file.stages[-1].instructions:
         lower(lowering, instruction, Vertex)
     return lowering

@@ -30,11 +30,11 @@ def test_the_query_becomes_attributes():
     assert exporter.Type == "moby"
     assert exporter.Attrs["name"] == "docker.io/library/a:latest,docker.io/library/b:c"
     options = parse_options(request.Frontend, request.FrontendAttrs)
-    assert options.filename == "D"
-    assert options.build_args == {"A": "1"}
-    assert options.labels == {"l": "v"}
-    assert options.pull
-    assert not options.use_cache
+    assert options.spec.filename == "D"
+    assert options.spec.build_args == {"A": "1"}
+    assert options.spec.labels == {"l": "v"}
+    assert options.spec.pull
+    assert not options.spec.use_cache
     assert options.host.ExtraHosts == ["h:1.2.3.4"]
 
 

@@ -192,6 +192,7 @@ def _make_spec(
     return replace(
         options.spec,
         dockerfile=dockerfile,
+        host=options.host,
         named=named,
         lent=job.lent,
         entitlements=job.call.entitlements,

@@ -78,8 +78,9 @@ class _CacheEntry(msgspec.Struct, frozen=True, rename={"type": "Type", "attrs": 
 class FrontendOptions:
     """`sessions` names the session of each directory that the build's own doesn't serve."""
 
-    spec: BuildSpec  # as far as the attributes tell
+    spec: BuildSpec  # without the files, and what the build adds
     platforms: tuple[Platform, ...]  # an image for several (platforms.py)
+    host: HostSettings
     context_directory: str
     dockerfile_directory: str
     has_own_dockerfile: bool  # the client's, whatever the context is
@@ -121,13 +122,13 @@ def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptio
         ),
         pull=attributes.get("image-resolve-mode", "") == "pull",
         platform=platforms[0] if platforms else None,
-        host=parse_host_settings(attributes),
         hostname=attributes.get("hostname", "") or DEFAULT_HOSTNAME,
         squash=is_true(attributes.get("squash", "")),
     )
     return FrontendOptions(
         spec=spec,
         platforms=(platforms or (host_platform(),)) if is_index else (),
+        host=parse_host_settings(attributes),
         explain=explain,
         context_directory=attributes.get("contextkey", "") or "context",
         dockerfile_directory=attributes.get("dockerfilekey", "") or "dockerfile",

@@ -14,10 +14,10 @@ def options(**attributes):
 
 def test_defaults():
     found = options()
-    assert (found.filename, found.context_directory) == ("Dockerfile", "context")
+    assert (found.spec.filename, found.context_directory) == ("Dockerfile", "context")
     assert found.dockerfile_directory == "dockerfile"
-    assert found.use_cache
-    assert not found.pull
+    assert found.spec.use_cache
+    assert not found.spec.pull
 
 
 def test_prefixed_attributes():
@@ -25,14 +25,14 @@ def test_prefixed_attributes():
         "dockerfile.v0",
         {"build-arg:A": "1", "label:l": "", "context:base": "local:x", "local-sessionid:x": "s"},
     )
-    assert found.build_args == {"A": "1"}
-    assert found.labels == {"l": ""}
+    assert found.spec.build_args == {"A": "1"}
+    assert found.spec.labels == {"l": ""}
     assert found.named == {"base": "local:x"}
     assert found.sessions == {"x": "s"}
 
 
 def test_an_empty_no_cache_means_all_steps():
-    assert not options(no_cache="").use_cache
+    assert not options(no_cache="").spec.use_cache
 
 
 def test_how_steps_run():

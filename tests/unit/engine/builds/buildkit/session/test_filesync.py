@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from sampan.engine.builds.buildkit.session.filesync import fetch
+from sampan.engine.builds.buildkit.session.filesync import PathChoice, fetch
 from sampan.lib.tar.reader import TarKind
 from sampan.rpc.calls import SessionLost
 from sampan.rpc.filesync import SenderFailed
@@ -62,7 +62,8 @@ def fetched(client, tmp_path, **options):
     sizes = []
 
     async def run():
-        return await fetch(client, "context", scratch=tmp_path, on_progress=sizes.append, **options)
+        choice = PathChoice(**options)
+        return await fetch(client, "context", choice, scratch=tmp_path, on_progress=sizes.append)
 
     return asyncio.run(run()), sizes
 
