@@ -5,14 +5,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from sampan.backup.model import (
-    SAVE_LABEL,
-    BackupIndex,
-    Json,
-    SavedGroup,
-    SavedTree,
-    get_label,
-)
+from sampan.backup.model import SAVE_LABEL, BackupIndex, Json, SavedGroup, SavedTree, get_label
 from sampan.client.api import Client
 from sampan.takeover.bodies import name_container
 from sampan.takeover.inventory import (

@@ -15,29 +15,16 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.backup import restoring, trial
-from sampan.backup.model import (
-    BackupRequest,
-    BackupSettings,
-    BackupState,
-    JobOutcome,
-    Json,
-    read_record,
-    write_record,
-)
+from sampan.backup import model, restoring, trial
+from sampan.backup.model import BackupSettings, JobOutcome, Json, read_record, write_record
 from sampan.backup.restic import Restic, ResticFailed
 from sampan.backup.saving import BackupWriter, forget_unused, parse_keep
-from sampan.backup.session import BackupSession, select_backups
+from sampan.backup.session import BackupSession, select_backups, send
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
 from sampan.errors import InvalidArgument, NotFound, SampanError, SystemFailed
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.swarm.schedules import parse_schedule
-
-
-def send(**message: object) -> None:
-    sys.stdout.buffer.write(msgspec.json.encode(message) + b"\n")
-    sys.stdout.buffer.flush()
 
 
 def merge_settings(stored: BackupSettings, given: Json) -> BackupSettings:
@@ -59,7 +46,7 @@ def merge_settings(stored: BackupSettings, given: Json) -> BackupSettings:
 
 
 class BackupJob:
-    def __init__(self, folder: Path, client: Client, request: BackupRequest) -> None:
+    def __init__(self, folder: Path, client: Client, request: model.BackupRequest) -> None:
         self._folder, self._client, self._request = folder, client, request
         self._work = folder / "work"
         self._backup = ""
@@ -94,15 +81,7 @@ class BackupJob:
             raise InvalidArgument("the repository's key is missing", hint="give it with --key-file")
         info = self._client.get("/info")
         restic = Restic(settings, self._folder / "cache", f"sampan-{info['ID'][:8]}")
-        return BackupSession(
-            self._client,
-            restic,
-            settings,
-            self._work,
-            lambda text: send(text=text),
-            lambda text: send(warning=text),
-            self._problems,
-        )
+        return BackupSession(self._client, restic, settings, self._work, self._problems)
 
     def _clean(self) -> None:
         """Do nothing: `run` cleans before and after every job."""
@@ -162,7 +141,7 @@ class BackupJob:
             send(data=chunk)
 
     def _list(self) -> None:
-        state = read_record(self._folder / "state.json", BackupState)
+        state = read_record(self._folder / "state.json", model.BackupState)
         backups = [
             {
                 "ID": one["short_id"],
@@ -185,7 +164,7 @@ def _end_with_daemon() -> None:
 
 
 def main(kind: str, folder: str, socket: str) -> None:
-    request = msgspec.json.decode(sys.stdin.buffer.readline(), type=BackupRequest)
+    request = msgspec.json.decode(sys.stdin.buffer.readline(), type=model.BackupRequest)
     threading.Thread(target=_end_with_daemon, daemon=True).start()
     client = Client(EngineAddress(f"unix://{socket}"))
     send(outcome=BackupJob(Path(folder), client, request).run(kind))

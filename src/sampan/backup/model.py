@@ -25,8 +25,6 @@ JobKind = Literal["save", "restore", "test", "list", "dump", "clean"]
 
 SAVE_LABEL = "org.sampan.backup"  # "false" leaves a volume or container out
 DUMP_LABEL = "org.sampan.backup.dump"
-TEST_LABEL = "org.sampan.backup.test"  # "false": the restore test doesn't start the container
-TRIAL_LABEL = "org.sampan.backup.trial"  # marks what the restore test has made
 
 
 class BackupSettings(msgspec.Struct, frozen=True, kw_only=True):

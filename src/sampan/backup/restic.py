@@ -4,11 +4,12 @@ import json
 import os
 import re
 import subprocess
-import tempfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
+from subprocess import PIPE
+from tempfile import TemporaryFile
 from typing import IO
 
 from sampan.backup.model import BackupSettings, Json
@@ -50,20 +51,15 @@ class Restic:
         }
 
     @contextmanager
-    def _start(self, words: Sequence[str], out: IO[bytes] | int) -> Iterator["_Run"]:
-        with (
-            tempfile.TemporaryFile() as errors,
-            subprocess.Popen(
-                [self._program, *words],
-                env=self._environment,
-                bufsize=0,
-                stdin=subprocess.PIPE,
-                stdout=out,
-                stderr=errors,
-            ) as process,
-        ):
+    def _start(
+        self, words: Sequence[str], out: IO[bytes] | int, errors: IO[bytes]
+    ) -> Iterator["subprocess.Popen[bytes]"]:
+        argv, env = [self._program, *words], self._environment
+        with subprocess.Popen(
+            argv, bufsize=0, env=env, stdin=PIPE, stdout=out, stderr=errors
+        ) as process:
             try:
-                yield _Run(words[0], process, errors)
+                yield process
             finally:
                 process.kill()  # before its input is closed, which would commit a part
 
@@ -71,9 +67,16 @@ class Restic:
         self, words: Sequence[str], feed: Iterable[bytes] = (), watch: Watch | None = None
     ) -> tuple[bytes, str]:
         """Return restic's output, and its complaints if a snapshot is incomplete."""
-        with tempfile.TemporaryFile() as out, self._start(words, out) as run:
-            run.write(feed)
-            complaints = run.wait(watch)
+        with (
+            TemporaryFile() as out,
+            TemporaryFile() as errors,
+            self._start(words, out, errors) as run,
+        ):
+            assert run.stdin is not None
+            with suppress(BrokenPipeError):  # `_wait` says why
+                run.stdin.writelines(feed)
+            run.stdin.close()
+            complaints = _wait(words[0], run, errors, watch)
             out.seek(0)
             return out.read(), complaints
 
@@ -118,9 +121,12 @@ class Restic:
         return str(summary["snapshot_id"])[:8]
 
     def read_file(self, snapshot: str, name: str) -> Iterator[bytes]:
-        with self._start(["dump", "--no-lock", snapshot, f"/{name}"], subprocess.PIPE) as run:
-            yield from run.read()
-            run.wait(None)
+        words = ["dump", "--no-lock", snapshot, f"/{name}"]
+        with TemporaryFile() as errors, self._start(words, PIPE, errors) as run:
+            assert run.stdout is not None
+            while chunk := run.stdout.read(_CHUNK):
+                yield chunk
+            _wait("dump", run, errors, None)
 
     def restore(self, snapshot: str, paths: Sequence[str], target: Path, watch: Watch) -> None:
         """Restore the paths, each below `target` with its whole path."""
@@ -136,30 +142,15 @@ class Restic:
         return b"--sparse" in self.run("restore", "--help")
 
 
-class _Run:
-    def __init__(self, verb: str, process: "subprocess.Popen[bytes]", errors: IO[bytes]) -> None:
-        self._verb, self._process, self._errors = verb, process, errors
-
-    def write(self, chunks: Iterable[bytes]) -> None:
-        assert self._process.stdin is not None
-        with suppress(BrokenPipeError):  # `wait` says why
-            for chunk in chunks:
-                self._process.stdin.write(chunk)
-        self._process.stdin.close()
-
-    def read(self) -> Iterator[bytes]:
-        assert self._process.stdout is not None
-        while chunk := self._process.stdout.read(_CHUNK):
-            yield chunk
-
-    def wait(self, watch: Watch | None) -> str:
-        while self._process.poll() is None:
-            if watch:
-                watch()
-            with suppress(subprocess.TimeoutExpired):
-                self._process.wait(_LOOK_S)
-        self._errors.seek(0)
-        said, status = self._errors.read().decode(errors="replace"), self._process.returncode
-        if status and (self._verb, status) != ("backup", _INCOMPLETE):
-            raise ResticFailed(self._verb, said or f"ended with status {status}")
-        return said if status else ""
+def _wait(verb: str, run: "subprocess.Popen[bytes]", errors: IO[bytes], watch: Watch | None) -> str:
+    """Wait for restic's end; return its complaints about an incomplete snapshot."""
+    while run.poll() is None:
+        if watch:
+            watch()
+        with suppress(subprocess.TimeoutExpired):
+            run.wait(_LOOK_S)
+    errors.seek(0)
+    said, status = errors.read().decode(errors="replace"), run.returncode
+    if status and (verb, status) != ("backup", _INCOMPLETE):
+        raise ResticFailed(verb, said or f"ended with status {status}")
+    return said if status else ""

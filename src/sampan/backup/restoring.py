@@ -181,10 +181,8 @@ def _start_in_order(session: BackupSession, containers: list[Json]) -> None:
         start_again(session.client, [one], session.problems.append)
         while is_awaited(one):
             state = session.client.get(f"/containers/{one['Id']}/json")["State"]
-            if (
-                state["Status"] != "running"
-                or (state.get("Health") or {}).get("Status") != "starting"
-            ):
+            health = (state.get("Health") or {}).get("Status")
+            if (state["Status"], health) != ("running", "starting"):
                 break
             time.sleep(0.5)
 
@@ -197,9 +195,8 @@ def _create_container(
     ensure_tags(client, ImageItem(image, index.tags.get(image, []), 0), image)
     image = named if find_image_id(client, named) == image else image
     body = bodies.render_container(old, image, names, default_runtime=index.default_runtime)
-    made: str = client.post("/containers/create", [("name", bodies.name_container(old))], body)[
-        "Id"
-    ]
+    query = [("name", bodies.name_container(old))]
+    made: str = client.post("/containers/create", query, body)["Id"]
     for network, endpoint in bodies.render_later_endpoints(old, names).items():
         request = {"Container": made, "EndpointConfig": endpoint}
         client.post(f"/networks/{quote(network)}/connect", body=request)

@@ -21,7 +21,7 @@ from sampan.backup.dumps import DumpFailed, read_dump
 from sampan.backup.groups import find_tree, inspect_containers, is_writer, plan_index
 from sampan.backup.model import DUMP_LABEL, BackupIndex, Json, SavedGroup, SavedTree, get_label
 from sampan.backup.restic import Restic, Watch
-from sampan.backup.session import INDEX, BackupSession, select_backups
+from sampan.backup.session import INDEX, BackupSession, select_backups, send
 from sampan.client.errors import EngineError
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.go.goduration import parse_duration_ns
@@ -97,7 +97,7 @@ class BackupWriter:
                 real = Path(os.path.realpath(mount.get("Source", "")))  # a link may lead out
                 if has_data and not (tree and real.is_relative_to(os.path.realpath(tree.path))):
                     what = mount.get("Name") or mount["Source"]
-                    self._session.warn(f"Not saved: {what}, mounted by {name_container(container)}")
+                    send(warning=f"Not saved: {what}, mounted by {name_container(container)}")
 
     def _save_dump(self, index: BackupIndex, container: Json) -> None:
         label, name = get_label(container, DUMP_LABEL), name_container(container)

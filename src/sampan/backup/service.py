@@ -19,15 +19,8 @@ import aiohttp
 import msgspec
 from aiohttp import web
 
-from sampan.backup.model import (
-    BackupRequest,
-    BackupSettings,
-    BackupState,
-    JobKind,
-    JobOutcome,
-    read_record,
-    write_record,
-)
+from sampan.backup import model
+from sampan.backup.model import BackupRequest, JobKind, JobOutcome, read_record, write_record
 from sampan.backup.pauses import BackupPauses
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.verb import Shared
@@ -62,7 +55,7 @@ class BackupService:
         self._workers, self._background = shared["workers"], shared["background"]
         self._events = shared["events"]
         self._pauses = BackupPauses(Pauser(**shared), folder / "paused.json")
-        self._state = BackupState()
+        self._state = model.BackupState()
         self._job = asyncio.Lock()
         self._writing = asyncio.Lock()
         self._wake = asyncio.Event()
@@ -82,7 +75,7 @@ class BackupService:
         try:
             await self._pauses.release()
             self._state = await self._workers.run(
-                read_record, self._folder / "state.json", BackupState
+                read_record, self._folder / "state.json", model.BackupState
             )
             await self._activate()
             if self._state.running:
@@ -181,8 +174,10 @@ class BackupService:
             with suppress(OSError):  # a full disk mustn't keep a failure from being reported
                 await self._workers.run(write_record, self._folder / "state.json", state)
 
-    async def _read_settings(self) -> BackupSettings:
-        return await self._workers.run(read_record, self._folder / "settings.json", BackupSettings)
+    async def _read_settings(self) -> model.BackupSettings:
+        return await self._workers.run(
+            read_record, self._folder / "settings.json", model.BackupSettings
+        )
 
     async def _follow_schedule(self) -> None:
         while True:

@@ -1,6 +1,6 @@
 """The things that every job works with: the engine, the repository, and the way to the user."""
 
-from collections.abc import Callable
+import sys
 from pathlib import Path
 
 import msgspec
@@ -22,9 +22,10 @@ class BackupSession:
     restic: Restic
     settings: BackupSettings
     work: Path
-    say: Callable[[str], None]
-    warn: Callable[[str], None]
     problems: list[str]
+
+    def say(self, text: str) -> None:
+        send(text=text)
 
     def read_index(self, wanted: str) -> tuple[str, BackupIndex]:
         """Return a backup's id and index. Without `wanted` that is this engine's last backup, or
@@ -39,9 +40,17 @@ class BackupSession:
             )
         name: str = found[-1]["short_id"]
         if found[-1]["facts"]["problems"] != "0":
-            self.warn(f"Warning: backup {name} is incomplete; `sampan backup ls` shows the others")
+            send(
+                warning=f"Warning: backup {name} is incomplete; `sampan backup ls` shows the others"
+            )
         text = b"".join(self.restic.read_file(name, INDEX))
         return name, msgspec.json.decode(text, type=BackupIndex)
+
+
+def send(**message: object) -> None:
+    """Write one line of the job's answer."""
+    sys.stdout.buffer.write(msgspec.json.encode(message) + b"\n")
+    sys.stdout.buffer.flush()
 
 
 def select_backups(snapshots: list[Json]) -> list[Json]:

@@ -12,15 +12,7 @@ from pathlib import Path
 
 from sampan.backup.dumps import DumpFailed, read_dump
 from sampan.backup.groups import find_tree, is_writer
-from sampan.backup.model import (
-    DUMP_LABEL,
-    TEST_LABEL,
-    TRIAL_LABEL,
-    BackupIndex,
-    Json,
-    SavedGroup,
-    get_label,
-)
+from sampan.backup.model import DUMP_LABEL, BackupIndex, Json, SavedGroup, get_label
 from sampan.backup.restoring import ensure_image, fetch_trees
 from sampan.backup.session import BackupSession
 from sampan.client.api import Client, encode_filters
@@ -28,6 +20,9 @@ from sampan.client.errors import EngineError
 from sampan.linux.beneath import resolve_beneath
 from sampan.store.removal import remove_tree
 from sampan.takeover.bodies import name_container, order_to_start
+
+TEST_LABEL = "org.sampan.backup.test"  # "false": the restore test doesn't start the container
+TRIAL_LABEL = "org.sampan.backup.trial"  # marks what the restore test has made
 
 _NAME = "sampan-restore-test"
 _LABELS = {TRIAL_LABEL: "true"}

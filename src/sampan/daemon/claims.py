@@ -8,6 +8,7 @@ used again can't mislead. The PID file is for people and init scripts.
 
 import fcntl
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -30,19 +31,11 @@ class PidfileTaken(Conflict):
 
 
 class RootLock:
-    """An exclusive lock on a root folder, from construction to `release`. Raises RootInUse."""
+    """An exclusive lock on a root folder, until `release`. Raises DaemonRootInUse."""
 
     def __init__(self, path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o710)
-        self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError:
-            owner = os.read(self._descriptor, 32).decode(errors="replace").strip()
-            os.close(self._descriptor)
-            raise DaemonRootInUse(path.parent, owner) from None
-        os.ftruncate(self._descriptor, 0)
-        os.pwrite(self._descriptor, f"{os.getpid()}\n".encode(), 0)
+        self._descriptor = _claim(path, 0o600, lambda owner: DaemonRootInUse(path.parent, owner))
 
     def release(self) -> None:
         os.close(self._descriptor)
@@ -57,33 +50,28 @@ class Pidfile:
     def __init__(self, path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         self._path = path
-        self._descriptor = self._open_locked()
-        os.ftruncate(self._descriptor, 0)
-        os.pwrite(self._descriptor, f"{os.getpid()}".encode(), 0)
-
-    def _open_locked(self) -> int:
-        while True:
-            descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
-            try:
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                if self._is_current(descriptor):
-                    return descriptor
-            except OSError:
-                owner = os.read(descriptor, 32).decode(errors="replace").strip()
-                os.close(descriptor)
-                raise PidfileTaken(self._path, owner) from None
-            os.close(descriptor)  # its owner removed it between our open and our lock
-
-    def _is_current(self, descriptor: int) -> bool:
-        """Return whether the path still leads to the open file."""
-        try:
-            return os.path.samestat(self._path.stat(), os.fstat(descriptor))
-        except FileNotFoundError:
-            return False
+        self._descriptor = _claim(path, 0o644, lambda owner: PidfileTaken(path, owner))
 
     def release(self) -> None:
         self._path.unlink(missing_ok=True)
         os.close(self._descriptor)
+
+
+def _claim(path: Path, mode: int, refuse: Callable[[str], Conflict]) -> int:
+    """Lock a file, write our PID into it, and return its descriptor; else raise `refuse(owner)`."""
+    while True:
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, mode)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError:
+            owner = os.read(descriptor, 32).decode(errors="replace").strip()
+            os.close(descriptor)
+            raise refuse(owner) from None
+        if os.fstat(descriptor).st_nlink:
+            os.ftruncate(descriptor, 0)
+            os.pwrite(descriptor, b"%d" % os.getpid(), 0)
+            return descriptor
+        os.close(descriptor)  # its owner removed it between our open and our lock
 
 
 def ensure_engine_id(path: Path) -> str:

@@ -11,7 +11,6 @@ from sampan.daemon.listeners import find_own_socket
 from sampan.daemon.mechanisms import Mechanisms, make_name_settings
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.create.host_binds import HostBinds
-from sampan.engine.containers.create.host_checks import RuntimeChecks
 from sampan.engine.containers.create.image_mounts import ImageMounts
 from sampan.engine.containers.create.resolve import SHM_SIZE_BYTES, Defaults
 from sampan.engine.containers.io.attach import ContainerAttacher
@@ -99,18 +98,13 @@ class ContainerWiring:
             exec_ids=self._execs.ids_of,
             apparmor_supported=parts.facts.apparmor,
         )
-        self.lister = Lister(
-            registry=core.containers,
-            images=core.storage.images,
-            workers=core.workers,
-            sizes=self._inspector.sizes,
-        )
+        sizes = self._inspector.sizes
+        self.lister = Lister(**self._shared, images=core.storage.images, sizes=sizes)
         self.connections = Connections(
-            registry=core.containers,
+            **self._shared,
             service=parts.network,
             networking=self._networking,
             files=self._etc_files,
-            workers=core.workers,
         )
 
     @cached_property
@@ -144,24 +138,19 @@ class ContainerWiring:
             store=parts.volume_store, pins=core.paths.rootfs_mounts
         )
         self.rootfs = RootFilesystems(
+            **self._shared,
             snapshots=core.storage.snapshots,
-            paths=core.paths,
-            workers=core.workers,
             is_shifted=self._is_shifted,
             group=remapping.userns.ids.root[1] if remapping.userns else 0,
         )
         self._image_mounts = ImageMounts(
+            **self._shared,
             images=core.storage.images,
             snapshots=core.storage.snapshots,
             leases=core.storage.leases,
-            paths=core.paths,
-            workers=core.workers,
             remapping=remapping,
         )
-        self._shm = SharedMemory(paths=core.paths, workers=core.workers, remapping=remapping)
-        self._networking = Networking(
-            service=parts.network, registry=core.containers, events=core.events, remapping=remapping
-        )
+        self._networking = Networking(**self._shared, service=parts.network, remapping=remapping)
         self._etc_files = EtcFiles(paths=core.paths, names=make_name_settings(core.config))
 
     def _is_shifted(self, identifier: ContainerId) -> bool:
@@ -173,15 +162,14 @@ class ContainerWiring:
         """Make the verbs that start, stop, remove and restore containers."""
         core, parts, shared, rootfs = self._core, self._parts, self._shared, self.rootfs
         restarts = Restarts()
-        task_files = TaskFiles(paths=core.paths, runtimes=parts.runtimes)
         resources = RunResources(
             rootfs=rootfs,
             images=self._image_mounts,
             volumes=VolumeMounts(**shared, store=parts.volume_store),
             networking=self._networking,
-            shm=self._shm,
+            shm=SharedMemory(**shared, remapping=parts.remapping),
             tasks=parts.tasks,
-            task_files=task_files,
+            task_files=TaskFiles(paths=core.paths, runtimes=parts.runtimes),
         )
         eraser = Eraser(
             **shared, hub=self._hub, rootfs=rootfs, volumes=parts.volumes, trash=core.trash
@@ -206,23 +194,14 @@ class ContainerWiring:
             creator=self._make_creator(),
             starter=starter,
             stopper=stopper,
-            remover=Remover(
-                **shared, stopper=stopper, restarts=restarts, eraser=eraser, rootfs=rootfs
-            ),
+            remover=Remover(**shared, stopper=stopper, eraser=eraser),
             logs=LogReading(**shared, journal=JournalReader()),
             stats=Stats(**shared, layout=parts.layout),
         )
         self.restorer = Restorer(
             **shared,
-            tasks=parts.tasks,
-            task_files=task_files,
-            exits=exits,
-            eraser=eraser,
             starter=starter,
-            networking=self._networking,
-            rootfs=rootfs,
-            shm=self._shm,
-            images=self._image_mounts,
+            resources=resources,
             volumes=parts.volume_store,
             updater=self._updater,
         )
@@ -232,13 +211,11 @@ class ContainerWiring:
         core, parts = self._core, self._parts
         ulimits = core.config.default_ulimits.items()
         return BundleWriter(
-            registry=core.containers,
+            **self._shared,
             networking=self._networking,
             files=self._etc_files,
-            paths=core.paths,
             facts=parts.facts,
             seccomp=SeccompChoice(facts=parts.facts, programs=parts.programs),
-            workers=core.workers,
             init_path=parts.init_path,
             default_ulimits=tuple(
                 Ulimit(Name=name, Soft=soft, Hard=hard) for name, (soft, hard) in ulimits
@@ -266,16 +243,14 @@ class ContainerWiring:
             rootfs=self.rootfs,
             image_mounts=self._image_mounts,
             volumes=parts.volumes,
-            volume_store=parts.volume_store,
             networking=self._networking,
             host_binds=HostBinds(
                 data_root=core.instance.data_root,
                 exec_root=core.instance.exec_root,
                 socket=find_own_socket(core.config.hosts),
             ),
-            checks=RuntimeChecks(
-                facts=parts.facts, runtimes=parts.runtimes, remapping=parts.remapping
-            ),
+            facts=parts.facts,
+            runtimes=parts.runtimes,
             defaults=_read_defaults(core.config, parts),
             hostname=socket.gethostname(),
             warm_up=parts.tasks.warm_up,

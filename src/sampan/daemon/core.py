@@ -30,7 +30,8 @@ def open_storage(instance: Instance, workers: Workers) -> Storage:
     for path in (instance.data_root, instance.containers, instance.temporary):
         path.mkdir(parents=True, exist_ok=True, mode=0o710)
     instance.exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
-    return open_stores(Database(instance.database), instance.content, instance.snapshots, workers)
+    root = instance.data_root
+    return open_stores(Database(instance.database), root / "content", root / "snapshots", workers)
 
 
 class ContainerImageUsers:
@@ -89,7 +90,7 @@ async def make_core(
         documents=storage.documents("trash"),
         snapshots=storage.snapshots,
         homes=instance.containers,
-        volumes=instance.volumes,
+        folder=instance.volumes / ".trash",
         limits=parse_limits(config.trash),
         workers=workers,
     )

@@ -33,14 +33,8 @@ async def collect_garbage(collector: GarbageCollector, workers: Workers) -> None
     async def collect() -> None:
         done = await workers.run(collector.collect)
         if done.blobs or done.snapshots:
-            log.info(
-                fields(
-                    "garbage collected",
-                    blobs=done.blobs,
-                    snapshots=done.snapshots,
-                    freed_bytes=done.freed_bytes,
-                )
-            )
+            counts = {"blobs": done.blobs, "snapshots": done.snapshots}
+            log.info(fields("garbage collected", **counts, freed_bytes=done.freed_bytes))
 
     complaint = "garbage collection failed"
     await repeat(collect, every_s=GARBAGE_EVERY_S, first_after_s=FIRST_AFTER_S, complaint=complaint)

@@ -37,15 +37,6 @@ class Instance:
         return self.data_root / DATABASE
 
     @property
-    def content(self) -> Path:
-        """Return the directory of the content store."""
-        return self.data_root / "content"
-
-    @property
-    def snapshots(self) -> Path:
-        return self.data_root / "snapshots"
-
-    @property
     def containers(self) -> Path:
         return self.data_root / "containers"
 
@@ -73,28 +64,9 @@ class Instance:
         return self.data_root / "engine-id"
 
     @property
-    def topology(self) -> Path:
-        """The file with the swarm's last description of this node's networks."""
-        return self.data_root / "swarm" / "networks.json"
-
-    @property
-    def tasks(self) -> Path:
-        """Return the directory with the runtime state of containers' tasks."""
-        return self.exec_root / "tasks"
-
-    @property
-    def rootfs(self) -> Path:
-        """Return the directory below which containers' root file systems are mounted."""
-        return self.exec_root / "rootfs"
-
-    @property
     def own_netns(self) -> Path:
         """Return the path of a rootless engine's network namespace."""
         return self.exec_root / "netns-engine"
-
-    @property
-    def netns(self) -> Path:
-        return self.exec_root / "netns"
 
 
 def derive(config: DaemonConfig) -> Instance:

@@ -14,7 +14,7 @@ from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring, make_registry_settings
 from sampan.daemon.jobs import start_jobs
 from sampan.daemon.mechanisms import Mechanisms
-from sampan.daemon.swarm_seat import SwarmRouteBackend, SwarmSeat
+from sampan.daemon.swarm_seat import SwarmSeat
 from sampan.daemon.updates import UpdateWiring
 from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.changes import Changes, ImageFromContainer
@@ -82,6 +82,8 @@ async def make_late_parts(
         service=parts.network, containers=core.containers, events=core.events, trash=core.trash
     )
     network_routes = make_network_routes(swarm.networks(networks), containers.connections)
+    swarm_routes = [*make_swarm_routes(swarm), *make_service_routes(swarm)]
+    swarm_routes += make_swarm_file_routes(swarm)
     routes = [
         *backups.routes(),
         *images.make_routes(histories.list_images),
@@ -93,14 +95,7 @@ async def make_late_parts(
         *await _start_copier(core, parts, images),
         *await _start_trash(core, networks, parts, images, containers),
         *refresh_before(swarm.refresh, network_routes),
-        *refresh_before(
-            SwarmRouteBackend(swarm).refresh,
-            [
-                *make_swarm_routes(swarm),
-                *make_service_routes(swarm),
-                *make_swarm_file_routes(swarm),
-            ],
-        ),
+        *refresh_before(swarm.take_and_refresh, swarm_routes),
         *ReplacementRouter(replacer=containers.replacer, histories=histories).routes(),
         *updates.make_routes(),
         *make_refusals(),

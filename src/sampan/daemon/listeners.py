@@ -29,11 +29,6 @@ TLS_PORT = 2376
 SYSTEMD_FIRST = 3  # sd_listen_fds(3)
 
 
-class SocketInUse(Conflict):
-    def __init__(self, address: str) -> None:
-        super().__init__(f"failed to load listeners: {address} is in use by another process")
-
-
 @dataclass(frozen=True, slots=True)
 class Listeners:
     """Bound sockets, and the files of the unix sockets that we created."""
@@ -143,7 +138,7 @@ def _open_unix(path: Path, group: str) -> socket.socket:
 
 
 def _clear_stale(path: Path) -> None:
-    """Remove a socket file that nobody listens on. Raises SocketInUse and Unavailable."""
+    """Remove a socket file that nobody listens on. Raises Conflict and Unavailable."""
     try:
         mode = path.stat().st_mode
     except FileNotFoundError:
@@ -158,7 +153,7 @@ def _clear_stale(path: Path) -> None:
         except OSError:
             path.unlink(missing_ok=True)
             return
-    raise SocketInUse(f"unix://{path}")
+    raise Conflict(f"failed to load listeners: unix://{path} is in use by another process")
 
 
 def _find_group_id(group: str, path: Path) -> int:

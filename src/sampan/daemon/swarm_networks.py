@@ -6,12 +6,14 @@ store's word counts; containers are added to it. Elsewhere there is only what th
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Protocol
 
 from msgspec.structs import replace
 
 from sampan.daemon.network_scope import is_for_swarm
 from sampan.errors import NotFound, SampanError
+from sampan.server.routers.networks import NetworksBackend
 from sampan.swarm.control.control import ManagerApi
 from sampan.swarm.control.networks import NameInUse, is_selected, view_network
 from sampan.swarm.control.references import NODE_NETWORKS
@@ -30,20 +32,10 @@ class SwarmMember(Protocol):
         ...
 
 
-class SwarmLocalNetworks(Protocol):
-    """The networks that exist on this node, its own and the swarm's."""
-
-    async def list(self, filters: Filters) -> Sequence[NetworkView]: ...
-    async def inspect(self, text: str, *, scope: str = "") -> NetworkView: ...
-    async def create(self, request: NetworkCreate) -> NetworkCreated: ...
-    async def remove(self, text: str) -> None: ...
-    async def prune(self, filters: Filters) -> NetworksPruned: ...
-
-
 class AllNetworks:
     """Implements the backend of the networks router."""
 
-    def __init__(self, local: SwarmLocalNetworks, swarm: SwarmMember) -> None:
+    def __init__(self, local: NetworksBackend, swarm: SwarmMember) -> None:
         self._local = local
         self._swarm = swarm
 
@@ -109,26 +101,20 @@ class AllNetworks:
     def _find(self, text: str) -> Network | None:
         """Return the swarm's network with this id, name or id prefix; None also on a worker."""
         control = self._find_control()
-        if control is None:
-            return None
-        try:
-            return control.networks.find(text)
-        except ObjectMissing:
-            return None
+        with suppress(ObjectMissing):
+            return control.networks.find(text) if control else None
+        return None
 
     async def prune(self, filters: Filters) -> NetworksPruned:
         pruned = await self._local.prune(filters)
         control = self._find_control()
+        if control is None or "until" in filters:
+            return pruned
         removed = list(pruned.NetworksDeleted or ())
-        for network in control.networks.all() if control is not None else ():
-            wanted = filters.match_labels(network.labels) and filters.match_no_labels(
-                network.labels
-            )
-            if network.ingress or not wanted or "until" in filters or control is None:
-                continue
-            try:
-                await control.networks.remove(network)
-            except SampanError:
-                continue  # in use
-            removed.append(network.name)
+        for one in control.networks.all():
+            is_wanted = filters.match_labels(one.labels) and filters.match_no_labels(one.labels)
+            if is_wanted and not one.ingress:
+                with suppress(SampanError):  # it is in use
+                    await control.networks.remove(one)
+                    removed.append(one.name)
         return replace(pruned, NetworksDeleted=removed or None)

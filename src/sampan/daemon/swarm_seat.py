@@ -106,6 +106,10 @@ class SwarmSeat:
         assert self._taken is not None
         return self._taken.api.control
 
+    async def take_and_refresh(self) -> None:
+        """Load the swarm's parts if need be, and wait until the local replica is current."""
+        await (await self.take()).api.refresh()
+
     async def init(self, request: InitRequest) -> str:
         """Create a swarm with this node as its manager, and return the node's id."""
         read_privileges().require(Privileged.SWARM)
@@ -124,17 +128,6 @@ class SwarmSeat:
     async def send(self, name: str, node: str) -> str:
         """Copy a volume to another node, and return that node's name."""
         return await (await self.take()).moving.send(name, node)
-
-
-class SwarmRouteBackend:
-    """The backend of routes that only a swarm can answer: a request loads the swarm."""
-
-    def __init__(self, seat: SwarmSeat) -> None:
-        self._seat = seat
-
-    async def refresh(self) -> None:
-        """Load the swarm's parts if needed, and wait until the local replica is current."""
-        await (await self._seat.take()).api.refresh()
 
 
 class _Networks:

@@ -1,4 +1,4 @@
-"""Wiring, part eight: this node in a swarm.
+"""The wiring of this node in a swarm.
 
 SwarmNode   this node's place in a swarm: state.json, certificates, the store    <data-root>/swarm
 SwarmWork   what it does there: agent, dispatcher, orchestration
@@ -30,7 +30,6 @@ from sampan.swarm.node.api import SwarmApi
 from sampan.swarm.node.node import SwarmNode
 from sampan.volumes.copies import Copies
 
-OWN_BRIDGE = re.compile(r"br-[0-9a-f]{12}|docker_gwbridge")  # of the engine's networks
 LOOPBACK = "lo"
 # Bridges of engines and of libvirt: nobody outside this machine reaches a node there.
 INNER = re.compile(r"br-[0-9a-f]{12}|sampan[0-9a-f]*|docker0|docker_gwbridge|virbr\d+")
@@ -54,8 +53,6 @@ class SwarmWiring:
         engine = TaskEngine(
             lifecycle=containers.lifecycle,
             containers=core.containers,
-            images=core.storage.images,
-            puller=images.puller,
             shared=SharedImages(
                 core.storage.images,
                 core.storage.content,
@@ -108,8 +105,6 @@ def _list_interfaces(instance: Instance) -> Sequence[Interface]:
     for link in links:
         is_inner = link.name.startswith(own) or INNER.fullmatch(link.name)
         if not link.up or is_inner or link.name == instance.bridge:
-            continue
-        if link.kind == "bridge" and OWN_BRIDGE.fullmatch(link.name):
             continue
         held = tuple(str(each.ip) for index, each in addresses if index == link.index)
         if held:

@@ -16,11 +16,7 @@ from pathlib import Path
 
 from sampan.daemon.core import Core
 from sampan.engine.containers.spec.flat_binds import find_flat
-from sampan.engine.containers.spec.user_namespace import (
-    NO_REMAPPING,
-    Remapping,
-    find_conflict,
-)
+from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping, find_conflict
 from sampan.errors import InvalidArgument
 from sampan.lib.log import fields
 from sampan.linux.mounts import unmount_below

@@ -9,6 +9,7 @@ import socket
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -58,10 +59,6 @@ class MachineInfo:
     cpus: int
     memory_bytes: int
 
-    @property
-    def go_arch(self) -> str:
-        return _GO_ARCH.get(self.architecture, self.architecture)
-
 
 @dataclass(frozen=True, slots=True)
 class Tally:
@@ -90,7 +87,6 @@ class EngineFacts:
     backing_filesystem: str = "extfs"
     logging_driver: str = "json-file"
     log_drivers: Sequence[str] = ("json-file", "local", "none")
-    network_drivers: Sequence[str] = ("bridge", "host", "ipvlan", "macvlan", "null", "overlay")
     volume_drivers: Sequence[str] = ("local",)
     runtimes: Mapping[str, tuple[str, tuple[str, ...]]] = field(default_factory=dict)
     default_runtime: str = "crun"
@@ -163,37 +159,22 @@ class SystemInfo:
         return self.swarm()
 
     def version(self) -> Version:
-        host = self.host
-        python = f"python{platform.python_version()}"
-        details = {
+        shared: dict[str, Any] = {
             "ApiVersion": str(MAXIMUM),
-            "Arch": host.go_arch,
+            "Arch": _GO_ARCH.get(self.host.architecture, self.host.architecture),
             "BuildTime": self.facts.built,
-            "Experimental": str(self.facts.experimental).lower(),
             "GitCommit": self.facts.commit,
-            "GoVersion": python,
-            "KernelVersion": host.kernel,
+            "GoVersion": f"python{platform.python_version()}",
+            "KernelVersion": self.host.kernel,
             "MinAPIVersion": str(MINIMUM),
             "Os": "linux",
         }
-        engine = Component(Name="Engine", Version=REPORTED_VERSION, Details=details)
-        others = [
-            Component(Name=name, Version=version, Details={"GitCommit": ""})
-            for name, version in self.facts.component_versions.items()
-        ]
-        return Version(
-            Platform=PlatformName(Name=PLATFORM_NAME),
-            Components=[engine, *others],
-            Version=REPORTED_VERSION,
-            ApiVersion=str(MAXIMUM),
-            MinAPIVersion=str(MINIMUM),
-            GitCommit=self.facts.commit,
-            BuildTime=self.facts.built,
-            GoVersion=python,
-            Os="linux",
-            Arch=host.go_arch,
-            KernelVersion=host.kernel,
-        )
+        details = {**shared, "Experimental": str(self.facts.experimental).lower()}
+        components = [Component(Name="Engine", Version=REPORTED_VERSION, Details=details)]
+        for name, version in self.facts.component_versions.items():
+            components.append(Component(Name=name, Version=version, Details={"GitCommit": ""}))
+        named = PlatformName(Name=PLATFORM_NAME)
+        return Version(Platform=named, Components=components, Version=REPORTED_VERSION, **shared)
 
     def info(self) -> Info:
         facts, host, tally = self.facts, self.host, self.tally()
@@ -211,7 +192,7 @@ class SystemInfo:
             DriverStatus=_list_storage_driver_status(facts),
             Plugins=PluginsInfo(
                 Volume=list(facts.volume_drivers),
-                Network=list(facts.network_drivers),
+                Network=["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
                 Log=list(facts.log_drivers),
             ),
             OomKillDisable=facts.cgroup_version == "1" and facts.cgroup_driver != "none",

@@ -64,7 +64,7 @@ class LocalNetworks:
         if not request.Name.strip():
             raise InvalidArgument("network name can not be empty")
         check_length("network name", request.Name)
-        defaults = self.service.default_options(_choose_driver(request))
+        defaults = self.service.default_options(request.Driver or BRIDGE)
         network = await self.service.create(_make_spec(request, defaults))
         self._publish("create", network)
         warnings = await self.service.list_warnings(network)
@@ -109,11 +109,7 @@ class LocalNetworks:
             entry: msgspec.json.encode(one)
             for one in networks
             if one.scope == "local" and not one.predefined
-            if (
-                entry := plan_entry(
-                    NETWORK, one.id, one.name, created_ns=one.created_ns, labels=one.labels
-                )
-            )
+            if (entry := plan_entry(NETWORK, one.id, one))
         }
         return self.trash.receiving(records) if self.trash else nullcontext(set())
 
@@ -229,10 +225,6 @@ def _describe_container(name: str, endpoint: SandboxEndpoint) -> NetworkContaine
     )
 
 
-def _choose_driver(request: NetworkCreate) -> str:
-    return request.Driver or BRIDGE
-
-
 def _make_spec(request: NetworkCreate, defaults: Mapping[str, str]) -> NetworkSpec:
     """Convert a create request to a network spec; `defaults` are driver options."""
     if request.Scope not in {"", "local"}:  # "swarm" is the swarm's, where there is one
@@ -244,7 +236,7 @@ def _make_spec(request: NetworkCreate, defaults: Mapping[str, str]) -> NetworkSp
     ipv6 = _resolve_switch(options, OPTION_ENABLE_IPV6, request.EnableIPv6)
     return NetworkSpec(
         name=request.Name.strip(),
-        driver=_choose_driver(request),
+        driver=request.Driver or BRIDGE,
         internal=request.Internal,
         attachable=request.Attachable,
         ingress=request.Ingress,
@@ -277,21 +269,13 @@ def _resolve_switch(options: dict[str, str], option: str, asked: bool | None) ->
 
 
 def _matches(network: LocalNetwork, filters: Filters) -> bool:
-    if "type" in filters and not _type_matches(network, filters.get("type")):
-        return False
+    for value in set(filters.get("type")) - {"builtin", "custom"}:
+        raise InvalidFilter("type", value)
     return (
-        filters.match_pattern("name", network.name)
+        filters.match_exact("type", "builtin" if network.name in PREDEFINED else "custom")
+        and filters.match_pattern("name", network.name)
         and filters.match_pattern("id", network.id)
         and filters.match_exact("driver", network.driver)
         and filters.match_exact("scope", network.scope)
         and filters.match_labels(network.labels)
     )
-
-
-def _type_matches(network: LocalNetwork, wanted: Sequence[str]) -> bool:
-    """Tell whether the network's type, "builtin" or "custom", is among the wanted."""
-    kind = "builtin" if network.name in PREDEFINED else "custom"
-    for value in wanted:
-        if value not in {"builtin", "custom"}:
-            raise InvalidFilter("type", value)
-    return kind in wanted

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, Unpack
 
 import msgspec
 
@@ -26,7 +26,7 @@ from sampan.lib.go import gotime
 from sampan.lib.ids import random_id
 from sampan.volumes.drivers import DRIVERS
 from sampan.volumes.model import LocalVolume, NoSuchVolume, check_name
-from sampan.volumes.store import VolumeStore
+from sampan.volumes.store import VolumeSettings, VolumeStore
 from sampan.wire.filters import Filters
 from sampan.wire.volumes import VolumeCreate, VolumeList, VolumesPruned, VolumeUsage, VolumeView
 
@@ -70,36 +70,18 @@ class Volumes:
                 del self._held[name]
 
     async def create(self, request: VolumeCreate) -> VolumeView:
-        volume = await self.ensure(
-            request.Name or None,
-            driver=request.Driver,
-            options=request.DriverOpts,
-            labels=request.Labels,
+        options, labels = request.DriverOpts, request.Labels
+        return view(
+            await self.ensure(request.Name, driver=request.Driver, options=options, labels=labels)
         )
-        return view(volume)
 
-    async def ensure(
-        self,
-        name: str | None,
-        *,
-        driver: str = "",
-        options: Mapping[str, str] | None = None,
-        labels: Mapping[str, str] | None = None,
-        owner: str = "",
-    ) -> LocalVolume:
+    async def ensure(self, name: str | None, **settings: Unpack[VolumeSettings]) -> LocalVolume:
         """Return the named volume, created if need be; without a name a new anonymous one.
 
         An anonymous volume is removed with the container `owner`, even if that is never committed.
         """
         async with self._locks.hold(name) if name else nullcontext():  # no removal is underway
-            volume, new = await self.workers.run(
-                self.store.create,
-                name,
-                driver=driver or "local",
-                options=options,
-                labels=labels,
-                owner=owner,
-            )
+            volume, new = await self.workers.run(self.store.create, name, **settings)
         if new:
             self.events.publish("volume", "create", volume.name, {"driver": volume.driver})
         return volume
@@ -121,12 +103,8 @@ class Volumes:
         found = []
         for volume in await self.workers.run(self.store.list):
             size_bytes = await self.workers.run(self.store.usage_bytes, volume)
-            found.append(
-                view(
-                    volume,
-                    VolumeUsage(RefCount=len(used.get(volume.name, [])), Size=size_bytes),
-                )
-            )
+            usage = VolumeUsage(RefCount=len(used.get(volume.name, [])), Size=size_bytes)
+            found.append(view(volume, usage))
         return found
 
     async def remove(self, name: str, *, force: bool = False) -> None:
@@ -144,14 +122,7 @@ class Volumes:
         self.events.publish("volume", "destroy", name, {"driver": volume.driver})
 
     async def _discard(self, volume: LocalVolume) -> None:
-        entry = plan_entry(
-            VOLUME,
-            random_id(),
-            volume.name,
-            created_ns=volume.created_ns,
-            labels=volume.labels,
-            anonymous=volume.anonymous,
-        )
+        entry = plan_entry(VOLUME, random_id(), volume, anonymous=volume.anonymous)
         if self.trash is None or entry is None:
             await self.workers.run(self.store.remove, volume.name)
             return

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from sampan.errors import Conflict, InvalidArgument, NotFound
+from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.dataclass import dataclass, field
 
 ANONYMOUS_LABEL = "com.docker.volume.anonymous"
@@ -41,14 +41,6 @@ class InvalidVolumeName(InvalidArgument):
             f'create {name}: "{name}" includes invalid characters for a local volume name, only '
             '"[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. If you intended to pass a host directory, '
             "use absolute path"
-        )
-
-
-class DriverMismatch(Conflict):
-    def __init__(self, name: str, *, has: str) -> None:
-        super().__init__(
-            f"create {name}: conflict: volume name must be unique: "
-            f"a volume named {name} already exists with the {has} driver"
         )
 
 

@@ -29,6 +29,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
+from typing import TypedDict
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -43,13 +44,7 @@ from sampan.store.metadata import Documents
 from sampan.store.removal import remove_tree
 from sampan.volumes.drivers import DRIVERS, NoSuchDriver, check_options
 from sampan.volumes.folders import remove_folder
-from sampan.volumes.model import (
-    ANONYMOUS_LABEL,
-    DriverMismatch,
-    LocalVolume,
-    NoSuchVolume,
-    check_name,
-)
+from sampan.volumes.model import ANONYMOUS_LABEL, LocalVolume, NoSuchVolume, check_name
 from sampan.volumes.mounter import VolumeMounter
 
 log = logging.getLogger(__name__)
@@ -65,6 +60,13 @@ class _Document(msgspec.Struct, frozen=True, kw_only=True):
     options: dict[str, str]
     labels: dict[str, str]
     owner: str = ""  # the container that takes it along
+
+
+class VolumeSettings(TypedDict, total=False):
+    driver: str
+    options: Mapping[str, str] | None
+    labels: Mapping[str, str] | None
+    owner: str
 
 
 class VolumeStore:
@@ -103,8 +105,6 @@ class VolumeStore:
         with self._get_lock(name):
             present = self.find(name)
             if present is not None:
-                if present.driver != driver:
-                    raise DriverMismatch(name, has=present.driver)
                 return present, False
             check_options(name, options or {})
             document = _Document(

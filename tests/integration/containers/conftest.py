@@ -149,9 +149,8 @@ class World:
         self.dead = True
         for task in self.background._tasks:
             task.cancel()
-        for entry in self.live._entries.values():
-            if entry.task is not None:
-                await entry.task.detach()
+        for task in self.live.tasks.values():
+            await task.detach()
         await self.parts.tasks.close()
         await self.parts.network.close()
         self.database.close()

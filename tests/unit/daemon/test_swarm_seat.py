@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from sampan.daemon import swarm_seat
-from sampan.daemon.swarm_seat import DaemonUpgraded, SwarmRouteBackend, SwarmSeat
+from sampan.daemon.swarm_seat import DaemonUpgraded, SwarmSeat
 from sampan.lib.concurrency.workers import Workers
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkCreate
@@ -48,7 +48,7 @@ async def test_networks_and_info_do_without_a_swarm(seat, made):
 
 
 async def test_what_only_a_swarm_can_answer_takes_the_seat_once(seat, made):
-    await asyncio.gather(*(SwarmRouteBackend(seat).refresh() for _ in range(3)))
+    await asyncio.gather(*(seat.take_and_refresh() for _ in range(3)))
     assert (len(made), made[0].api.refresh.await_count) == (1, 3)
     made[0].start.assert_awaited_once_with("this engine")
     assert seat.standing().LocalNodeState == "active"

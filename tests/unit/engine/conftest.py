@@ -3,8 +3,10 @@ from contextlib import ExitStack, closing
 
 import pytest
 
+from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.registry import ContainerRegistry
+from sampan.engine.events import EventLog
 from sampan.lib.concurrency.workers import Workers
 from sampan.store.metadata import Database, Documents
 
@@ -23,6 +25,13 @@ def registry(database):
 @pytest.fixture
 def paths(tmp_path):
     return ContainerPaths(tmp_path / "data", tmp_path / "exec")
+
+
+@pytest.fixture
+def shared(registry, paths):
+    """What every verb of containers is made with."""
+    own = {"live": LiveContainers(), "background": Background(), "events": EventLog()}
+    return {"registry": registry, "paths": paths, "workers": Workers(), **own}
 
 
 @pytest.fixture

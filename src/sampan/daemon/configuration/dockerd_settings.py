@@ -6,10 +6,10 @@ dockerd work as they are. Any other value is refused with the reason.
 
 import re
 from collections.abc import Callable
+from operator import not_
 from typing import Any
 
 from sampan.daemon.configuration.settings import Setting, SettingKind
-from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.wire.versions import MAXIMUM, parse_version
 
@@ -20,34 +20,31 @@ class FixedSetting:
 
     setting: Setting
     fits: Callable[[Any], bool]
-    reason: str
+
+    def explain_refusal(self, name: str, value: Any) -> str:
+        """Return why the value is refused, or "". `name` is the flag or key as given."""
+        shown = str(value).lower() if isinstance(value, bool) else value
+        return "" if self.fits(value) else f"{name} can't be {shown}: {self.setting.about}"
 
 
 def _declare(
-    name: str,
-    kind: SettingKind,
-    reason: str,
-    fits: Callable[[Any], bool] | None = None,
-    *,
-    key: str | None = None,
-    short: str = "",
-) -> FixedSetting:
-    """Declare a setting without a choice. Without `fits`, only off or empty is accepted."""
-    setting = Setting(name, name if key is None else key, kind, "", reason, short)
-    return FixedSetting(setting, fits or (lambda value: not value), reason)
+    names: str, kind: SettingKind, reason: str, fits: Callable[[Any], bool] = not_, short: str = ""
+) -> list[FixedSetting]:
+    """Declare settings that blanks separate; by default only off or empty is accepted.
+
+    Each is a name, or `flag/key` where these differ or one is missing.
+    """
+    pairs = (name.split("/") if "/" in name else (name, name) for name in names.split())
+    return [FixedSetting(Setting(flag, key, kind, "", reason, short), fits) for flag, key in pairs]
 
 
-def _accept_one_of(*values: str) -> Callable[[Any], bool]:
-    """Return a predicate that is true only for the given values."""
-    return lambda value: value in values
+def _accept_one_of(values: str) -> Callable[[Any], bool]:
+    """Return a predicate that is true for "" and for the values that blanks separate."""
+    return lambda value: value in {"", *values.split()}
 
 
 def _accept_any(_: Any) -> bool:
     return True
-
-
-def _is_on(value: Any) -> bool:
-    return bool(value)
 
 
 def _is_served(version: str) -> bool:
@@ -62,145 +59,60 @@ def _are_foreign_options(options: Any) -> bool:
 
 # Layers are kept with overlayfs whatever is said: it works on the file systems of the others, too,
 # and what containers see is the same.
-_STORAGE_DRIVERS = (
-    "overlay2",
-    "overlayfs",
-    "overlay",
-    "fuse-overlayfs",
-    "btrfs",
-    "zfs",
-    "vfs",
-    "aufs",
-    "devicemapper",
-)
+_STORAGE_DRIVERS = "overlay2 overlayfs overlay fuse-overlayfs btrfs zfs vfs aufs devicemapper"
 _OTHERS_OPTIONS = ("overlay2.override_kernel_check=", "btrfs.", "zfs.", "dm.")
 _NO_PLUGINS = "there are no plugins"
 _NO_CONTAINERD = "there is no containerd"
 _RULES = "published ports and the containers' way out are made of the kernel's rules"
+_NAME_SERVERS = "containers get the host's own, or the name servers of `dns`"
+_ONLY_SWARMS = "networks of several machines are those of a swarm"
+
+_TEXT, _SWITCH, _NUMBER = SettingKind.TEXT, SettingKind.BOOLEAN, SettingKind.INTEGER
+_LIST = SettingKind.LIST
 
 FIXED = (
-    _declare(
+    *_declare(
         "storage-driver",
-        SettingKind.TEXT,
+        _TEXT,
         "it is no driver of Docker's",
-        _accept_one_of("", *_STORAGE_DRIVERS),
-        short="s",
+        _accept_one_of(_STORAGE_DRIVERS),
+        "s",
     ),
-    _declare(
-        "storage-opt",
-        SettingKind.LIST,
-        "overlayfs gets no options",
-        _are_foreign_options,
-        key="storage-opts",
-    ),
-    _declare("containerd", SettingKind.TEXT, _NO_CONTAINERD, _accept_any),
-    _declare("containerd-namespace", SettingKind.TEXT, _NO_CONTAINERD, _accept_any),
-    _declare(
-        "containerd-plugins-namespace",
-        SettingKind.TEXT,
+    *_declare("storage-opt/storage-opts", _LIST, "overlayfs gets no options", _are_foreign_options),
+    *_declare("containerd containerd-namespace", _TEXT, _NO_CONTAINERD, _accept_any),
+    *_declare(
+        "containerd-plugins-namespace/containerd-plugin-namespace",
+        _TEXT,
         _NO_CONTAINERD,
         _accept_any,
-        key="containerd-plugin-namespace",
     ),
-    _declare("cri-containerd", SettingKind.BOOLEAN, _NO_CONTAINERD),
-    _declare("userland-proxy-path", SettingKind.TEXT, "ports need no process each", _accept_any),
-    _declare(
-        "firewall-backend", SettingKind.TEXT, _RULES, _accept_one_of("", "iptables", "nftables")
+    *_declare("cri-containerd", _SWITCH, _NO_CONTAINERD),
+    *_declare("userland-proxy-path", _TEXT, "ports need no process each", _accept_any),
+    *_declare("firewall-backend", _TEXT, _RULES, _accept_one_of("iptables nftables")),
+    *_declare("allow-direct-routing", _SWITCH, "only published ports are reached from outside"),
+    *_declare("bridge-accept-fwmark", _TEXT, "packets are let in by published ports alone"),
+    *_declare("bip6", _TEXT, "say the default bridge's IPv6 subnet by fixed-cidr-v6"),
+    *_declare("default-gateway-v6", _TEXT, "the gateway of IPv6 is the bridge itself"),
+    *_declare("network-control-plane-mtu", _NUMBER, "there is no gossip among nodes", _accept_any),
+    *_declare("network-diagnostic-port", _NUMBER, "there is no diagnostic server"),
+    *_declare("/rootless", _SWITCH, "it is the flag --rootless"),
+    *_declare("authorization-plugin/authorization-plugins", _LIST, _NO_PLUGINS),
+    *_declare("nri-opts", SettingKind.ANY, _NO_PLUGINS, lambda one: "true" not in str(one).lower()),
+    *_declare("api-cors-header", _TEXT, "the API is not for browsers"),
+    *_declare(
+        "allow-nondistributable-artifacts", _LIST, "only images for Windows have them", _accept_any
     ),
-    _declare(
-        "allow-direct-routing", SettingKind.BOOLEAN, "only published ports are reached from outside"
-    ),
-    _declare(
-        "bridge-accept-fwmark", SettingKind.TEXT, "packets are let in by published ports alone"
-    ),
-    _declare("bip6", SettingKind.TEXT, "say the default bridge's IPv6 subnet by fixed-cidr-v6"),
-    _declare("default-gateway-v6", SettingKind.TEXT, "the gateway of IPv6 is the bridge itself"),
-    _declare(
-        "network-control-plane-mtu",
-        SettingKind.INTEGER,
-        "there is no gossip among nodes",
-        _accept_any,
-    ),
-    _declare("network-diagnostic-port", SettingKind.INTEGER, "there is no diagnostic server"),
-    _declare("", SettingKind.BOOLEAN, "it is the flag --rootless", key="rootless"),
-    _declare(
-        "authorization-plugin",
-        SettingKind.LIST,
-        _NO_PLUGINS,
-        key="authorization-plugins",
-    ),
-    _declare(
-        "nri-opts", SettingKind.ANY, _NO_PLUGINS, lambda value: "true" not in str(value).lower()
-    ),
-    _declare("api-cors-header", SettingKind.TEXT, "the API is not for browsers"),
-    _declare(
-        "allow-nondistributable-artifacts",
-        SettingKind.LIST,
-        "only images for Windows have them",
-        _accept_any,
-    ),
-    _declare("cpu-rt-period", SettingKind.INTEGER, "real-time limits are set by container"),
-    _declare("cpu-rt-runtime", SettingKind.INTEGER, "real-time limits are set by container"),
-    _declare("raw-logs", SettingKind.BOOLEAN, "the log has no colours", _accept_any),
-    _declare(
-        "restart",
-        SettingKind.BOOLEAN,
-        "containers restart by their own policy",
-        _is_on,
-        key="",
-        short="r",
-    ),
-    # keys without a flag
-    _declare(
-        "",
-        SettingKind.TEXT,
-        "a node's key is made by itself",
-        _accept_any,
-        key="deprecated-key-path",
-    ),
-    _declare(
-        "", SettingKind.TEXT, f"versions go up to {MAXIMUM}", _is_served, key="min-api-version"
-    ),
-    _declare(
-        "",
-        SettingKind.BOOLEAN,
-        "there is none any more",
-        _accept_any,
-        key="disable-legacy-registry",
-    ),
-    _declare(
-        "",
-        SettingKind.INTEGER,
-        "managers agree by etcd",
-        _accept_any,
-        key="swarm-raft-heartbeat-tick",
-    ),
-    _declare(
-        "",
-        SettingKind.INTEGER,
-        "managers agree by etcd",
-        _accept_any,
-        key="swarm-raft-election-tick",
-    ),
-    _declare(
-        "",
-        SettingKind.TEXT,
-        "containers get the host's own, or the name servers of `dns`",
-        _accept_one_of("", "/etc/resolv.conf"),
-        key="resolv-conf",
-    ),
-    _declare(
-        "cluster-store", SettingKind.TEXT, "networks of several machines are those of a swarm"
-    ),
-    _declare(
-        "cluster-advertise", SettingKind.TEXT, "networks of several machines are those of a swarm"
-    ),
-    _declare(
-        "cluster-store-opt",
-        SettingKind.MAP,
-        "networks of several machines are those of a swarm",
-        key="cluster-store-opts",
-    ),
+    *_declare("cpu-rt-period cpu-rt-runtime", _NUMBER, "real-time limits are set by container"),
+    *_declare("raw-logs", _SWITCH, "the log has no colours", _accept_any),
+    *_declare("restart/", _SWITCH, "containers restart by their own policy", bool, "r"),
+    *_declare("/deprecated-key-path", _TEXT, "a node's key is made by itself", _accept_any),
+    *_declare("/min-api-version", _TEXT, f"versions go up to {MAXIMUM}", _is_served),
+    *_declare("/disable-legacy-registry", _SWITCH, "there is none any more", _accept_any),
+    *_declare("/swarm-raft-heartbeat-tick", _NUMBER, "managers agree by etcd", _accept_any),
+    *_declare("/swarm-raft-election-tick", _NUMBER, "managers agree by etcd", _accept_any),
+    *_declare("/resolv-conf", _TEXT, _NAME_SERVERS, _accept_one_of("/etc/resolv.conf")),
+    *_declare("cluster-store cluster-advertise", _TEXT, _ONLY_SWARMS),
+    *_declare("cluster-store-opt/cluster-store-opts", SettingKind.MAP, _ONLY_SWARMS),
 )
 FIXED_BY_KEY = {each.setting.key: each for each in FIXED if each.setting.key}
 FIXED_BY_FLAG = {each.setting.flag: each for each in FIXED if each.setting.flag}
@@ -209,10 +121,3 @@ RENAMED = {"graph": "data-root", "default-init": "init-path"}
 FEATURES = frozenset(
     {"buildkit", "containerd-snapshotter", "cdi", "time-namespaces", "windows-dns-proxy"}
 )
-
-
-def check_fixed(name: str, fixed: FixedSetting, value: Any) -> None:
-    """Raise InvalidArgument unless the value is accepted. `name` is the flag or key as given."""
-    if not fixed.fits(value):
-        shown = str(value).lower() if isinstance(value, bool) else value
-        raise InvalidArgument(f"{name} can't be {shown}: {fixed.reason}")

@@ -8,7 +8,7 @@ import difflib
 from typing import Any
 
 from sampan.daemon.configuration.config import SETTINGS
-from sampan.daemon.configuration.dockerd_settings import FIXED, FIXED_BY_FLAG, RENAMED, check_fixed
+from sampan.daemon.configuration.dockerd_settings import FIXED, FIXED_BY_FLAG, RENAMED
 from sampan.daemon.configuration.settings import Setting, SettingKind
 from sampan.daemon.configuration.values import read_text
 from sampan.errors import InvalidArgument
@@ -56,8 +56,9 @@ def parse_arguments(arguments: list[str]) -> dict[str, Any]:
         found.setdefault(setting, []).append(_take_value(setting, word, attached, rest))
     values = {setting: _read(setting, words) for setting, words in found.items()}
     for setting, value in values.items():
-        if not setting.field:
-            check_fixed(f"--{setting.flag}", FIXED_BY_FLAG[setting.flag], value)
+        fixed = FIXED_BY_FLAG.get(setting.flag)
+        if fixed and (why := fixed.explain_refusal(f"--{setting.flag}", value)):
+            raise InvalidArgument(why)
     return {setting.field: value for setting, value in values.items() if setting.field}
 
 

@@ -12,9 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from sampan.daemon.configuration.config import DEFAULT_CONFIG_FILE, SETTINGS, DaemonConfig
-from sampan.daemon.configuration.dockerd_settings import FIXED_BY_KEY, RENAMED, check_fixed
+from sampan.daemon.configuration.dockerd_settings import FIXED_BY_KEY, RENAMED
 from sampan.daemon.configuration.flags import parse_arguments
-from sampan.daemon.configuration.settings import SettingKind
 from sampan.daemon.configuration.validation import check
 from sampan.daemon.configuration.values import NotTextual, read_json
 from sampan.daemon.listeners import add_scheme
@@ -22,15 +21,6 @@ from sampan.errors import InvalidArgument
 from sampan.lib import user_places
 from sampan.lib.textfile import decode_object
 
-_MERGED = frozenset(
-    {
-        SettingKind.MAP,
-        SettingKind.RUNTIMES,
-        SettingKind.SWITCHES,
-        SettingKind.ULIMITS,
-        SettingKind.OPTIONS,
-    }
-)
 _PATHS = ("config_file", "data_root", "exec_root", "pidfile")
 _BY_KEY = {setting.key: setting for setting in SETTINGS if setting.key}
 
@@ -120,7 +110,8 @@ def _refuse_conflicts(path: Path, given: Mapping[str, Any], from_file: Mapping[s
     both = [
         f"{key}: (from flag: {_show(given[setting.field])}, from file: {_show(value)})"
         for key, value in sorted(from_file.items())
-        if (setting := _BY_KEY.get(key)) and setting.field in given and setting.kind not in _MERGED
+        if (setting := _BY_KEY.get(key)) and setting.field in given
+        if not isinstance(given[setting.field], dict)  # maps are merged
     ]
     if both:
         raise InvalidConfig(
@@ -152,19 +143,11 @@ def _read_values(path: Path, data: Mapping[str, Any]) -> dict[str, Any]:
         except (TypeError, KeyError, ValueError):
             kind = setting.kind.name.lower()
             raise InvalidConfig(path, f"{key} must be of type {kind}, not {value!r}") from None
-        if fixed:
-            _check_fixed(path, key, read)
-        else:
+        if not fixed:
             found[setting.field] = read
+        elif why := fixed.explain_refusal(key, read):
+            raise InvalidConfig(path, why)
     return found
-
-
-def _check_fixed(path: Path, key: str, value: Any) -> None:
-    """Raise InvalidConfig if a dockerd setting that is fixed here has another value."""
-    try:
-        check_fixed(key, FIXED_BY_KEY[key], value)
-    except InvalidArgument as error:
-        raise InvalidConfig(path, error.message) from error
 
 
 def _build(values: Mapping[str, Any]) -> DaemonConfig:

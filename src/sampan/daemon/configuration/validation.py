@@ -44,8 +44,6 @@ def check(config: DaemonConfig) -> None:
         parse_generic_resource(resource)
     for host in config.hosts:
         check_host(host)
-    for server in config.dns:
-        _check_address(server, f"{server} is not an ip address")
     _check_networks(config)
     if unknown := set(config.exec_opts) - _EXEC_OPTIONS:
         raise InvalidArgument(
@@ -110,11 +108,9 @@ def _check_networks(config: DaemonConfig) -> None:
         )
     if config.ip6tables and not config.iptables:
         raise InvalidArgument("ip6tables can't be true without iptables: say both or neither")
-    _check_address(config.ip, f"{config.ip} is not an ip address")
-    for address in config.host_gateway_ips:
-        _check_address(address, f"{address} is not an ip address")
-    if config.default_gateway:
-        _check_address(config.default_gateway, f"{config.default_gateway} is not an ip address")
+    gateways = [config.default_gateway] if config.default_gateway else []
+    for text in (*config.dns, config.ip, *config.host_gateway_ips, *gateways):
+        _check_address(text)
     if config.fixed_cidr:
         _check_subnet(config.fixed_cidr, 4)
     if config.mtu < 0:
@@ -149,9 +145,8 @@ def _check_bip(text: str) -> None:
         raise InvalidArgument(f"bip {text} is a network and not an address in it")
 
 
-def _check_address(text: str, message: str) -> None:
-    """Raise InvalidArgument with `message` unless the text is an IP address."""
+def _check_address(text: str) -> None:
     try:
         ipaddress.ip_address(text)
     except ValueError:
-        raise InvalidArgument(message) from None
+        raise InvalidArgument(f"{text} is not an ip address") from None

@@ -152,9 +152,7 @@ class AttachmentController:
         """Forget the attachment task; its container is left alone."""
         self._attaching.forget(self._task)
 
-    async def remove(self) -> None:
-        """Forget the attachment task; its container is left alone."""
-        self._attaching.forget(self._task)
+    remove = shutdown
 
     async def observe(self) -> ObservedTask:
         """Return a status with only the attached container's id."""

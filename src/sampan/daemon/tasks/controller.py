@@ -14,6 +14,7 @@ first, so all of it can be done again after a crash.
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 
 from sampan.daemon.containers import ContainerVerbs
 from sampan.daemon.tasks.file_renewal import list_stale, replace_files
@@ -24,7 +25,6 @@ from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
 from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
 from sampan.engine.containers.run.connect import Connections
 from sampan.engine.events import EngineEvent, EventLog
-from sampan.engine.images.remote.pull import Puller
 from sampan.errors import Internal, InvalidArgument, NotFound, NotModified, SampanError
 from sampan.lib.concurrency.workers import Workers, finish
 from sampan.lib.dataclass import dataclass, field
@@ -33,7 +33,6 @@ from sampan.linux.tcp_counters import count_accepted
 from sampan.network.service import NodeNetworking
 from sampan.oci.reference import parse_reference
 from sampan.registry import keychain
-from sampan.store.images import ImageStore
 from sampan.swarm.agent import container_spec
 from sampan.swarm.agent.container_spec import LABEL, PREDEFINED, PlacedFile
 from sampan.swarm.agent.dependencies import Dependencies
@@ -53,8 +52,6 @@ class TaskEngine:
 
     lifecycle: ContainerVerbs
     containers: ContainerRegistry
-    images: ImageStore
-    puller: Puller
     shared: SharedImages
     network: NodeNetworking
     connections: Connections
@@ -62,21 +59,6 @@ class TaskEngine:
     files: PayloadFiles
     moving: MovingVolumes
     workers: Workers
-
-
-class NetworkNotArrived(NotYet):
-    def __init__(self, network_id: str) -> None:
-        super().__init__(f"network {network_id} isn't on this node yet")
-
-
-class PlaceMissing(NotYet):
-    def __init__(self, network_id: str) -> None:
-        super().__init__(f"network {network_id} doesn't have the task's address on this node yet")
-
-
-class StartFailed(Internal):
-    def __init__(self, reason: str) -> None:
-        super().__init__(f"starting container failed: {reason}")
 
 
 def get_task_id(container: Container) -> str:
@@ -138,11 +120,8 @@ class ContainerController:
         if not is_here and await self.engine.shared.fetch(self.task, reference):
             return
         credentials = self.dependencies.credentials(self.task.service_id)
-        pull = self.engine.puller.pull_reference(
-            reference,
-            platform=None,
-            credentials=keychain.from_header(credentials or None),
-        )
+        login = keychain.from_header(credentials or None)
+        pull = self.engine.shared.puller.pull_reference(reference, platform=None, credentials=login)
         try:
             await finish_pull(pull)
         except SampanError as error:
@@ -156,25 +135,25 @@ class ContainerController:
 
     async def _is_image_present(self, image: str) -> bool:
         try:
-            await self.engine.workers.run(self.engine.images.resolve, image)
+            await self.engine.workers.run(self.engine.shared.images.resolve, image)
         except SampanError:
             return False
         return True
 
     async def _check_networks(self) -> None:
         """Raise NotYet unless the task's networks and its addresses in them exist on this node."""
+        network = self.engine.network
         for place in self.task.networks:
-            if place.network_id in PREDEFINED:
+            name = place.network_id
+            if name in PREDEFINED:
                 continue
             try:
-                await self.engine.network.get(place.network_id)
+                await network.get(name)
             except NotFound as error:
-                raise NetworkNotArrived(place.network_id) from error
+                raise NotYet(f"network {name} isn't on this node yet") from error
             address = next((text for text in place.addresses if ":" not in text), "")
-            if address and not await self.engine.network.has_place(
-                place.network_id, address.partition("/")[0]
-            ):
-                raise PlaceMissing(place.network_id)
+            if address and not await network.has_place(name, address.partition("/")[0]):
+                raise NotYet(f"network {name} doesn't have the task's address on this node yet")
 
     # --- start, wait ------------------------------------------------------------------------------
 
@@ -191,7 +170,7 @@ class ContainerController:
             except NotModified:
                 pass  # somebody else was faster
             except SampanError as error:
-                raise StartFailed(error.message) from error
+                raise Internal(f"starting container failed: {error.message}") from error
             if self._render_files() != placed:
                 await self.renew()
         await self._follow(until_healthy=True)
@@ -218,11 +197,9 @@ class ContainerController:
                     continue
                 if until_healthy and (state.health is None or state.health.status == "healthy"):
                     return
-                try:
+                with suppress(TimeoutError):
                     async with asyncio.timeout(LOOK_S):
                         await _wait_for_event(events, container.id)
-                except TimeoutError:
-                    continue
 
     async def measure_usage(self) -> TaskUsage:
         """Return the container's total CPU time and its count of accepted connections."""
@@ -268,18 +245,14 @@ class ContainerController:
         if container is None or not container.state.running:
             return
         grace_s = container_spec.get_grace_s(self.task)
-        try:
+        with suppress(NotModified, NoSuchContainer):
             await self.engine.lifecycle.stopper.stop(container.id, grace_s)
-        except (NotModified, NoSuchContainer):
-            return
 
     async def remove(self) -> None:
         container = self._find()
         if container is not None:
-            try:
+            with suppress(NoSuchContainer):
                 await self.engine.lifecycle.remover.remove(container.id, force=True, volumes=True)
-            except NoSuchContainer:
-                log.debug(fields("task.container_gone", task=self.task.id))
         await self.engine.workers.run(self.engine.files.remove, self.task.id)
 
     async def observe(self) -> ObservedTask:

@@ -24,7 +24,6 @@ from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.clock import SystemClock
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.dataclass import dataclass
-from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.swarm.agent.agent import Agent
 from sampan.swarm.agent.link import LocalLink, ManagerLink, PeerManagers
@@ -219,12 +218,5 @@ async def _publish_events(store: Store, events: EventLog) -> None:
     with store.watch() as commits:
         async for commit in commits:
             for found in filter(None, map(make_client_event, commit.events)):
-                time_ns = found.time_ns or gotime.now_ns()
-                events.publish(
-                    found.type,
-                    found.action,
-                    found.actor_id,
-                    found.attributes,
-                    scope="swarm",
-                    time_ns=time_ns,
-                )
+                what = found.type, found.action, found.actor_id, found.attributes
+                events.publish(*what, scope="swarm", time_ns=found.time_ns)

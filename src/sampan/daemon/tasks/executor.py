@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import socket
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 
 from msgspec.structs import replace
@@ -119,14 +119,9 @@ def describe_engine(info: Info) -> NodeDescription:
         ),
         engine_version=info.ServerVersion,
         engine_labels=dict(label.partition("=")[::2] for label in info.Labels or ()),
-        plugins=tuple(_list_plugins(info)),
+        plugins=tuple(
+            NodePlugin(type=kind, name=name)
+            for kind in ("Log", "Network", "Volume")
+            for name in getattr(info.Plugins, kind) or ()
+        ),
     )
-
-
-def _list_plugins(info: Info) -> list[NodePlugin]:
-    kinds: Mapping[str, list[str] | None] = {
-        "Log": info.Plugins.Log,
-        "Network": info.Plugins.Network,
-        "Volume": info.Plugins.Volume,
-    }
-    return [NodePlugin(type=kind, name=name) for kind in kinds for name in kinds[kind] or ()]

@@ -8,8 +8,8 @@ one lies on top of the old.
 
 import errno
 import os
-import threading
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from sampan.daemon.tasks.payloads import Payload
@@ -73,24 +73,17 @@ def _act_inside(pid: int, act: Callable[[], None]) -> None:
         namespace = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
         return
-    failures: list[OSError] = []
 
-    def work() -> None:  # the thread stays in that namespace, so it is used for nothing else
-        try:
-            libc.unshare(libc.CLONE_FS)
-            libc.setns(namespace, libc.CLONE_NEWNS)
-            act()
-        except OSError as error:
-            failures.append(error)
+    def enter() -> None:
+        libc.unshare(libc.CLONE_FS)
+        libc.setns(namespace, libc.CLONE_NEWNS)
+        act()
 
     try:
-        thread = threading.Thread(target=work, name="renew-files")
-        thread.start()
-        thread.join()
+        with ThreadPoolExecutor(1, "renew-files") as thread:  # which stays in that namespace
+            thread.submit(enter).result()
     finally:
         os.close(namespace)
-    if failures:
-        raise failures[0]
 
 
 def _clone(path: str) -> int:

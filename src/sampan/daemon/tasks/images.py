@@ -113,13 +113,9 @@ class SharedImages:
         self, client: PeerClient, task: Task, reference: Reference, nodes: Sequence[ImageHolder]
     ) -> None:
         """Pull a task's image from the given nodes instead of its registry."""
-        pull = self.puller.pull_reference(
-            reference,
-            platform=None,
-            credentials=ANONYMOUS,
-            resolver=ManifestResolver(_Neighbours(client, task.id, nodes)),
-        )
-        await finish_pull(pull)
+        resolver = ManifestResolver(_Neighbours(client, task.id, nodes))
+        pull = self.puller.pull_reference
+        await finish_pull(pull(reference, platform=None, credentials=ANONYMOUS, resolver=resolver))
 
     async def fetch_archive(self, task: Task) -> None:
         """Load the task's image from the first manager that has it; do nothing if none has."""
@@ -226,27 +222,18 @@ class _Neighbours:
     ) -> AsyncIterator[Repository]:
         """Yield each node as a repository, except those whose URL is in `without`."""
         for node in self.nodes:
-            endpoint = RegistryEndpoint(f"https://{node.addr}", node.addr, mirror=True)
-            if endpoint.base not in without:
-                yield _Neighbour(self.client, self.task_id, node, endpoint, reference.path)
+            neighbour = _Neighbour(self, node, reference.path)
+            if neighbour.endpoint.base not in without:
+                yield neighbour
 
 
 class _Neighbour(Repository):
     """One task's image on another node."""
 
-    def __init__(
-        self,
-        client: PeerClient,
-        task_id: str,
-        node: ImageHolder,
-        endpoint: RegistryEndpoint,
-        name: str,
-    ) -> None:
-        self.endpoint = endpoint
+    def __init__(self, among: _Neighbours, node: ImageHolder, name: str) -> None:
+        self.endpoint = RegistryEndpoint(f"https://{node.addr}", node.addr, mirror=True)
         self.name = name
-        self._client = client
-        self._task_id = task_id
-        self._node = node
+        self._client, self._task_id, self._node = among.client, among.task_id, node
 
     @property
     def max_attempts(self) -> int:

@@ -38,21 +38,17 @@ class OverlayFeed:
             self._told = networks
             await self._apply_last(thorough=False)
 
-    async def resync(self) -> None:
-        """Apply the last state again, comparing it with everything that the kernel has."""
-        async with self._lock:
-            await self._apply_last(thorough=True)
-
     async def leave(self) -> None:
         """Remove the swarm's networks; a network with containers is removed after its last one."""
         await self.apply(NodeNetworks())
 
     async def run(self) -> None:
-        """Retry failed changes periodically, until cancelled."""
+        """Retry failed changes until cancelled, comparing with everything that the kernel has."""
         while True:
             await asyncio.sleep(self._retry_s)
             if self.problems:
-                await self.resync()
+                async with self._lock:
+                    await self._apply_last(thorough=True)
 
     async def _apply_last(self, *, thorough: bool) -> None:
         """Apply the latest network state from the swarm, and log each new problem."""

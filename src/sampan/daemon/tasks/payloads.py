@@ -12,8 +12,10 @@ reaches a disk (swap apart).
 import base64
 import binascii
 import os
+import posixpath
 import shutil
 from collections.abc import Iterable, Sequence
+from functools import partial
 from pathlib import Path
 
 from sampan.errors import InvalidArgument
@@ -62,28 +64,20 @@ class _PayloadRenderer:
         self._task = task
         self._dependencies = dependencies
         self._expander = expander
-        self._container = get_container_spec(task)
+        container = get_container_spec(task)
+        secrets, configs = container.Secrets or (), container.Configs or ()
+        self._files = {  # by kind: the target, id and name of those that are mounted as files
+            "secret": [(one.File, one.SecretID, one.SecretName) for one in secrets if one.File],
+            "config": [(one.File, one.ConfigID, one.ConfigName) for one in configs if one.File],
+        }
 
     def all(self) -> list[Payload]:
-        """Render each of the task's secrets and configs that is mounted as a file."""
-        found = []
-        for secret in self._container.Secrets or ():
-            if secret.File is not None:
-                kept = self._get("secret", secret.SecretID, secret.SecretName)
-                target = _make_absolute(secret.File.Name, SECRETS)
-                found.append(self._make_payload(kept, secret.File, target, "secret"))
-        for config in self._container.Configs or ():
-            if config.File is not None:
-                text = self._get("config", config.ConfigID, config.ConfigName)
-                target = _make_absolute(config.File.Name, "/")
-                found.append(self._make_payload(text, config.File, target, "config"))
-        return found
+        return [self._render(kind, *one) for kind, files in self._files.items() for one in files]
 
-    def _make_payload(
-        self, item: Secret | Config, file: FileTarget, target: str, kind: str
-    ) -> Payload:
+    def _render(self, kind: str, file: FileTarget, identifier: str, name: str) -> Payload:
+        item = self._get(kind, identifier, name)
         return Payload(
-            target=target,
+            target=posixpath.join(SECRETS if kind == "secret" else "/", file.Name),
             content=self._render_content(item, kind),
             uid=_parse_number(file.UID, f"{kind} uid"),
             gid=_parse_number(file.GID, f"{kind} gid"),
@@ -105,8 +99,8 @@ class _PayloadRenderer:
             data.decode("utf-8", "surrogateescape"),
             kind,
             env=env,
-            secret=self._read_secret_at,
-            config=self._read_config_at,
+            secret=partial(self._read_at, "secret"),
+            config=partial(self._read_at, "config"),
         )
         return text.encode("utf-8", "surrogateescape")
 
@@ -115,22 +109,12 @@ class _PayloadRenderer:
             raise PayloadMissing(kind, name)
         return found
 
-    def _read_secret_at(self, target: str) -> str | None:
-        """Return the text of the task's secret with this target file name, or None."""
-        for each in self._container.Secrets or ():
-            if each.File is not None and each.File.Name == target:
-                return _decode_base64(
-                    self._get("secret", each.SecretID, each.SecretName).spec.Data
-                ).decode("utf-8", "surrogateescape")
-        return None
-
-    def _read_config_at(self, target: str) -> str | None:
-        """Return the text of the task's config with this target file name, or None."""
-        for each in self._container.Configs or ():
-            if each.File is not None and each.File.Name == target:
-                return _decode_base64(
-                    self._get("config", each.ConfigID, each.ConfigName).spec.Data
-                ).decode("utf-8", "surrogateescape")
+    def _read_at(self, kind: str, target: str) -> str | None:
+        """Return the text of the task's secret or config with this target file name, or None."""
+        for file, identifier, name in self._files[kind]:
+            if file.Name == target:
+                data = _decode_base64(self._get(kind, identifier, name).spec.Data)
+                return data.decode("utf-8", "surrogateescape")
         return None
 
 
@@ -205,10 +189,6 @@ def _write(path: Path, payload: Payload, ids: IdMap | None) -> str:
         os.fchown(out.fileno(), *(ids.outside(*owner) if ids else owner))
         os.fchmod(out.fileno(), payload.mode)
     return str(path)
-
-
-def _make_absolute(name: str, folder: str) -> str:
-    return name if name.startswith("/") else f"{folder.rstrip('/')}/{name}"
 
 
 def _parse_number(text: str, what: str) -> int:

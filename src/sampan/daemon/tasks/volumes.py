@@ -25,12 +25,8 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
 from sampan.errors import Conflict, InvalidArgument, NotFound, SampanError, Unavailable
-from sampan.lib.concurrency.thread_streams import (
-    BlockingSink,
-    BlockingSource,
-    stream_from_thread,
-    stream_to_thread,
-)
+from sampan.lib.concurrency import thread_streams
+from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
@@ -78,11 +74,6 @@ class NotOurVolume(InvalidArgument):
             f"this node has a volume {name} already, whose content is another one: remove it, or "
             "give the one that moves another name"
         )
-
-
-class NotPlain(InvalidArgument):
-    def __init__(self, name: str) -> None:
-        super().__init__(f"volume {name} has options: only plain volumes can be sent")
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -172,7 +163,7 @@ class MovingVolumes:
                 def read(source: BlockingSource) -> None:
                     self.copies.receive(name, mark, base if kind == SINCE else "", source)
 
-                await stream_to_thread(rest, read)
+                await thread_streams.stream_to_thread(rest, read)
         except NotFound:
             return ""
         except (Unavailable, Conflict) as error:
@@ -198,9 +189,7 @@ class MovingVolumes:
                 volume_places.ALLOWED,
                 VolumeQuestion(volume=name, task=asked.task, node=call.node_id),
             )
-        volume = await self.workers.run(self.volumes.get, name)
-        if volume.options:
-            raise NotPlain(name)
+        await self._check_plain(name)
         if asked.last:
             self._check_idle(name)
         known = await self.workers.run(self.copies.knows_pass, name, call.node_id, asked.base)
@@ -210,26 +199,31 @@ class MovingVolumes:
             sent_bytes = self.copies.send(name, call.node_id, asked.mark, base, out)
             log.info(fields("volume.sent", volume=name, to=call.node_id, bytes=sent_bytes))
 
-        async with aclosing(stream_from_thread(write)) as chunks:
+        async with aclosing(thread_streams.stream_from_thread(write)) as chunks:
             return await call.answer_stream(chunks, first=SINCE if known else WHOLE)
+
+    async def _check_plain(self, name: str) -> None:
+        if (await self.workers.run(self.volumes.get, name)).options:
+            raise InvalidArgument(f"volume {name} has options: only plain volumes can be sent")
 
     def _check_idle(self, name: str) -> None:
         """Raise VolumeBusy while a running container can write to the volume."""
+        for container in self._list_writers(name):
+            raise VolumeBusy(name, f"container {container.name}")
+
+    def _list_writers(self, name: str) -> Iterator[Container]:
+        """Yield the running containers that mount the volume read-write."""
         for container in self.containers.list():
-            if container.state.running and _can_write(container, name):
-                raise VolumeBusy(name, f"container {container.name}")
+            written = (one.name for one in container.mounts if one.type == "volume" and one.rw)
+            if container.state.running and name in written:
+                yield container
 
     def _check_alone(self, name: str, task: Task) -> None:
         """Raise NotYet while another task's container writes to the volume; plain ones may share
         it.
         """
-        for container in self.containers.list():
-            owner = container.own_labels.get(f"{LABEL}.task.id", "")
-            if (
-                container.state.running
-                and owner not in {"", task.id}
-                and _can_write(container, name)
-            ):
+        for container in self._list_writers(name):
+            if container.own_labels.get(f"{LABEL}.task.id", "") not in {"", task.id}:
                 raise NotYet(f"volume {name} is still in use by container {container.name}")
 
     # --- copies on demand -------------------------------------------------------------------------
@@ -239,9 +233,7 @@ class MovingVolumes:
         the errors of managers and of that node.
         """
         member = self._get_member()
-        volume = await self.workers.run(self.volumes.get, name)
-        if volume.options:
-            raise NotPlain(name)
+        await self._check_plain(name)
         target = await member.ask(volume_places.TARGET, VolumeQuestion(volume=name, node=node))
         offer = (name, target.node)
         if offer in self._offers:
@@ -343,11 +335,6 @@ class MovingVolumes:
             yield member
         finally:
             self._busy.discard(name)
-
-
-def _can_write(container: Container, name: str) -> bool:
-    """Tell whether the container mounts the named volume read-write."""
-    return any(one.type == "volume" and one.name == name and one.rw for one in container.mounts)
 
 
 async def _split_first_byte(chunks: AsyncIterator[bytes]) -> tuple[bytes, AsyncIterator[bytes]]:

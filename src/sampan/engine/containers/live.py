@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from sampan.engine.containers.run.starts import Starts
 from sampan.errors import Conflict
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 from sampan.runtime.task import ContainerTask
 
@@ -33,15 +33,7 @@ class WaitOutcome:
     error: str = ""
 
 
-@dataclass(slots=True)
-class _Entry:
-    task: ContainerTask | None = None
-    exit_waiters: set[asyncio.Future[WaitOutcome]] = field(default_factory=set)
-    removal_waiters: set[asyncio.Future[WaitOutcome]] = field(default_factory=set)
-
-    @property
-    def empty(self) -> bool:
-        return self.task is None and not self.exit_waiters and not self.removal_waiters
+_Waiters = dict[ContainerId, set[asyncio.Future[WaitOutcome]]]
 
 
 class LiveContainers:
@@ -49,74 +41,49 @@ class LiveContainers:
 
     def __init__(self) -> None:
         self.starts = Starts()
-        self._entries: dict[ContainerId, _Entry] = {}
-
-    def find_task(self, identifier: ContainerId) -> ContainerTask | None:
-        entry = self._entries.get(identifier)
-        return entry.task if entry else None
+        self.tasks: dict[ContainerId, ContainerTask] = {}
+        self._exits: _Waiters = {}
+        self._removals: _Waiters = {}
 
     def task(self, identifier: ContainerId) -> ContainerTask:
         """Return the container's running task. Raises NotRunning."""
-        found = self.find_task(identifier)
-        if found is None:
+        if identifier not in self.tasks:
             raise NotRunning(identifier)
-        return found
-
-    def put_task(self, identifier: ContainerId, task: ContainerTask) -> None:
-        self._entries.setdefault(identifier, _Entry()).task = task
-
-    def drop_task(self, identifier: ContainerId) -> None:
-        if (entry := self._entries.get(identifier)) is not None:
-            entry.task = None
-            self._tidy(identifier)
-
-    # --- waiters ----------------------------------------------------------------------------------
+        return self.tasks[identifier]
 
     def wait_for_exit(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
         """Return a future that is done at the end of the present or next run."""
-        entry = self._entries.setdefault(identifier, _Entry())
-        return self._add_waiter(identifier, entry.exit_waiters)
+        return _add_waiter(self._exits, identifier)
 
     def wait_for_removal(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
-        entry = self._entries.setdefault(identifier, _Entry())
-        return self._add_waiter(identifier, entry.removal_waiters)
+        return _add_waiter(self._removals, identifier)
 
     def tell_exit(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
         """Give the outcome to everyone who waits for the container's exit."""
-        if (entry := self._entries.get(identifier)) is not None:
-            _resolve_waiters(entry.exit_waiters, outcome)
-            self._tidy(identifier)
+        _resolve_waiters(self._exits, identifier, outcome)
 
     def tell_removal(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
         """End all waits for the container's removal, and for an exit that won't come."""
-        if (entry := self._entries.get(identifier)) is not None:
-            _resolve_waiters(entry.exit_waiters, outcome)
-            _resolve_waiters(entry.removal_waiters, outcome)
-            self._tidy(identifier)
-
-    def _add_waiter(
-        self, identifier: ContainerId, waiters: set[asyncio.Future[WaitOutcome]]
-    ) -> asyncio.Future[WaitOutcome]:
-        """Add a future to the container's `waiters`; it removes itself when done."""
-        future: asyncio.Future[WaitOutcome] = asyncio.get_running_loop().create_future()
-        waiters.add(future)
-
-        def done(_: asyncio.Future[WaitOutcome]) -> None:
-            waiters.discard(future)
-            self._tidy(identifier)
-
-        future.add_done_callback(done)
-        return future
-
-    def _tidy(self, identifier: ContainerId) -> None:
-        """Delete the container's entry if it has neither a task nor waiters."""
-        entry = self._entries.get(identifier)
-        if entry is not None and entry.empty:
-            del self._entries[identifier]
+        self.tell_exit(identifier, outcome)
+        _resolve_waiters(self._removals, identifier, outcome)
 
 
-def _resolve_waiters(waiters: set[asyncio.Future[WaitOutcome]], outcome: WaitOutcome) -> None:
-    for future in list(waiters):
+def _add_waiter(waiters: _Waiters, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
+    """Add a future to the container's waiters; it removes itself when done."""
+
+    def forget(future: asyncio.Future[WaitOutcome]) -> None:
+        waiters[identifier].remove(future)
+        if not waiters[identifier]:
+            del waiters[identifier]
+
+    future = asyncio.Future[WaitOutcome]()
+    future.add_done_callback(forget)
+    waiters.setdefault(identifier, set()).add(future)
+    return future
+
+
+def _resolve_waiters(waiters: _Waiters, identifier: ContainerId, outcome: WaitOutcome) -> None:
+    for future in waiters.get(identifier, ()):
         if not future.done():
             future.set_result(outcome)
 

@@ -222,7 +222,7 @@ def make_event_attributes(container: Container, **extra: str) -> dict[str, str]:
 
 
 def encode(container: Container) -> bytes:
-    return msgspec.json.encode(container, enc_hook=_to_text)
+    return msgspec.json.encode(container, enc_hook=str)
 
 
 def decode(body: bytes) -> Container:
@@ -244,11 +244,6 @@ def _share(paths: list[str] | None) -> list[str] | None:
 def _keep(paths: tuple[str, ...]) -> list[str]:
     """Return the paths as a cached list that all containers with these paths share."""
     return list(paths)
-
-
-def _to_text(value: Any) -> str:
-    """Encode a path or an IP address as a string, as the JSON encoder's hook."""
-    return str(value)
 
 
 def _from_text(kind: type, value: Any) -> Any:
@@ -378,14 +373,6 @@ def set_name(container: Container, name: str) -> Container:
         for network, one in container.networks.items()
     }
     return replace(container, name=name, networks=networks)
-
-
-def with_host(container: Container, host: HostSettings) -> Container:
-    return replace(container, host=host)
-
-
-def with_links(container: Container, links: tuple[ContainerLink, ...]) -> Container:
-    return replace(container, links=links)
 
 
 def with_network(container: Container, name: str, attachment: NetworkMembership) -> Container:

@@ -9,6 +9,7 @@ A name belongs to its container from `reserve` (before the container is committe
 All methods run on the event loop.
 """
 
+import logging
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import (
     AbstractAsyncContextManager,
@@ -25,6 +26,8 @@ from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import ContainerId
 from sampan.store.metadata import Documents
+
+log = logging.getLogger(__name__)
 
 KIND = "container"  # of the documents
 PATIENCE_S = 30.0
@@ -60,7 +63,7 @@ class Busy(Unavailable):
 
 
 Containers = list[Container]  # the registry has a method named list
-Change = tuple[ContainerId, Callable[[Container], Container]]
+Edit = Callable[[Container], Container]
 VolumeUsers = dict[str, list[str]]
 
 
@@ -151,9 +154,7 @@ class ContainerRegistry:
         self._records.update((container.id, container) for container in containers)
         self._image_users = None
 
-    async def update(
-        self, identifier: ContainerId, change: Callable[[Container], Container]
-    ) -> Container:
+    async def update(self, identifier: ContainerId, change: Edit) -> Container:
         """Apply `change` to the newest record, commit it, then show it. Raises NoSuchContainer."""
         async with self._locking_record(identifier) as present:
             changed = change(present)
@@ -164,7 +165,7 @@ class ContainerRegistry:
                 self._replace(present, changed)
         return changed
 
-    async def exchange(self, *changes: Change) -> Containers:
+    async def exchange(self, *changes: tuple[ContainerId, Edit]) -> Containers:
         """Change containers that pass names among themselves, with one commit."""
         async with AsyncExitStack() as held:
             for identifier, _ in changes:
@@ -180,14 +181,22 @@ class ContainerRegistry:
         if changed.mounts is not present.mounts:
             self._image_users = None
 
-    async def update_unsaved(
-        self, identifier: ContainerId, change: Callable[[Container], Container]
-    ) -> Container:
+    async def update_unsaved(self, identifier: ContainerId, change: Edit) -> Container:
         """Apply `change` in memory only; the next `update` saves it."""
         async with self._locking_record(identifier) as present:
             changed = change(present)
             self._replace(present, changed)
         return changed
+
+    async def update_anyway(self, identifier: ContainerId, change: Edit) -> tuple[Container, bool]:
+        """Apply `change` even if the disk is full; also return whether it was committed."""
+        try:
+            return await self.update(identifier, change), True
+        except NoSuchContainer:
+            raise
+        except Exception:
+            log.exception("change of container not saved id=%s", identifier)
+            return await self.update_unsaved(identifier, change), False
 
     @contextmanager
     def leaving(self, identifier: ContainerId) -> Iterator[None]:

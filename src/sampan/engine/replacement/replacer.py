@@ -254,4 +254,4 @@ def _inherit_volumes(planned: PlannedContainer, old: Container) -> PlannedContai
 
 def _relink(parent: Container, *, old: ContainerId, new: ContainerId) -> Container:
     links = (replace(to, container_id=new) if to.container_id == old else to for to in parent.links)
-    return record.with_links(parent, tuple(links))
+    return replace(parent, links=tuple(links))

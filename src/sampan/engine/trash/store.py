@@ -20,6 +20,7 @@ from collections.abc import AsyncIterator, Container, Iterable, Iterator, Mappin
 from contextlib import asynccontextmanager, contextmanager, suppress
 from operator import attrgetter
 from pathlib import Path
+from typing import Any, Protocol
 
 import msgspec
 
@@ -28,6 +29,7 @@ from sampan.engine.trash.rules import CONTAINER, VOLUME, TrashEntry, TrashLimits
 from sampan.errors import SampanError
 from sampan.lib.concurrency.cleanup import attempt
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.store.disk import measure_allocated
@@ -47,33 +49,24 @@ class _Document(msgspec.Struct, frozen=True):
     record: msgspec.Raw
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Trash:
-    def __init__(
-        self,
-        *,
-        documents: Documents,
-        snapshots: Snapshotter,
-        homes: Path,
-        volumes: Path,
-        limits: TrashLimits,
-        workers: Workers,
-    ) -> None:
-        self.limits = limits
-        self.grown = asyncio.Event()  # for the sweeper, who clears it
-        self._documents = documents
-        self._snapshots = snapshots
-        self._homes = homes
-        self._folder = volumes / ".trash"
-        self._workers = workers
-        self._lock = threading.Lock()  # never held over I/O
-        self._entries: dict[str, TrashEntry] = {}
-        self._sizes: dict[str, int] = {}
-        self._taken: set[str] = set()
-        self._arriving: set[str] = set()
+    documents: Documents
+    snapshots: Snapshotter
+    homes: Path
+    folder: Path  # of the volumes
+    limits: TrashLimits
+    workers: Workers
+    grown: asyncio.Event = field(default_factory=asyncio.Event)  # for the sweeper, who clears it
+    _lock: threading.Lock = field(default_factory=threading.Lock)  # never held over I/O
+    _entries: dict[str, TrashEntry] = field(default_factory=dict)
+    _sizes: dict[str, int] = field(default_factory=dict)
+    _taken: set[str] = field(default_factory=set)
+    _arriving: set[str] = field(default_factory=set)
 
     def settle(self, containers: Container[str], volumes: VolumeStore) -> None:
         """Load the entries, and finish or undo what a crash interrupted. At start."""
-        found = [msgspec.json.decode(one, type=_Document).entry for _, one in self._documents.all()]
+        found = [msgspec.json.decode(one, type=_Document).entry for _, one in self.documents.all()]
         folders = {one.created_ns: self.locate(one) for one in found if one.kind == VOLUME}
         for volume in volumes.list() if folders else ():
             folder, home = folders.get(volume.created_ns), volume.mountpoint.parent
@@ -81,13 +74,13 @@ class Trash:
                 folder.rename(home)
         self._entries = {entry.id: entry for entry in found}
         self.forget([one for one in found if one.id in containers or not self._has_files(one)])
-        for folder in list(self._folder.iterdir()) if self._folder.exists() else ():
+        for folder in list(self.folder.iterdir()) if self.folder.exists() else ():
             if folder.name not in self._entries:
                 attempt(remove_folder, folder, what="delete a volume of the trash")
 
     def _has_files(self, entry: TrashEntry) -> bool:
         if entry.kind == CONTAINER:
-            return self._snapshots.exists(entry.id)
+            return self.snapshots.exists(entry.id)
         return entry.kind != VOLUME or os.path.lexists(self.locate(entry))
 
     # --- looking: from memory ---------------------------------------------------------------------
@@ -108,7 +101,7 @@ class Trash:
 
     def locate(self, entry: TrashEntry) -> Path:
         """Return the place of a removed volume's directory."""
-        return self._folder / entry.id
+        return self.folder / entry.id
 
     # --- putting in: on the event loop ------------------------------------------------------------
 
@@ -119,7 +112,7 @@ class Trash:
         The block discards the ids of objects that it didn't remove after all.
         """
         kept: set[str] = set()
-        if not (records and self.limits.keep_ns and await self._workers.run(self._put, records)):
+        if not (records and self.limits.keep_ns and await self.workers.run(self._put, records)):
             yield kept
             return
         kept.update(entry.id for entry in records)
@@ -138,7 +131,7 @@ class Trash:
             self._arriving.difference_update(entry.id for entry in entries)
         self.grown.set()
         if unused := [entry for entry in entries if entry.id not in kept]:
-            await self._workers.run(attempt, self._withdraw, unused, what="withdraw entries")
+            await self.workers.run(attempt, self._withdraw, unused, what="withdraw entries")
 
     def _put(self, records: Mapping[TrashEntry, bytes]) -> bool:
         """Write entries; return False if the disk has no room for a trash."""
@@ -150,9 +143,9 @@ class Trash:
         with suppress(SampanError):  # a full disk mustn't keep anybody from removing things
             if self.measure_room_bytes() > 0:
                 if first.kind == CONTAINER and len(bodies) == 1:  # synced with its removal
-                    self._documents.put_unsynced(first.id, bodies[first.id])
+                    self.documents.put_unsynced(first.id, bodies[first.id])
                 else:
-                    self._documents.put_many(bodies)
+                    self.documents.put_many(bodies)
                 return True
         log.warning(fields("trash.no_room", kind=first.kind, name=first.name))
         return False
@@ -160,7 +153,7 @@ class Trash:
     def _withdraw(self, entries: Sequence[TrashEntry]) -> None:
         """Delete announced entries, but for a volume that couldn't be put back: see `settle`."""
         unmoved = [one.id for one in entries if not os.path.lexists(self.locate(one))]
-        self._documents.remove_many(unmoved)
+        self.documents.remove_many(unmoved)
 
     # --- taking out -------------------------------------------------------------------------------
 
@@ -181,7 +174,7 @@ class Trash:
                 self._taken.difference_update(entry.id for entry in mine)
 
     def read_record(self, entry: TrashEntry) -> bytes:
-        return bytes(msgspec.json.decode(self._documents.get(entry.id), type=_Document).record)
+        return bytes(msgspec.json.decode(self.documents.get(entry.id), type=_Document).record)
 
     def forget(self, entries: Sequence[TrashEntry]) -> None:
         """Delete entries, but not their files."""
@@ -190,7 +183,7 @@ class Trash:
                 self._entries.pop(entry.id, None)
                 self._sizes.pop(entry.id, None)
         if entries:
-            self._documents.remove_many(entry.id for entry in entries)
+            self.documents.remove_many(entry.id for entry in entries)
 
     def delete(self, entries: Sequence[TrashEntry], why: str) -> None:
         """Delete entries and their files for good; pass over those that somebody has taken."""
@@ -203,8 +196,8 @@ class Trash:
 
     def _delete_files(self, entry: TrashEntry) -> None:
         if entry.kind == CONTAINER:
-            self._snapshots.remove(entry.id)
-            remove_folder(self._homes / entry.id)
+            self.snapshots.remove(entry.id)
+            remove_folder(self.homes / entry.id)
         elif entry.kind == VOLUME:
             remove_folder(self.locate(entry))
 
@@ -222,8 +215,8 @@ class Trash:
         size_bytes = measure_allocated(self.locate(entry))
         if entry.kind == CONTAINER:
             with suppress(SampanError):  # deleted meanwhile
-                layer = self._snapshots.upper(entry.id)
-                size_bytes = measure_allocated(layer) + measure_allocated(self._homes / entry.id)
+                layer = self.snapshots.upper(entry.id)
+                size_bytes = measure_allocated(layer) + measure_allocated(self.homes / entry.id)
         if size_bytes > self.measure_max_bytes():
             log.warning(fields("trash.too_large", name=entry.name, kept="until space is needed"))
         with self._lock:
@@ -237,39 +230,40 @@ class Trash:
             return dict(self._sizes)
 
     def measure_max_bytes(self) -> int:
-        disk = os.statvfs(self._folder.parent)
+        disk = os.statvfs(self.folder.parent)
         return self.limits.compute_max_bytes(disk.f_blocks * disk.f_frsize)
 
     def measure_room_bytes(self) -> int:
         """Return the free space beyond the reserve, on the fuller disk of layers and volumes."""
         rooms = []
-        for disk in map(os.statvfs, (self._snapshots.root, self._folder.parent)):
+        for disk in map(os.statvfs, (self.snapshots.root, self.folder.parent)):
             reserve_bytes = rules.compute_reserve_bytes(disk.f_blocks * disk.f_frsize)
             has_inodes = disk.f_favail >= disk.f_files // _SPARE_INODES
             rooms.append(disk.f_bavail * disk.f_frsize - reserve_bytes if has_inodes else 0)
         return min(rooms)
 
 
-def plan_entry(
-    kind: str,
-    identifier: str,
-    name: str,
-    *,
-    created_ns: int,
-    labels: Mapping[str, str],
-    images: tuple[str, ...] = (),
-    anonymous: bool = False,
-) -> TrashEntry | None:
+class Removable(Protocol):
+    """A container, volume or network."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def created_ns(self) -> int: ...
+    @property
+    def labels(self) -> Mapping[str, str]: ...
+
+
+def plan_entry(kind: str, identifier: str, removed: Removable, **more: Any) -> TrashEntry | None:
     """Return the entry for an object that is removed now; None if its removal is final."""
-    if not (client := rules.find_client(labels)):
+    if not (client := rules.find_client(removed.labels)):
         return None
     return TrashEntry(
         id=identifier,
         kind=kind,
-        name=name,
-        created_ns=created_ns,
+        name=removed.name,
+        created_ns=removed.created_ns,
         removed_ns=gotime.now_ns(),
         client=client,
-        images=images,
-        anonymous=anonymous,
+        **more,
     )

@@ -17,7 +17,7 @@ async def test_waiters_are_told_once_and_forgotten():
     live.tell_removal("a", WaitOutcome(3, "disk"))
     assert (await removal_waiter).error == "disk"
     await asyncio.sleep(0)
-    assert live._entries == {}
+    assert live._exits == live._removals == {}
 
 
 async def test_a_removal_ends_waits_for_an_exit():

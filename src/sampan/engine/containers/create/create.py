@@ -7,7 +7,6 @@ leaves is a home and a snapshot that no record names, and anonymous volumes of a
 there: cleaned at the next start.
 """
 
-import shutil
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
@@ -16,7 +15,6 @@ from typing import Any
 
 from sampan.engine.containers.create import resolve, validate, workdir
 from sampan.engine.containers.create.host_binds import HostBinds
-from sampan.engine.containers.create.host_checks import RuntimeChecks
 from sampan.engine.containers.create.image_mounts import IMAGE, ImageMounts
 from sampan.engine.containers.create.links import parse_link
 from sampan.engine.containers.create.mounts import MountPlan, NoBindSource, plan_mounts
@@ -28,6 +26,7 @@ from sampan.engine.containers.record import Container, ContainerLink, MountPoint
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.run.rootfs import RootFilesystems
+from sampan.engine.containers.spec.seccomp_choice import BUILTIN, UNCONFINED
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.volumes import Volumes
@@ -38,14 +37,17 @@ from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, random_id, short
 from sampan.lib.labels import UPDATE
 from sampan.linux.beneath import resolve_beneath
-from sampan.logs.drivers import has_log_file
+from sampan.logs import drivers
 from sampan.network.model import BRIDGE, HOST, NONE
 from sampan.oci.image_config import ImageRunConfig
 from sampan.oci.platform import Platform, host_platform, parse_platform, serves
 from sampan.runtime.emulation import explain_unrunnable
 from sampan.runtime.placeholders import create_placeholders
+from sampan.runtime.runtimes import Runtimes
+from sampan.runtime.spec import apparmor, limits, security_options
+from sampan.runtime.spec.facts import HostLimits
+from sampan.runtime.spec.seccomp import check_profile
 from sampan.store.images import Image, ImageStore
-from sampan.volumes.store import VolumeStore
 from sampan.wire.containers import CreateRequest, HostSettings
 
 
@@ -74,10 +76,10 @@ class Creator(ContainerVerb):
     rootfs: RootFilesystems
     image_mounts: ImageMounts
     volumes: Volumes
-    volume_store: VolumeStore
     networking: Networking
     host_binds: HostBinds
-    checks: RuntimeChecks
+    facts: HostLimits
+    runtimes: Runtimes
     defaults: Defaults
     hostname: str  # the host's own
     warm_up: Callable[[], None]  # clients start what they create, some milliseconds later
@@ -117,15 +119,18 @@ class Creator(ContainerVerb):
         validate.check_request(request)
         images = {} if images is None else images
         key = request.Image, platform
-        if key not in images:
-            images[key] = await self._resolve_image(*key)
-        image, foreign = images[key]
+        wanted = parse_platform(platform) if platform else None
+        if request.Image and key not in images:
+            images[key] = await self.workers.run(self._find_image, request.Image, wanted)
+        image, foreign = images.get(key, (None, ()))
         container, plans = await self._resolve(identifier, request, image)
         warnings: list[str] = []
         if plans:
             plans, warnings = await self.workers.run(self._settle_binds, plans, read_only_below)
-        warnings += self.checks.check(container.host)
-        warnings += [*_warn_of_ports(container), *foreign]
+        warnings += self._check_host(container.host)
+        if container.host.NetworkMode == HOST and container.host.PortBindings:
+            warnings.append("Published ports are discarded when using host network mode")
+        warnings += foreign
         return PlannedContainer(replace(container, name=wanted_name), plans, warnings)
 
     async def make_all(self, planned: Sequence[PlannedContainer]) -> Sequence[CreatedContainer]:
@@ -140,17 +145,6 @@ class Creator(ContainerVerb):
         for container in containers:
             self.publish(container, "create")
         return [CreatedContainer(one.container.id, one.warnings) for one in planned]
-
-    # --- image ------------------------------------------------------------------------------------
-
-    async def _resolve_image(
-        self, name: str, platform: str | None
-    ) -> tuple[Image | None, list[str]]:
-        """Return the image (None without a name) and warnings about its platform."""
-        wanted = parse_platform(platform) if platform else None
-        if not name:
-            return None, []
-        return await self.workers.run(self._find_image, name, wanted)
 
     def _find_image(self, name: str, platform: Platform | None) -> tuple[Image, list[str]]:
         """Resolve an image, and return it with any warnings about its platform."""
@@ -190,6 +184,19 @@ class Creator(ContainerVerb):
         )
         return container, plans
 
+    def _check_host(self, host: HostSettings) -> Sequence[str]:
+        """Check runtime, security options, log driver and limits; return warnings."""
+        self.runtimes.get(host.Runtime)
+        security_options.check(host.SecurityOpt)
+        self.remapping.check(host)
+        seccomp = security_options.find(host.SecurityOpt, "seccomp")
+        if seccomp and seccomp not in {UNCONFINED, BUILTIN}:
+            check_profile(seccomp)
+        drivers.check(host.LogConfig.Type, host.LogConfig.Config or {})
+        profile = security_options.find(host.SecurityOpt, "apparmor")
+        warnings = apparmor.check(profile, supported=self.facts.apparmor)
+        return [*warnings, *limits.check(host, self.facts)]
+
     def _settle_binds(
         self, plans: Sequence[MountPlan], read_only_below: bool
     ) -> tuple[list[MountPlan], list[str]]:
@@ -206,7 +213,7 @@ class Creator(ContainerVerb):
 
     def _choose_log_path(self, identifier: ContainerId, host: HostSettings) -> str:
         """Return the path of the log file; "" if the log driver writes none."""
-        has_file = has_log_file(host.LogConfig.Type, host.LogConfig.Config)
+        has_file = drivers.has_log_file(host.LogConfig.Type, host.LogConfig.Config)
         return str(self.paths.log(identifier)) if has_file else ""
 
     def _choose_hostname(self, identifier: ContainerId, host: HostSettings) -> str:
@@ -343,8 +350,6 @@ class Creator(ContainerVerb):
         """Remove the root file systems and folders of containers whose creation failed."""
         for container in containers:
             await self.rootfs.remove(container.id)
-            home = self.paths.home(container.id)
-            await self.workers.run(shutil.rmtree, home, ignore_errors=True)
 
     def _fill(self, container: Container, root: Path) -> None:
         """Make the working directory, and fill empty volumes with the image's files."""
@@ -353,18 +358,16 @@ class Creator(ContainerVerb):
         for point in container.mounts:
             if point.type == "volume" and point.copy_up:
                 if point.destination == "/etc":
-                    create_placeholders(
-                        root
-                    )  # the volume gets mtab and the other files of every container
+                    create_placeholders(root)  # the volume gets mtab and its like
                 source = resolve_beneath(root, point.destination)
                 if source.exists() and not (source.is_dir() or point.subpath):
                     raise InvalidArgument(
                         "cannot mount volume over existing file, file exists " + point.destination
                     )
-                volume = self.volume_store.get(point.name)
+                volume = self.volumes.store.get(point.name)
                 own = self.remapping.of(container.host)
                 ids = own.ids if own else None
-                self.volume_store.mounter.copy_up(volume, source, subpath=point.subpath, ids=ids)
+                self.volumes.store.mounter.copy_up(volume, source, subpath=point.subpath, ids=ids)
 
 
 def _warn_of_platform(image: Image, *, is_asked: bool) -> list[str]:
@@ -380,10 +383,3 @@ def _warn_of_platform(image: Image, *, is_asked: bool) -> list[str]:
         )
     reason = explain_unrunnable(found)
     return [*warnings, reason] if reason else warnings
-
-
-def _warn_of_ports(container: Container) -> list[str]:
-    """Return a warning if ports are published in host network mode."""
-    if container.host.NetworkMode == "host" and container.host.PortBindings:
-        return ["Published ports are discarded when using host network mode"]
-    return []

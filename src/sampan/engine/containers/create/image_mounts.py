@@ -12,10 +12,9 @@ image, removal is refused or needs force while the image is mounted.
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.lib.concurrency.workers import Workers
+from sampan.engine.containers.verb import ContainerVerb
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import ContainerId
 from sampan.linux.mounts import mount_all, unmount_below
@@ -27,14 +26,12 @@ IMAGE = "image"
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImageMounts:
+class ImageMounts(ContainerVerb):
     """Mounts the images that a container's mounts name, for the time of a run."""
 
     images: ImageStore
     snapshots: Snapshotter
     leases: Leases
-    paths: ContainerPaths
-    workers: Workers
     remapping: Remapping = NO_REMAPPING
 
     @contextmanager
@@ -65,7 +62,7 @@ class ImageMounts:
 
     async def acquire(self, container: Container) -> None:
         """Mount the container's images, all or none."""
-        if _list_image_mounts(container):
+        if _has_image_mounts(container):
             try:
                 await self.workers.run(self._mount_all, container)
             except BaseException:
@@ -74,7 +71,7 @@ class ImageMounts:
 
     async def release(self, container: Container) -> None:
         """Unmount the container's images. Idempotent."""
-        if _list_image_mounts(container):
+        if _has_image_mounts(container):
             await self.workers.run(self._unmount_all, container.id)
 
     def clean(self, running: set[ContainerId]) -> None:
@@ -105,5 +102,5 @@ class ImageMounts:
             folder.rmdir()
 
 
-def _list_image_mounts(container: Container) -> list[MountPoint]:
-    return [point for point in container.mounts if point.type == IMAGE]
+def _has_image_mounts(container: Container) -> bool:
+    return any(point.type == IMAGE for point in container.mounts)

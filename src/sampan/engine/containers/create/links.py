@@ -69,12 +69,14 @@ def format_hosts_entry(target: Container, alias: str) -> str:
 
 
 def make_link_environment(
-    parent: Container, target: Container, alias: str, *, address: str, ports: Sequence[Port]
+    parent: Container, target: Container, alias: str, address: str
 ) -> list[str]:
-    """Return the variables of one link. `ports` are the target's exposed ports."""
+    """Return the variables of one link."""
     prefix = alias.replace("-", "_").upper()
     found = []
-    ordered = sorted(ports, key=lambda port: (port[1] != "tcp", port[0]))
+    ordered = sorted(
+        list_exposed(target.config, target.host), key=lambda port: (port[1] != "tcp", port[0])
+    )
     if ordered:
         number, proto = ordered[0]
         found.append(f"{prefix}_PORT={proto}://{address}:{number}")

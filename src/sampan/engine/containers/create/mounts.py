@@ -121,13 +121,8 @@ def _inherit(text: str, mounts_of: Callable[[str], Iterable[MountPoint]]) -> Ite
         raise InvalidArgument(f"invalid mode: {mode}")
     for point in mounts_of(name):
         propagation = "" if point.propagation == "rprivate" else point.propagation
-        yield replace(
-            point,
-            rw=point.rw and "ro" not in words,
-            mode="",
-            copy_up=False,
-            propagation=propagation,
-        )
+        rw = point.rw and "ro" not in words
+        yield replace(point, rw=rw, mode="", copy_up=False, propagation=propagation)
 
 
 # --- -v -----------------------------------------------------------------------------------------
@@ -200,16 +195,10 @@ def _parse_mode(mode: str) -> set[str]:
 def plan_mount(mount: Mount) -> MountPlan:
     if not mount.Target:
         raise InvalidMount(mount.Type, "field Target must not be empty")
-    match mount.Type:
-        case "bind":
-            return _plan_bind(mount)
-        case "volume":
-            return _plan_volume(mount)
-        case "tmpfs":
-            return _plan_tmpfs(mount)
-        case "image":
-            return _plan_image(mount)
-    raise InvalidMount(mount.Type, "mount type unknown")
+    kinds = {"bind": _plan_bind, "volume": _plan_volume, "tmpfs": _plan_tmpfs, "image": _plan_image}
+    if mount.Type not in kinds:
+        raise InvalidMount(mount.Type, "mount type unknown")
+    return kinds[mount.Type](mount)
 
 
 def _forbid(mount: Mount, *names: str) -> None:
@@ -293,13 +282,8 @@ def _plan_tmpfs(mount: Mount) -> MountPlan:
             raise InvalidMount("tmpfs", "size must not be negative")
         words.append(f"size={options.SizeBytes}")
     words += ["=".join(pair) for pair in options.Options or ()]
-    point = MountPoint(
-        "tmpfs",
-        _parse_destination("tmpfs", mount.Target),
-        rw=not mount.ReadOnly,
-        options=_add_tmpfs_defaults(words),
-    )
-    return MountPlan(point)
+    place, flags = _parse_destination("tmpfs", mount.Target), _add_tmpfs_defaults(words)
+    return MountPlan(MountPoint("tmpfs", place, rw=not mount.ReadOnly, options=flags))
 
 
 def _plan_image(mount: Mount) -> MountPlan:
@@ -309,14 +293,8 @@ def _plan_image(mount: Mount) -> MountPlan:
     subpath = mount.ImageOptions.Subpath if mount.ImageOptions else ""
     if subpath:
         _check_subpath("image", subpath)
-    point = MountPoint(
-        "image",
-        _parse_destination("image", mount.Target),
-        name=mount.Source,
-        rw=False,
-        subpath=subpath,
-    )
-    return MountPlan(point)
+    place = _parse_destination("image", mount.Target)
+    return MountPlan(MountPoint("image", place, name=mount.Source, rw=False, subpath=subpath))
 
 
 def _check_subpath(kind: str, subpath: str) -> None:

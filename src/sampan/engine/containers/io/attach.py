@@ -73,12 +73,13 @@ class ContainerAttacher(ContainerVerb):
     async def _open_source(self, container: Container, options: AttachOptions) -> StreamSource:
         """Attach to the container's running task, or register to be attached at its start."""
         stdin = options.stdin and container.config.OpenStdin
-        task = self.live.find_task(container.id)
-        if task is None:
-            return self.hub.register(
-                container.id, stdin=stdin, stdout=options.stdout, stderr=options.stderr
-            )
-        return Ready(await task.attach(stdin=stdin, stdout=options.stdout, stderr=options.stderr))
+        streams = {"stdin": stdin, "stdout": options.stdout, "stderr": options.stderr}
+        task = self.live.tasks.get(container.id)
+        return (
+            Ready(await task.attach(**streams))
+            if task
+            else self.hub.register(container.id, **streams)
+        )
 
     async def _wait_for_end(
         self, identifier: ContainerId, ended: asyncio.Future[WaitOutcome]

@@ -7,6 +7,8 @@ to read (`stream` returns None).
 """
 
 import asyncio
+from collections.abc import Callable
+from functools import partial
 
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import ContainerId
@@ -18,14 +20,9 @@ from sampan.runtime.task import ContainerTask
 class PendingAttach:
     """One client that waits for a container's start."""
 
-    stdin: bool
-    stdout: bool
-    stderr: bool
-    _hub: "AttachHub"
-    _container: ContainerId
-    _stream: asyncio.Future[TaskStream | None] = field(
-        default_factory=lambda: asyncio.get_running_loop().create_future()
-    )
+    streams: dict[str, bool]  # stdin, stdout, stderr
+    _forget: Callable[["PendingAttach"], None]
+    _stream: asyncio.Future[TaskStream | None] = field(default_factory=asyncio.Future)
 
     async def stream(self) -> TaskStream | None:
         """Wait for the start and return the client's stream; None if there won't be one."""
@@ -33,7 +30,7 @@ class PendingAttach:
 
     async def cancel(self) -> None:
         """Stop waiting, and close the stream if it has come. Idempotent."""
-        self._hub.forget(self._container, self)
+        self._forget(self)
         if not self._stream.done():
             self._stream.set_result(None)
         elif (stream := self._stream.result()) is not None:
@@ -53,11 +50,9 @@ class AttachHub:
     def __init__(self) -> None:
         self._waiting: dict[ContainerId, list[PendingAttach]] = {}
 
-    def register(
-        self, container: ContainerId, *, stdin: bool, stdout: bool, stderr: bool
-    ) -> PendingAttach:
+    def register(self, container: ContainerId, **streams: bool) -> PendingAttach:
         """Queue a client to be attached to these streams when the container starts."""
-        pending = PendingAttach(stdin, stdout, stderr, self, container)
+        pending = PendingAttach(streams, partial(self._forget, container))
         self._waiting.setdefault(container, []).append(pending)
         return pending
 
@@ -69,9 +64,7 @@ class AttachHub:
         line = self._waiting.pop(container, [])
         try:
             for pending in line:
-                stream = await task.attach(
-                    stdin=pending.stdin, stdout=pending.stdout, stderr=pending.stderr
-                )
+                stream = await task.attach(**pending.streams)
                 if not pending.resolve(stream):
                     await stream.aclose()
         except BaseException:
@@ -84,7 +77,7 @@ class AttachHub:
         for pending in self._waiting.pop(container, []):
             pending.resolve(None)
 
-    def forget(self, container: ContainerId, pending: PendingAttach) -> None:
+    def _forget(self, container: ContainerId, pending: PendingAttach) -> None:
         line = self._waiting.get(container, [])
         if pending in line:
             line.remove(pending)

@@ -103,7 +103,7 @@ class Changes(ContainerVerb):
                 f"You cannot commit container {container.id} which is {container.state.status}"
             )
         async with AsyncExitStack() as stack:
-            task = self.live.find_task(container.id)
+            task = self.live.tasks.get(container.id)
             if request.pause and task is not None and not container.state.paused:
                 with suppress(Conflict, Unavailable):  # it ends just now: nothing writes any more
                     await task.pause(held=True)

@@ -7,20 +7,13 @@ processes go on and end with the container).
 """
 
 import asyncio
-import logging
 from base64 import b64encode
 from collections.abc import Callable
 from contextlib import suppress
 
+from sampan.engine.containers.io import session as sessions
 from sampan.engine.containers.io.exec_process import find_user, make_process
-from sampan.engine.containers.io.session import (
-    DEFAULT,
-    ProcessSession,
-    Ready,
-    add_frame,
-    make_unframer,
-    parse_detach_keys,
-)
+from sampan.engine.containers.io.session import ProcessSession, Ready, parse_detach_keys
 from sampan.engine.containers.live import NotRunning
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
@@ -35,8 +28,6 @@ from sampan.runtime.task_spec import ExecSpec, LaunchFailed
 from sampan.wire.execs import ExecCreate, ExecInspect, ExecProcess, ExecStart
 from sampan.wire.stdcopy import Demultiplexer
 
-log = logging.getLogger(__name__)
-
 SETTLE_S = 2.0
 START_S = 10.0  # what a resize waits for the start: clients send it as soon as they have their 101
 KEPT_FINISHED = 256  # ended execs that inspect still answers for
@@ -45,14 +36,6 @@ KEPT_FINISHED = 256  # ended execs that inspect still answers for
 class NoSuchExec(NotFound):
     def __init__(self, exec_id: str) -> None:
         super().__init__(f"No such exec instance: {exec_id}")
-
-
-class ExecNotAllowed(Conflict):
-    """The container's state doesn't allow an exec."""
-
-
-class ExecFailed(InvalidArgument):
-    """The command isn't there (127) or can't be invoked (126)."""
 
 
 class ProbeTimedOut(TimeoutError):
@@ -97,15 +80,15 @@ class Execs(ContainerVerb):
     # --- create -----------------------------------------------------------------------------------
 
     async def create(self, text: str, request: ExecCreate) -> ExecId:
-        """Register an exec without running it. Raises ExecNotAllowed, InvalidArgument."""
+        """Register an exec without running it. Raises Conflict, InvalidArgument."""
         container = await self._get_running(text)
         if not request.Cmd:
             raise InvalidArgument("No exec command specified")
-        if (task := self.live.find_task(container.id)) is not None:
+        if (task := self.live.tasks.get(container.id)) is not None:
             task.expect_exec()  # clients start what they create, some milliseconds later
         if request.User:  # it may be gone by the start, but most mistakes are told in time
             await self.workers.run(find_user, container, request.User)
-        keys = parse_detach_keys(request.DetachKeys or DEFAULT)
+        keys = parse_detach_keys(request.DetachKeys or sessions.DEFAULT)
         made = _Exec(ExecId(random_id()), container.id, request, keys, container.state.started_ns)
         if request.ConsoleSize and request.Tty:
             made.console_size = (request.ConsoleSize[0], request.ConsoleSize[1])
@@ -123,16 +106,16 @@ class Execs(ContainerVerb):
         ]
 
     async def _get_running(self, text: str) -> Container:
-        """Return the container. Raises ExecNotAllowed unless it runs and isn't paused."""
+        """Return the container. Raises Conflict unless it runs and isn't paused."""
         container = await self.live.starts.wait_settled(self.registry, text)
         if container.state.restarting:
-            raise ExecNotAllowed(
+            raise Conflict(
                 f"Container {container.id} is restarting, wait until the container is running"
             )
         if not container.state.running:
-            raise ExecNotAllowed(f"container {container.id} is not running")
+            raise NotRunning(container.id)
         if container.state.paused:
-            raise ExecNotAllowed(f"Container {text} is paused, unpause the container before exec")
+            raise Conflict(f"Container {text} is paused, unpause the container before exec")
         return container
 
     def _forget_oldest(self) -> None:
@@ -157,8 +140,8 @@ class Execs(ContainerVerb):
     async def start(self, exec_id: str, request: ExecStart) -> ProcessSession | None:
         """Run an exec and return its session; None if it is detached.
 
-        Raises NoSuchExec, Conflict (already started), ExecFailed (missing program; inspect then
-        shows exit code 126 or 127) and LaunchFailed for the rest.
+        Raises NoSuchExec, Conflict (already started), InvalidArgument (missing program; inspect
+        then shows exit code 126 or 127) and LaunchFailed for the rest.
         """
         this = self._get(exec_id)
         if not self._has_run(this):  # dockerd forgets execs at the end of a run
@@ -177,7 +160,7 @@ class Execs(ContainerVerb):
             this.exit_code = error.exit_code if isinstance(error, LaunchFailed) else 126
             this.finished.set()
             if isinstance(error, LaunchFailed) and error.exit_code in {126, 127}:
-                raise ExecFailed(error.message) from error
+                raise InvalidArgument(error.message) from error
             raise
         finally:
             this.launched.set()
@@ -313,7 +296,7 @@ def _choose_converter(*, terminal: bool, raw: bool) -> Callable[[bytes], bytes] 
     """Return a converter if the client wants `raw` or framed output and gets the other."""
     if terminal == raw:
         return None
-    return make_unframer() if raw else add_frame
+    return sessions.make_unframer() if raw else sessions.add_frame
 
 
 async def _end_late(this: _Exec, starting: "asyncio.Task[ProcessSession | None]") -> None:

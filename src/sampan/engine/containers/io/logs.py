@@ -6,9 +6,10 @@ comes back from there (`logs.journal`).
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from pathlib import Path
+from typing import Any
 from urllib.parse import quote_plus
 
 from sampan.engine.containers.record import Container
@@ -20,13 +21,7 @@ from sampan.logs.journal import JournalReader
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.wire.stdcopy import HEADER, Stream
 
-JOURNALD = "journald"
 STREAMS = {"stdout": Stream.STDOUT, "stderr": Stream.STDERR}
-
-
-class NotReadable(Unsupported):
-    def __init__(self) -> None:
-        super().__init__("configured logging driver does not support reading")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,101 +45,69 @@ class LogReading(ContainerVerb):
     def open(self, text: str, options: LogSelection) -> tuple[bool, AsyncIterator[bytes]]:
         """Return whether the log is raw (of a terminal) or framed, and its chunks.
 
-        Raises NoSuchContainer, InvalidArgument (no stream chosen) and NotReadable at once.
+        Raises NoSuchContainer, InvalidArgument (no stream chosen) and Unsupported at once.
         """
         container = self.registry.get(text)
         if not (options.stdout or options.stderr):
             raise InvalidArgument("must specify at least one of 'stdout' or 'stderr'")
-        if container.host.LogConfig.Type == JOURNALD:
+        self._check_readable(container)
+        return container.config.Tty, self.read(container, options)
+
+    def _check_readable(self, container: Container) -> None:
+        if _is_in_journal(container):
             self.journal.check()
         elif not container.log_path:
-            raise NotReadable
-        return container.config.Tty, self.read(container, options)
+            raise Unsupported("configured logging driver does not support reading")
 
     async def records(
         self, container: Container, options: LogSelection
     ) -> AsyncGenerator[list[JsonLogRecord], None]:
-        """Yield the container's log in batches of records. Raises NotReadable."""
-        if container.host.LogConfig.Type == JOURNALD:
-            self.journal.check()
-            async for batch in self._read_journal(container, options):
+        """Yield the container's log in batches of records. Raises Unsupported."""
+        self._check_readable(container)
+        if not (options.follow or _is_in_journal(container)):
+            stored = reader.read(Path(container.log_path), **_select(options))
+            while batch := await self.workers.run(next, stored, None):
                 yield batch
             return
-        if not container.log_path:
-            raise NotReadable
-        path = Path(container.log_path)
-        if options.follow:
-            async for batch in self._follow(container, path, options):
-                yield batch
-            return
-        batches = _read_stored(path, options)
-        while batch := await self.workers.run(next, batches, None):
+        async for batch in self._read_live(container, options):
             yield batch
 
     async def read(self, container: Container, options: LogSelection) -> AsyncIterator[bytes]:
         """Yield the container's log as clients get it; nothing if its driver keeps none."""
         render = _Renderer(options, tty=container.config.Tty)
-        in_journal = container.host.LogConfig.Type == JOURNALD
-        if not (in_journal or container.log_path):
-            return
-        path = Path(container.log_path)
-        if in_journal or options.follow:
-            live = (
-                self._read_journal(container, options)
-                if in_journal
-                else self._follow(container, path, options)
-            )
-            async for batch in live:
+        if _is_in_journal(container) or (container.log_path and options.follow):
+            async for batch in self._read_live(container, options):
                 chunk = render.batch(batch)
                 batch.clear()  # the generators hold it for as long as the client doesn't read
                 yield chunk
-            return
-        batches = _read_stored(path, options)
-        while chunk := await self.workers.run(render.render_next, batches):
-            yield chunk
+        elif container.log_path:
+            stored = reader.read(Path(container.log_path), **_select(options))
+            while chunk := await self.workers.run(lambda: render.batch(next(stored, []))):
+                yield chunk
 
-    async def _follow(
-        self, container: Container, path: Path, options: LogSelection
-    ) -> AsyncIterator[list[JsonLogRecord]]:
-        """Yield batches from the container's log file, with new ones until its run ends."""
-        end = self._watch_end(container)
-        try:
-            async for records in reader.follow(
-                path,
-                tail=options.tail,
-                since_ns=options.since_ns,
-                until_ns=options.until_ns,
-                stdout=options.stdout,
-                stderr=options.stderr,
-                stop=end,
-            ):
-                yield records
-        finally:
-            end.cancel()
-
-    async def _read_journal(
+    async def _read_live(
         self, container: Container, options: LogSelection
     ) -> AsyncIterator[list[JsonLogRecord]]:
-        end = self._watch_end(container) if options.follow else None
+        """Yield batches from the journal, or from a followed log file until the run ends."""
+        end, selected = self._watch_end(container), _select(options)
         try:
-            async with aclosing(
-                self.journal.read(
-                    container.id,
-                    tail=options.tail,
-                    since_ns=options.since_ns,
-                    until_ns=options.until_ns,
-                    stop=end,
-                )
-            ) as batches:
+            if not _is_in_journal(container):
+                async for batch in reader.follow(Path(container.log_path), **selected, stop=end):
+                    yield batch
+                return
+            del selected["stdout"], selected["stderr"]
+            found = self.journal.read(
+                container.id, **selected, stop=end if options.follow else None
+            )
+            async with aclosing(found) as batches:
                 async for batch in batches:
                     yield [one for one in batch if getattr(options, one.stream)]
         finally:
-            if end is not None:
-                end.cancel()
+            end.cancel()
 
     def _watch_end(self, container: Container) -> "asyncio.Future[object]":
         """Return a future that is done when the present run has ended, or at once."""
-        task = self.live.find_task(container.id)
+        task = self.live.tasks.get(container.id)
         if task is None:
             ended: asyncio.Future[object] = asyncio.get_running_loop().create_future()
             ended.set_result(None)
@@ -152,15 +115,14 @@ class LogReading(ContainerVerb):
         return asyncio.ensure_future(task.wait())
 
 
-def _read_stored(path: Path, options: LogSelection) -> Iterator[list[JsonLogRecord]]:
-    return reader.read(
-        path,
-        tail=options.tail,
-        since_ns=options.since_ns,
-        until_ns=options.until_ns,
-        stdout=options.stdout,
-        stderr=options.stderr,
-    )
+def _is_in_journal(container: Container) -> bool:
+    return container.host.LogConfig.Type == "journald"
+
+
+def _select(options: LogSelection) -> dict[str, Any]:
+    """Return the options that choose records, as the readers take them."""
+    names = ("tail", "since_ns", "until_ns", "stdout", "stderr")
+    return {name: getattr(options, name) for name in names}
 
 
 class _Renderer:
@@ -173,10 +135,6 @@ class _Renderer:
         self._options = options
         self._tty = tty
         self._inside: dict[str, bool] = {}  # of a line, by stream
-
-    def render_next(self, batches: Iterator[list[JsonLogRecord]]) -> bytes:
-        """Render the next batch; return b"" at the end."""
-        return self.batch(next(batches, []))
 
     def batch(self, records: list[JsonLogRecord]) -> bytes:
         """Render log records as bytes: raw for a terminal, else one frame each."""

@@ -62,7 +62,7 @@ class RootViews(ContainerVerb):
         """Mount a view of the container's root with its mounts, and return its path."""
         userns = self.remapping.of(container.host)
         if userns and self.volumes:
-            shown = self.volumes.shown(userns, pins)
+            shown = partial(self.volumes.show, userns, pins)
             container = replace(container, mounts=tuple(map(shown, container.mounts)))
         with act_as(userns.ids.root if userns else None):
             create_placeholders(root)  # before its first run, too
@@ -103,15 +103,12 @@ def _mount_view(container: Container, files: Sequence[MountPoint], root: Path) -
             source = Path(mount.source)
             if mount.type not in {"bind", "volume"} or not source.exists():
                 continue
-            if not mount.subpath:
+            with ExitStack() as held:
+                if mount.subpath:
+                    found = open_beneath(source, mount.subpath, os.O_PATH, refuse_exits=True)
+                    held.callback(os.close, found)
+                    source = Path(f"/proc/self/fd/{found}")
                 bind_beneath(source, view, mount.destination, readonly=not mount.rw)
-                continue
-            held = open_beneath(source, mount.subpath, os.O_PATH, refuse_exits=True)
-            try:
-                within = Path(f"/proc/self/fd/{held}")
-                bind_beneath(within, view, mount.destination, readonly=not mount.rw)
-            finally:
-                os.close(held)
     except BaseException:
         _drop_view(view)
         raise

@@ -68,9 +68,8 @@ class BatchStarter:
         _check_order(wanted)
         images: FoundImages = {}
         planned = [await self._plan(one, images) for one in wanted]
-        news: asyncio.Queue[BringUpEvent | None] = asyncio.Queue()
-        run = _Run(self.creator, self.starter, wanted, news)
-        work = asyncio.ensure_future(run.bring_up(planned))
+        run = _Run(self, wanted)
+        work, news = asyncio.ensure_future(run.bring_up(planned)), run.news
         work.add_done_callback(lambda _: news.put_nowait(None))
         try:
             ended = False
@@ -99,17 +98,9 @@ class BatchStarter:
 class _Run:
     """One request. `_started` has an event for each name: set when it runs, or never will."""
 
-    def __init__(
-        self,
-        creator: Creator,
-        starter: ContainerStarter,
-        wanted: Sequence[RequestedContainer],
-        news: "asyncio.Queue[BringUpEvent | None]",
-    ) -> None:
-        self._creator = creator
-        self._starter = starter
-        self._wanted = wanted
-        self._news = news
+    def __init__(self, verbs: BatchStarter, wanted: Sequence[RequestedContainer]) -> None:
+        self._creator, self._starter, self._wanted = verbs.creator, verbs.starter, wanted
+        self.news: asyncio.Queue[BringUpEvent | None] = asyncio.Queue()
         self._starting = asyncio.Semaphore(STARTED_AT_ONCE)
         self._started = {one.name: asyncio.Event() for one in wanted}
         self._makes = self._starts = True  # until something has failed
@@ -143,13 +134,13 @@ class _Run:
             return
         for one, new in zip(wanted, created, strict=True):
             told = replace(new, warnings=[*new.warnings, *one.warnings])
-            self._news.put_nowait(BringUpEvent(one.name, created=told))
+            self.news.put_nowait(BringUpEvent(one.name, created=told))
             starts.create_task(self._follow(one, new.id))
 
     def _fail(self, wanted: RequestedContainer, error: Exception) -> None:
         """Report a failure and stop all further starts."""
         self._starts = False
-        self._news.put_nowait(BringUpEvent(wanted.name, failure=error))
+        self.news.put_nowait(BringUpEvent(wanted.name, failure=error))
         for started in self._started.values():
             started.set()
 
@@ -166,7 +157,7 @@ class _Run:
             except Exception as error:  # noqa: BLE001 - told to the client
                 self._fail(wanted, error)
                 return
-        self._news.put_nowait(BringUpEvent(wanted.name))
+        self.news.put_nowait(BringUpEvent(wanted.name))
         self._started[wanted.name].set()
 
 

@@ -8,19 +8,15 @@ way round: the record counts. What a killed daemon did by half its successor und
 
 import logging
 
+from sampan.engine.containers import record
 from sampan.engine.containers.create.network_plan import find_network, make_endpoint_request
 from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.engine.containers.record import (
-    Container,
-    NetworkMembership,
-    with_network,
-    without_network,
-)
-from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
+from sampan.engine.containers.record import Container, NetworkMembership, with_network
+from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.spec.etc_files import EtcFiles
+from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.log import fields
 from sampan.network.model import (
@@ -37,11 +33,6 @@ from sampan.wire.containers import EndpointSettings
 log = logging.getLogger(__name__)
 
 
-class AlreadyConnected(Denied):
-    def __init__(self, container: str, network: str) -> None:
-        super().__init__(f"endpoint with name {container} already exists in network {network}")
-
-
 class ContainerNotConnected(SampanError):
     """dockerd answers 500 for this one, with one more word if the container isn't running.
 
@@ -54,19 +45,17 @@ class ContainerNotConnected(SampanError):
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Connections:
-    registry: ContainerRegistry
+class Connections(ContainerVerb):
     service: NodeNetworking
     networking: Networking
     files: EtcFiles
-    workers: Workers
 
     async def connect(
         self, network_text: str, container_text: str, settings: EndpointSettings | None
     ) -> None:
         """Connect a container to a network; one that doesn't run joins at its next start.
 
-        Raises NotFound, AlreadyConnected and InvalidArgument.
+        Raises NotFound, Denied (connected already) and InvalidArgument.
         """
         container = self.registry.get(container_text)
         asked = settings or EndpointSettings()
@@ -83,7 +72,8 @@ class Connections:
             container = self.registry.get(container.id)
             if network.name in container.networks:
                 if container.state.pid:
-                    raise AlreadyConnected(container.name, network.name)
+                    exists = f"already exists in network {network.name}"
+                    raise Denied(f"endpoint with name {container.name} {exists}")
                 if _asks_nothing(asked):  # other settings replace the earlier ones, as in dockerd
                     return
             _check_modes(container, network)
@@ -124,7 +114,7 @@ class Connections:
         try:
             if not container.ports:
                 networks = {**container.networks, network.name: joined}
-                fresh = await self.networking.publish(container, networks)
+                fresh = await self.networking.publish_ports(container, networks)
             after = await self.registry.update(
                 container.id,
                 lambda one: replace(
@@ -168,7 +158,9 @@ class Connections:
             leaves = network.id if network is not None and attachment.endpoint is not None else ""
             if leaves:
                 await self.service.announce_leave(container.id, leaves)
-            after = await self.registry.update(container.id, lambda one: without_network(one, name))
+            after = await self.registry.update(
+                container.id, lambda one: record.without_network(one, name)
+            )
             if leaves:
                 await self.service.leave(container.id, leaves)
             if after.state.pid:

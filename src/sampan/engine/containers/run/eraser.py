@@ -6,8 +6,6 @@ stay cease to be the container's before it goes. A container that goes to the tr
 and its snapshot to that.
 """
 
-import logging
-import shutil
 from contextlib import suppress
 from functools import partial
 
@@ -22,10 +20,8 @@ from sampan.engine.trash.rules import CONTAINER, TrashEntry, removing_for
 from sampan.engine.trash.store import Trash, plan_entry
 from sampan.engine.volumes import VolumeInUse, Volumes
 from sampan.errors import NotFound
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import ContainerId
-
-log = logging.getLogger(__name__)
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -33,13 +29,12 @@ class Eraser(ContainerVerb):
     hub: AttachHub
     rootfs: RootFilesystems
     volumes: Volumes
-    trash: Trash | None = None
+    trash: Trash
 
     async def erase(self, container: Container, *, volumes: bool) -> None:
         """Remove a container that doesn't run, and its files. The caller holds its lock."""
         kept: set[str] = set()
-        entry = _plan_entry(container)
-        if self.trash is not None and entry is not None:
+        if entry := _plan_entry(container):
             await self.registry.update_unsaved(container.id, record.mark_removing)
             async with self.trash.receiving({entry: record.encode(container)}) as kept:
                 await self.commit(container, volumes=volumes)
@@ -51,8 +46,6 @@ class Eraser(ContainerVerb):
 
     async def settle_trash(self) -> set[str]:
         """Load the trash and finish interrupted removals into it; return its ids. At start."""
-        if self.trash is None:
-            return set()
         store = self.volumes.store
         await self.workers.run(self.trash.settle, self.registry, store)
         owners = await self.workers.run(store.list_owners) if self.trash.claimed() else {}
@@ -88,11 +81,7 @@ class Eraser(ContainerVerb):
     async def clean(self, container: Container, *, volumes: bool, is_kept: bool = False) -> None:
         """Delete a removed container's links, snapshot, home and, with `volumes`, its volumes."""
         await self._unlink(container.id)
-        if is_kept:
-            await self.rootfs.abandon(container.id)
-        else:
-            await self.rootfs.remove(container.id)
-            await self.workers.run(shutil.rmtree, self.paths.home(container.id), ignore_errors=True)
+        await (self.rootfs.abandon if is_kept else self.rootfs.remove)(container.id)
         if volumes:
             await self._remove_volumes(container)
 
@@ -102,7 +91,7 @@ class Eraser(ContainerVerb):
             if any(link.container_id == identifier for link in other.links):
                 kept = tuple(link for link in other.links if link.container_id != identifier)
                 with suppress(NoSuchContainer):  # removed just now
-                    await self.registry.update(other.id, partial(record.with_links, links=kept))
+                    await self.registry.update(other.id, partial(replace, links=kept))
 
     async def _remove_volumes(self, container: Container) -> None:
         """Remove the container's anonymous volumes that no other container uses."""
@@ -120,11 +109,4 @@ def _plan_entry(container: Container) -> TrashEntry | None:
     if container.auto_remove:
         return None
     images = {container.image_id, *(point.image_id for point in container.mounts)} - {""}
-    return plan_entry(
-        CONTAINER,
-        container.id,
-        container.name,
-        created_ns=container.created_ns,
-        labels=container.labels,
-        images=tuple(images),
-    )
+    return plan_entry(CONTAINER, container.id, container, images=tuple(images))

@@ -59,7 +59,7 @@ class ExitHandler(ContainerVerb):
                 after, saved = await self._commit(before, status, decision, unsaved=auto_remove)
             self.probes.stop(identifier)
             self._publish_die(before, after, status)
-            self.live.drop_task(identifier)
+            self.live.tasks.pop(identifier, None)
             ending = [self.resources.disconnect(before)]
             if auto_remove:
                 ending.append(self.eraser.commit(after, volumes=True))
@@ -89,24 +89,13 @@ class ExitHandler(ContainerVerb):
             oom_killed=status.oom_killed,
             restarting=decision.restart,
         )
-        saved = True
-        try:
-            commit = self.registry.update_unsaved if unsaved else self.registry.update
-            after = await commit(before.id, change)
-        except Exception:  # the disk is full, say: waiters must be told all the same
-            log.exception("end of container not saved id=%s", before.id)
-            after = await self.registry.update_unsaved(before.id, change)
-            saved = False
-        log.info(
-            fields(
-                "container.exited",
-                id=before.id,
-                code=status.code,
-                restart=decision.restart,
-                why=decision.reason,
-            )
-        )
-        return after, saved
+        if unsaved:
+            done = await self.registry.update_unsaved(before.id, change), True
+        else:
+            done = await self.registry.update_anyway(before.id, change)
+        policy = {"restart": decision.restart, "why": decision.reason}
+        log.info(fields("container.exited", id=before.id, code=status.code, **policy))
+        return done
 
     def _publish_die(self, before: Container, after: Container, status: ExitStatus) -> None:
         if status.oom_killed and not status.oom_told:

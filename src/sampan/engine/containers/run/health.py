@@ -10,16 +10,12 @@ it is tried again after the next failed probe. A label of the image says nothing
 
 import asyncio
 import logging
+from functools import partial
 from typing import Protocol
 
+from sampan.engine.containers import record
 from sampan.engine.containers.io.execs import Execs
-from sampan.engine.containers.record import (
-    HEALTH_UNHEALTHY,
-    RETIRED,
-    Container,
-    HealthResult,
-    with_health,
-)
+from sampan.engine.containers.record import HEALTH_UNHEALTHY, RETIRED, Container, HealthResult
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run import health_rules as rules
 from sampan.engine.containers.verb import ContainerVerb
@@ -115,16 +111,11 @@ class HealthChecks(ContainerVerb):
             return
         health = rules.apply_result(before, result, probe, started_ns=started_ns)
         changed = health.status != before.status
-        store = self.registry.update if changed else self.registry.update_unsaved
+        store = self.registry.update_anyway if changed else self.registry.update_unsaved
         try:
-            container = await store(container_id, lambda one: with_health(one, health))
+            await store(container_id, partial(record.with_health, health=health))
         except NoSuchContainer:
             return
-        except Exception:  # the disk is full, say: no reason to probe no more
-            log.exception("health not saved id=%s", container_id)
-            container = await self.registry.update_unsaved(
-                container_id, lambda one: with_health(one, health)
-            )
         if changed:
             self.publish(container, f"health_status: {health.status}")
         if health.status == HEALTH_UNHEALTHY:

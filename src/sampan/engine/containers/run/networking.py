@@ -11,29 +11,19 @@ Which networks a container is in was decided when it was created (`network_plan`
 
 import logging
 from collections.abc import Mapping
+from functools import partial
 
+from sampan import errors
 from sampan.engine.containers.create.links import make_link_rules
-from sampan.engine.containers.create.network_plan import (
-    find_network,
-    make_endpoint_request,
-)
+from sampan.engine.containers.create.network_plan import find_network, make_endpoint_request
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import BESIDE, RETIRED, Container, NetworkMembership
-from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
+from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.events import EventLog
-from sampan.errors import (
-    Conflict,
-    Denied,
-    Internal,
-    InvalidArgument,
-    NotFound,
-    SampanError,
-    Unavailable,
-    Unsupported,
-)
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.errors import Conflict, Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.log import fields
 from sampan.network.endpoints import find_gateway_endpoint
@@ -53,15 +43,7 @@ from sampan.wire.containers import HostSettings
 
 log = logging.getLogger(__name__)
 
-KINDS = (Conflict, InvalidArgument, NotFound, Denied, Unsupported, Unavailable)
-
-
-class TargetNotRunning(Conflict):
-    def __init__(self, what: str, target: Container) -> None:
-        super().__init__(
-            f"cannot join {what} of a non running container: "
-            f"container {target.name} is {target.state.status}"
-        )
+KINDS = (Conflict, InvalidArgument, NotFound, Denied, errors.Unsupported, errors.Unavailable)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,19 +58,16 @@ class Connected:
 
 def get_running_target(registry: ContainerRegistry, name: str, what: str) -> Container:
     """Return the running container of a mode `container:<name>`. Raises NotFound, Conflict."""
-    target = registry.find(name)
-    if target is None:
-        raise NoSuchContainer(name)
+    target = registry.get(name)
     if not target.state.pid:
-        raise TargetNotRunning(what, target)
+        why = f"container {target.name} is {target.state.status}"
+        raise Conflict(f"cannot join {what} of a non running container: {why}")
     return target
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Networking:
+class Networking(ContainerVerb):
     service: NodeNetworking
-    registry: ContainerRegistry
-    events: EventLog
     remapping: Remapping = NO_REMAPPING
 
     # --- start ------------------------------------------------------------------------------------
@@ -130,7 +109,7 @@ class Networking:
             await self.service.create_sandbox(
                 container.id, dns=unmade.dns, sees_rules=unmade.sees_rules, make=unmade.make
             )
-        ports = () if _is_withheld(container) else await self.publish(container, networks)
+        ports = () if _is_withheld(container) else await self.publish_ports(container, networks)
         if self.service.needs_link_rules:
             await self._allow_links(replace(container, networks=networks))
         for attachment in networks.values():
@@ -161,36 +140,25 @@ class Networking:
         unmade: NewSandbox | None,
     ) -> NetworkMembership:
         """Join a network. An engine without a default bridge leaves the endpoint out."""
+        asked = make_endpoint_request(name, attachment.asked, container.config, container.host)
+        own_name = container.name
+        if _is_withheld(container):
+            asked = replace(asked, aliases=(), hostname="")
+        elif container.succession is not None:  # with the name it gets the old one's address
+            own_name = container.succession.name
+        join = partial(self.service.join, container.id, own_name, sandbox=unmade)
         try:
-            return await self._join_by_id(
-                container, attachment.network_id or name, attachment, unmade
-            )
+            endpoint = await join(replace(asked, network_id=attachment.network_id or name))
         except NoSuchNetwork:  # made anew since, under the same name
             network = await find_network(self.service, name)
             if network is None and name == BRIDGE:
                 return replace(attachment, network_id="", endpoint=None)
             if network is None:
                 raise NoSuchNetwork(name) from None
-            return await self._join_by_id(container, network.id, attachment, unmade)
-
-    async def _join_by_id(
-        self,
-        container: Container,
-        network: str,
-        attachment: NetworkMembership,
-        unmade: NewSandbox | None,
-    ) -> NetworkMembership:
-        """Join a container to a network, first creating the sandbox `unmade` if given."""
-        request = make_endpoint_request(network, attachment.asked, container.config, container.host)
-        name = container.name
-        if _is_withheld(container):
-            request = replace(request, aliases=(), hostname="")
-        elif container.succession is not None:  # with the name it gets the old one's address
-            name = container.succession.name
-        endpoint = await self.service.join(container.id, name, request, sandbox=unmade)
+            endpoint = await join(replace(asked, network_id=network.id))
         return replace(attachment, network_id=endpoint.network_id, endpoint=endpoint)
 
-    async def publish(
+    async def publish_ports(
         self, container: Container, networks: Mapping[str, NetworkMembership]
     ) -> tuple[PublishedPort, ...]:
         """Publish the container's ports through the one of `networks` that leads outside."""
@@ -207,7 +175,8 @@ class Networking:
                 "failed to set up container networking: driver failed programming external "
                 f"connectivity on endpoint {container.name} ({endpoint.id}): {error.message}"
             )
-            raise _reword(error, message) from error
+            kind = next((kind for kind in KINDS if isinstance(error, kind)), errors.Internal)
+            raise kind(message, hint=error.hint) from error
 
     # --- end --------------------------------------------------------------------------------------
 
@@ -260,14 +229,6 @@ def _can_change_rules(host: HostSettings) -> bool:
     """Return whether programs in the container can list and change its firewall rules."""
     added = {name.upper().removeprefix("CAP_") for name in host.CapAdd or ()}
     return host.Privileged or bool(added & {"ALL", "NET_ADMIN"})
-
-
-def _reword(error: SampanError, message: str) -> SampanError:
-    """Return an error of the same kind and hint with another message."""
-    for kind in KINDS:
-        if isinstance(error, kind):
-            return kind(message, hint=error.hint)
-    return Internal(message, hint=error.hint)
 
 
 def find_outward_endpoint(endpoints: list[SandboxEndpoint]) -> SandboxEndpoint | None:

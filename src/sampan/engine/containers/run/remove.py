@@ -12,12 +12,11 @@ from sampan.engine.containers import record
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.eraser import Eraser
-from sampan.engine.containers.run.restart_policy import Restarts
-from sampan.engine.containers.run.rootfs import RootFilesystems
+from sampan.engine.containers.run.run_resources import together
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, InvalidArgument, NotFound
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.wire.filters import Filters, InvalidFilter
@@ -47,9 +46,7 @@ class RemovalInProgress(Conflict):
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Remover(ContainerVerb):
     stopper: Stopper
-    restarts: Restarts
     eraser: Eraser
-    rootfs: RootFilesystems
     _pruning: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
     async def remove(
@@ -89,7 +86,7 @@ class Remover(ContainerVerb):
                 await self.remove(hidden.id, force=True, volumes=volumes)
 
     async def _kill(self, container: Container) -> None:
-        self.restarts.call_off(container.id)
+        self.stopper.restarts.call_off(container.id)
         with self.registry.leaving(container.id):
             try:
                 await self.registry.update(container.id, record.mark_stop_requested)
@@ -106,7 +103,7 @@ class Remover(ContainerVerb):
         kept = tuple(one for one in parent.links if one.alias != alias)
         if len(kept) == len(parent.links):
             raise NotFound(f"Cannot get parent /{parent_name} for link {text}")
-        await self.registry.update(parent.id, partial(record.with_links, links=kept))
+        await self.registry.update(parent.id, partial(replace, links=kept))
 
     def list_prunable(self, filters: Filters) -> list[Container]:
         """Return the matching stopped containers, but for those of an unfinished update."""
@@ -126,15 +123,9 @@ class Remover(ContainerVerb):
             raise Conflict("a prune operation is already running")
         async with self._pruning:
             room = asyncio.Semaphore(PRUNED_AT_ONCE)
-            pruning = (self._prune(identifier, room) for identifier in chosen)
-            found = await asyncio.gather(*pruning, return_exceptions=True)
-        removed, reclaimed = [], 0
-        for identifier, size in zip(chosen, found, strict=True):
-            if isinstance(size, BaseException):
-                raise size
-            if size is not None:
-                removed.append(identifier)
-                reclaimed += size
+            sizes = await together(*(self._prune(identifier, room) for identifier in chosen))
+        removed = [one for one, size in zip(chosen, sizes, strict=True) if size is not None]
+        reclaimed = sum(filter(None, sizes))
         self.events.publish("container", "prune", "", {"reclaimed": str(reclaimed)})
         return removed, reclaimed
 
@@ -144,7 +135,7 @@ class Remover(ContainerVerb):
             if identifier in self.live.starts:  # its start may hang, on a dead file server
                 return None
             try:
-                size = await self.workers.run(self.rootfs.size_bytes, identifier)
+                size = await self.workers.run(self.eraser.rootfs.size_bytes, identifier)
                 await self.remove(identifier)
             except (Conflict, NotFound):
                 return None

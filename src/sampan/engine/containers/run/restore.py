@@ -19,16 +19,10 @@ from contextlib import suppress
 from functools import partial
 
 from sampan.engine.containers import record
-from sampan.engine.containers.create.image_mounts import ImageMounts
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.run.eraser import Eraser
-from sampan.engine.containers.run.exits import ExitHandler
-from sampan.engine.containers.run.networking import Networking
-from sampan.engine.containers.run.rootfs import RootFilesystems
-from sampan.engine.containers.run.shm import SharedMemory
+from sampan.engine.containers.run.run_resources import RunResources
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.update import Updater
-from sampan.engine.containers.spec.task import TaskFiles
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import NotFound, SampanError
 from sampan.lib.dataclass import dataclass, replace
@@ -39,7 +33,6 @@ from sampan.runtime import restart
 from sampan.runtime.restart import RestartDecision
 from sampan.runtime.task import ContainerTask
 from sampan.runtime.task_spec import ExitStatus
-from sampan.runtime.tasks import TaskService
 from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
@@ -52,15 +45,8 @@ Reached = ContainerTask | ExitStatus | BaseException | None
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Restorer(ContainerVerb):
-    tasks: TaskService
-    task_files: TaskFiles
-    exits: ExitHandler
-    eraser: Eraser
     starter: ContainerStarter
-    networking: Networking
-    rootfs: RootFilesystems
-    shm: SharedMemory
-    images: ImageMounts
+    resources: RunResources
     volumes: VolumeStore
     updater: Updater
 
@@ -68,7 +54,7 @@ class Restorer(ContainerVerb):
         """Reconcile all containers with the machine. Call once, before clients are served."""
         running: set[ContainerId] = set()
         starts: list[tuple[Container, RestartDecision]] = []
-        trashed = await self.eraser.settle_trash()
+        trashed = await self.starter.eraser.settle_trash()
         await self.workers.run(self._remake_homes)
         for container in self.registry.list():
             if self._update_paths(container) is not container:
@@ -84,7 +70,7 @@ class Restorer(ContainerVerb):
                 continue
             if decision is not None and decision.restart and container.succession is None:
                 starts.append((container, decision))
-        await self.networking.finish_restore()
+        await self.resources.networking.finish_restore()
         await self.workers.run(self._clean_files, running, trashed)
         await self._discard_tasks(running)
         for container, _ in starts:  # all, before the first begins: each knows whom to wait for
@@ -116,7 +102,7 @@ class Restorer(ContainerVerb):
 
         async def reach(container: Container) -> ContainerTask | ExitStatus | None:
             async with room:
-                return await self.tasks.adopt(self.task_files.spec(container))
+                return await self.resources.tasks.adopt(self.resources.task_files.spec(container))
 
         folders = await self.workers.run(self._list_task_folders)
         known = [one for one in self.registry.list() if one.id in folders]
@@ -155,9 +141,9 @@ class Restorer(ContainerVerb):
             await task.end()
             await self._remove_unstarted(container)
             return False
-        self.rootfs.adopt(container.id)
+        self.resources.rootfs.adopt(container.id)
         try:
-            await self.networking.restore(container)
+            await self.resources.networking.restore(container)
         except NotFound as error:
             log.warning(fields("container.network_lost", id=container.id, why=error.message))
         if container.state.paused:
@@ -175,14 +161,14 @@ class Restorer(ContainerVerb):
         self, container: Container, status: ExitStatus, *, seen: bool = True
     ) -> RestartDecision | None:
         """Handle a run that ended without a daemon; `seen` is False after a reboot."""
-        spec = self.task_files.spec(container)
+        spec = self.resources.task_files.spec(container)
         if not container.state.pid and not container.state.restarting:
             # its start was never committed, nor seen by anybody
             await self._remove_unstarted(container)
-            await self.tasks.discard(spec)
+            await self.resources.tasks.discard(spec)
             return await self._restore_stopped(container)
-        decision = await self.exits.handle(container.id, None, status)
-        await self.tasks.discard(spec)
+        decision = await self.starter.exits.handle(container.id, None, status)
+        await self.resources.tasks.discard(spec)
         if seen or container.id not in self.registry:
             return decision
         present = self.registry.get(container.id)
@@ -191,14 +177,14 @@ class Restorer(ContainerVerb):
     async def _remove_unstarted(self, container: Container) -> None:
         """Remove an AutoRemove container whose start was never committed."""
         if container.auto_remove:
-            await self.eraser.erase(container, volumes=True)
+            await self.starter.eraser.erase(container, volumes=True)
 
     async def _restore_stopped(self, container: Container) -> RestartDecision | None:
         """Finish a stopped container's removal, or return its policy's decision at boot."""
         if container.id not in self.registry:  # gone with its start
             return None
         if container.state.removing or container.auto_remove:  # never started, too: as with dockerd
-            await self.eraser.erase(container, volumes=container.auto_remove)
+            await self.starter.eraser.erase(container, volumes=container.auto_remove)
             return None
         decision = _decide_at_boot(container, was_running=container.state.restarting)
         if container.state.restarting and not decision.restart:
@@ -218,23 +204,26 @@ class Restorer(ContainerVerb):
 
     def _clean_files(self, running: set[ContainerId], trashed: set[str]) -> None:
         """Remove mounts, snapshots, homes and anonymous volumes that nothing uses. Blocks."""
-        self.rootfs.clean(running)
-        self.shm.clean(running)
-        self.images.clean(running)
-        for snapshot in list(self.rootfs.snapshots.walk()):
+        resources, snapshots = self.resources, self.resources.rootfs.snapshots
+        for mounts in (resources.rootfs, resources.shm, resources.images):
+            mounts.clean(running)
+        for snapshot in list(snapshots.walk()):
             if snapshot.committed or snapshot.key in self.registry:
                 continue
             if is_container_key(snapshot.key) and snapshot.key not in trashed:
-                self.rootfs.snapshots.remove(snapshot.key)
+                snapshots.remove(snapshot.key)
         for home in self.paths.homes.iterdir():
             if home.name not in self.registry and home.name not in trashed:
                 shutil.rmtree(home, ignore_errors=True)
-        self.volumes.sweep({one.id for one in self.registry.list()}, self.registry.volumes_in_use())
+        owners = {one.id for one in self.registry.list()}
+        self.volumes.sweep(owners, self.registry.volumes_in_use())
 
     async def _discard_tasks(self, running: set[ContainerId]) -> None:
         """Remove the task folders that belong to no run, and the runtime's state of them."""
         for name in self._list_task_folders() - running:
-            await self.tasks.discard(self.task_files.orphan(ContainerId(name)))
+            await self.resources.tasks.discard(
+                self.resources.task_files.bare_spec(ContainerId(name))
+            )
 
 
 def is_container_key(key: str) -> bool:

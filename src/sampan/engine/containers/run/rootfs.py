@@ -15,15 +15,15 @@ One with a user namespace has a mount with shifted owners, whoever uses it.
 
 import logging
 import os
+import shutil
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from errno import EBUSY, EROFS
 from pathlib import Path
 
-from sampan.engine.containers.paths import ContainerPaths
+from sampan.engine.containers.verb import ContainerVerb
 from sampan.lib.concurrency.locks import KeyedLocks
-from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import replace
+from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.linux.mounts import make_writable, mount_all, unmount, unmount_below
@@ -45,37 +45,20 @@ def _remove_mount_point(target: Path) -> None:
         os.rmdir(folder)  # noqa: PTH106 - os.walk gives text
 
 
-class RootFilesystems:
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class RootFilesystems(ContainerVerb):
     """Users and mounts by container. Works in worker threads, one step per container at a time."""
 
-    def __init__(
-        self,
-        *,
-        snapshots: Snapshotter,
-        paths: ContainerPaths,
-        workers: Workers,
-        is_shifted: Callable[[ContainerId], bool] = lambda _: False,
-        group: int = 0,
-    ) -> None:
-        """`group` is root's group in the containers' user namespace, which must reach the
-        mounts.
-        """
-        self._snapshots = snapshots
-        self._is_shifted = is_shifted
-        self._group = group
-        self._paths = paths
-        self._workers = workers
-        self._users: dict[ContainerId, int] = {}
-        self._read_only: set[ContainerId] = set()  # of the mounts
-        self._locks = KeyedLocks()
-
-    @property
-    def snapshots(self) -> Snapshotter:
-        return self._snapshots
+    snapshots: Snapshotter
+    group: int  # root's in the containers' user namespace, which must reach the mounts
+    is_shifted: Callable[[ContainerId], bool]
+    _users: dict[ContainerId, int] = field(default_factory=dict, init=False)
+    _read_only: set[ContainerId] = field(default_factory=set, init=False)  # of the mounts
+    _locks: KeyedLocks = field(default_factory=KeyedLocks, init=False)
 
     def prepare(self, chains: Mapping[ContainerId, ChainId | None]) -> None:
         """Make the writable snapshots, all or none. Blocks."""
-        self._snapshots.prepare_all({SnapshotKey(one): chain for one, chain in chains.items()})
+        self.snapshots.prepare_all({SnapshotKey(one): chain for one, chain in chains.items()})
 
     async def acquire(self, identifier: ContainerId, *, volatile: bool = False) -> Path:
         """Count one more user of a container's root, mount it for the first, return its path."""
@@ -87,11 +70,11 @@ class RootFilesystems:
     ) -> Path:
         """Count a user of the container's root, mounting it for the first; return its path."""
         if not self._users.get(identifier):
-            await self._workers.run(self._mount, identifier, volatile, writing)
+            await self.workers.run(self._mount, identifier, volatile, writing)
         elif writing and identifier in self._read_only:
-            await self._workers.run(self._make_writable, identifier)
+            await self.workers.run(self._make_writable, identifier)
         self._users[identifier] = self._users.get(identifier, 0) + 1
-        return self._paths.rootfs(identifier)
+        return self.paths.rootfs(identifier)
 
     async def release(self, identifier: ContainerId) -> None:
         """Give one use back; the last one unmounts. Without a use nothing happens."""
@@ -105,7 +88,7 @@ class RootFilesystems:
             self._users[identifier] = left
         elif left == 0:
             del self._users[identifier]
-            await self._workers.run(self._unmount, identifier)
+            await self.workers.run(self._unmount, identifier)
 
     def adopt(self, identifier: ContainerId) -> None:
         """Count a running container as the user of the mount that an earlier daemon made."""
@@ -132,7 +115,7 @@ class RootFilesystems:
         async with self._locks.hold(identifier):
             root = await self._acquire(identifier, volatile=False, writing=writing)
             try:
-                seen = await self._workers.run(self._view, identifier, view, root)
+                seen = await self.workers.run(self._view, identifier, view, root)
             except BaseException:
                 await self._release(identifier)
                 raise
@@ -142,24 +125,24 @@ class RootFilesystems:
             await self.release(identifier)
 
     async def remove(self, identifier: ContainerId) -> None:
-        """Unmount, whoever uses it, and delete what the container wrote. Idempotent."""
+        """Unmount, whoever uses it, and delete the container's snapshot and home. Idempotent."""
         async with self._locks.hold(identifier):
             mounted = self._users.pop(identifier, 0) > 0
-            await self._workers.run(self._remove, identifier, mounted)
+            await self.workers.run(self._remove, identifier, mounted)
 
     async def abandon(self, identifier: ContainerId) -> None:
         """Unmount, whoever uses it, but keep what the container wrote."""
         async with self._locks.hold(identifier):
             if self._users.pop(identifier, 0) > 0:
-                await self._workers.run(self._unmount, identifier)
+                await self.workers.run(self._unmount, identifier)
 
     def clean(self, running: set[ContainerId]) -> None:
         """Unmount the roots of containers that don't run. At start; blocks."""
         # no way in for other users of the host: images have setuid programs
-        self._paths.rootfs_mounts.mkdir(parents=True, exist_ok=True, mode=0o700)
-        os.chown(self._paths.rootfs_mounts, 0, self._group)
-        self._paths.rootfs_mounts.chmod(0o710 if self._group else 0o700)
-        for target in self._paths.rootfs_mounts.iterdir():
+        self.paths.rootfs_mounts.mkdir(parents=True, exist_ok=True, mode=0o700)
+        os.chown(self.paths.rootfs_mounts, 0, self.group)
+        self.paths.rootfs_mounts.chmod(0o710 if self.group else 0o700)
+        for target in self.paths.rootfs_mounts.iterdir():
             if target.name not in running:
                 try:
                     unmount_below(target)
@@ -169,7 +152,7 @@ class RootFilesystems:
 
     def size_bytes(self, identifier: ContainerId) -> int:
         """Return the size of the container's writable layer. Blocks."""
-        return self._snapshots.usage(identifier).size_bytes
+        return self.snapshots.usage(identifier).size_bytes
 
     def _view(self, identifier: ContainerId, view: Callable[[Path], Path], root: Path) -> Path:
         """Call `view` on the root; if it is read-only, make it writable and try again."""
@@ -182,9 +165,9 @@ class RootFilesystems:
         return view(root)
 
     def _mount(self, identifier: ContainerId, volatile: bool, writing: bool) -> None:
-        target = self._paths.rootfs(identifier)
-        wanted = self._snapshots.mounts(  # NotFound: it was removed
-            identifier, volatile=volatile, shifted=self._is_shifted(identifier)
+        target = self.paths.rootfs(identifier)
+        wanted = self.snapshots.mounts(  # NotFound: it was removed
+            identifier, volatile=volatile, shifted=self.is_shifted(identifier)
         )
         if not writing:
             wanted = [replace(mount, options=(*mount.options, "ro")) for mount in wanted]
@@ -194,22 +177,23 @@ class RootFilesystems:
             self._read_only.add(identifier)
 
     def _make_writable(self, identifier: ContainerId) -> None:
-        make_writable(self._paths.rootfs(identifier))
+        make_writable(self.paths.rootfs(identifier))
         self._read_only.discard(identifier)
 
     def _unmount(self, identifier: ContainerId) -> None:
         self._read_only.discard(identifier)
-        target = self._paths.rootfs(identifier)
+        target = self.paths.rootfs(identifier)
         try:
             unmount(target)
         except OSError as error:
             if error.errno != EBUSY:  # somebody on the host stands in it
                 raise
             unmount(target, lazy=True)
-        if target.exists():
+        with suppress(FileNotFoundError):
             target.rmdir()
 
     def _remove(self, identifier: ContainerId, mounted: bool) -> None:
         if mounted:
             self._unmount(identifier)
-        self._snapshots.remove(identifier)
+        self.snapshots.remove(identifier)
+        shutil.rmtree(self.paths.home(identifier), ignore_errors=True)

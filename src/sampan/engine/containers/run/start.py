@@ -191,11 +191,7 @@ class ContainerStarter(ContainerVerb):
         told, code = _explain(error)
         text = told.message if isinstance(told, SampanError) else str(told)
         change = partial(record.mark_start_failed, error=text, exit_code=code)
-        try:
-            after = await self.registry.update(container.id, change)
-        except Exception:  # the disk is full, say: the client must learn the first error
-            log.exception("failed start not saved id=%s", container.id)
-            after = await self.registry.update_unsaved(container.id, change)
+        after, _ = await self.registry.update_anyway(container.id, change)
         if container.auto_remove:
             await self.eraser.erase(after, volumes=True)
         return told
@@ -205,7 +201,7 @@ class ContainerStarter(ContainerVerb):
     def follow(self, container: Container, task: ContainerTask) -> None:
         """Begin to watch a run: its health, its end, and what its policy says then."""
         task.on_oom = lambda: self.publish(self.registry.find(container.id), "oom")
-        self.live.put_task(container.id, task)
+        self.live.tasks[container.id] = task
         self.probes.watch(container)
         self.background.spawn(self._follow(container.id, task), what=f"run {container.id}")
 

@@ -13,10 +13,10 @@ from typing import Any
 
 import msgspec
 
-from sampan.engine.containers.record import Container, with_host
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, SampanError
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, replace
 from sampan.linux.cgroups import CgroupLayout, CgroupLimits, DeviceLimit
 from sampan.runtime import restart
 from sampan.runtime.spec import limits
@@ -64,7 +64,7 @@ class Updater(ContainerVerb):
             if container.state.pid:
                 after = await self._update_running(container, host)
             else:
-                after = await self.registry.update(identifier, partial(with_host, host=host))
+                after = await self.registry.update(identifier, partial(replace, host=host))
         self.publish(after, "update")
         return warnings
 
@@ -74,7 +74,7 @@ class Updater(ContainerVerb):
         note.write_bytes(msgspec.json.encode(host))
         try:
             await self._apply(container, container.host, host)
-            return await self.registry.update(container.id, partial(with_host, host=host))
+            return await self.registry.update(container.id, partial(replace, host=host))
         except BaseException:
             with suppress(SampanError):
                 await self._apply(container, host, container.host)
@@ -180,11 +180,8 @@ def diff_limits(before: Resources, after: Resources) -> CgroupLimits:
     def if_changed(name: str) -> Any:
         return getattr(after, name) if changed(name) else None
 
-    cpu = (
-        limits.compute_cpu_quota(after)
-        if changed("NanoCpus", "CpuQuota", "CpuPeriod")
-        else (None, None)
-    )
+    is_cpu_changed = changed("NanoCpus", "CpuQuota", "CpuPeriod")
+    cpu = limits.compute_cpu_quota(after) if is_cpu_changed else (None, None)
     memory = changed("Memory", "MemorySwap")
     return CgroupLimits(
         memory_bytes=(after.Memory or None) if memory else None,

@@ -24,18 +24,14 @@ class VolumeMounts(ContainerVerb):
             return
         await self.workers.run(self._acquire_all, container, points)
         for point in points:
-            self.events.publish(
-                "volume",
-                "mount",
-                point.name,
-                {
-                    "container": container.id,
-                    "destination": point.destination,
-                    "driver": point.driver,
-                    "propagation": point.propagation,
-                    "read/write": "true" if point.rw else "false",
-                },
-            )
+            attributes = {
+                "container": container.id,
+                "destination": point.destination,
+                "driver": point.driver,
+                "propagation": point.propagation,
+                "read/write": "true" if point.rw else "false",
+            }
+            self.events.publish("volume", "mount", point.name, attributes)
 
     async def release(self, container: Container) -> None:
         """Unmount the volumes that no other container uses, and publish their events."""

@@ -6,17 +6,15 @@ folder and is removed with it.
 """
 
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from sampan.engine.containers.create import links, workdir
-from sampan.engine.containers.create.ports import list_exposed
 from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container, Health
-from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.health_rules import make_probe
 from sampan.engine.containers.run.networking import Networking
@@ -29,8 +27,8 @@ from sampan.engine.containers.spec.namespaces import Namespaces, RunNamespaces
 from sampan.engine.containers.spec.seccomp_choice import SeccompChoice
 from sampan.engine.containers.spec.shifted_volumes import ShiftedVolumes
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
+from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, NotFound
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, replace
 from sampan.linux.file_owner import act_as
 from sampan.network.model import BRIDGE
@@ -42,11 +40,6 @@ from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.spec_builder import SpecInput, SpecMount, build_spec, list_capabilities
 from sampan.runtime.spec.users import resolve_user
 from sampan.wire.containers import ContainerConfig, Ulimit
-
-
-class LinkTargetNotRunning(Conflict):
-    def __init__(self, target: str, parent: str, alias: str) -> None:
-        super().__init__(f"Cannot link to a non running container: /{target} AS /{parent}/{alias}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,21 +58,18 @@ class LinkFacts:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class BundleWriter:
+class BundleWriter(ContainerVerb):
     """`init_path` is the host's tini; `default_ulimits` the daemon's."""
 
-    registry: ContainerRegistry
     networking: Networking
     files: EtcFiles
-    paths: ContainerPaths
     facts: HostLimits
     seccomp: SeccompChoice
-    workers: Workers
-    init_path: str = ""
-    default_ulimits: tuple[Ulimit, ...] = ()
+    volumes: ShiftedVolumes
+    additions: SpecAdditions
+    init_path: str
+    default_ulimits: tuple[Ulimit, ...]
     remapping: Remapping = NO_REMAPPING
-    volumes: ShiftedVolumes | None = None
-    additions: SpecAdditions | None = None
 
     async def write(self, container: Container, acquired: Acquired) -> WrittenBundle:
         """Write the /etc files and config.json of a run.
@@ -101,11 +91,8 @@ class BundleWriter:
         owner = find_network_owner(container, self.registry.find)
         if owner is None:
             return container.config
-        return msgspec.structs.replace(
-            container.config,
-            Hostname=owner.config.Hostname,
-            Domainname=owner.config.Domainname,
-        )
+        theirs = owner.config
+        return replace(container.config, Hostname=theirs.Hostname, Domainname=theirs.Domainname)
 
     # --- links ------------------------------------------------------------------------------------
 
@@ -119,15 +106,10 @@ class BundleWriter:
             owner = find_network_owner(target, self.registry.find)
             address = links.find_bridge_address(owner) if owner else ""
             if not target.state.pid or not address:
-                raise LinkTargetNotRunning(target.name, container.name, link.alias)
+                named = f"/{target.name} AS /{container.name}/{link.alias}"
+                raise Conflict(f"Cannot link to a non running container: {named}")
             hosts.append((links.format_hosts_entry(target, link.alias), address))
-            env += links.make_link_environment(
-                container,
-                target,
-                link.alias,
-                address=address,
-                ports=list_exposed(target.config, target.host),
-            )
+            env += links.make_link_environment(container, target, link.alias, address)
         return LinkFacts(tuple(hosts), tuple(env))
 
     async def refresh_hosts(self, container: Container) -> None:
@@ -177,7 +159,7 @@ class BundleWriter:
             workdir.ensure(rootfs, container.config.WorkingDir or "/")
         etc = find_etc_paths(container, self.registry, self.paths)
         userns = self.remapping.of(container.host)
-        shown = self.volumes.shown(userns, held) if userns and self.volumes else lambda one: one
+        shown = partial(self.volumes.show, userns, held) if userns else lambda one: one
         mounts = spec_mounts.build(container, rootfs, etc, pins, held, show=shown)
         with act_as(root):
             mounts = spec_mounts.with_modes(mounts, rootfs)
@@ -186,8 +168,7 @@ class BundleWriter:
         if namespaces.ids or self.facts.privileges.ids:
             mounts = spec_mounts.with_locked_options(mounts)
         spec = self._build_spec(container, acquired.rootfs, link_facts, namespaces, mounts)
-        if self.additions:
-            self.additions.apply(spec, container.host, {one.destination for one in mounts})
+        self.additions.apply(spec, container.host, {one.destination for one in mounts})
         bundle = self.paths.bundle(container.id)
         bundle.mkdir(parents=True, exist_ok=True, mode=0o700)
         smallfiles.write(f"{bundle}/config.json", msgspec.json.encode(spec))
@@ -204,6 +185,7 @@ class BundleWriter:
         user = resolve_user(rootfs, config.User, host.GroupAdd or [])
         rows, columns = host.ConsoleSize or (0, 0)
         profile, annotations = self.seccomp.of(host, list_capabilities(host, self.facts))
+        hosts = devices.list_host_devices() if host.Privileged else ()
         return build_spec(
             SpecInput(
                 host=host,
@@ -230,15 +212,10 @@ class BundleWriter:
                     supported=self.facts.apparmor,
                 ),
                 seccomp=profile,
-                devices=self._list_devices(container),
+                devices=(*hosts, *devices.list_mapped_devices(host.Devices or ())),
                 block_io=devices.build_block_io_limits(host),
                 default_ulimits=self.default_ulimits,
                 annotations=annotations,
                 ids=namespaces.ids,
             )
         )
-
-    def _list_devices(self, container: Container) -> tuple[devices.Device, ...]:
-        host = container.host
-        found = devices.list_host_devices() if host.Privileged else ()
-        return (*found, *devices.list_mapped_devices(host.Devices or ()))

@@ -6,7 +6,7 @@ container wrote there itself stays, as with dockerd, when its networks change: l
 """
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from sampan.engine.containers.create.validate import resolve_extra_hosts
@@ -27,17 +27,7 @@ NO_NAMES = NameSettings()
 _MAX_BYTES = 1 << 20  # of a file that the container may have filled
 
 
-@dataclass(frozen=True, slots=True)
-class EtcPaths:
-    hosts: Path
-    hostname: Path
-    resolv_conf: Path
-
-    def __iter__(self) -> Iterator[tuple[Path, str]]:
-        """Yield each file's path on the host and in the container."""
-        yield self.resolv_conf, "/etc/resolv.conf"
-        yield self.hostname, "/etc/hostname"
-        yield self.hosts, "/etc/hosts"
+EtcPaths = Sequence[tuple[Path, str]]  # each file's path on the host and in the container
 
 
 def find_etc_paths(
@@ -45,11 +35,8 @@ def find_etc_paths(
 ) -> EtcPaths:
     """Return the files of the container whose network it has. Raises NoSuchContainer."""
     owner = find_network_owner(container, registry.get) or container
-    return EtcPaths(
-        hosts=paths.hosts(owner.id),
-        hostname=paths.hostname(owner.id),
-        resolv_conf=paths.resolv_conf(owner.id),
-    )
+    found = paths.resolv_conf(owner.id), paths.hostname(owner.id), paths.hosts(owner.id)
+    return [(path, f"/etc/{path.name}") for path in found]
 
 
 @dataclass(frozen=True, slots=True)

@@ -115,21 +115,14 @@ class Namespaces:
         name = parse_container_mode(mode)
         if name is not None:
             return self._join_ipc(self._get_running(name, "IPC"))
-        match mode:
-            case "host":
-                return HOST, HOST_SHM
-            case "none":
-                return PRIVATE, NO_SHM
-            case _ if mode == SHAREABLE:
-                return PRIVATE, str(self.paths.shm(container.id))
-        return PRIVATE, ""
+        if mode == SHAREABLE:
+            return PRIVATE, str(self.paths.shm(container.id))
+        return {"host": (HOST, HOST_SHM), "none": (PRIVATE, NO_SHM)}.get(mode, (PRIVATE, ""))
 
     def _join_ipc(self, target: Container) -> tuple[str, str]:
         """Return the IPC namespace and the /dev/shm path for sharing with `target`."""
-        if name := parse_container_mode(target.host.IpcMode):
-            return self._join_ipc(self._get_running(name, "IPC"))
-        if target.host.IpcMode == "host":
-            return HOST, HOST_SHM
+        if target.host.IpcMode == "host" or parse_container_mode(target.host.IpcMode):
+            return self._resolve_ipc(target)
         if target.host.IpcMode != SHAREABLE:
             raise CannotJoin(
                 "IPC",

@@ -5,9 +5,7 @@ to the host's root is nobody's in the container. So are shares and devices whose
 shift owners.
 """
 
-from collections.abc import Callable
 from contextlib import ExitStack
-from functools import partial
 from pathlib import Path
 
 from sampan.engine.containers.record import MountPoint
@@ -25,11 +23,7 @@ class ShiftedVolumes:
     store: VolumeStore
     pins: Path
 
-    def shown(self, userns: UserNamespace, held: ExitStack) -> Callable[[MountPoint], MountPoint]:
-        """Return a function that gives a volume's mount an id-mapped source until `held` closes."""
-        return partial(self._show, userns, held)
-
-    def _show(self, userns: UserNamespace, held: ExitStack, point: MountPoint) -> MountPoint:
+    def show(self, userns: UserNamespace, held: ExitStack, point: MountPoint) -> MountPoint:
         """Give a volume's mount an id-mapped source until `held` closes; keep other mounts."""
         volume = self.store.find(point.name) if point.type == "volume" else None
         if volume is None or is_host_bind(volume.options):

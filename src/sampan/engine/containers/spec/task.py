@@ -6,6 +6,7 @@ from pathlib import Path
 
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container
+from sampan.lib.dataclass import replace
 from sampan.lib.go.gotime import format_ns
 from sampan.lib.ids import ContainerId
 from sampan.logs import drivers, tags
@@ -22,14 +23,9 @@ class TaskFiles:
     def spec(self, container: Container) -> ContainerTaskSpec:
         """Return the task spec of a container, which is the same for each of its runs."""
         config, host = container.config, container.host
-        runtime = self._runtimes.get(host.Runtime)
         rows, columns = host.ConsoleSize or (0, 0)
-        return ContainerTaskSpec(
-            id=container.id,
-            bundle=self._paths.bundle(container.id),
-            state_dir=self._paths.task_dir(container.id),
-            runtime_path=runtime.path,
-            runtime_args=runtime.args,
+        return replace(
+            self.bare_spec(container.id, host.Runtime),
             terminal=config.Tty,
             open_stdin=config.OpenStdin,
             stdin_once=config.StdinOnce,
@@ -39,9 +35,9 @@ class TaskFiles:
             spool_dir=self._paths.home(container.id),
         )
 
-    def orphan(self, identifier: ContainerId) -> ContainerTaskSpec:
-        """Return a task spec for cleaning up after a container that has no record."""
-        runtime = self._runtimes.get("")
+    def bare_spec(self, identifier: ContainerId, runtime_name: str = "") -> ContainerTaskSpec:
+        """Return a task spec that suffices to clean up after a container without a record."""
+        runtime = self._runtimes.get(runtime_name)
         return ContainerTaskSpec(
             id=identifier,
             bundle=self._paths.bundle(identifier),

@@ -1,9 +1,8 @@
 """`docker inspect` of a container."""
 
 from collections.abc import Callable
-from typing import Any
 
-import msgspec
+from msgspec.structs import replace
 
 from sampan.engine.containers.create import ports
 from sampan.engine.containers.create.links import describe_link
@@ -43,12 +42,7 @@ class Inspector(ContainerVerb):
         """Raises NoSuchContainer."""
         container = self.registry.get(text)
         view = self._describe(container)
-        stored = await self.workers.run(self._read_stored, container)
-        view = msgspec.structs.replace(view, **stored)
-        if not size:
-            return view
-        own, whole = await self.workers.run(self.sizes, container)
-        return msgspec.structs.replace(view, SizeRw=own, SizeRootFs=whole)
+        return await self.workers.run(self._add_stored, view, container, size)
 
     def sizes(self, container: Container) -> tuple[int, int]:
         """Return the bytes of the container's writable layer, and with its image. Blocks."""
@@ -88,9 +82,7 @@ class Inspector(ContainerVerb):
                 supported=self.apparmor_supported,
             ),
             ExecIDs=self.exec_ids(container.id) or None,
-            HostConfig=msgspec.structs.replace(
-                container.host, Links=self._describe_links(container)
-            ),
+            HostConfig=replace(container.host, Links=self._describe_links(container)),
             GraphDriver=GraphDriverView(Data=None, Name=container.driver),
             Mounts=mount_views(container.mounts),
             Config=container.config,
@@ -105,12 +97,17 @@ class Inspector(ContainerVerb):
                 found.append(describe_link(container, target, link.alias))
         return found or None
 
-    def _read_stored(self, container: Container) -> dict[str, Any]:
-        """Return the members that need a look at the disk. Blocks."""
-        return {
-            "GraphDriver": self._describe_layers(container),
-            "ImageManifestDescriptor": find_manifest(self.images, container.image_id),
-        }
+    def _add_stored(
+        self, view: ContainerInspect, container: Container, size: bool
+    ) -> ContainerInspect:
+        """Add the members that need a look at the disk. Blocks."""
+        if size:
+            own, whole = self.sizes(container)
+            view = replace(view, SizeRw=own, SizeRootFs=whole)
+        manifest = find_manifest(self.images, container.image_id)
+        return replace(
+            view, GraphDriver=self._describe_layers(container), ImageManifestDescriptor=manifest
+        )
 
     def _describe_layers(self, container: Container) -> GraphDriverView:
         """Return the container's overlay directories, as `inspect`'s GraphDriver."""

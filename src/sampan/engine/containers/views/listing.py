@@ -5,15 +5,15 @@
 
 import re
 from collections.abc import Callable, Iterable, Sequence
+from operator import gt, lt
 
 from sampan.engine.containers.create import ports
 from sampan.engine.containers.record import HEALTH_NONE, Container
-from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
+from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.containers.views.parts import format_status
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
@@ -22,28 +22,40 @@ from sampan.wire.container_views import ContainerSummary
 from sampan.wire.filters import Filters, InvalidFilter
 from sampan.wire.images import OciDescriptor
 
-FILTERS = (
-    "ancestor", "annotation", "before", "exited", "expose", "health", "id", "is-task", "isolation",
-    "label", "name", "network", "publish", "since", "status", "volume",
-)  # fmt: skip
 TASK_LABEL = "com.docker.swarm.task.id"
-STATES = ("created", "running", "paused", "restarting", "removing", "exited", "dead")
-HEALTHS = ("none", "starting", "healthy", "unhealthy")
+_CHOICES = {
+    "status": ("created", "running", "paused", "restarting", "removing", "exited", "dead"),
+    "health": ("none", "starting", "healthy", "unhealthy"),
+    "is-task": ("true", "false", "1", "0"),
+}
+# A container passes one of these filters if it has a fact that the filter names.
+_FACTS: dict[str, Callable[[Container], Iterable[object]]] = {
+    "status": lambda one: [one.state.status],
+    "health": lambda one: [one.state.health.status if one.state.health else HEALTH_NONE],
+    "exited": lambda one: [one.state.exit_code] if one.state.status == "exited" else [],
+    "publish": lambda one: [(port.host_port, port.proto) for port in one.ports],
+    "expose": lambda one: ports.list_exposed(one.config, one.host),
+    "is-task": lambda one: ["true", "1"] if TASK_LABEL in one.own_labels else ["false", "0"],
+    "isolation": lambda _: ["default", "process"],  # the other kinds are Windows'
+    "volume": lambda one: [
+        text
+        for point in one.mounts
+        for text in (point.name, point.destination, point.source, point.asked_source)
+    ],
+}
+FILTERS = (*_FACTS, "ancestor", "annotation", "before", "id", "label", "name", "network", "since")
 
 Test = Callable[[Container], bool]
-Tests = list[Test]  # the lister has a method named list
 LinkNames = dict[str, list[str]]  # by container id
-Rows = list[ContainerRow]
+Rows = list[ContainerRow]  # the lister has a method named list
 Summaries = list[ContainerSummary]
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Lister:
+class Lister(ContainerVerb):
     """`sizes` gives a container's (own, whole) bytes; it blocks."""
 
-    registry: ContainerRegistry
     images: ImageStore
-    workers: Workers
     sizes: Callable[[Container], tuple[int, int]]
     _manifests: dict[Digest, OciDescriptor | None] = field(default_factory=dict, init=False)
 
@@ -59,7 +71,7 @@ class Lister:
         Raises InvalidFilter, and NoSuchContainer for `before` and `since`.
         """
         filters.check_keys(FILTERS)
-        tests = await self._compile_filters(filters)
+        tests = [await self._compile(key, filters) for key in filters.values]
         stopped = everything or limit > 0 or "status" in filters or "exited" in filters
         found: list[Container] = []
         for container in reversed(self.registry.list()):
@@ -69,7 +81,11 @@ class Lister:
                 continue
             if (stopped or container.state.running) and all(test(container) for test in tests):
                 found.append(container)
-        sizes = await self.workers.run(self._measure_all, found) if size else {}
+        sizes = (
+            await self.workers.run(lambda: {one.id: self.sizes(one) for one in found})
+            if size
+            else {}
+        )
         images = await self.workers.run(self._resolve_image_names, found)
         links = self._collect_links()
         now_ns = gotime.now_ns()
@@ -102,10 +118,6 @@ class Lister:
             for one in containers
         ]
 
-    def _measure_all(self, containers: Iterable[Container]) -> dict[str, tuple[int, int]]:
-        """Return the writable and the total size of each container in bytes, by id."""
-        return {one.id: self.sizes(one) for one in containers}
-
     def _collect_links(self) -> LinkNames:
         """Collect the `/PARENT/ALIAS` names that links give to containers."""
         names: LinkNames = {}
@@ -116,31 +128,36 @@ class Lister:
 
     # --- filters ----------------------------------------------------------------------------------
 
-    async def _compile_filters(self, filters: Filters) -> Tests:
-        """Return one test for each filter key; its values are alternatives, but all labels must
-        hold.
-        """
-        made: Tests = []
-        for key in filters.values:
-            values = filters.get(key)
-            if key == "label":
-                made.append(lambda one: filters.match_labels(one.labels))
-            elif key == "annotation":
-                made.append(_match_annotations(values))
-            elif key == "ancestor":
-                made.append(await self._match_ancestor(values))
-            elif key in {"before", "since"}:
-                made.append(self._match_age(key, values))
-            elif key == "name":
-                made.append(self._match_name(values))
-            else:
-                made.append(_TESTS[key](key, values))
-        return made
-
-    async def _match_ancestor(self, values: Iterable[str]) -> Test:
-        """Build the filter for containers of these images or of their descendants."""
-        wanted = await self.workers.run(self._find_descendants, values)
-        return lambda one: one.image_id in wanted
+    async def _compile(self, key: str, filters: Filters) -> Test:
+        """Return the test of one filter; its values are alternatives, but all labels must hold."""
+        values = filters.get(key)
+        if key == "label":
+            return lambda one: filters.match_labels(one.labels)
+        if key == "annotation":
+            return lambda one: filters.match_labels(one.host.Annotations or {}, key=key)
+        if key == "ancestor":
+            images = await self.workers.run(self._find_descendants, values)
+            return lambda one: one.image_id in images
+        if key in {"before", "since"}:
+            moments = [self.registry.get(text).created_ns for text in values]
+            is_within = lt if key == "before" else gt
+            return lambda one: all(is_within(one.created_ns, moment) for moment in moments)
+        if key == "name":
+            links = self._collect_links()
+            return lambda one: any(
+                _matches(values, name) or _matches(values, name[1:])
+                for name in _list_names(one, links)
+            )
+        if key == "id":
+            return lambda one: _matches(values, one.id)
+        if key == "network":  # by name, or by the beginning of the id
+            return lambda one: any(
+                value == name or (value and attachment.network_id.startswith(value))
+                for value in values
+                for name, attachment in one.networks.items()
+            )
+        wanted = {parsed for value in values for parsed in _parse_value(key, value)}
+        return lambda one: not wanted.isdisjoint(_FACTS[key](one))
 
     def _find_descendants(self, values: Iterable[str]) -> set[Digest]:
         """Return the ids of the named images and of all that were built from them. Blocks."""
@@ -158,144 +175,25 @@ class Lister:
                 pending += [child.id for child in self.images.children(identifier)]
         return found
 
-    def _match_age(self, key: str, values: Iterable[str]) -> Test:
-        """Build the filter for containers created before, or since, the named ones."""
-        moments = []
-        for text in values:
-            other = self.registry.find(text)
-            if other is None:
-                raise NoSuchContainer(text)
-            moments.append(other.created_ns)
-        if key == "before":
-            return lambda one: all(one.created_ns < moment for moment in moments)
-        return lambda one: all(one.created_ns > moment for moment in moments)
-
-    def _match_name(self, values: Iterable[str]) -> Test:
-        """Build the filter for containers with a name or link alias that matches a value."""
-        links = self._collect_links()
-        return lambda one: any(
-            _matches(values, name) or _matches(values, name[1:]) for name in _list_names(one, links)
-        )
-
 
 def _list_names(container: Container, links: LinkNames) -> list[str]:
     """Return the container's own name and those that links give it, sorted."""
     return sorted([f"/{container.name}", *links.get(container.id, [])])
 
 
-def _match_annotations(values: tuple[str, ...]) -> Test:
-    """Build the filter for containers with all of these annotations, given as labels are."""
-    as_labels = Filters({"label": values})
-    return lambda one: as_labels.match_labels(one.host.Annotations or {})
-
-
-def _match_status(key: str, values: tuple[str, ...]) -> Test:
-    """Build the filter for containers in any of these states."""
-    _check_values(key, values, STATES)
-    return lambda one: one.state.status in values
-
-
-def _match_health(key: str, values: tuple[str, ...]) -> Test:
-    """Build the filter for containers with any of these health statuses."""
-    _check_values(key, values, HEALTHS)
-    return lambda one: _get_health_status(one) in values
-
-
-def _match_exit_code(key: str, values: tuple[str, ...]) -> Test:
-    """Build the filter for containers that exited with any of these codes."""
-    codes = {_parse_number(key, value) for value in values}
-    return lambda one: one.state.status == "exited" and one.state.exit_code in codes
-
-
-def _match_id(key: str, values: tuple[str, ...]) -> Test:
-    """Build the filter for containers whose id matches any of these patterns."""
-    return lambda one: _matches(values, one.id)
-
-
-def _match_network(key: str, values: tuple[str, ...]) -> Test:
-    """Build the filter for containers on any of these networks, by name or id prefix."""
-    return lambda one: any(
-        value == name or (value and attachment.network_id.startswith(value))
-        for value in values
-        for name, attachment in one.networks.items()
-    )
-
-
-def _match_volume(key: str, values: tuple[str, ...]) -> Test:
-    """Build the filter for containers with a mount of this name, source or destination."""
-    wanted = {value for value in values if value}
-    return lambda one: any(
-        wanted & {point.name, point.destination, point.source, point.asked_source}
-        for point in one.mounts
-    )
-
-
-def _match_published(key: str, values: tuple[str, ...]) -> Test:
-    """Match containers by the host's side of a published port."""
-    wanted = _parse_ports(key, values)
-    return lambda one: any((port.host_port, port.proto) in wanted for port in one.ports)
-
-
-def _match_exposed(key: str, values: tuple[str, ...]) -> Test:
-    """Build the filter for containers that expose any of these ports."""
-    wanted = _parse_ports(key, values)
-    return lambda one: any(port in wanted for port in ports.list_exposed(one.config, one.host))
-
-
-def _match_task(key: str, values: tuple[str, ...]) -> Test:
-    """Match the containers of a swarm's tasks, by their label."""
-    _check_values(key, values, ("true", "false", "1", "0"))
-    wanted = {value in {"true", "1"} for value in values}
-    return lambda one: (TASK_LABEL in one.own_labels) in wanted
-
-
-def _match_isolation(key: str, values: tuple[str, ...]) -> Test:
-    """Match all containers for `default` and `process`, and none for Windows' other kinds."""
-    return lambda _: bool({"default", "process"} & set(values))
-
-
-_TESTS: dict[str, Callable[[str, tuple[str, ...]], Test]] = {
-    "status": _match_status,
-    "health": _match_health,
-    "exited": _match_exit_code,
-    "id": _match_id,
-    "network": _match_network,
-    "volume": _match_volume,
-    "publish": _match_published,
-    "expose": _match_exposed,
-    "is-task": _match_task,
-    "isolation": _match_isolation,
-}
-
-
-def _check_values(key: str, values: tuple[str, ...], allowed: tuple[str, ...]) -> None:
-    """Raise InvalidFilter if a value of the filter `key` isn't allowed."""
-    for value in values:
-        if value not in allowed:
-            raise InvalidFilter(key, value, choices=allowed)
-
-
-def _get_health_status(container: Container) -> str:
-    return container.state.health.status if container.state.health else HEALTH_NONE
-
-
-def _parse_number(key: str, text: str) -> int:
+def _parse_value(key: str, value: str) -> Iterable[object]:
+    """Return the facts that a value of the filter `key` stands for. Raises InvalidFilter."""
+    if key in _CHOICES and value not in _CHOICES[key]:
+        raise InvalidFilter(key, value, choices=_CHOICES[key])
     try:
-        return int(text)
-    except ValueError as error:
-        raise InvalidFilter(key, text) from error
-
-
-def _parse_ports(key: str, values: tuple[str, ...]) -> set[tuple[int, str]]:
-    """Expand a filter's ports and ranges to a set of (number, protocol)."""
-    found: set[tuple[int, str]] = set()
-    for value in values:
-        try:
+        if key in {"publish", "expose"}:
             first, last, proto = ports.parse_port(value)
-        except InvalidArgument as error:
-            raise InvalidFilter(key, value) from error
-        found.update((number, proto) for number in range(first, last + 1))
-    return found
+            return [(number, proto) for number in range(first, last + 1)]
+        if key == "exited":
+            return [int(value)]
+    except (InvalidArgument, ValueError) as error:
+        raise InvalidFilter(key, value) from error
+    return [value] if value else []
 
 
 def _matches(patterns: Iterable[str], text: str) -> bool:

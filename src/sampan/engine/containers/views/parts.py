@@ -23,25 +23,14 @@ from sampan.wire.containers import EndpointSettings
 
 def format_status(state: RunState, now_ns: int) -> str:
     """Return the status column of `ps`: "Up 3 minutes (healthy)", "Exited (0) 2 hours ago"."""
-    match state.status:
-        case "paused":
-            return f"Up {_format_age(state.started_ns, now_ns)} (Paused)"
-        case "restarting":
-            why = state.error and f" ({state.error.partition(':')[0]})"
-            return (
-                f"Restarting ({state.exit_code}) {_format_age(state.finished_ns, now_ns)} ago{why}"
-            )
-        case "running":
-            return (
-                f"Up {_format_age(state.started_ns, now_ns)}{_format_health_suffix(state.health)}"
-            )
-        case "removing":
-            return "Removal In Progress"
-        case "dead":
-            return "Dead"
-        case "created":
-            return "Created"
-    return f"Exited ({state.exit_code}) {_format_age(state.finished_ns, now_ns)} ago"
+    if state.status in {"running", "paused"}:
+        note = " (Paused)" if state.paused else _format_health_suffix(state.health)
+        return f"Up {_format_age(state.started_ns, now_ns)}{note}"
+    if state.status in {"restarting", "exited"}:
+        why = f" ({state.error.partition(':')[0]})" if state.restarting and state.error else ""
+        age = _format_age(state.finished_ns, now_ns)
+        return f"{state.status.title()} ({state.exit_code}) {age} ago{why}"
+    return "Removal In Progress" if state.status == "removing" else state.status.title()
 
 
 def _format_age(moment_ns: int, now_ns: int) -> str:

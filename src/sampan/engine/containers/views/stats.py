@@ -18,36 +18,20 @@ from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.linux.cgroup_stats import GroupStats, IoEntry, read_stats
 from sampan.linux.cgroups import CgroupLayout
-from sampan.wire.stats import (
-    BlkioEntry,
-    BlkioStats,
-    ContainerStats,
-    CpuStats,
-    CpuUsage,
-    MemoryStats,
-    NetworkStats,
-    PidsStats,
-    ThrottlingData,
-)
+from sampan.wire import stats
+from sampan.wire.stats import BlkioEntry, ContainerStats, CpuStats, NetworkStats
 
 PERIOD_S = 1.0
 SHARED_S = 0.5  # the age up to which all followers of a container get the same sample
 
-
-@dataclass(frozen=True, slots=True)
-class _Sample:
-    read_ns: int
-    cpu: CpuStats
-    rest: ContainerStats
-
-
-_NOTHING = _Sample(0, CpuStats(), ContainerStats(read="", preread=""))
+_COUNTERS = ("bytes", "packets", "errors", "dropped")  # the first columns of /proc/net/dev
+_NOTHING = ContainerStats(read=gotime.format_ns(0), preread="")
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Stats(ContainerVerb):
     layout: CgroupLayout
-    _recent: dict[str, _Sample] = field(default_factory=dict, init=False)
+    _recent: dict[str, ContainerStats] = field(default_factory=dict, init=False)
     _sampling: KeyedLocks = field(default_factory=KeyedLocks, init=False)
 
     def stream(
@@ -64,7 +48,7 @@ class Stats(ContainerVerb):
         self, container: Container, *, follow: bool, one_shot: bool
     ) -> AsyncIterator[ContainerStats]:
         """Yield the container's stats once, or every second if `follow` is set."""
-        before: _Sample | None = None
+        before = _NOTHING
         if not one_shot and not follow and container.state.running:
             before = await self.workers.run(self._take_sample, container)
             await asyncio.sleep(PERIOD_S)
@@ -76,13 +60,14 @@ class Stats(ContainerVerb):
                 sample = await self._share_sample(found)
             else:
                 sample = await self.workers.run(self._take_sample, found)
-            yield _join(found, before, sample)
+            earlier = {"preread": before.read, "precpu_stats": before.cpu_stats}
+            yield replace(sample, name=f"/{found.name}", id=found.id, **earlier)
             if not follow:
                 return
             before = sample
             await asyncio.sleep(PERIOD_S)
 
-    async def _share_sample(self, container: Container) -> _Sample:
+    async def _share_sample(self, container: Container) -> ContainerStats:
         """Return a recent sample of this run, so that many followers don't fill the threads."""
         key = f"{container.id} {container.state.pid}"
         async with self._sampling.hold(key):
@@ -91,10 +76,10 @@ class Stats(ContainerVerb):
                 asyncio.get_running_loop().call_later(SHARED_S, self._recent.pop, key)
             return self._recent[key]
 
-    def _take_sample(self, container: Container) -> _Sample:
+    def _take_sample(self, container: Container) -> ContainerStats:
         """Read the container's cgroup and network counters; empty if it isn't running."""
         now = gotime.now_ns()
-        task = self.live.find_task(container.id)
+        task = self.live.tasks.get(container.id)
         if task is None or not container.state.pid:
             return _NOTHING
         try:
@@ -102,15 +87,16 @@ class Stats(ContainerVerb):
             networks = read_interface_counters(container.state.pid)
         except OSError:  # it is just ending
             return _NOTHING
-        rest = ContainerStats(
-            read="",
+        return ContainerStats(
+            read=gotime.format_ns(now),
             preread="",
-            pids_stats=PidsStats(current=used.pids, limit=used.pids_limit),
-            blkio_stats=BlkioStats(
+            cpu_stats=_describe_cpu(used),
+            pids_stats=stats.PidsStats(current=used.pids, limit=used.pids_limit),
+            blkio_stats=stats.BlkioStats(
                 io_service_bytes_recursive=_describe_io(used.io_bytes),
                 io_serviced_recursive=_describe_io(used.io_operations),
             ),
-            memory_stats=MemoryStats(
+            memory_stats=stats.MemoryStats(
                 usage=used.memory.usage_bytes,
                 max_usage=used.memory.max_usage_bytes,
                 stats=used.memory.details,
@@ -119,25 +105,11 @@ class Stats(ContainerVerb):
             ),
             networks=networks,
         )
-        return _Sample(now, _describe_cpu(used), rest)
-
-
-def _join(container: Container, before: _Sample | None, sample: _Sample) -> ContainerStats:
-    """Build the API's stats from a sample and the one before it."""
-    return replace(
-        sample.rest,
-        read=gotime.format_ns(sample.read_ns),
-        preread=gotime.format_ns(before.read_ns if before else 0),
-        cpu_stats=sample.cpu,
-        precpu_stats=before.cpu if before else CpuStats(),
-        name=f"/{container.name}",
-        id=container.id,
-    )
 
 
 def _describe_cpu(used: GroupStats) -> CpuStats:
     return CpuStats(
-        cpu_usage=CpuUsage(
+        cpu_usage=stats.CpuUsage(
             total_usage=used.cpu.total_ns,
             percpu_usage=list(used.cpu.per_cpu_ns) or None,
             usage_in_kernelmode=used.cpu.kernel_ns,
@@ -145,7 +117,7 @@ def _describe_cpu(used: GroupStats) -> CpuStats:
         ),
         system_cpu_usage=_read_machine_cpu_ns(),
         online_cpus=os.cpu_count() or 1,
-        throttling_data=ThrottlingData(
+        throttling_data=stats.ThrottlingData(
             periods=used.cpu.periods,
             throttled_periods=used.cpu.throttled_periods,
             throttled_time=used.cpu.throttled_ns,
@@ -182,14 +154,7 @@ def read_interface_counters(pid: int) -> dict[str, NetworkStats]:
         name, _, columns = line.partition(":")
         numbers = [int(word) for word in columns.split()]
         if name.strip() != "lo":
-            found[name.strip()] = NetworkStats(
-                rx_bytes=numbers[0],
-                rx_packets=numbers[1],
-                rx_errors=numbers[2],
-                rx_dropped=numbers[3],
-                tx_bytes=numbers[8],
-                tx_packets=numbers[9],
-                tx_errors=numbers[10],
-                tx_dropped=numbers[11],
-            )
+            received = {f"rx_{what}": numbers[at] for at, what in enumerate(_COUNTERS)}
+            sent = {f"tx_{what}": numbers[8 + at] for at, what in enumerate(_COUNTERS)}
+            found[name.strip()] = NetworkStats(**received, **sent)
     return found

@@ -31,10 +31,9 @@ def test_what_is_no_link_is_refused():
 
 def test_the_whole_environment_and_a_block_per_port_are_copied():
     parent = container(name="web")
-    target = container(name="db1", Env=["TOKEN=t", "PATH=/bin"])
-    found = make_link_environment(
-        parent, target, "my-db", address="172.17.0.2", ports=[(80, "tcp"), (81, "tcp"), (9, "udp")]
-    )
+    exposed = {"80/tcp": {}, "81/tcp": {}, "9/udp": {}}
+    target = container(name="db1", Env=["TOKEN=t", "PATH=/bin"], ExposedPorts=exposed)
+    found = make_link_environment(parent, target, "my-db", "172.17.0.2")
     assert found[0] == "MY_DB_PORT=tcp://172.17.0.2:80"
     assert {
         "MY_DB_PORT_80_TCP_START=tcp://172.17.0.2:80",

@@ -6,12 +6,8 @@ import pytest
 from sampan.engine.containers.io import execs as execs_module
 from sampan.engine.containers.io.exec_process import find_user, make_environment, with_home
 from sampan.engine.containers.io.execs import Execs, ProbeTimedOut
-from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.record import RunState
-from sampan.engine.containers.run.starts import Starts
-from sampan.engine.events import EventLog
 from sampan.errors import Conflict, Internal, NotFound
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.runtime.monitor.control import MonitorGone
 from sampan.runtime.task_spec import LaunchFailed
@@ -53,15 +49,9 @@ class SlowTask:
 
     def __init__(self):
         self.go = asyncio.Event()
-        self.starts = Starts()
         self.sizes: list[tuple[int, int]] = []
         self.pid = 7
         self.stream = None
-
-    def task(self, _container_id):
-        return self
-
-    find_task = task
 
     def expect_exec(self):
         pass
@@ -91,12 +81,12 @@ def task():
 
 
 @pytest.fixture
-def execs(one, task, registry, paths):
+def execs(one, task, registry, paths, shared):
     paths.bundle(one.id).mkdir(parents=True)
     (paths.bundle(one.id) / "config.json").write_text('{"process": {}}')
     asyncio.run(registry.add(one))
-    own = {"background": Background(), "events": EventLog(), "workers": Workers()}
-    return Execs(registry=registry, live=task, paths=paths, facts=None, **own)
+    shared["live"].tasks[one.id] = task
+    return Execs(**shared, facts=None)
 
 
 async def set_state(execs, one, state):
@@ -117,7 +107,7 @@ async def test_a_resize_waits_for_the_start_under_way(execs, one, task):
 
 async def test_an_exec_waits_for_the_start_of_its_container(execs, one, task):
     await set_state(execs, one, RunState())
-    with task.starts.underway(one.id):
+    with execs.live.starts.underway(one.id):
         making = asyncio.ensure_future(execs.create(one.id, ExecCreate(Cmd=["sh"])))
         await asyncio.sleep(0.01)
         await set_state(execs, one, RunState(pid=7))
@@ -184,7 +174,7 @@ async def test_an_exec_runs_once(execs, one, task):
         await execs.start(other, ExecStart())
     with pytest.raises(NotFound, match="no such exec"):
         await execs.resize(other, rows=1, columns=1)
-    task.task = LiveContainers().task  # which has none
+    execs.live.tasks.clear()
     with pytest.raises(Conflict, match="is not running"):
         await execs.resize(made, rows=1, columns=1)
 

@@ -1,10 +1,8 @@
 from unittest.mock import AsyncMock
 
 from sampan.engine.containers.io.attach_hub import AttachHub
-from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.record import MountPoint
 from sampan.engine.containers.run.eraser import Eraser
-from sampan.engine.events import EventLog
 from sampan.engine.volumes import Volumes
 from sampan.lib.concurrency.workers import Workers
 from sampan.store.metadata import Documents
@@ -13,14 +11,12 @@ from unit.engine.containers.samples import container
 
 
 async def test_a_volume_stays_for_a_container_that_is_just_being_made(
-    tmp_path, database, registry, paths
+    tmp_path, database, registry, shared
 ):
-    workers, events = Workers(), EventLog()
+    events = shared["events"]
     store = VolumeStore(documents=Documents(database, "volume"), root=tmp_path / "volumes")
-    volumes = Volumes(store=store, users=registry, events=events, workers=workers)
-    parts = {"live": LiveContainers(), "background": Background(), "hub": AttachHub()}
-    parts |= {"registry": registry, "paths": paths, "events": events, "workers": workers}
-    eraser = Eraser(**parts, rootfs=AsyncMock(), volumes=volumes)
+    volumes = Volumes(store=store, users=registry, events=events, workers=Workers())
+    eraser = Eraser(**shared, hub=AttachHub(), rootfs=AsyncMock(), volumes=volumes, trash=None)
     names = [(await volumes.ensure(None, owner="first")).name for _ in range(2)]
     points = tuple(MountPoint("volume", f"/{name}", name=name, own=True) for name in names)
     first = container(mounts=points)

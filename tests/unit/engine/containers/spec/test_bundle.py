@@ -1,14 +1,13 @@
 from sampan.engine.containers.record import ContainerLink, NetworkMembership, RunState
 from sampan.engine.containers.spec.bundle import BundleWriter
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.wire.containers import EndpointSettings
 from unit.engine.containers.samples import container
 
 
-async def test_a_start_survives_a_parent_whose_other_link_is_just_being_removed(registry, paths):
-    unused = dict.fromkeys(("networking", "files", "facts", "seccomp"))
-    bundles = BundleWriter(registry=registry, paths=paths, workers=Workers(), **unused)
+async def test_a_start_survives_a_parent_whose_other_link_is_just_being_removed(registry, shared):
+    unused = dict.fromkeys(("networking", "files", "facts", "seccomp", "volumes", "additions"))
+    bundles = BundleWriter(**shared, **unused, init_path="", default_ulimits=())
     started, gone = container("started"), container("gone")
     parent = replace(
         container("parent", state=RunState(pid=7)),

@@ -7,7 +7,6 @@ from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.rows import summarise_row
 from sampan.errors import NotFound
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import replace
 from sampan.network.model import PublishedPort
 from sampan.wire.containers import EndpointSettings
@@ -48,14 +47,13 @@ class Images:
 
 
 @pytest.fixture
-def rows(registry):
+def rows(registry, shared):
     for one in (ONE, TWO, THREE):
         registry.reserve(one.name, one.id)
         asyncio.run(registry.add(one))
 
     def ask(filters=None, means=None, **options):
-        images = Images(means or {})
-        lister = Lister(registry=registry, images=images, workers=Workers(), sizes=lambda _: (1, 2))
+        lister = Lister(**shared, images=Images(means or {}), sizes=lambda _: (1, 2))
         wanted = {key: tuple(values) for key, values in (filters or {}).items()}
         return [summarise_row(row) for row in asyncio.run(lister.rows(Filters(wanted), **options))]
 
