@@ -5,7 +5,6 @@ end. Each part finds an earlier daemon's leftovers by itself (see `restore.py`).
 """
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack
 from functools import partial
@@ -25,8 +24,6 @@ from sampan.lib.spans import span
 from sampan.linux.cgroup_mounts import HierarchyMounts
 from sampan.runtime.task import ContainerTask
 from sampan.runtime.tasks import TaskService
-
-log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,11 +74,16 @@ class RunResources:
 
     async def release(self, container: Container) -> None:
         """Release an ended run's mounts. Can be slow: unmounting the root writes its data back."""
+        steps = {"unmount the root": self._release_rootfs}
+        if container.mounts:
+            steps |= {
+                "release volumes": self.volumes.release,
+                "release images": self.images.release,
+            }
+        if is_shareable(container):
+            steps["release /dev/shm"] = self.shm.release
         await asyncio.gather(
-            run_shielded(partial(self._release_rootfs, container), what="unmount the root"),
-            run_shielded(partial(self.volumes.release, container), what="release volumes"),
-            run_shielded(partial(self.shm.release, container), what="release /dev/shm"),
-            run_shielded(partial(self.images.release, container), what="release images"),
+            *(run_shielded(partial(step, container), what=what) for what, step in steps.items())
         )
 
     async def _release_rootfs(self, container: Container) -> None:

@@ -6,10 +6,9 @@ of x. One mount for the time of a run, at <exec-root>/shm/<id>, bound to the con
 
 from pathlib import Path
 
-from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.lib.concurrency.workers import Workers
+from sampan.engine.containers.verb import ContainerVerb
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 from sampan.linux.mounts import KernelMount, mount_all, unmount
@@ -23,9 +22,7 @@ def is_shareable(container: Container) -> bool:
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class SharedMemory:
-    paths: ContainerPaths
-    workers: Workers
+class SharedMemory(ContainerVerb):
     remapping: Remapping = NO_REMAPPING
 
     async def acquire(self, container: Container) -> None:
@@ -33,9 +30,8 @@ class SharedMemory:
         await self.workers.run(self._mount, container)
 
     async def release(self, container: Container) -> None:
-        """Unmount the container's shareable /dev/shm. Idempotent."""
-        if is_shareable(container):
-            await self.workers.run(_unmount, self.paths.shm(container.id))
+        """Unmount the /dev/shm of a container with the IPC mode "shareable". Idempotent."""
+        await self.workers.run(_unmount, self.paths.shm(container.id))
 
     def clean(self, running: set[ContainerId]) -> None:
         """Unmount the /dev/shm of containers that don't run. At start; blocks."""
