@@ -16,7 +16,7 @@ from integration.engine.scenes import (
     write_project,
 )
 from integration.harness import BUSYBOX, busybox_rootfs
-from integration.killing import check_whole
+from integration.killing import check_whole, wait_until
 from integration.scripted_registry import ScriptedRegistry, layer_tar
 from integration.small_disk import FULL, MIB, SmallDisk, engine_on_small_disk
 
@@ -181,7 +181,7 @@ def test_a_run_at_one_request_says_so_and_leaves_nothing_half(engine, disk, opti
         for name in rest:
             engine.docker("rm", "-v", name)
         disk.make_room()
-        assert not list_volumes(engine)
+        wait_until(lambda: not list_volumes(engine), "a volume stays")  # it goes after its owner
     assert engine.sampan(*run).stdout == "ok\n"
     engine.remove_containers()
     _check_only_busybox_is_there(engine)
