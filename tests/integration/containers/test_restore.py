@@ -132,10 +132,10 @@ async def test_one_that_can_not_be_restored_keeps_nobody_down_and_loses_nothing(
     lost, other = await world.run("sleep", "60"), await world.run("sleep", "60")
     adopt = TaskService.adopt
 
-    async def refuse(tasks, task_id, spec):
-        if task_id == lost:
+    async def refuse(tasks, spec):
+        if spec.id == lost:
             raise OSError("nobody thought of this")
-        return await adopt(tasks, task_id, spec)
+        return await adopt(tasks, spec)
 
     with monkeypatch.context() as patched:
         patched.setattr(TaskService, "adopt", refuse)
