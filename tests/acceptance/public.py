@@ -4,6 +4,8 @@ scripts/offline-images makes them on an engine of ours and pushes them to a hub 
 root is kept below .cache/offline, for as long as neither the recipes nor the hub's tables change:
 
     .cache/offline/hub-KEY      as made, without accounts; every session works on a copy
+
+As a program this module makes that root, so that no test has to wait for it.
 """
 
 import fcntl
@@ -65,13 +67,17 @@ class Public(Hub):
 
 def copy_root(target: Path) -> None:
     """Make `target` the root of a hub that has the images: links where files never change."""
+    shutil.copytree(ensure_root(), target, copy_function=_copy)
+
+
+def ensure_root() -> Path:
     made = CACHE / f"hub-{_key()}"
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / "lock").open("w") as lock:  # one of a run's processes makes them for all
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not made.exists():
             _make(made)
-    shutil.copytree(made, target, copy_function=_copy)
+    return made
 
 
 def make_images(engine: Engine, *words: str) -> None:
@@ -114,3 +120,7 @@ def _make(made: Path) -> None:
     for old in CACHE.glob("hub-*"):  # sessions work on copies
         if old.stat().st_mtime < time.time() - KEPT_S:
             shutil.rmtree(old)
+
+
+if __name__ == "__main__":
+    ensure_root()

@@ -28,8 +28,9 @@ class Summary:
         self._passed: set[str] = set()
         self._failed: set[str] = set()
 
-    def pytest_collection_finish(self, session: pytest.Session) -> None:
-        for item in session.items:
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+        for item in items:
             for name in rows_of(item):
                 for client in clients_of(item):
                     self._tests[name, client].add(item.nodeid)

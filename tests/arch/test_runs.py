@@ -1,24 +1,50 @@
 """What scripts/test is made of: the tests of a change, sharing between processes, counting."""
 
+import subprocess
+import sys
 from pathlib import Path
-from types import SimpleNamespace
+
+import pytest
 
 from changed import find_tests
-from common_run import take_tests
+from common_run import take_files
 from reports import summarise
 
 
 def test_processes_take_every_test_once_and_leave_together_what_shares_a_lab(tmp_path):
     lab = "tests/integration/swarm/one_manager"
-    names = [f"tests/unit/test_{letter}.py::test_{number}" for letter in "ab" for number in "12"]
-    names += [f"{lab}/test_a.py::test_1", f"{lab}/test_b.py::test_1"]
-    items = [SimpleNamespace(nodeid=name) for name in names]
-    one, two = take_tests(items, tmp_path), take_tests(items, tmp_path)
-    first = [next(one).nodeid]
-    second = [item.nodeid for item in two]
-    first += [item.nodeid for item in one]
-    assert first == names[4:], "the longest come first"
-    assert second == names[:4]
+    units = ["tests/unit/test_a.py", "tests/unit/test_b.py"]
+    labs = [f"{lab}/test_a.py", f"{lab}/test_b.py"]
+    stories = ["tests/acceptance/test_a.py", "tests/acceptance/test_b.py"]
+    engine, images = "tests/integration/engine/test_a.py", []
+    files = [*units, *labs, *stories, engine]
+    one = take_files(files, tmp_path, lambda: images)
+    filler = take_files(files, tmp_path, lambda: images, is_filler=True)
+    assert next(filler) == units[:1]
+    assert next(one) == labs, "the longest come first"
+    assert next(one) == [engine], "nobody waits for the images"
+    images.append("made")
+    assert next(one) == stories[:1]
+    assert [*filler] == [units[1:], stories[1:]]
+    assert [*one] == []
+
+
+@pytest.mark.parametrize(
+    ("text", "status"),
+    [
+        ("def test_it(): pass", 0),
+        ("def test_it(): assert 0", 1),
+        ("import no_such_module", 1),
+        ("import warnings; warnings.warn('old')", 1),
+    ],
+)
+def test_a_process_fails_with_a_file_that_it_takes(tmp_path, text, status):
+    (tmp_path / "test_it.py").write_text(text)
+    (tmp_path / "taken").mkdir()
+    words = [sys.executable, "-m", "pytest", "-p", "common_run", "--taken", "taken"]
+    plain = {"PYTHONPATH": str(Path(__file__).parents[1]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    done = subprocess.run(words, cwd=tmp_path, env=plain, capture_output=True, check=False)
+    assert done.returncode == status, done.stdout
 
 
 def test_a_change_has_the_tests_of_its_module_and_of_those_that_use_it(tmp_path):
