@@ -112,13 +112,8 @@ class ImageEngine:
             if layer is not None:
                 diff_ids.append(sha256_of(layer[0].encode()))
                 self.layer(diff_ids, layer[1])
-            history.append(
-                History(
-                    created=created,
-                    created_by=f"step {layer}",
-                    empty_layer=layer is None,
-                )
-            )
+            step = History(created=created, created_by=f"step {layer}", empty_layer=layer is None)
+            history.append(step)
         spec = ImageSpec(
             architecture="amd64",
             os="linux",
@@ -128,12 +123,8 @@ class ImageEngine:
             history=tuple(history),
         )
         size = (parent.size_bytes if parent else 0) + sum(layer[1] for layer in layers if layer)
-        return self.images.add(
-            image_config.encode(spec),
-            (),
-            size_bytes=size,
-            parent=parent.id if parent else None,
-        )
+        parent_id = parent.id if parent else None
+        return self.images.add(image_config.encode(spec), (), size_bytes=size, parent=parent_id)
 
     def tag(self, image, *names):
         for name in names:

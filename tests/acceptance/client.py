@@ -7,17 +7,15 @@ ports: where something on this machine has the line's port already, a free one t
 """
 
 import os
-import pty
 import re
-import select
 import shlex
-import signal
 import socket
 import subprocess
-import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
+from integration.compose.terminals import Terminal
 from integration.harness import SAMPAN, docker_cli
 from programs import program
 
@@ -67,38 +65,18 @@ class Client:
         assert done.returncode == status, f"{line}: status {done.returncode}\n{done.stdout[-6000:]}"
         return done.stdout
 
-    def on_terminal(
-        self, line: str, answers: Mapping[str, str], *, folder: Path | None = None, status: int = 0
-    ) -> str:
-        """As `run`, on a terminal, where each prompt is answered once when it appears."""
-        words = self.words(line)
-        process, terminal = pty.fork()
-        if process == 0:
-            try:
-                os.chdir(folder or ".")
-                os.execve(words[0], words, self.environment)
-            finally:
-                os._exit(127)
-        shown, waiting = "", dict(answers)
-        deadline = time.monotonic() + LIMIT_S
-        try:
-            while time.monotonic() < deadline:
-                if not select.select([terminal], [], [], 1)[0]:
-                    continue
-                try:
-                    shown += os.read(terminal, 65536).decode(errors="replace")
-                except OSError:  # the other side is closed
-                    break
-                for prompt in [prompt for prompt in waiting if prompt in shown]:
-                    os.write(terminal, waiting.pop(prompt).encode() + b"\n")
-            else:
-                os.kill(process, signal.SIGKILL)
-        finally:
-            os.close(terminal)
-            ended = os.waitstatus_to_exitcode(os.waitpid(process, 0)[1])
-        assert ended == status, f"{line}: status {ended}\n{shown[-6000:]}"
-        assert not waiting, f"{line}: never asked for {list(waiting)}\n{shown[-6000:]}"
-        return shown
+    def on_terminal(self, line: str, answers: Mapping[str, str]) -> None:
+        """Run the line on a terminal, answer each prompt in turn, and expect success."""
+        with Terminal(self.words(line), Path.cwd(), self.environment) as terminal:
+            for prompt, answer in answers.items():
+                terminal.until(prompt)
+                terminal.type(f"{answer}\n" if answer else "")
+            assert terminal.end() == 0, line
+
+    def inspect(self, name: str, *fields: str) -> list[str]:
+        """Return what `inspect --format` makes of each of these parts of a template."""
+        template = "|".join(f"{{{{{field}}}}}" for field in fields)
+        return self.run(f"docker inspect --format '{template}' {name}").strip().split("|")
 
     def list_images(self) -> dict[str, str]:
         """Return the ids of images by name. The plain table differs since Docker 29."""
@@ -107,32 +85,23 @@ class Client:
 
     def words(self, line: str) -> list[str]:
         """The line as an argument list, for what `run` can't do."""
-        first, *rest = shlex.split(
-            _PUBLISHED.sub(lambda found: str(self._choose(int(found[1]))), line)
-        )
+        line = _PUBLISHED.sub(lambda found: str(self._choose(int(found[1]))), line)
+        first, *rest = shlex.split(line)
         return [*self._programs[first], *rest]
 
     def port(self, wanted: int) -> int:
         """The port of this machine at which what a line published as `wanted` answers."""
-        return self._ports[wanted] if wanted in self._ports else self._choose(wanted)
+        return self._ports.get(wanted) or self._choose(wanted)
 
     def _choose(self, wanted: int) -> int:
         """Anew for each line: others take and leave ports while a story is told."""
-        self._ports[wanted] = wanted if _is_free(wanted) else find_free_port()
+        self._ports[wanted] = find_free_port(wanted)
         return self._ports[wanted]
 
 
-def _is_free(port: int) -> bool:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("0.0.0.0", port))
-        except OSError:
-            return False
-        return True
-
-
-def find_free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+def find_free_port(wanted: int = 0) -> int:
+    """Return the `wanted` port if it is free, or else any that is."""
+    with suppress(OSError), socket.create_server(("", wanted)) as probe:
+        return probe.getsockname()[1]
+    assert wanted, "no port is free"
+    return find_free_port()

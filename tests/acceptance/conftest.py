@@ -6,9 +6,7 @@ machine (module)   an engine of that story's own   client        that client at 
 A whole run tells each story with one of the clients, by turns (turns.py).
 """
 
-import re
 import shutil
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -27,6 +25,10 @@ ROOM_BYTES = 10 << 30
 
 def pytest_configure(config):
     config.pluginmanager.register(Summary(), "acceptance-summary")
+
+
+def pytest_itemcollected(item):
+    item.add_marker(pytest.mark.timeout(900))  # the first test may have to make the base images
 
 
 def pytest_collection_modifyitems(config, items):
@@ -65,15 +67,9 @@ def cli(request):
 
 def _quick_folder():
     """Memory, where there is plenty: a machine keeps two or three gigabytes in 100,000 files."""
-    with suppress(OSError):
-        if shutil.disk_usage(MEMORY).free > ROOM_BYTES and _available_bytes() > ROOM_BYTES:
-            return MEMORY
-    return None
-
-
-def _available_bytes():
-    found = re.search(r"^MemAvailable: +(\d+) kB$", Path("/proc/meminfo").read_text(), re.MULTILINE)
-    return int(found[1]) << 10 if found else 0
+    available = int(Path("/proc/meminfo").read_text().partition("MemAvailable:")[2].split()[0])
+    has_room = MEMORY.exists() and min(shutil.disk_usage(MEMORY).free, available << 10) > ROOM_BYTES
+    return MEMORY if has_room else None
 
 
 def _machine(public):

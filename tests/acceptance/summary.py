@@ -10,11 +10,11 @@ without any are seen at once.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator
+from itertools import product
 
 import pytest
 
-from acceptance.table import CLIENTS, STANDS_FOR, clients_of, read_rows, rows_of, story_of
+from acceptance.table import CLIENTS, STANDS_FOR, read_rows
 
 _WIDTH = 72
 
@@ -24,17 +24,18 @@ class Summary:
 
     def __init__(self) -> None:
         self._tests: dict[tuple[str, str], set[str]] = defaultdict(set)
-        self._all: set[str] = set()
+        self._stories: dict[str, object] = {}  # of all tests; those of one go on from one another
         self._passed: set[str] = set()
         self._failed: set[str] = set()
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         for item in items:
-            for name in rows_of(item):
-                for client in clients_of(item):
-                    self._tests[name, client].add(item.nodeid)
-            self._all.add(item.nodeid)
+            rows = [name for mark in item.iter_markers("row") for name in mark.args]
+            cli = item.callspec.params.get("cli") if hasattr(item, "callspec") else None
+            for name, client in product(rows, [cli] if cli else CLIENTS):
+                self._tests[name, client].add(item.nodeid)
+            self._stories[item.nodeid] = (item.path, cli) if rows and cli else None
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.failed:
@@ -46,39 +47,34 @@ class Summary:
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         """A story with a test that failed is told again from its beginning by --last-failed."""
         plugin = session.config.pluginmanager.get_plugin("lfplugin")
-        if plugin is None or not self._failed:
-            return
-        stories = {item.nodeid: story_of(item) for item in session.items}
-        again = {stories.get(name) for name in self._failed} - {None}
-        plugin.lastfailed.update({name: True for name, of in stories.items() if of in again})
+        again = {self._stories.get(name) for name in self._failed} - {None}
+        for name, story in self._stories.items():
+            if plugin and story in again:
+                plugin.lastfailed[name] = True
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        lines = list(self._lines(counted=terminalreporter.config.option.collectonly))
-        if not lines:
-            return
-        terminalreporter.section("the tutorials, row by row")
-        for line in [_line("id", "command", *CLIENTS), *lines]:
-            terminalreporter.line(line)
-
-    def _lines(self, *, counted: bool) -> Iterator[str]:
-        for row in read_rows().values():
-            found = [self._state(row.id, client, counted=counted) for client in CLIENTS]
-            if set(found) != {"missing"} or (counted and self._tests):
-                yield _line(row.id, row.command, *found)
+        counted, lines = terminalreporter.config.option.collectonly, []
+        for row, command in read_rows().items():
+            found = [self._state(row, client, counted=counted) for client in CLIENTS]
+            if set(found) != {"missing"} or counted:
+                lines.append(_line(row, command, *found))
+        if lines:
+            terminalreporter.section("the tutorials, row by row")
+            terminalreporter.line("\n".join([_line("id", "command", *CLIENTS), *lines]))
 
     def _state(self, row: str, client: str, *, counted: bool) -> str:
         tests = set(self._tests[row, client])
         for proof in STANDS_FOR.get(row, ()):
             tests |= self._tests[proof, client] or self._named(proof)
         if counted:
-            return str(len(tests)) if tests and tests <= self._all else "missing"
+            return str(len(tests)) if tests and tests <= self._stories.keys() else "missing"
         if tests & self._failed:
             return "FAIL"
         return "pass" if tests and tests <= self._passed else "missing"
 
     def _named(self, test: str) -> set[str]:
         """Node ids of a test, with whatever parameters; its own name where it isn't there."""
-        return {each for each in self._all if each.partition("[")[0] == test} or {test}
+        return {each for each in self._stories if each.partition("[")[0] == test} or {test}
 
 
 def _line(name: str, command: str, *states: str) -> str:

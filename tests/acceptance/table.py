@@ -11,7 +11,6 @@ prints the latter, so that they can be run with the rest.
 
 import csv
 import sys
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -35,40 +34,13 @@ STANDS_FOR: dict[str, tuple[str, ...]] = {
 row = pytest.mark.row
 
 
-@dataclass(frozen=True, slots=True)
-class Row:
-    id: str
-    tutorial: str
-    kind: str
-    command: str
-    must_do: str
-    visible_result: str
-
-
-def read_rows() -> dict[str, Row]:
+def read_rows() -> dict[str, str]:
+    """Return each row's command by its id."""
     with Path(__file__).with_name("commands.tsv").open() as lines:
-        rows = [Row(**each) for each in csv.DictReader(lines, delimiter="\t", quoting=3)]
-    assert len({each.id for each in rows}) == len(rows), "an id occurs twice"
-    return {each.id: each for each in rows}
-
-
-def rows_of(item: pytest.Item) -> list[str]:
-    """Ids of the rows that a test is for."""
-    return [str(name) for mark in item.iter_markers("row") for name in mark.args]
-
-
-def story_of(item: pytest.Item) -> tuple[Path, str] | None:
-    """The tests with the same story go on from one another; None for a test that isn't in one."""
-    call = getattr(item, "callspec", None)
-    name = call.params.get("cli") if call and rows_of(item) else None
-    return (item.path, name) if name else None
-
-
-def clients_of(item: pytest.Item) -> tuple[str, ...]:
-    """Which clients a test runs with: one, or none of them in particular, which is both."""
-    call = getattr(item, "callspec", None)
-    name = call.params.get("cli") if call else None
-    return (name,) if name else CLIENTS
+        rows = [*csv.DictReader(lines, delimiter="\t", quoting=csv.QUOTE_NONE)]
+    assert all(None not in (*each, *each.values()) for each in rows), "a row has other columns"
+    assert len({each["id"] for each in rows}) == len(rows), "an id occurs twice"
+    return {each["id"]: each["command"] for each in rows}
 
 
 def stand_ins() -> list[str]:

@@ -4,24 +4,28 @@
                                                                |  mynetwork
     ubuntu:14.04 --Dockerfile--> cloud-native-app:latest ---> myapp  5000
 
-A Dockerfile or Compose file as a page prints it, broken over two lines, must be refused.
+chapter_files/ has the Dockerfiles and the Compose file with the text's own instructions, and as a
+page prints them (`-as-printed`): broken over two lines or indented too far, which must be refused.
 """
 
+import json
 import re
-from ipaddress import IPv4Address
+import shutil
+import signal
+import subprocess
+from contextlib import contextmanager
+from ipaddress import IPv4Address, IPv4Network
+from pathlib import Path
 
 import pytest
 
-from acceptance.browser import Browser, await_site
-from acceptance.chapter import FILES, check_out, free_subnet, in_the_foreground
-from acceptance.microblog import poll
+from acceptance.browser import Browser, await_site, poll
 from acceptance.pictures import take_picture
 from acceptance.public import PASSWORD
 from acceptance.table import row
+from integration.harness import ROOT
 
-# the first test of a session may have to make the base images
-pytestmark = pytest.mark.timeout(900)
-
+FILES = Path(__file__).with_name("chapter_files")
 MONGODB = "mongodb:ms-packtpub-mongodb"
 REPOSITORY = "manishsethis/docker-packtpub"
 UP = r"\s+Up (Less than a second|\d+ seconds?|About a minute|\d+ minutes)\s+"
@@ -29,14 +33,45 @@ UP = r"\s+Up (Less than a second|\d+ seconds?|About a minute|\d+ minutes)\s+"
 
 @pytest.fixture(scope="module")
 def app_folder(cli, tmp_path_factory):
-    folder = tmp_path_factory.mktemp(f"checkout-{cli}") / "app"
-    check_out(folder)
+    """The example's application in a folder, the text's Dockerfile and Compose file beside it."""
+    folder = shutil.copytree(FILES / "application", tmp_path_factory.mktemp(cli) / "app")
+    shutil.copy2(FILES / "docker-compose.yml", folder)
+    shutil.copytree(ROOT / "examples" / "cloud-native-app", folder / "cloud-native-app")
     return folder
 
 
 @pytest.fixture(scope="module")
 def subnet(cli):
-    return free_subnet()
+    """The text's, unless something on this machine has it already."""
+    routes = json.loads(subprocess.check_output(["ip", "-json", "route"]))
+    taken = [IPv4Network(each["dst"]) for each in routes if each["dst"] != "default"]
+    wanted = (IPv4Network(f"172.{number}.0.0/16") for number in (25, *range(40, 60)))
+    return next(each for each in wanted if not any(map(each.overlaps, taken)))
+
+
+@contextmanager
+def in_the_foreground(client, line, folder):
+    """Run a command until Ctrl-C; yield the file that has its output."""
+    said = client.home / "said"
+    with said.open("w") as out:
+        process = subprocess.Popen(
+            client.words(line),
+            cwd=folder,
+            env=client.environment,
+            stdin=subprocess.DEVNULL,
+            stdout=out,
+            stderr=subprocess.STDOUT,
+            # tests that a script started in the background have it ignored
+            preexec_fn=lambda: signal.signal(signal.SIGINT, signal.default_int_handler),  # noqa: PLW1509
+        )
+        try:
+            yield said
+            process.send_signal(signal.SIGINT)
+            status = process.wait(60)
+        finally:
+            process.kill()
+            process.wait()
+    assert status in (0, 130), said.read_text()
 
 
 def _built(shown, steps, name):
@@ -58,11 +93,11 @@ def test_a_build_without_a_context_says_what_is_missing(client):
     assert f"Usage:  {program} build [OPTIONS] PATH | URL | -\n" in shown
 
 
-@row("B27")
-def test_a_dockerfile_that_is_broken_in_a_line(client):
-    folder = FILES / "mongodb-as-printed"
-    shown = client.run(f"docker build --tag {MONGODB} .", folder=folder, status=1)
-    assert "dockerfile parse error on line 8: unknown instruction: 7F0CEB10" in shown
+@row("B27", "B44")
+def test_dockerfiles_that_are_broken_in_a_line(client):
+    for name, line, word in (("mongodb", 8, "7F0CEB10"), ("application", 10, "PYTHON3-PIP")):
+        shown = client.run("docker build --tag it .", folder=FILES / f"{name}-as-printed", status=1)
+        assert f"dockerfile parse error on line {line}: unknown instruction: {word}" in shown
 
 
 @row("B25", "B27", "B29")
@@ -72,11 +107,8 @@ def test_mongodb_image(client):
     _built(shown, 8, MONGODB)
     assert re.search("gpg: requesting key 7F0CEB10", shown)
     assert "Setting up mongodb-org " in shown
-    found = client.run(
-        "docker inspect --format '{{.Author}}|{{.Config.WorkingDir}}|{{json .Config.Cmd}}|"
-        f"{{{{json .Config.Volumes}}}}|{{{{json .Config.ExposedPorts}}}}' {MONGODB}"
-    )
-    assert found.strip().split("|") == [
+    settings = (f"json .Config.{name}" for name in ("Cmd", "Volumes", "ExposedPorts"))
+    assert client.inspect(MONGODB, ".Author", ".Config.WorkingDir", *settings) == [
         "Harbour office <office@example.com>",
         "/data",
         '["mongod"]',
@@ -87,9 +119,7 @@ def test_mongodb_image(client):
 
 @row("B25", "B30")
 def test_images_are_listed(client):
-    assert re.search(
-        r"^mongodb(:| +)ms-packtpub-mongodb ", client.run("docker images"), re.MULTILINE
-    )
+    assert re.search(r"\nmongodb(:| +)ms-packtpub-mongodb ", client.run("docker images"))
     assert client.list_images().keys() == {MONGODB, "ubuntu:latest"}
 
 
@@ -100,8 +130,8 @@ def test_mongodb_runs_with_a_command_of_its_own(client):
         "mongod --rest --httpinterface"
     )
     assert re.fullmatch(r"[0-9a-f]{64}\n", shown)
-    command = client.run("docker inspect --format '{{json .Config.Cmd}}' mongodb")
-    assert command == '["mongod","--rest","--httpinterface"]\n'
+    (command,) = client.inspect("mongodb", "json .Config.Cmd")
+    assert command == '["mongod","--rest","--httpinterface"]'
 
 
 @row("B32")
@@ -123,16 +153,14 @@ def test_mongodb_s_page(client):
 @row("B28")
 def test_a_volume_without_a_name(client):
     (name,) = client.run("docker volume ls -q").split()
-    mounts = client.run(
-        "docker inspect --format '{{range .Mounts}}{{.Name}} {{.Destination}}{{end}}' mongodb"
-    )
-    assert mounts == f"{name} /data/db\n"
+    (mount,) = json.loads(client.inspect("mongodb", "json .Mounts")[0])
+    assert (mount["Name"], mount["Destination"]) == (name, "/data/db")
 
 
 @row("B39")
 def test_login(client):
-    shown = client.on_terminal("docker login", {"Username": "manishsethis", "Password": PASSWORD})
-    assert "Login Succeeded" in shown
+    dialogue = {"Username": "manishsethis", "Password": PASSWORD, "Login Succeeded": ""}
+    client.on_terminal("docker login", dialogue)
 
 
 @row("B25", "B40", "B41", "B42")
@@ -157,24 +185,14 @@ def test_tag_push_and_pull_without_a_tag(client, public):
     assert f"Status: Downloaded newer image for {REPOSITORY}:latest" in pulled
 
 
-@row("B44")
-def test_another_dockerfile_that_is_broken_in_a_line(client):
-    folder = FILES / "application-as-printed"
-    shown = client.run("docker build --tag cloud-native-app:latest .", folder=folder, status=1)
-    assert "dockerfile parse error on line 10: unknown instruction: PYTHON3-PIP" in shown
-
-
 @row("B44", "B46")
 def test_application_image(client, app_folder):
     shown = client.run("docker build --tag cloud-native-app:latest .", folder=app_folder)
     _built(shown, 15, "cloud-native-app:latest")
-    found = client.run(
-        "docker inspect --format '{{json .Config.Cmd}}|{{json .Config.Env}}' cloud-native-app"
-    )
-    command, environment = found.strip().split("|")
+    command, variables = client.inspect("cloud-native-app", "json .Config.Cmd", "json .Config.Env")
     assert command == '["/bin/sh","-c","cd /app/ && /venv/bin/python app.py"]'
-    assert '"DEBIAN_FRONTEND=noninteractive"' in environment
-    assert "LANGUAGE" not in environment, "an export is over with its step"
+    assert '"DEBIAN_FRONTEND=noninteractive"' in variables
+    assert "LANGUAGE" not in variables, "an export is over with its step"
 
 
 @row("B45")
@@ -240,9 +258,8 @@ def test_users_and_tweets(client):
     """Over the network, by the name of the other container."""
     browser = Browser(client.port(5000))
     browser.submit("/register", username="manish", password="ahoy")
-    assert "Wrong name" in Browser(client.port(5000)).submit(
-        "/login", username="manish", password="wrong"
-    )
+    other = Browser(client.port(5000))
+    assert "Wrong name" in other.submit("/login", username="manish", password="wrong")
     assert "Ahoy &lt;all&gt;" in browser.submit("/tweets", body="Ahoy <all>")
     (tweet,) = browser.json("/api/v1/tweets")["tweets_list"]
     assert (tweet["user"], tweet["body"]) == ("manish", "Ahoy <all>")
@@ -255,8 +272,7 @@ def test_an_application_that_looks_for_mongodb_on_localhost(client):
         "docker run -d --name=twin --network container:mongodb "
         "-e MONGO_URL=mongodb://localhost:27017/ cloud-native-app:latest"
     )
-    look = "docker inspect --format '{{ .NetworkSettings.Networks.bridge.IPAddress }}' mongodb"
-    address = client.run(look).strip()
+    (address,) = client.inspect("mongodb", ".NetworkSettings.Networks.bridge.IPAddress")
     await_site(5000, lambda: client.run("docker logs twin"), host=address)
     browser = Browser(5000, host=address)
     page = browser.submit("/login", username="manish", password="ahoy")
@@ -271,9 +287,8 @@ def test_addresses_of_several_containers(client, subnet, monkeypatch):
     ids = " ".join(client.run("docker ps -q").split())
 
     def addresses(field: str) -> list[IPv4Address]:
-        template = f"'{{{{ .NetworkSettings.{field}IPAddress }}}}'"
-        found = client.run(f"docker inspect --format {template} {ids}").splitlines()
-        return sorted(map(IPv4Address, found))
+        (found,) = client.inspect(ids, f" .NetworkSettings.{field}IPAddress ")
+        return sorted(map(IPv4Address, found.splitlines()))
 
     on_bridge = addresses("")
     assert len(on_bridge) == 2
@@ -307,9 +322,8 @@ def test_a_second_tag_of_the_repository(client, public):
 
 @row("B55")
 def test_compose_is_there(client):
-    assert re.match(
-        r"Docker Compose version (v?\d+\.\d+|dev)", client.run("docker-compose version")
-    )
+    shown = client.run("docker-compose version")
+    assert re.match(r"Docker Compose version (v?\d+\.\d+|dev)", shown)
 
 
 @row("B56")

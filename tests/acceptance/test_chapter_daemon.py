@@ -5,12 +5,7 @@ import re
 import signal
 import subprocess
 
-import pytest
-
 from acceptance.table import row
-
-# the first test of a session may have to make the base images
-pytestmark = pytest.mark.timeout(900)
 
 
 @row("B11")

@@ -7,8 +7,6 @@ account needs no activation, for the hub sends no mail.
     git push --hook--> hub --build--> machine --push--> hub --webhook--> receiver
 """
 
-import json
-
 import pytest
 
 from acceptance.client import Client
@@ -18,11 +16,9 @@ from integration.hub.browser import Browser
 from integration.hub.receiver import Receiver
 from integration.hub.yard import PASSWORD, Yard, git
 
-# the first test of a session may have to make the base images
-pytestmark = pytest.mark.timeout(900)
-
 OWNER, NAME = "manishsethis", "docker-packtpub"
 DENIED = "pull access denied for {}, repository does not exist or may require"
+REFUSED = "denied: requested access to the resource is denied"
 MORE_THAN_ONE = "may have at most one private repository on this hub"
 
 
@@ -31,10 +27,8 @@ def yard(cli, machine, tmp_path_factory):
     """A hub with `OWNER`, whose one private repository is `NAME`, and her git repository."""
     options = ("--builder", machine.host, "--private-repositories-per-account", "1")
     found = Yard(tmp_path_factory.mktemp(f"yard-{cli}"), *options, account=OWNER, name=NAME)
-    try:
-        yield found
-    finally:
-        found.hub.stop()
+    yield found
+    found.hub.stop()
 
 
 @pytest.fixture(scope="module")
@@ -52,8 +46,7 @@ def receiver(yard):
 
 def _user(client, name):
     """Somebody else at the same machine."""
-    home = client.home.with_name(name)
-    return Client(client.name, client.environment["DOCKER_HOST"], home)
+    return Client(client.name, client.environment["DOCKER_HOST"], client.home.with_name(name))
 
 
 @row("B38", "B43")
@@ -61,8 +54,7 @@ def test_a_registry_s_name_is_part_of_an_image_s(client, yard, hub):
     name = f"{hub}/{OWNER}/{NAME}"
     client.run("docker pull busybox")
     client.run(f"docker tag busybox {name}:first")
-    refused = client.run(f"docker push {name}:first", status=1)
-    assert "denied: requested access to the resource is denied" in refused
+    assert REFUSED in client.run(f"docker push {name}:first", status=1)
     login = f"docker login {hub} -u {OWNER} --password-stdin"
     assert "Login Succeeded" in client.run(login, stdin=PASSWORD)
     assert "first: digest: sha256:" in client.run(f"docker push {name}:first")
@@ -98,8 +90,7 @@ def test_an_account_has_one_private_repository(client, yard, hub):
 @row("B36")
 def test_a_team_s_private_repository(client, yard, hub):
     """An organisation, a team in it that may pull; members that aren't in the team may not."""
-    made = yard.hub.sampan("user", "add", "--password-stdin", "author", stdin=PASSWORD)
-    assert made.returncode == 0, made.stderr
+    yard.hub.add_user("author")
     home = f"http://{hub}"
     with Browser() as browser:
         browser.open(f"{home}/login")
@@ -124,8 +115,7 @@ def test_a_team_s_private_repository(client, yard, hub):
     author, reader = _user(client, "author"), _user(client, "reader")
     author.run(f"docker login {hub} -u author --password-stdin", stdin=PASSWORD)
     assert "Status: " in author.run(f"docker pull {name}")
-    refused = author.run(f"docker push {name}", status=1)
-    assert "denied: requested access to the resource is denied" in refused
+    assert REFUSED in author.run(f"docker push {name}", status=1)
     assert DENIED.format(name) in reader.run(f"docker pull {name}", status=1)
 
 
@@ -157,4 +147,4 @@ def test_a_change_of_the_source_becomes_an_image(client, yard, receiver, hub):
         assert "Status: " in pulled
         assert client.run(f"docker run --rm {hub}/{OWNER}/{NAME}") == f"{word}\n"
     linked = yard.repository("GET", "/autobuild")
-    assert linked["source_url"] == f"file://{yard.bare}", json.dumps(linked)
+    assert linked["source_url"] == f"file://{yard.bare}", linked

@@ -22,9 +22,6 @@ from integration.swarm.doors import Doors
 from integration.swarm.faults import until
 from integration.swarm.lab import Lab
 
-# the first test of a session may have to make the base images
-pytestmark = pytest.mark.timeout(900)
-
 PRIVATE = "miguelgrinberg/site"
 STACK = """
 version: "3.7"
@@ -47,18 +44,15 @@ class Cluster:
 
     def __init__(self, lab, program):
         self.nodes = lab.nodes
-        self.users = {
-            node.name: Client(program, node.host, node.home / f"user-{program}")
-            for node in lab.nodes
-        }
+        self.users = {node: Client(program, node.host, node.home / program) for node in lab.nodes}
         self.master, self.node1, self.node2 = lab.nodes
         self.join_line = ""
 
     def run(self, line, *, at=None, **options):
-        return self.users[(at or self.master).name].run(line, **options)
+        return self.users[at or self.master].run(line, **options)
 
     def port(self, wanted):
-        return self.users[self.master.name].port(wanted)
+        return self.users[self.master].port(wanted)
 
     def running(self, service):
         """The nodes that its tasks run on."""
@@ -99,11 +93,8 @@ def test_init_makes_the_leader_and_prints_how_to_join(cluster):
     address = cluster.master.address
     shown = cluster.run(f"docker swarm init --advertise-addr {address}")
     assert re.match(r"Swarm initialized: current node \(\w{25}\) is now a manager\.", shown)
-    found = re.search(
-        rf"^ +(\w+ swarm join --token SWMTKN-1-\w{{50}}-\w{{25}} {address}:2377)$",
-        shown,
-        re.MULTILINE,
-    )
+    join = rf"\w+ swarm join --token SWMTKN-1-\w{{50}}-\w{{25}} {address}:2377"
+    found = re.search(f"^ +({join})$", shown, re.MULTILINE)
     assert found, shown
     cluster.join_line = re.sub(r"^\w+", "docker", found[1])
 
@@ -234,14 +225,10 @@ def test_a_stack_is_deployed_from_its_file_with_a_secret(cluster, tmp_path):
     cluster.run("docker secret create greeting -", stdin="Ahoy from a secret")
     assert "greeting" in cluster.run("docker secret ls")
     (tmp_path / "docker-stack.yml").write_text(STACK)
-    shown = cluster.run(
-        "docker stack deploy -c docker-stack.yml --detach=false shop", folder=tmp_path
-    )
-    assert "Creating service shop_web" in shown
+    deploy = "docker stack deploy -c docker-stack.yml --detach=false shop"
+    assert "Creating service shop_web" in cluster.run(deploy, folder=tmp_path)
     assert sorted(cluster.running("shop_web")) == ["node1", "node2", "node3"]
-    assert {node.fetch(8081).rpartition(b"\n")[2] for node in cluster.nodes} == {
-        b"Ahoy from a secret"
-    }
+    assert all(node.fetch(8081).endswith(b"\nAhoy from a secret") for node in cluster.nodes)
     assert "shop_web" in cluster.run("docker stack services shop")
     cluster.run("docker stack rm shop")
     until(lambda: not cluster.run("docker stack ls --format '{{.Name}}'").strip())

@@ -15,8 +15,6 @@ from acceptance.public import copy_root
 from integration.harness import ROOT, SAMPAN
 from integration.leftovers import remains, tag_of
 
-pytestmark = pytest.mark.timeout(900)
-
 STORIES = {  # pages that continue each other
     "readme": ["README.md"],
     "start": ["docs/start.md"],

@@ -5,39 +5,90 @@ files are those of examples/microblog; as in the tutorial the first image is mad
 for MySQL, and with a boot.sh that doesn't wait for a database.
 """
 
+import http.client
+import json
 import re
 import shutil
+import time
 from functools import partial
+from urllib.parse import urlsplit
 
 import pytest
 
-from acceptance.browser import Browser, await_site
+from acceptance.browser import Browser, await_site, poll, sign_in
 from acceptance.client import Client
-from acceptance.microblog import (
-    DATABASE,
-    ELASTICSEARCH,
-    FIRST_BOOT,
-    MAIL,
-    MYSQL,
-    exit_code,
-    first_answers,
-    layers,
-    poll,
-    read_steps,
-    sign_in,
-)
 from acceptance.pictures import take_picture
 from acceptance.public import PASSWORD
 from acceptance.table import row
 from integration.harness import ROOT
 
-# the first test of a session may have to make the base images
-pytestmark = pytest.mark.timeout(900)
-
+FIRST_BOOT = """#!/bin/sh
+source venv/bin/activate
+flask db upgrade
+flask translate compile
+exec gunicorn -b :5000 --access-logfile - --error-logfile - microblog:app
+"""
+MAIL = {
+    "SECRET_KEY": "my-secret-key",
+    "MAIL_SERVER": "smtp.googlemail.com",
+    "MAIL_PORT": "587",
+    "MAIL_USE_TLS": "true",
+    "MAIL_USERNAME": "me@gmail.example",
+    "MAIL_PASSWORD": "my-gmail-password",
+}
+DATABASE = "mysql+pymysql://microblog:my-database-password@dbserver/microblog"
+WITH_MYSQL = f"--link mysql:dbserver -e DATABASE_URL={DATABASE}"
+MYSQL = (
+    "docker run --name mysql -d -e MYSQL_RANDOM_ROOT_PASSWORD=yes -e MYSQL_DATABASE=microblog "
+    "-e MYSQL_USER=microblog -e MYSQL_PASSWORD=my-database-password mysql/mysql-server:5.7"
+)
+ELASTICSEARCH = (
+    "docker run --name elasticsearch -d -p 9200:9200 -p 9300:9300 --rm "
+    '-e "discovery.type=single-node" docker.elastic.co/elasticsearch/elasticsearch-oss:6.1.1'
+)
 WORDS = "FROM RUN WORKDIR COPY RUN RUN RUN COPY COPY COPY RUN ENV RUN USER EXPOSE ENTRYPOINT"
 DRIVER = "RUN venv/bin/pip install gunicorn pymysql"
 RUN = "docker run --name microblog -d -p 8000:5000 --rm"
 SETTINGS = " ".join(f"-e {name}={value}" for name, value in MAIL.items())
+
+
+def read_steps(shown: str) -> list[str]:
+    """Return each step's instruction with its output, from a classic or a BuildKit build."""
+    if steps := re.split(r"^Step \d+/\d+ : ", shown, flags=re.MULTILINE)[1:]:
+        return steps
+    begun = re.findall(r"^(#\d+) \[ *(\d+)/\d+\] (.*)", shown, re.MULTILINE)
+    return [
+        "\n".join([instruction, *re.findall(f"^{mark} .*", shown, re.MULTILINE)])
+        for mark, _, instruction in sorted(set(begun), key=lambda step: int(step[1]))
+    ]
+
+
+def first_answers(port: int) -> list[tuple[int, str]]:
+    """Return the statuses and redirections that somebody gets who isn't signed in."""
+    found, path = [], "/"
+    while path:
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=20)
+        connection.request("GET", path)
+        answer = connection.getresponse()
+        target = urlsplit(answer.getheader("Location", ""))
+        connection.close()
+        found.append((answer.status, target.path))
+        path = target.path and f"{target.path}?{target.query}"
+    return found
+
+
+def exit_code(client: Client, container: str) -> str:
+    """Read it from the events: with --rm nothing else is left of a container."""
+    ended = f"docker events --since 10m --until {time.time():.6f} --filter event=die"
+    wanted = "--format '{{.Actor.Attributes.exitCode}}'"
+    return client.run(f"{ended} --filter container={container} {wanted}").strip()
+
+
+def serve(client, words="", image="microblog:latest"):
+    """Run the site, and return its container's id once it answers."""
+    started = client.run(f"{RUN} {words} {image}")
+    await_site(client.port(8000), lambda: client.run("docker logs microblog"))
+    return started
 
 
 @pytest.fixture(scope="module")
@@ -73,9 +124,7 @@ def test_the_image_is_built_in_16_steps(client, source):
     shown = client.run("docker build -t microblog:latest .", folder=source)
     words = [step.split()[0] for step in read_steps(shown)]
     if client.name == "sampan":  # BuildKit's protocol shows only the steps that make files
-        assert words == [
-            word for word in WORDS.split() if word in {"FROM", "RUN", "WORKDIR", "COPY"}
-        ]
+        assert words == re.findall("FROM|RUN|WORKDIR|COPY", WORDS)
         assert "naming to docker.io/library/microblog:latest done" in shown
         return
     assert words == WORDS.split()
@@ -108,15 +157,11 @@ def test_an_image_made_by_hand(client):
 
 @row("A10", "A05", "A07", "A11")
 def test_the_container_serves_the_site(client):
-    started = client.run(f"{RUN} microblog:latest")
+    started, port = serve(client), client.port(8000)
     assert re.fullmatch("[0-9a-f]{64}\n", started)
-    port = client.port(8000)
-    await_site(port, lambda: client.run("docker logs microblog"))
     assert first_answers(port) == [(302, "/auth/login"), (200, "")]
     heading, line = client.run("docker ps").splitlines()
-    assert re.split(" {2,}", heading) == [
-        *("CONTAINER ID", "IMAGE", "COMMAND", "CREATED", "STATUS", "PORTS", "NAMES")
-    ]
+    assert re.sub(" {2,}", "|", heading) == "CONTAINER ID|IMAGE|COMMAND|CREATED|STATUS|PORTS|NAMES"
     assert line.startswith(started[:12])
     assert line.endswith(" microblog")
     for part in ("microblog:latest", '"./boot.sh"', " Up ", f"0.0.0.0:{port}->5000/tcp"):
@@ -141,11 +186,9 @@ def test_stop_ends_site_and_what_it_stored(client):
 
 @row("A13", "A14")
 def test_settings_in_the_environment_and_nothing_kept(client):
-    client.run(f"{RUN} {SETTINGS} microblog:latest")
-    await_site(client.port(8000), lambda: client.run("docker logs microblog"))
-    environment = dict(
-        line.split("=", 1) for line in client.run("docker exec microblog env").splitlines()
-    )
+    serve(client, SETTINGS)
+    lines = client.run("docker exec microblog env").splitlines()
+    environment = dict(line.split("=", 1) for line in lines)
     assert environment.items() >= MAIL.items()
     assert environment["FLASK_APP"] == "microblog.py", "from the image"
     browser = Browser(client.port(8000))
@@ -177,20 +220,14 @@ def test_the_second_build_begins_at_what_changed(client, source):
     assert cached == [2, 3, 4, 5, 6]
     assert steps[6].startswith(DRIVER)
     assert client.run("docker images -q microblog").strip() != old
-    assert re.search(
-        rf"^(<none> +<none>|<untagged>) +{old} ", client.run("docker images -a"), re.MULTILINE
-    )
+    assert re.search(rf"\n(<none> +<none>|<untagged>) +{old} ", client.run("docker images -a"))
     assert client.run("docker images -q --filter dangling=true").split() == [old]
 
 
 @row("A19", "A18", "A06", "A23")
 def test_the_site_waits_for_its_database(client):
-    client.run(
-        f"{RUN} {SETTINGS} --link mysql:dbserver -e DATABASE_URL={DATABASE} microblog:latest"
-    )
-    impatient = client.run(
-        f"docker run -d --link mysql:dbserver -e DATABASE_URL={DATABASE} microblog:latest"
-    ).strip()
+    client.run(f"{RUN} {SETTINGS} {WITH_MYSQL} microblog:latest")
+    impatient = client.run(f"docker run -d {WITH_MYSQL} microblog:latest").strip()
     waits = "Upgrade command failed, retrying in 5 secs..."
     for name in ("microblog", impatient):
         written = poll(partial(client.run, f"docker logs {name}"), waits)
@@ -207,9 +244,7 @@ def test_the_site_waits_for_its_database(client):
 
 @row("A18")
 def test_the_link_is_in_hosts_and_environment(client):
-    server, address = client.run(
-        "docker inspect --format '{{.Id}} {{.NetworkSettings.Networks.bridge.IPAddress}}' mysql"
-    ).split()
+    server, address = client.inspect("mysql", ".Id", ".NetworkSettings.Networks.bridge.IPAddress")
     hosts = client.run("docker exec microblog cat /etc/hosts")
     assert re.search(rf"^{address}\s+dbserver {server[:12]} mysql$", hosts, re.MULTILINE)
     environment = set(client.run("docker exec microblog env").splitlines())
@@ -227,8 +262,7 @@ def test_the_link_is_in_hosts_and_environment(client):
 @row("A14")
 def test_what_mysql_has_outlives_the_site(client):
     client.run("docker stop microblog")
-    name = client.run(f"{RUN} --link mysql:dbserver -e DATABASE_URL={DATABASE} microblog:latest")
-    await_site(client.port(8000), lambda: client.run("docker logs microblog"))
+    name = serve(client, WITH_MYSQL)
     sign_in(client.port(8000), "ann")
     conflict = client.run(f"{RUN} microblog:latest", status=125)
     assert 'Conflict. The container name "/microblog" is already in use by container' in conflict
@@ -249,13 +283,9 @@ def test_elasticsearch_of_another_registry(client):
 
 @row("A22", "A05")
 def test_the_whole_site_with_search(client):
-    client.run(
-        f"{RUN} {SETTINGS} --link mysql:dbserver -e DATABASE_URL={DATABASE} "
-        "--link elasticsearch:elasticsearch -e ELASTICSEARCH_URL=http://elasticsearch:9200 "
-        "microblog:latest"
-    )
+    search = "--link elasticsearch:elasticsearch -e ELASTICSEARCH_URL=http://elasticsearch:9200"
+    serve(client, f"{SETTINGS} {WITH_MYSQL} {search}")
     port = client.port(8000)
-    await_site(port, lambda: client.run("docker logs microblog"))
     hosts = client.run("docker exec microblog cat /etc/hosts")
     assert re.search(r"\selasticsearch [0-9a-f]{12}$", hosts, re.MULTILINE)
     ann, bob = sign_in(port, "ann"), sign_in(port, "bob", register=True)
@@ -306,8 +336,8 @@ def test_an_account_is_made_on_the_pages(public, account):
 
 @row("A25")
 def test_login_on_a_terminal(client, account):
-    shown = client.on_terminal("docker login", {"Username": account, "Password": PASSWORD})
-    assert "Login Succeeded" in shown
+    dialogue = {"Username": account, "Password": PASSWORD, "Login Succeeded": ""}
+    client.on_terminal("docker login", dialogue)
     assert "https://index.docker.io/v1/" in (client.home / "config.json").read_text()
 
 
@@ -322,7 +352,8 @@ def test_a_second_name(client, account):
 def test_push_is_for_who_is_logged_in(client, public, account):
     shown = client.run(f"docker push {account}/microblog:latest")
     done = re.findall(r"^(\w{12}): (?:Pushed|Mounted from .+)$", shown, re.MULTILINE)
-    assert set(done) == layers(client, "microblog:latest")
+    layers = json.loads(client.inspect("microblog:latest", "json .RootFS.Layers")[0])
+    assert set(done) == {each.removeprefix("sha256:")[:12] for each in layers}
     pushed = re.search(r"^latest: digest: (sha256:[0-9a-f]{64}) size: \d+$", shown, re.MULTILINE)
     assert pushed
     page = Browser(public.port).get(f"/r/{account}/microblog/tags")
@@ -339,8 +370,7 @@ def test_others_pull_and_run_it(cli, second_machine, account):
     assert f"{account}/microblog" in other.run("docker search microblog")
     shown = other.run(f"docker pull {account}/microblog:latest")
     assert f"Status: Downloaded newer image for {account}/microblog:latest" in shown
-    other.run(f"{RUN} {account}/microblog:latest")
-    await_site(other.port(8000), lambda: other.run("docker logs microblog"))
+    serve(other, image=f"{account}/microblog:latest")
     assert first_answers(other.port(8000)) == [(302, "/auth/login"), (200, "")]
     sign_in(other.port(8000), "carol", register=True)
     other.run("docker stop microblog")

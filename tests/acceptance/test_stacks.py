@@ -9,15 +9,11 @@ import shutil
 
 import pytest
 
-from acceptance.browser import Browser, await_site
+from acceptance.browser import Browser, await_site, poll, sign_in
 from acceptance.client import Client, find_free_port
-from acceptance.microblog import poll, sign_in
 from acceptance.public import make_images, needs_conda
 from acceptance.table import CLIENTS
 from integration.harness import ROOT
-
-# with empty caches the first one makes a root file system and every image
-pytestmark = pytest.mark.timeout(900)
 
 OPENSEARCH = """
 services:

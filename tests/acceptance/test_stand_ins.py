@@ -9,10 +9,8 @@ SHARED = OFFLINE_IMAGES.with_name("offline") / "stand-in.sh"
 
 
 def run(*words, **environment):
-    environment = {**os.environ, **environment}
-    return subprocess.run(
-        words, capture_output=True, text=True, env=environment, timeout=20, check=False
-    )
+    environment = os.environ | environment
+    return subprocess.run(words, capture_output=True, text=True, env=environment, check=False)
 
 
 def test_help_names_every_stand_in():

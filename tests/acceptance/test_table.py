@@ -14,17 +14,9 @@ _LINE = re.compile(r"([AB]\d\d) .* (\d+|missing) +(\d+|missing)")
 def test_every_row_has_tests_with_both_clients():
     """As pytest finds them: node ids, then the table with numbers of tests."""
     words = ["-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider", "tests/acceptance"]
-    done = subprocess.run(
-        [sys.executable, *words, *stand_ins()],
-        cwd=ROOT,
-        env={name: value for name, value in os.environ.items() if name != "SAMPAN_TEST_TURN"},
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=80,
-    )
-    assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
-    lines = [match for match in map(_LINE.match, done.stdout.splitlines()) if match]
+    full = {name: value for name, value in os.environ.items() if name != "SAMPAN_TEST_TURN"}
+    shown = subprocess.check_output([sys.executable, *words, *stand_ins()], cwd=ROOT, env=full)
+    lines = [match for match in map(_LINE.match, shown.decode().splitlines()) if match]
     found = {line[1]: (line[2], line[3]) for line in lines}
     assert found.keys() == read_rows().keys()
     assert {row: counts for row, counts in found.items() if "missing" in counts} == {}

@@ -4,13 +4,13 @@ Fenced blocks marked `sh` or not at all are shell. Our own command lines parse t
 and arguments here; acceptance/test_manual.py runs them.
 """
 
-import argparse
 import re
 import shlex
-from pathlib import Path
+from itertools import chain
 
 import pytest
 
+from arch.test_documents import DOCUMENTS, ROOT
 from sampan.cli import main as cli
 from sampan.cli.commands.compose import main as compose
 from sampan.cli.flags import FlagError, parse
@@ -19,12 +19,6 @@ from sampan.errors import SampanError
 from sampan.hub import config as hub
 from sampan.hub.commands import accounts, audit, copies, gc, logins, tag_rules
 
-ROOT = Path(__file__).parents[2]
-DOCUMENTS = [
-    ROOT / "README.md",
-    *sorted((ROOT / "docs").rglob("*.md")),
-    *sorted((ROOT / "examples").glob("*/README.md")),
-]
 PROGRAMS = {"sampan", "docker"}
 BEFORE = {"do", "then", "else", "if", "while", "!", "yes", "sudo", "xargs", "-r"}
 
@@ -63,12 +57,22 @@ def commands(block):
         yield words
 
 
-def ours(words):
-    """What follows the program's name, if the command is one of ours."""
-    rest = [*words, "INPUT"] if "xargs" in words else [*words]
-    while rest and (rest[0] in BEFORE or _SET.match(rest[0])):
-        rest.pop(0)
-    return rest[1:] if rest and rest[0].rpartition("/")[2] in PROGRAMS else None
+def list_ours(*blocks):
+    """Yield what follows the program's name in each command that is one of ours."""
+    for words in chain.from_iterable(map(commands, blocks)):
+        rest = [*words, "INPUT"] if "xargs" in words else [*words]
+        while rest and (rest[0] in BEFORE or _SET.match(rest[0])):
+            rest.pop(0)
+        if rest and rest[0].rpartition("/")[2] in PROGRAMS:
+            yield rest[1:]
+
+
+def list_complaints(*blocks):
+    for words in list_ours(*blocks):
+        try:
+            check(words)
+        except (SampanError, FlagError, Wrong) as error:
+            yield f"{' '.join(words)}: {error}"
 
 
 def check(words):
@@ -99,14 +103,9 @@ def check_compose(words):
         raise Wrong(complaint)
 
 
-def check_daemon(words):
-    if "--help" not in words:
-        parse_daemon(words)
-
-
 OTHERS = {
     "compose": check_compose,
-    "daemon": check_daemon,
+    "daemon": lambda words: "--help" in words or parse_daemon(words),
     "hub": hub.load,
     "hub user": accounts.user_entry,
     "hub org": accounts.organisation_entry,
@@ -119,19 +118,9 @@ OTHERS = {
 
 
 @pytest.fixture(autouse=True)
-def _parse_only(monkeypatch):
-    """The hub's own commands parse and act in one go: leave the acting out."""
-
-    def only_parse(parser: argparse.ArgumentParser, words: list[str]) -> int:
-        parser.parse_args(words)
-        return 0
-
-    monkeypatch.setattr(accounts, "run", only_parse)
-
-
-@pytest.fixture(autouse=True)
-def _files(monkeypatch, tmp_path):
-    """What the pages name and a flag reads at once."""
+def _parse_only(monkeypatch, tmp_path):
+    """Keep the hub's commands from acting, and make the files that a flag reads at once."""
+    monkeypatch.setattr(accounts, "run", lambda parser, words: parser.parse_args(words))
     for name in ("ca.pem", "ca-key.pem"):
         (tmp_path / name).touch()
     monkeypatch.chdir(tmp_path)
@@ -139,16 +128,7 @@ def _files(monkeypatch, tmp_path):
 
 @pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
 def test_commands_are_there(path):
-    wrong = []
-    for block in shell(path):
-        for words in commands(block):
-            rest = ours(words)
-            try:
-                if rest is not None:
-                    check(rest)
-            except (SampanError, FlagError, Wrong) as error:
-                wrong.append(f"{' '.join(words)}\n    {error}")
-    assert not wrong, "\n".join(wrong)
+    assert [*list_complaints(*shell(path))] == []
 
 
 @pytest.mark.parametrize(
@@ -166,15 +146,11 @@ def test_commands_are_there(path):
     ],
 )
 def test_a_wrong_command_is_found(line):
-    with pytest.raises((SampanError, FlagError, Wrong)):
-        for words in commands(line):
-            if (rest := ours(words)) is not None:
-                check(rest)
+    assert [*list_complaints(line)]
 
 
 def test_the_tutorials_are_read():
     """Not one big drawing: as many commands as a tutorial has."""
     for name in ("microblog", "cloud-native-app"):
-        blocks = shell(ROOT / "examples" / name / "README.md")
-        found = [each for block in blocks for each in commands(block) if ours(each)]
-        assert len(found) > 35, f"{name}: {len(found)}"
+        found = [*filter(None, list_ours(*shell(ROOT / "examples" / name / "README.md")))]
+        assert len(found) > 35, name

@@ -1,10 +1,15 @@
-"""Documents as tests: every relative link leads somewhere, every dependency is accounted for."""
+"""Documents as tests: links lead somewhere, and what the pages list or describe is there."""
 
+import ast
 import re
+import subprocess
 import tomllib
 from pathlib import Path
 
 import pytest
+
+from arch import settings_page
+from sampan.daemon.configuration.values import read_json
 
 ROOT = Path(__file__).parents[2]
 DOCUMENTS = [
@@ -12,7 +17,7 @@ DOCUMENTS = [
     *sorted((ROOT / "docs").rglob("*.md")),
     *sorted((ROOT / "examples").glob("*/README.md")),
 ]
-
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PICTURE_BYTES = 150_000
 
 _FENCE = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
@@ -59,27 +64,21 @@ def test_pictures_are_shown_and_small():
 
 
 def test_architecture_draws_the_layers_and_names_their_packages():
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    layers = next(
-        each["layers"]
-        for each in project["tool"]["importlinter"]["contracts"]
-        if each["name"] == "layers"
-    )
+    contracts = PROJECT["tool"]["importlinter"]["contracts"]
+    (layers,) = (each["layers"] for each in contracts if each["name"] == "layers")
     text = (ROOT / "docs" / "internals" / "architecture.md").read_text()
     assert "\n".join(f" {layer}" for layer in layers) in text
     packages = [name for layer in layers for name in layer.split(" | ")]
-    missing = [name for name in packages if f"**{name}**" not in text]
-    assert not missing
+    assert [name for name in packages if f"**{name}**" not in text] == []
     inner = [path.parent for path in (ROOT / "src" / "sampan").glob("*/*/**/__init__.py")]
     inner = [path.name for path in inner if "commands" not in path.parts[-3:-1]]
     assert [name for name in inner if f"`{name}/`" not in text] == []
     folders = [path.name for path in (ROOT / "tests").iterdir() if [*path.glob("**/test_*.py")]]
-    missing = [name for name in folders if f"| {name} |" not in text]
-    assert not missing
+    assert [name for name in folders if f"| {name} |" not in text] == []
 
 
 def test_every_library_has_one_line():
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    project = PROJECT["project"]
     extras = project["optional-dependencies"]
     wanted = [*project["dependencies"]]
     wanted += [each for name, group in extras.items() if name != "dev" for each in group]
@@ -105,3 +104,24 @@ def test_defences_name_code_and_tests_that_are_there():
             assert files, f"threats.md names no file: {entry}"
             missing = [name for name in files if not (folder / name).exists()]
             assert not missing, f"threats.md names files that have moved: {missing}"
+
+
+def test_the_page_of_settings_is_up_to_date_and_its_examples_are_right():
+    hint = "run `scripts/settings-page --write`"
+    assert settings_page.made() in settings_page.PAGE.read_text(), hint
+    for kind, example in settings_page.EXAMPLES.items():
+        read_json(kind, example)
+
+
+def test_python_3_6_of_old_images_understands_the_examples():
+    sources = [*(ROOT / "examples").rglob("*.py")]
+    assert {path.parent.name for path in sources} >= {"cloud-native-app", "microblog"}
+    for path in sources:
+        ast.parse(path.read_text(), path, feature_version=(3, 6))
+
+
+def test_nothing_ignored_is_tracked():
+    """A checkout would delete the real folder to put the tracked one in its place."""
+    if (ROOT / ".git").exists():  # a source archive has no index
+        command = ["git", "ls-files", "--cached", "--ignored", "--exclude-standard"]
+        assert not subprocess.check_output(command, cwd=ROOT), "use `git rm --cached` on these"

@@ -1,16 +1,14 @@
 """No option of the API is taken and then forgotten: what a request may hold is read by somebody."""
 
-import ast
 import typing
-from pathlib import Path
 
 import msgspec
 
+from arch.sources import SOURCES
 from sampan.wire import containers, execs, networks, services, swarm, volumes
 from sampan.wire.container_views import UpdateRequest
 from sampan.wire.swarm_views import InitRequest, JoinRequest
 
-SOURCE = Path(__file__).parents[2] / "src" / "sampan"
 READERS = ("engine", "runtime", "network", "volumes", "swarm", "daemon", "logs", "server")
 REQUESTS = (
     *(containers.CreateRequest, UpdateRequest, execs.ExecCreate, execs.ExecStart),
@@ -42,24 +40,10 @@ def records_of(kind, found):
     return found
 
 
-def names_read():
-    """Attributes, and texts, as some are read by name."""
-    found: set[str] = set()
-    for package in READERS:
-        for path in (SOURCE / package).rglob("*.py"):
-            for node in ast.walk(ast.parse(path.read_text())):
-                if isinstance(node, ast.Attribute):
-                    found.add(node.attr)
-                elif isinstance(node, ast.Constant) and isinstance(node.value, str):
-                    found.add(node.value)
-    return found
-
-
 def test_every_field_of_a_request_is_read_or_has_a_reason():
-    records: set[type] = set()
-    for request in REQUESTS:
-        records_of(request, records)
+    records = records_of(tuple[REQUESTS], set())
     fields = {name for record in records for name in record.__struct_fields__}
-    read = names_read()
+    readers = [source for source in SOURCES if source.name.split("/")[2] in READERS]
+    read = {word for source in readers for word in source.words}  # some are read by their names
     assert fields - read - set(WITHOUT_EFFECT) == set()
     assert set(WITHOUT_EFFECT) <= fields

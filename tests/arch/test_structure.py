@@ -3,12 +3,9 @@
 import ast
 import re
 from collections import Counter
-from graphlib import CycleError, TopologicalSorter
-from pathlib import Path
+from graphlib import TopologicalSorter
 
-import pytest
-
-ROOT = Path(__file__).parents[2]
+from arch.sources import SOURCES
 
 FILE_LINES = 500
 FUNCTION_LINES = 60
@@ -19,49 +16,16 @@ RIDDLE = re.compile(r"(What|Of|By|With|As|Those|Until|Its|Their|Whether|Who|Whic
 # path (and function) -> reason with a date; keep it short
 EXCEPTIONS: dict[str, str] = {}
 
-_Function = ast.FunctionDef | ast.AsyncFunctionDef
-_Import = ast.Import | ast.ImportFrom
-
-
-class Source:
-    """What the rules ask of a file, from one reading: there are a thousand."""
-
-    def __init__(self, path):
-        text = path.read_text()
-        tree = ast.parse(text)
-        nodes = list(ast.walk(tree))
-        self.name = str(path.relative_to(ROOT))
-        self.module = ".".join(path.relative_to(ROOT / "src").with_suffix("").parts)
-        self.module = self.module.removesuffix(".__init__")
-        self.has_docstring = ast.get_docstring(tree) is not None
-        self.statements = len(tree.body)
-        self.classes = [node.name for node in tree.body if isinstance(node, ast.ClassDef)]
-        self.docstrings = [
-            ast.get_docstring(node, clean=False) or ""
-            for node in nodes
-            if isinstance(node, _Function | ast.ClassDef | ast.Module)
-        ]
-        self.imports = [node for node in nodes if isinstance(node, _Import)]
-        self.sizes = {self.name: text.count("\n")}
-        for node in nodes:
-            if isinstance(node, _Function):
-                self.sizes[f"{self.name}:{node.name}"] = (node.end_lineno or 0) - node.lineno + 1
-
-
-SOURCES = [Source(path) for path in sorted((ROOT / "src" / "sampan").rglob("*.py"))]
-
-
-def test_there_are_sources():
-    assert len(SOURCES) > 50
-
 
 def test_files_and_functions_keep_the_size_rules():
+    assert len(SOURCES) > 50
     long = {}
     for source in SOURCES:
         for name, lines in source.sizes.items():
             if lines > (FUNCTION_LINES if ":" in name else FILE_LINES) and name not in EXCEPTIONS:
                 long[name] = lines
     assert long == {}
+    assert EXCEPTIONS.keys() <= {name for source in SOURCES for name in source.sizes}
 
 
 def test_modules_say_what_they_are_and_packages_no_more():
@@ -81,16 +45,7 @@ def test_a_public_class_name_has_one_meaning():
 
 
 def test_docstrings_begin_with_a_verb_or_name_their_thing():
-    found = [
-        (each.name, text) for each in SOURCES for text in each.docstrings if RIDDLE.match(text)
-    ]
-    assert found == []
-
-
-def test_exceptions_are_still_needed():
-    for name in EXCEPTIONS:
-        path = ROOT / name.partition(":")[0]
-        assert path.exists(), f"the exception for {name} is out of date"
+    assert [text for each in SOURCES for text in each.docstrings if RIDDLE.match(text)] == []
 
 
 def _imported(source, modules):
@@ -109,7 +64,4 @@ def test_imports_make_no_circle():
     """A module that is only needed for its types ties the two together all the same."""
     modules = frozenset(source.module for source in SOURCES)
     graph = {source.module: _imported(source, modules) for source in SOURCES}
-    try:
-        TopologicalSorter(graph).prepare()
-    except CycleError as error:
-        pytest.fail(" imports ".join(reversed(error.args[1])))
+    TopologicalSorter(graph).prepare()  # its error names the circle, from the imported end

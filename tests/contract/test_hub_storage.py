@@ -1,26 +1,20 @@
 """What every storage driver of the hub keeps: files, and S3 against a server that speaks it."""
 
-import hashlib
 import socket
 import time
 import urllib.request
 
 import pytest
+from moto.server import ThreadedMotoServer
 
 from sampan.hub.storage.driver import BlobMissing
 from sampan.hub.storage.filesystem import FilesystemDriver
 from sampan.hub.storage.s3 import PART_BYTES, S3Driver, StoreFailed
-from unit.hub.running import LEASE_S, RunningRegistry
-
-
-def digest_of(content):
-    return "sha256:" + hashlib.sha256(content).hexdigest()
+from unit.hub.running import LEASE_S, RunningRegistry, digest_of
 
 
 @pytest.fixture(scope="module")
 def s3_endpoint():
-    from moto.server import ThreadedMotoServer
-
     server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
     server.start()
     host, port = server.get_host_and_port()
@@ -28,26 +22,25 @@ def s3_endpoint():
     server.stop()
 
 
-@pytest.fixture
-def s3(s3_endpoint, monkeypatch, tmp_path):
-    import boto3
-
+@pytest.fixture(autouse=True)
+def _credentials(monkeypatch, tmp_path):
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
     monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "none"))
+
+
+@pytest.fixture
+def s3(s3_endpoint):
     bucket = f"b{time.monotonic_ns()}"
-    client = boto3.client("s3", endpoint_url=s3_endpoint, region_name="us-east-1")
-    client.create_bucket(Bucket=bucket)
-    client.close()
-    return f"s3://{bucket}/some/prefix"
+    driver = S3Driver(f"s3://{bucket}/some/prefix", endpoint=s3_endpoint)
+    driver._client.create_bucket(Bucket=bucket)
+    return driver
 
 
 @pytest.fixture(params=["files", "s3"])
 def driver(request, tmp_path):
-    if request.param == "files":
-        return FilesystemDriver(tmp_path / "root")
-    url = request.getfixturevalue("s3")
-    return S3Driver(url, endpoint=request.getfixturevalue("s3_endpoint"))
+    is_s3 = request.param == "s3"
+    return request.getfixturevalue("s3") if is_s3 else FilesystemDriver(tmp_path / "root")
 
 
 def put(driver, tmp_path, content):
@@ -72,12 +65,8 @@ def test_what_was_put_is_read_back_in_parts(driver, tmp_path):
     assert read(driver, digest, 0, 10) == b"0123456789"
     assert read(driver, digest, 3, 7) == b"3456"
     assert read(driver, digest, 9, 10) == b"9"
-
-
-def test_a_local_path_is_the_blob(driver, tmp_path):
-    digest = put(driver, tmp_path, b"file")
     path = driver.local_path(digest)
-    assert path is None or path.read_bytes() == b"file"
+    assert path is None or path.read_bytes() == b"0123456789"
 
 
 def test_empty_and_twice(driver, tmp_path):
@@ -88,19 +77,14 @@ def test_empty_and_twice(driver, tmp_path):
     assert read(driver, digest, 0, 5) == b"twice"
 
 
-def test_what_is_missing(driver):
-    digest = digest_of(b"missing")
-    assert driver.find_size(digest) is None
-    with pytest.raises(BlobMissing), driver.open(digest, 0, 1):
-        pass
-
-
-def test_remove_is_idempotent(driver, tmp_path):
+def test_what_is_removed_is_missing_and_may_be_removed_again(driver, tmp_path):
     digest = put(driver, tmp_path, b"gone")
     driver.remove(digest)
     driver.remove(digest)
     assert driver.find_size(digest) is None
     assert list(driver.list()) == []
+    with pytest.raises(BlobMissing), driver.open(digest, 0, 1):
+        pass
 
 
 def test_list(driver, tmp_path):
@@ -124,9 +108,7 @@ def test_large_blob(driver, tmp_path):
 def test_clients_are_sent_to_the_bucket(s3, s3_endpoint, tmp_path):
     """The address works without credentials; what has no address is sent by the hub."""
     content = bytes(range(256))
-    with RunningRegistry(
-        tmp_path, storage=S3Driver(s3, endpoint=s3_endpoint), redirects=True
-    ) as hub:
+    with RunningRegistry(tmp_path, storage=s3, redirects=True) as hub:
         path = f"/v2/team/app/blobs/{hub.push_blob(content)}"
         assert hub.call("HEAD", path).headers["Content-Length"] == "256"
         answer = hub.call("GET", path)
@@ -139,24 +121,21 @@ def test_clients_are_sent_to_the_bucket(s3, s3_endpoint, tmp_path):
         assert hub.call("GET", f"/v2/team/app/blobs/{hub.push_blob(content)}").body == content
 
 
-def test_an_upload_has_more_pieces_than_a_page_of_a_list(s3, s3_endpoint, tmp_path):
+def test_an_upload_has_more_pieces_than_a_page_of_a_list(s3, tmp_path):
     """S3's pages have a thousand; here they have two."""
-    driver = S3Driver(s3, endpoint=s3_endpoint)
-    events = driver._client.meta.events
+    events = s3._client.meta.events
     event = "provide-client-params.s3.ListObjectsV2"
     events.register(event, lambda params, **_: {**params, "MaxKeys": 2})
     staged = tmp_path / "staged"
     staged.write_bytes(b"12345")
     for start in range(5):
-        driver.put_piece("u", start, staged)
-    assert driver.list_pieces("u") == [(start, 5) for start in range(5)]
-    driver.remove_pieces("u")
-    assert driver.list_pieces("u") == []
+        s3.put_piece("u", start, staged)
+    assert s3.list_pieces("u") == [(start, 5) for start in range(5)]
+    s3.remove_pieces("u")
+    assert s3.list_pieces("u") == []
 
 
-def test_an_unreachable_store_is_unavailable(monkeypatch, tmp_path):
-    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
-    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
+def test_an_unreachable_store_is_unavailable(monkeypatch):
     monkeypatch.setenv("AWS_MAX_ATTEMPTS", "1")
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))

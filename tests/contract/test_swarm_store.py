@@ -1,10 +1,11 @@
 """What every store of a swarm must do; etcd's is a member of its own on loopback."""
 
 import asyncio
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 
-import msgspec
 import pytest
+from msgspec.structs import replace
 
 from programs import program
 from sampan.lib.concurrency.clock import SystemClock
@@ -37,60 +38,42 @@ async def in_memory(folder):
 
 
 @asynccontextmanager
-async def etcd_member(folder):
+async def etcd_member(folder, *names):
+    """Yield a store for each of these managers."""
     program("etcd")
     peer = f"127.0.0.1:{find_free_port()}"
     settings = MemberSettings("one", folder / "etcd", find_free_port(), peer, peer)
-    process = EtcdProcess(settings)
-    running = asyncio.ensure_future(process.run())
     client = EtcdClient([settings.endpoint])
-    try:
+    async with tasks_beside() as beside, AsyncExitStack() as stack:
+        stack.push_async_callback(client.close)
+        beside.create_task(EtcdProcess(settings).run())
         for _ in range(200):
             with suppress(EtcdSilent):
                 await client.call("/v3/kv/range", {"key": encode_base64("x")})
                 break
             await asyncio.sleep(0.02)
-        yield client
-    finally:
-        await client.close()
-        running.cancel()
-        with suppress(asyncio.CancelledError):
-            await running
+        keys = [generate_data_key()]
+        stores = (EtcdStore(client, ObjectCipher(keys), name).opened() for name in names)
+        yield [await stack.enter_async_context(store) for store in stores]
 
 
 @asynccontextmanager
 async def on_etcd(folder):
-    async with (
-        etcd_member(folder) as client,
-        EtcdStore(client, ObjectCipher([generate_data_key()]), "writer").opened() as store,
-    ):
+    async with etcd_member(folder, "writer") as (store,):
         yield store
 
 
 async def test_what_one_manager_has_confirmed_is_true_on_the_next_after_a_refresh(tmp_path):
-    keys = [generate_data_key()]
-    async with (
-        etcd_member(tmp_path) as client,
-        EtcdStore(client, ObjectCipher(keys), "one").opened() as one,
-        EtcdStore(client, ObjectCipher(keys), "two").opened() as two,
-    ):
+    async with etcd_member(tmp_path, "one", "two") as (one, two):
         for number in range(50):
-            config = model.Config(id=f"c{number}", spec=ConfigSpec(Name=f"n{number}"))
-            await one.apply(Create(config))
+            item = await add(one, f"n{number}")
             await two.refresh()
-            assert two.tables.find(model.Config, config.id) is not None
+            assert found(two, item) is not None
 
 
 async def test_two_managers_that_lead_at_once_make_each_task_of_a_job_once(tmp_path):
     mode = ServiceMode(ReplicatedJob=ReplicatedJobMode(MaxConcurrent=4, TotalCompletions=4))
-
-    keys = [generate_data_key()]
-    async with (
-        etcd_member(tmp_path) as client,
-        EtcdStore(client, ObjectCipher(keys), "one").opened() as one,
-        EtcdStore(client, ObjectCipher(keys), "two").opened() as two,
-        tasks_beside() as leading,
-    ):
+    async with etcd_member(tmp_path, "one", "two") as (one, two), tasks_beside() as leading:
         for store in (one, two):
             leading.create_task(Jobs(store, SystemClock()).run())
         for number in range(20):
@@ -115,22 +98,19 @@ def config(name, text=""):
     return model.Config(id=model.generate_id(), spec=ConfigSpec(Name=name, Data=text))
 
 
-def task(service_id="", node_id=""):
-    return model.Task(
-        id=model.generate_id(), spec=TaskSpec(), service_id=service_id, node_id=node_id
-    )
-
-
 def found(store, item):
     return store.tables.find(type(item), item.id)
 
 
-def changed(item, text):
-    return msgspec.structs.replace(item, spec=msgspec.structs.replace(item.spec, Data=text))
+async def add(store, name):
+    """Create a config, and return it as it is stored."""
+    item = config(name)
+    await store.apply(Create(item))
+    return found(store, item)
 
 
-def named(item, name):
-    return msgspec.structs.replace(item, spec=msgspec.structs.replace(item.spec, Name=name))
+def update(item, **spec):
+    return Update(replace(item, spec=replace(item.spec, **spec)))
 
 
 async def test_what_is_created_is_in_the_replica_with_its_version(store):
@@ -144,29 +124,25 @@ async def test_what_is_created_is_in_the_replica_with_its_version(store):
 
 
 async def test_an_update_needs_the_version_that_was_read(store):
-    item = config("one")
-    await store.apply(Create(item))
-    first = found(store, item)
-    revision = await store.apply(Update(changed(first, "new")))
-    second = found(store, item)
+    first = await add(store, "one")
+    revision = await store.apply(update(first, Data="new"))
+    second = found(store, first)
     assert (second.spec.Data, second.version) == ("new", revision)
     assert second.created_ns == first.created_ns
     with pytest.raises(OutOfDate, match="update out of sequence"):
-        await store.apply(Update(changed(first, "late")))
+        await store.apply(update(first, Data="late"))
     with pytest.raises(OutOfDate):
         await store.apply(Remove(first))
-    assert found(store, item) == second
+    assert found(store, first) == second
 
 
 async def test_what_is_removed_is_gone_and_its_name_free(store):
-    item = config("one")
-    await store.apply(Create(item))
-    await store.apply(Remove(found(store, item)))
+    item = await add(store, "one")
+    await store.apply(Remove(item))
     assert found(store, item) is None
     with pytest.raises(ObjectMissing):
         await store.apply(Update(item))
-    again = config("one")
-    await store.apply(Create(again))
+    again = await add(store, "one")
     assert store.tables.find_named(model.Config, "one").id == again.id
 
 
@@ -188,31 +164,28 @@ async def test_one_transaction_cannot_take_a_name_twice(store):
 async def test_an_object_is_in_a_transaction_once(store):
     item = config("one")
     with pytest.raises(OutOfDate):
-        await store.apply(Create(item), Create(named(item, "two")))
-    await store.apply(Create(item))
-    there = found(store, item)
+        await store.apply(Create(item), Create(replace(item, spec=ConfigSpec(Name="two"))))
+    there = await add(store, "one")
     with pytest.raises(OutOfDate):
-        await store.apply(Update(changed(there, "a")), Remove(there))
+        await store.apply(update(there, Data="a"), Remove(there))
 
 
 async def test_a_new_name_is_taken_and_the_old_one_freed(store):
     item = config("old")
     await store.apply(Create(item), Create(config("other")))
     with pytest.raises(ObjectNameTaken):
-        await store.apply(Update(named(found(store, item), "other")))
-    await store.apply(Update(named(found(store, item), "new")))
+        await store.apply(update(found(store, item), Name="other"))
+    await store.apply(update(found(store, item), Name="new"))
     assert store.tables.find_named(model.Config, "old") is None
     assert store.tables.find_named(model.Config, "new").id == item.id
     await store.apply(Create(config("old")))
 
 
 async def test_a_transaction_is_all_or_nothing(store):
-    item = config("one")
-    await store.apply(Create(item))
-    stale = found(store, item)
-    await store.apply(Update(changed(stale, "newer")))
+    stale = await add(store, "one")
+    await store.apply(update(stale, Data="newer"))
     with pytest.raises(OutOfDate):
-        await store.apply(Create(config("two")), Update(changed(stale, "late")))
+        await store.apply(Create(config("two")), update(stale, Data="late"))
     assert store.tables.find_named(model.Config, "two") is None
 
 
@@ -221,7 +194,7 @@ async def test_watchers_see_each_transaction_once_and_in_order(store):
     one, two = config("one"), config("two")
     with store.watch() as commits:
         await store.apply(Create(one), Create(two))
-        await store.apply(Update(changed(found(store, one), "new")))
+        await store.apply(update(found(store, one), Data="new"))
         await store.apply(Remove(found(store, two)))
         seen = [await anext(commits) for _ in range(3)]
     actions = [[event.action for event in commit.events] for commit in seen]
@@ -236,17 +209,15 @@ async def test_watchers_see_each_transaction_once_and_in_order(store):
 
 
 async def test_of_two_writers_of_one_version_one_wins(store):
-    item = config("one")
-    await store.apply(Create(item))
-    there = found(store, item)
+    there = await add(store, "one")
     outcomes = await asyncio.gather(
-        *(store.apply(Update(changed(there, str(number)))) for number in range(8)),
+        *(store.apply(update(there, Data=str(number))) for number in range(8)),
         return_exceptions=True,
     )
     won = [number for number, outcome in enumerate(outcomes) if isinstance(outcome, int)]
     assert len(won) == 1
     assert all(isinstance(one, int | OutOfDate) for one in outcomes)
-    assert found(store, item).spec.Data == str(won[0])
+    assert found(store, there).spec.Data == str(won[0])
 
 
 async def test_of_two_that_take_a_name_one_wins(store):
@@ -258,7 +229,8 @@ async def test_of_two_that_take_a_name_one_wins(store):
 
 
 async def test_a_large_transaction_and_its_lookups(store):
-    tasks = [task("service", f"node{number % 3}") for number in range(300)]
+    task = partial(model.Task, spec=TaskSpec(), service_id="service")
+    tasks = [task(id=model.generate_id(), node_id=f"node{number % 3}") for number in range(300)]
     await store.apply(*map(Create, tasks))
     assert len(store.tables.tasks_of("service")) == 300
     assert len(store.tables.tasks_on("node1")) == 100
@@ -273,14 +245,9 @@ async def test_nothing_to_change_is_no_transaction(store):
 
 
 async def test_objects_come_back_as_they_were(store):
-    service = model.Service(
-        id=model.generate_id(),
-        spec=ServiceSpec(Name="web", Labels={"a": "b/ü"}),
-        endpoint=model.ServiceEndpoint(
-            virtual_ips=(model.VirtualIP(network_id="n", addr="10.0.0.2/24"),)
-        ),
-    )
+    address = model.VirtualIP(network_id="n", addr="10.0.0.2/24")
+    spec = ServiceSpec(Name="web", Labels={"a": "b/ü"})
+    endpoint = model.ServiceEndpoint(virtual_ips=(address,))
+    service = model.Service(id=model.generate_id(), spec=spec, endpoint=endpoint)
     await store.apply(Create(service))
-    stored = found(store, service)
-    blank = msgspec.structs.replace(stored, version=0, created_ns=0, updated_ns=0)
-    assert blank == service
+    assert replace(found(store, service), version=0, created_ns=0, updated_ns=0) == service

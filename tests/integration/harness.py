@@ -6,7 +6,6 @@ several test sessions never meet.
 """
 
 import http.client
-import io
 import json
 import os
 import shutil
@@ -17,7 +16,7 @@ import tarfile
 import tempfile
 import time
 import urllib.request
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import cache
 from pathlib import Path
@@ -27,6 +26,7 @@ from urllib.parse import urlencode
 from integration.forks import SAMPAN, Fork, launch
 from integration.leftovers import bridges_of, remains, tag_of
 from programs import program
+from tarballs import bare, make_tar
 
 ROOT = Path(__file__).parents[2]
 BUSYBOX = "busybox:latest"
@@ -64,31 +64,18 @@ def read_page(address: str) -> str:
 def busybox_rootfs() -> bytes:
     """A root file system made of Debian's busybox-static, as a tar."""
     binary = next(path for path in map(Path, ("/bin/busybox", "/usr/bin/busybox")) if path.exists())
-    applets = subprocess.run(
-        [binary, "--list"], capture_output=True, text=True, check=True
-    ).stdout.split()
+    applets = set(subprocess.check_output([binary, "--list"], text=True).split()) - {"busybox"}
     passwd = "root:x:0:0:root:/root:/bin/sh\ndaemon:x:1:1:daemon:/usr/sbin:/bin/false\n"
     group = "root:x:0:\ndaemon:x:1:\ntty:x:5:\n"
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as out:
-        for folder in ("bin", "etc", "tmp", "proc", "sys", "dev", "root", "usr", "var"):
-            info = tarfile.TarInfo(folder)
-            info.type, info.mode = tarfile.DIRTYPE, 0o1777 if folder == "tmp" else 0o755
-            out.addfile(info)
-        for name, body, mode in (
-            ("bin/busybox", binary.read_bytes(), 0o755),
-            ("etc/passwd", passwd.encode(), 0o644),
-            ("etc/group", group.encode(), 0o644),
-        ):
-            info = tarfile.TarInfo(name)
-            info.size, info.mode = len(body), mode
-            out.addfile(info, io.BytesIO(body))
-        for applet in applets:
-            if applet != "busybox":
-                info = tarfile.TarInfo(f"bin/{applet}")
-                info.type, info.linkname = tarfile.SYMTYPE, "busybox"
-                out.addfile(info)
-    return buffer.getvalue()
+    folders = ("bin", "etc", "proc", "sys", "dev", "root", "usr", "var")
+    content = binary.read_bytes()
+    members = [
+        bare("tmp", tarfile.DIRTYPE, mode=0o1777),
+        (bare("bin/busybox", size=len(content), mode=0o755), content),
+        *(bare(f"bin/{name}", tarfile.SYMTYPE, linkname="busybox") for name in sorted(applets)),
+    ]
+    files = {"etc/passwd": passwd.encode(), "etc/group": group.encode()}
+    return make_tar(dict.fromkeys(folders) | files, members)
 
 
 class UnixConnection(http.client.HTTPConnection):
@@ -154,7 +141,6 @@ class Engine:
 
     def stop(self, number: signal.Signals = signal.SIGTERM) -> None:
         """Signal the daemon and wait for its end; containers go on."""
-        assert self.process is not None
         self._note_what_there_is()
         self.process.send_signal(number)
         self.process.wait(_DAEMON_S)
@@ -183,14 +169,12 @@ class Engine:
 
     def reload(self, said: str = "configuration reloaded") -> None:
         """Send SIGHUP, and wait until the log has `said` once more."""
-        assert self.process is not None
         before = self.log.read_text().count(said)
         self.process.send_signal(signal.SIGHUP)
         eventually(lambda: self.log.read_text().count(said) > before)
 
     def shut(self) -> None:
         """Remove all containers and end the daemon: its bridges, rules and cgroups go with it."""
-        assert self.process is not None
         if self.process.poll() is not None:
             self.start()
         self.remove_containers()
@@ -213,60 +197,36 @@ class Engine:
         assert not left, f"left behind: {left}"
 
     def _note_what_there_is(self) -> None:
-        assert self.process is not None
         for path in Path(f"/proc/{self.process.pid}/task").glob("*/children"):
             with suppress(OSError):
                 self.children |= {int(word) for word in path.read_text().split()}
         self.bridges |= bridges_of(self.tag)
 
-    def docker(
-        self,
-        *args: str | Path,
-        check: bool = True,
-        stdin: bytes | str | None = None,
-        timeout: float = 60,
-    ) -> "subprocess.CompletedProcess[str]":
-        return self._run([docker_cli(), *args], check=check, stdin=stdin, timeout=timeout)
+    def docker(self, *args: str | Path, **options) -> subprocess.CompletedProcess[str]:
+        return self._run([docker_cli(), *args], **options)
 
     def client(self, *args: str | Path) -> "subprocess.Popen[bytes]":
         """A docker client that runs on, for tests that end it early."""
-        return subprocess.Popen(
-            [docker_cli(), *args],
-            env=self._environment(),
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-        )
+        nothing = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
+        return subprocess.Popen([docker_cli(), *args], env=self._environment(), **nothing)
 
-    def sampan(
-        self,
-        *args: str | Path,
-        check: bool = True,
-        stdin: bytes | str | None = None,
-        timeout: float = 60,
-    ) -> "subprocess.CompletedProcess[str]":
-        return self._run([SAMPAN, *args], check=check, stdin=stdin, timeout=timeout)
+    def sampan(self, *args: str | Path, **options) -> subprocess.CompletedProcess[str]:
+        return self._run([SAMPAN, *args], **options)
 
-    def _run(
-        self, argv: Sequence[str | Path], *, check: bool, stdin: bytes | str | None, timeout: float
-    ) -> "subprocess.CompletedProcess[str]":
+    def _run(self, argv, *, check=True, stdin: bytes | str | None = None, timeout: float = 60):
         data = stdin.encode() if isinstance(stdin, str) else stdin
         done = subprocess.run(
             argv,
             check=False,
             env=self._environment(),
-            input=data if data is not None else b"",
+            input=data or b"",
             capture_output=True,
             timeout=timeout * PATIENCE,
         )
-        found = subprocess.CompletedProcess(
-            argv,
-            done.returncode,
-            done.stdout.decode(errors="replace"),
-            done.stderr.decode(errors="replace"),
-        )
-        assert not check or done.returncode == 0, f"{argv}: {done.returncode}: {found.stderr}"
-        return found
+        done.stdout = done.stdout.decode(errors="replace")
+        done.stderr = done.stderr.decode(errors="replace")
+        assert not check or done.returncode == 0, f"{argv}: {done.returncode}: {done.stderr}"
+        return done
 
     def http(self) -> http.client.HTTPConnection:
         """A connection to the daemon, for requests that no client makes."""
@@ -307,9 +267,7 @@ class Engine:
         """Run a container that only sleeps."""
         self.docker("run", "-d", "--name", name, *flags, BUSYBOX, "sleep", "600")
 
-    def run_script(
-        self, script: str, *flags: str | Path, check: bool = True
-    ) -> "subprocess.CompletedProcess[str]":
+    def run_script(self, script: str, *flags: str | Path, check: bool = True):
         """Run a shell script in a container that is removed afterwards."""
         return self.docker("run", "--rm", *flags, BUSYBOX, "sh", "-c", script, check=check)
 
@@ -328,10 +286,6 @@ class Engine:
         assert (status, b"error" in said) == (200, False), said
 
 
-@contextmanager
-def running_engine(
-    *options: str, busybox: bool = True, folder: Path | None = None
-) -> Iterator[Engine]:
+def running_engine(*options: str, busybox: bool = True, folder: Path | None = None):
     """Start an engine with busybox; at the end destroy it and check that nothing of it is left."""
-    with Engine(*options, folder=folder).running(busybox=busybox) as engine:
-        yield engine
+    return Engine(*options, folder=folder).running(busybox=busybox)

@@ -37,7 +37,6 @@ def held_commits(database: Path) -> Iterator[None]:
 
 def kill(engine: Engine) -> None:
     """At this very moment; `Engine.stop` notes first what there is."""
-    assert engine.process is not None
     engine.process.kill()
     engine.process.wait()
 

@@ -20,32 +20,28 @@ def tag_of(data_root: Path) -> str:
 
 def bridges_of(tag: str) -> set[str]:
     """The bridges that the engine's table knows, those of user-defined networks among them."""
-    known = subprocess.run(
-        ["nft", "list", "set", "ip", f"sampan_{tag}", "bridges"],
-        capture_output=True,
-        text=True,
-        check=False,
-    ).stdout
+    words = ["nft", "list", "set", "ip", f"sampan_{tag}", "bridges"]
+    known = subprocess.run(words, capture_output=True, text=True, check=False).stdout
     return set(re.findall('"([^"]+)"', known))
 
 
 def remains(home: Path, tag: str, bridges: set[str], children: set[int]) -> list[str]:
     """`bridges` and `children` are what its daemons had at their ends."""
+    mounts = Path("/proc/self/mountinfo").read_text().splitlines()
+    links = [path.name for path in Path("/sys/class/net").iterdir()]
+    own_links = (f"sampan{tag}", f"sv{tag}", f"o{tag}")  # bridges, and the host's ends of veths
+    rules = subprocess.check_output(["nft", "list", "ruleset"], text=True).splitlines()
+    loops = Path("/sys/block").glob("loop*/loop/backing_file")
     return [
-        *_mounts(home),
+        *(f"mount {row.split()[4]}" for row in mounts if str(home) in row),
         *_processes(home, tag, children),
-        *_links(tag, bridges),
-        *_tables(tag),
-        *_cgroups(tag),
-        *_loops(home),
+        *(f"link {name}" for name in links if name in bridges or name.startswith(own_links)),
+        # our own table, and rules that we put into tables of others
+        *(f"nft {row.strip()}" for row in rules if re.search(f"(sampan_?|sv){tag}", row)),
+        # in version 2's hierarchy, and in each of version 1
+        *(f"cgroup {path}" for at in ("", "*/") for path in CGROUPS.glob(f"{at}sampan-{tag}")),
+        *(f"loop {path.parts[3]}" for path in loops if str(home) in path.read_text()),
     ]
-
-
-def _mounts(home: Path) -> Iterator[str]:
-    """Root file systems, network namespaces, volumes, build steps."""
-    for row in Path("/proc/self/mountinfo").read_text().splitlines():
-        if str(home) in row:
-            yield f"mount {row.split()[4]}"
 
 
 def _processes(home: Path, tag: str, children: set[int]) -> Iterator[str]:
@@ -75,33 +71,3 @@ def _has_ended(process: Path) -> bool:
 
 def _holds_files_below(process: Path, home: Path) -> bool:
     return any(str(home) in str(link.readlink()) for link in (process / "fd").iterdir())
-
-
-def _links(tag: str, bridges: set[str]) -> Iterator[str]:
-    """Bridges and the host's ends of veth pairs."""
-    for path in Path("/sys/class/net").iterdir():
-        if path.name in bridges or path.name.startswith((f"sampan{tag}", f"sv{tag}", f"o{tag}")):
-            yield f"link {path.name}"
-
-
-def _tables(tag: str) -> Iterator[str]:
-    """Our own table, and rules that we put into tables of others."""
-    rules = subprocess.run(
-        ["nft", "list", "ruleset"], capture_output=True, text=True, check=True
-    ).stdout
-    for row in rules.splitlines():
-        if f"sampan_{tag}" in row or f"sampan{tag}" in row or f"sv{tag}" in row:
-            yield f"nft {row.strip()}"
-
-
-def _cgroups(tag: str) -> Iterator[str]:
-    """In every hierarchy of version 1, in version 2's, and in that mounted beside them."""
-    for pattern in (f"sampan-{tag}", f"*/sampan-{tag}"):
-        for path in CGROUPS.glob(pattern):
-            yield f"cgroup {path}"
-
-
-def _loops(home: Path) -> Iterator[str]:
-    for path in Path("/sys/block").glob("loop*/loop/backing_file"):
-        if str(home) in path.read_text():
-            yield f"loop {path.parts[3]} of {path.read_text().strip()}"

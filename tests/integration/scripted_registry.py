@@ -6,15 +6,14 @@ a function that gets the request's handler and the blob. Ranges are honoured if 
 
 import gzip
 import hashlib
-import io
 import json
-import tarfile
 import threading
 from collections import Counter
 from collections.abc import Callable, Mapping
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from types import TracebackType
 from typing import Self
+
+from tarballs import bare, packed
 
 MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
 CONFIG = "application/vnd.docker.container.image.v1+json"
@@ -28,13 +27,8 @@ def digest_of(data: bytes) -> str:
 
 
 def layer_tar(files: Mapping[str, bytes]) -> bytes:
-    out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w") as archive:
-        for name, data in files.items():
-            info = tarfile.TarInfo(name)
-            info.size, info.mode = len(data), 0o755
-            archive.addfile(info, io.BytesIO(data))
-    return out.getvalue()
+    members = ((bare(name, size=len(data), mode=0o755), data) for name, data in files.items())
+    return packed(*members)
 
 
 class ScriptedRegistry:
@@ -46,40 +40,27 @@ class ScriptedRegistry:
         self.sent: Counter[str] = Counter()  # bytes of blobs by digest
         self.ranges = False
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        self._server.daemon_threads = True
-        self._server.registry = self  # type: ignore[attr-defined]
+        self._server.registry = self
         self.host = f"127.0.0.1:{self._server.server_port}"
-        self._thread = threading.Thread(target=self._server.serve_forever, args=[0.02], daemon=True)
 
     def __enter__(self) -> Self:
-        self._thread.start()
+        threading.Thread(target=self._server.serve_forever, args=[0.02], daemon=True).start()
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._server.shutdown()
         self._server.server_close()
 
     def add(self, name: str, *layers: bytes) -> str:
         """An image of these (uncompressed) layers as <name>:latest; returns its full name."""
-        packed = [gzip.compress(layer, 1, mtime=0) for layer in layers]
-        config = json.dumps(
-            {
-                "architecture": "amd64",
-                "os": "linux",
-                "config": {"Cmd": ["true"]},
-                "rootfs": {"type": "layers", "diff_ids": [digest_of(layer) for layer in layers]},
-            }
-        ).encode()
+        blobs = [gzip.compress(layer, 1, mtime=0) for layer in layers]
+        rootfs = {"type": "layers", "diff_ids": [digest_of(layer) for layer in layers]}
+        config = {"architecture": "amd64", "os": "linux", "config": {"Cmd": ["true"]}}
         manifest = {
             "schemaVersion": 2,
             "mediaType": MANIFEST,
-            "config": self._put(config, CONFIG),
-            "layers": [self._put(data, LAYER) for data in packed],
+            "config": self._put(json.dumps(config | {"rootfs": rootfs}).encode(), CONFIG),
+            "layers": [self._put(data, LAYER) for data in blobs],
         }
         self.put_manifest(name, manifest)
         return f"{self.host}/{name}:latest"
@@ -103,7 +84,7 @@ class Handler(BaseHTTPRequestHandler):
         self.do_GET()
 
     def do_GET(self) -> None:
-        registry: ScriptedRegistry = self.server.registry  # type: ignore[attr-defined]
+        registry: ScriptedRegistry = self.server.registry
         words = self.path.split("?")[0].strip("/").split("/")
         if words == ["v2"]:
             self.answer(b"{}", "application/json")
@@ -122,39 +103,27 @@ class Handler(BaseHTTPRequestHandler):
 
     def answer(self, body: bytes, kind: str = "application/octet-stream") -> None:
         digest, total = digest_of(body), len(body)
-        start = self.wanted_start()
+        wanted = self.headers.get("Range", "") if self.server.registry.ranges else ""
+        start = int(wanted.removeprefix("bytes=").rstrip("-") or 0)
         if start >= total > 0:
             self.send_error(416)
             return
-        self.begin(total - start, kind, digest, start=start, total=total)
+        self.begin(total - start, kind, digest, start)
         if self.command == "GET":
             self.send_part(digest, body[start:])
-
-    def wanted_start(self) -> int:
-        """Of the range asked for; 0 if there is none, or ranges are none of ours."""
-        given = self.headers.get("Range", "") if self.server.registry.ranges else ""  # type: ignore[attr-defined]
-        return int(given.removeprefix("bytes=").rstrip("-") or 0)
 
     def send_part(self, digest: str, part: bytes) -> None:
         self.wfile.write(part)
         self.wfile.flush()
-        self.server.registry.sent[digest] += len(part)  # type: ignore[attr-defined]
+        self.server.registry.sent[digest] += len(part)
 
-    def begin(
-        self,
-        size: int,
-        kind: str = "application/octet-stream",
-        digest: str = "",
-        *,
-        start: int = 0,
-        total: int = 0,
-    ) -> None:
+    def begin(self, size: int, kind="application/octet-stream", digest="", start=0) -> None:
         """Status and headers, for an answer that is written in pieces."""
         self.send_response(206 if start else 200)
         self.send_header("Content-Type", kind)
         self.send_header("Content-Length", str(size))
         if start:
-            self.send_header("Content-Range", f"bytes {start}-{total - 1}/{total}")
+            self.send_header("Content-Range", f"bytes {start}-{start + size - 1}/{start + size}")
         if digest:
             self.send_header("Docker-Content-Digest", digest)
         self.end_headers()

@@ -15,30 +15,25 @@ from typing import Any
 from integration.harness import Engine
 from integration.leftovers import CGROUPS
 
+Images = dict[str, tuple[set[str], str]]  # the blobs that each needs, the chain that it stands on
 _TRASH = "documents WHERE kind = 'trash'"
 
 
-def flaws(engine: Engine, *, garbage: bool = False) -> list[str]:
-    """What is wrong; with `garbage` blobs and layers that nobody uses are allowed."""
+def flaws(engine: Engine) -> list[str]:
     database = engine.home / "data" / "sampan.db"
     with closing(sqlite3.connect(f"file:{database}?mode=ro", uri=True)) as rows:
         images = _images(rows)
         containers = {key for (key,) in _query(rows, "documents WHERE kind = 'container'", "id")}
         trash = [json.loads(body)["entry"] for (body,) in _query(rows, _TRASH, "body")]
         containers |= {entry["id"] for entry in trash if entry["kind"] == "container"}
-        snapshots = {
-            key: (parent, committed, directory)
-            for key, parent, committed, directory in _query(
-                rows, "snapshots", "key, parent, committed, directory"
-            )
-        }
+        snapshots = _query(rows, "snapshots", "key, parent, directory")
         names = [*_query(rows, "image_refs", "image"), *_query(rows, "image_digests", "image")]
         tops = {top for (top,) in _query(rows, "image_members", "top")}
     running = {found["Id"] for found in engine.call("GET", "/containers/json")}
     return [
         *(f"name of no image {image}" for (image,) in names if image not in images),
-        *_content(engine, images, tops, garbage=garbage),
-        *_snapshots(engine, images, containers, snapshots, garbage=garbage),
+        *_content(engine, images, tops),
+        *_snapshots(engine, images, containers, snapshots),
         *_containers(engine, containers, running),
     ]
 
@@ -47,8 +42,7 @@ def _query(rows: sqlite3.Connection, source: str, columns: str) -> list[tuple[An
     return rows.execute(f"SELECT {columns} FROM {source}").fetchall()
 
 
-def _images(rows: sqlite3.Connection) -> dict[str, tuple[set[str], str]]:
-    """Image -> (the blobs it needs, the chain it stands on)."""
+def _images(rows: sqlite3.Connection) -> Images:
     found = {}
     for key, manifest, layers, chain in _query(rows, "images", "id, manifest, layers, chain_id"):
         descriptors = json.loads(layers) + ([json.loads(manifest)] if manifest else [])
@@ -73,9 +67,7 @@ def _documents(folder: Path, tops: set[str]) -> set[str]:
     return found
 
 
-def _content(
-    engine: Engine, images: dict[str, tuple[set[str], str]], tops: set[str], *, garbage: bool
-) -> Iterator[str]:
+def _content(engine: Engine, images: Images, tops: set[str]) -> Iterator[str]:
     folder = engine.home / "data" / "content"
     present = set()
     for path in (folder / "blobs" / "sha256").iterdir():
@@ -84,37 +76,27 @@ def _content(
             yield f"broken blob {path.name}"
     needed = {digest for blobs, _ in images.values() for digest in blobs}
     yield from (f"missing blob {digest}" for digest in needed - present)
-    if not garbage:
-        needed |= _documents(folder, tops)
-        yield from (f"blob of nobody {digest}" for digest in present - needed)
+    needed |= _documents(folder, tops)
+    yield from (f"blob of nobody {digest}" for digest in present - needed)
     yield from (f"half a blob {path.name}" for path in (folder / "ingest").iterdir())
     yield from (f"scratch {path.name}" for path in (engine.home / "data" / "tmp").iterdir())
 
 
-def _snapshots(
-    engine: Engine,
-    images: dict[str, tuple[set[str], str]],
-    containers: set[str],
-    snapshots: dict[str, tuple[str | None, int, str]],
-    *,
-    garbage: bool,
-) -> Iterator[str]:
+def _snapshots(engine: Engine, images: Images, containers: set[str], rows) -> Iterator[str]:
+    parents = {key: parent for key, parent, _ in rows}
     folder = engine.home / "data" / "snapshots"
     directories = {path.name for path in folder.iterdir()} - {"empty"}
-    named = {directory for _, _, directory in snapshots.values()}
+    named = {directory for _, _, directory in rows}
     yield from (f"snapshot without directory {name}" for name in named - directories)
     yield from (f"directory of no snapshot {name}" for name in directories - named)
     used: set[str] = set()
     for key in [*(chain for _, chain in images.values() if chain), *containers]:
-        if key not in snapshots:
+        if key not in parents:
             yield f"missing snapshot {key}"
-        following: str | None = key
-        while following is not None and following in snapshots:
-            used.add(following)
-            following = snapshots[following][0]
-    active = {key for key, (_, committed, _) in snapshots.items() if not committed}
-    unused = (active if garbage else set(snapshots)) - used
-    yield from (f"snapshot of nobody {key}" for key in unused)
+        while key in parents:
+            used.add(key)
+            key = parents[key]
+    yield from (f"snapshot of nobody {key}" for key in parents.keys() - used)
 
 
 def _containers(engine: Engine, containers: set[str], running: set[str]) -> Iterator[str]:
@@ -137,11 +119,7 @@ def _containers(engine: Engine, containers: set[str], running: set[str]) -> Iter
     for group in CGROUPS.glob(f"*/sampan-{engine.tag}/*"):
         if group.is_dir() and group.name not in {*running, "monitors"}:
             yield f"cgroup of nobody {group}"
-    yield from _ends_of_nobody(engine, running)
-
-
-def _ends_of_nobody(engine: Engine, running: set[str]) -> Iterator[str]:
-    """As many veth ends as endpoints; the kernel needs a moment to remove one."""
+    # as many veth ends as endpoints; the kernel needs a moment to remove one
     ends = [path.name for path in Path("/sys/class/net").glob(f"sv{engine.tag}*")]
     if len(ends) > len(running):
         yield f"{len(ends)} veth ends for {len(running)} containers: {ends}"

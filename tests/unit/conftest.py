@@ -1,20 +1,10 @@
 """Run `async def` tests, and keep commands under test from changing the test's process."""
 
-import asyncio
-import inspect
 import os
 
 import pytest
 
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_pyfunc_call(pyfuncitem):
-    test = pyfuncitem.obj
-    if not inspect.iscoroutinefunction(test):
-        return None
-    names = inspect.signature(test).parameters
-    asyncio.run(test(**{name: pyfuncitem.funcargs[name] for name in names}))
-    return True
+from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
 
 
 @pytest.fixture(autouse=True)
