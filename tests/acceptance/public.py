@@ -55,7 +55,7 @@ class Public(Hub):
         super().start()
         for name in ACCOUNTS:
             words = [SAMPAN, "hub", "user", "add", "--root", self.root, "--password-stdin", name]
-            subprocess.run(words, input=PASSWORD, text=True, check=True, timeout=25)
+            subprocess.run(words, input=PASSWORD, text=True, check=True)
 
     def options(self) -> list[str]:
         """Of a daemon that has this hub in the place of the public registries."""
