@@ -1,4 +1,4 @@
-"""An etcd as somebody else would run it: the program with its defaults, with TLS or without."""
+"""An etcd as somebody else would run it: with the limits of its defaults, with TLS or without."""
 
 import socket
 import subprocess
@@ -23,6 +23,7 @@ def plain_etcd(folder, host="127.0.0.1", port=0, *, netns=None, scheme="", optio
             *("--listen-client-urls", endpoint, "--advertise-client-urls", endpoint),
             *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
             *("--initial-cluster", f"x={peer}", "--logger", "zap", "--log-level", "error"),
+            *("--heartbeat-interval", "20", "--election-timeout", "200", "--bcrypt-cost", "4"),
             *options,
         ],
         stdout=subprocess.DEVNULL,

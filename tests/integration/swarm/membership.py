@@ -150,7 +150,7 @@ async def lab(folder):
     found, version = Lab(folder), await process.read_version(process.find_programs()[0])
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(swarm_member, "PERIOD_S", 0.3)
-        patch.setattr(swarm_member, "ETCD_RESTART_S", 1.0)
+        patch.setattr(swarm_member, "ETCD_RESTART_S", 0.5)
         patch.setattr(swarm_joining, "AGAIN_S", 0.1)
         patch.setattr(roles, "PERIOD_S", 0.3)
         patch.setattr(swarm_manager, "AGAIN_S", 0.1)

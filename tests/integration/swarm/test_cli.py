@@ -9,7 +9,7 @@ from integration.harness import BUSYBOX, running_engine
 from integration.swarm.faults import QUICK, SLEEP, until
 from integration.swarm.membership import port
 
-MONITORS = ("--update-monitor", "1s", "--rollback-monitor", "1s")
+MONITORS = ("--update-monitor", "200ms", "--rollback-monitor", "200ms")
 STACK = """
 services:
   web:

@@ -71,17 +71,14 @@ def test_an_init_killed_after_the_store_has_started(node, moment):
 
 @contextmanager
 def small_disk(node):
-    """Of the swarm's folder, whose daemon is stopped in the end."""
+    """Of the swarm's folder."""
     root = node.data_root / "swarm"
-    node.stop()
     root.mkdir(exist_ok=True)
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=192m", "none", root], check=True)
     try:
-        node.start()
         yield root
-        node.docker("swarm", "leave", "--force")
     finally:
-        node.stop()
+        node.leave()
         subprocess.run(["umount", root], check=True)
 
 
@@ -107,4 +104,3 @@ def test_a_full_disk_under_the_store(node):
         ballast.unlink()
         until(lambda: works(node))
         until(lambda: not standing(node)["Error"])
-    node.start()

@@ -119,7 +119,6 @@ def test_without_two_of_three_tasks_run_on_and_force_mends(swarm):
     for node in lost:
         node.start()
         node.docker("swarm", "leave", "--force")
-    for node in lost:
         node.join(left, "manager")
     until(lambda: swarm.ready(left) == 4)  # beside what they were before, which is down
     until(lambda: swarm.as_wanted(left, "web", REPLICAS))
