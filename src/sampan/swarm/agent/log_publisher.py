@@ -92,15 +92,14 @@ class LogPublisher:
 
     async def _forward(self, subscription: str, lines: Batches, readers: int) -> None:
         """Send queued batches to the manager until all readers end or nobody listens."""
-        if not readers:  # none of the tasks is here
-            last = LogLines(subscription=subscription, ended=True)
-            await self._link.ask(LOGS, Logged(self._session, last))
-        while readers:
+        while True:
             found: list[TaskLogLine] = []
             errors: list[str] = []
             size_bytes = 0
-            batch = await lines.get()
-            while True:
+            while readers and len(found) < TOGETHER and size_bytes < TOGETHER_BYTES:
+                if (found or errors) and lines.empty():
+                    break
+                batch = await lines.get()
                 if batch is None:
                     readers -= 1
                 elif isinstance(batch, str):
@@ -108,14 +107,11 @@ class LogPublisher:
                 else:
                     found += batch
                     size_bytes += sum(len(line.data) for line in batch)
-                if len(found) >= TOGETHER or size_bytes >= TOGETHER_BYTES or lines.empty():
-                    break
-                batch = lines.get_nowait()
             message = LogLines(
                 subscription=subscription,
                 lines=tuple(found),
                 errors=tuple(errors),
                 ended=not readers,
             )
-            if not await self._link.ask(LOGS, Logged(self._session, message)):
+            if not await self._link.ask(LOGS, Logged(self._session, message)) or message.ended:
                 return

@@ -12,7 +12,7 @@ import asyncio
 import logging
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Sequence
-from contextlib import ExitStack, aclosing
+from contextlib import AsyncExitStack, aclosing
 from typing import Any, Protocol
 
 from msgspec.structs import replace
@@ -129,16 +129,12 @@ class TaskLogs:
         by itself, and tasks of which `later` is true join in.
         """
         reading = _LogReader(self._brokers, options)
-        try:
-            with ExitStack() as stack:
-                reading.begin(tasks)
-                if options.follow:  # commits that nobody takes would pile up
-                    reading.add_later(stack.enter_context(self._store.watch()), later)
-                async with aclosing(reading.lines()) as batches:
-                    async for batch in batches:
-                        yield batch
-        finally:
-            await reading.close()
+        async with aclosing(reading), AsyncExitStack() as stack:
+            reading.begin(tasks)
+            if options.follow:  # commits that nobody takes would pile up
+                reading.add_later(stack.enter_context(self._store.watch()), later)
+            async for batch in await stack.enter_async_context(aclosing(reading.lines())):
+                yield batch
         if reading.reasons:
             raise IncompleteLogs(reading.reasons)
 
@@ -178,7 +174,14 @@ class _LogReader:
         self, commits: AsyncIterator[StoreCommit], select: Callable[[Task], bool]
     ) -> None:
         """Also read the logs of the selected tasks that appear in future commits."""
-        self._spawn(self._watch(commits, select), self._queue)
+
+        async def watch() -> None:
+            async for commit in commits:
+                items = [event.item for event in commit.events]
+                self.begin([item for item in items if isinstance(item, Task) and select(item)])
+            await self._queue.put(None)
+
+        self._spawn(watch(), self._queue)
 
     def lines(self) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Return the batches of lines: as they come when following, else merged by time."""
@@ -196,7 +199,7 @@ class _LogReader:
             if batch.lines:
                 yield batch.lines
 
-    async def close(self) -> None:
+    async def aclose(self) -> None:
         await cancel_all(self._works)
 
     def _spawn(self, work: Coroutine[Any, Any, None], queue: _Queue) -> None:
@@ -205,14 +208,6 @@ class _LogReader:
         task = asyncio.ensure_future(work)
         self._works.add(task)
         task.add_done_callback(self._works.discard)
-
-    async def _watch(
-        self, commits: AsyncIterator[StoreCommit], select: Callable[[Task], bool]
-    ) -> None:
-        async for commit in commits:
-            items = [event.item for event in commit.events]
-            self.begin([item for item in items if isinstance(item, Task) and select(item)])
-        await self._queue.put(None)
 
     async def _forward(self, node_id: str, tasks: Sequence[str], queue: _Queue) -> None:
         """Put one node's logs into the queue, note any failure, and end with None."""
@@ -234,13 +229,12 @@ class _LogReader:
                     async for batch in batches:
                         has_begun = True
                         await queue.put(batch)
+                return
             except NotFound:
                 continue
             except Unavailable:
                 if has_begun:
                     raise
-            else:
-                return
         raise NodeNotHere(node_id)
 
 

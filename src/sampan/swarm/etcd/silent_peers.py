@@ -57,9 +57,8 @@ class SilentPeers:
 
     def _end(self) -> list[TcpConnection]:
         """Abort the connections to other etcd members that don't answer, and return them."""
-        ports = {port for _, port in self._peers}
         there = tcpdiag.list_established(local_port=self.own_port)
-        for port in ports:
+        for port in {port for _, port in self._peers}:
             there += tcpdiag.list_established(remote_port=port)
         ended = list_silent(there, self.own_port, self._peers)
         for connection in ended:

@@ -14,7 +14,7 @@ import asyncio
 import random
 import ssl
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from typing import cast
 
 import aiohttp
@@ -107,14 +107,15 @@ class PeerClient:
         self, address: str, path: str, body: object, *, silence_s: float | None = None
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """Like `download`, but yield lines, and wait at most STREAM_START_S for an answer."""
-        async with AsyncExitStack() as stack:
-            try:
-                async with asyncio.timeout(STREAM_START_S):
-                    opening = self.download(address, path, body, silence_s=silence_s)
-                    chunks = await stack.enter_async_context(opening)
-            except TimeoutError as error:
-                raise NodeUnreachable(address, describe_failure(error)) from error
-            yield split_lines(chunks)
+        try:
+            async with (
+                asyncio.timeout(STREAM_START_S) as start,
+                self.download(address, path, body, silence_s=silence_s) as chunks,
+            ):
+                start.reschedule(None)
+                yield split_lines(chunks)
+        except TimeoutError as error:
+            raise NodeUnreachable(address, describe_failure(error)) from error
 
     @asynccontextmanager
     async def download(
