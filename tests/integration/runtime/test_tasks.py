@@ -110,7 +110,7 @@ async def test_output_of_an_ended_container_outlives_its_deletion(bench):
 
 
 async def test_a_reader_that_stalls_does_not_hold_up_the_log(bench):
-    task, stream = await bench.attend("sh", "-c", "yes 0123456789 | head -c 6000000")
+    task, stream = await bench.attend("sh", "-c", f"yes {'x' * 200} | head -c 6000000")
     assert (await asyncio.wait_for(task.wait(), 60)).code == 0
     assert sum(len(row["log"]) for row in bench.log(task.spec)) == 6_000_000
     assert len(output(await rest_of(stream))) == 6_000_000

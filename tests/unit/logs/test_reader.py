@@ -13,7 +13,7 @@ from sampan.runtime.monitor import rotation
 from sampan.runtime.monitor.logfile import LogFile
 
 BASE_NS = 10**18
-MANY_FILES = {"max_size_bytes": 2000, "max_files": 100}
+MANY_FILES = {"max_size_bytes": 3000, "max_files": 100}
 ROTATIONS = [{}, MANY_FILES, {**MANY_FILES, "compress": True}]
 
 
@@ -42,16 +42,20 @@ def write_timed(path, count, step_ns):
     with path.open("w") as out:
         for number in range(count):
             stream, time = ("stdout", "stderr")[number % 2], format_ns(BASE_NS + number * step_ns)
-            out.write(f'{{"log":"{number}\\n","stream":"{stream}","time":"{time}"}}\n')
+            out.write(f'{{"log":"{number:>250}\\n","stream":"{stream}","time":"{time}"}}\n')
 
 
 @pytest.mark.parametrize("options", ROTATIONS)
-@pytest.mark.parametrize("tail", [None, 0, 1, 7, 150, 290, 5000])
-def test_tail_reads_the_last_records_of_all_files(path, options, tail):
+def test_tail_and_since_begin_in_the_right_file(path, options):
     write(path, 300, **options)
     assert any(path.parent.glob("*.gz")) == ("compress" in options)
-    first = 0 if tail is None else max(0, 300 - tail)
-    assert numbers(read(path, tail=tail)) == list(range(first, 300))
+    for tail in (None, 0, 1, 7, 150, 290, 5000):
+        first = 0 if tail is None else max(0, 300 - tail)
+        assert numbers(read(path, tail=tail)) == list(range(first, 300))
+    times = [record.time_ns for record in read(path)]
+    for first in (0, 1, 150, 299, 300):
+        since = times[first] if first < 300 else times[-1] + 1
+        assert numbers(read(path, since_ns=since)) == list(range(first, 300))
 
 
 def test_streams_and_times_select(path):
@@ -210,22 +214,13 @@ def test_tail_leaves_rotated_files_alone(path, bytes_read):
 
 
 def test_tail_and_since_do_not_read_the_whole_file(path, bytes_read):
-    write_timed(path, 100_000, 1000)
-    assert numbers(read(path, tail=10)) == list(range(99_990, 100_000))
+    write_timed(path, 25_000, 1000)
+    assert numbers(read(path, tail=10)) == list(range(24_990, 25_000))
     assert sum(bytes_read) < 200_000
     bytes_read.clear()
-    assert numbers(read(path, since_ns=BASE_NS + 99_990_000)) == list(range(99_990, 100_000))
+    assert numbers(read(path, since_ns=BASE_NS + 24_990_000)) == list(range(24_990, 25_000))
     assert sum(bytes_read) < 1_500_000
-    assert len(read(path, since_ns=BASE_NS + 50_000_500, until_ns=BASE_NS + 50_100_000)) == 100
-
-
-@pytest.mark.parametrize("compress", [False, True])
-@pytest.mark.parametrize("first", [0, 1, 150, 299, 300])
-def test_since_begins_in_the_right_file(path, first, compress):
-    write(path, 300, **MANY_FILES, compress=compress)
-    times = [record.time_ns for record in read(path)]
-    since = times[first] if first < 300 else times[-1] + 1
-    assert numbers(read(path, since_ns=since)) == list(range(first, 300))
+    assert len(read(path, since_ns=BASE_NS + 10_000_500, until_ns=BASE_NS + 10_100_000)) == 100
 
 
 @pytest.mark.parametrize(("older", "found"), [(50, 80), (30, 30)])

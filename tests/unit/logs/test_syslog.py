@@ -78,9 +78,9 @@ def test_over_a_stream_a_message_is_a_line(start, tmp_path, network):
     with StreamReceiver(*place) as receiver:
         where = receiver.address if place else f"127.0.0.1:{receiver.address[1]}"
         running = start("syslog", syslog_address=f"{network}://{where}")
-        running.finish(b"".join(b"%05d\n" % n for n in range(20_000)))
-        running.until(lambda: receiver.data.count(b"\n") == 20_000)
-    assert [int(row.split()[-1]) for row in receiver.data.splitlines()] == list(range(20_000))
+        running.finish(b"".join(b"%0500d\n" % n for n in range(2500)))
+        running.until(lambda: receiver.data.count(b"\n") == 2500)
+    assert [int(row.split()[-1]) for row in receiver.data.splitlines()] == list(range(2500))
 
 
 @pytest.mark.parametrize("trust", ["ca_cert", "skip_verify", ""])
