@@ -8,7 +8,7 @@ import pytest
 
 from sampan.client.buildkit.session import SessionOffer, SessionServices
 from sampan.engine.builds.buildkit.session.attachables import SessionAgents, SessionSecrets
-from sampan.engine.builds.buildkit.session.uploads import take_upload
+from sampan.engine.builds.buildkit.session.uploads import SessionUploads
 from unit.rpc.test_connection import connected
 
 
@@ -56,6 +56,9 @@ async def test_an_agent_speaks_through_both_sockets(tmp_path):
 
 
 async def test_an_upload(tmp_path):
+    async def make_folder():
+        return tmp_path
+
     async with lent(uploads={"abc": lambda: [b"x" * 3_000_000, b"end"]}) as caller:
-        await take_upload(await caller(), "http://buildkit-session/abc", tmp_path / "got")
-    assert (tmp_path / "got").read_bytes() == b"x" * 3_000_000 + b"end"
+        path = await SessionUploads(caller, make_folder).take("http://buildkit-session/abc")
+    assert path.read_bytes() == b"x" * 3_000_000 + b"end"
