@@ -265,10 +265,8 @@ async def _end(process: asyncio.subprocess.Process) -> None:
         return
     with suppress(ProcessLookupError):
         process.terminate()
-    try:
-        async with asyncio.timeout(STOP_S):
-            await asyncio.shield(process.wait())
-    except TimeoutError:
-        with suppress(ProcessLookupError):
-            process.kill()
-        await process.wait()
+    ended = asyncio.create_task(process.wait())
+    await asyncio.wait([ended], timeout=STOP_S)
+    with suppress(ProcessLookupError):  # it has ended in time
+        process.kill()
+    await ended

@@ -73,6 +73,12 @@ def test_a_process_that_ends_is_started_again_and_its_words_kept(monkeypatch, tm
     assert process._parse_log_line('{"level":"fatal","msg":"a","error":"b"}') == "a: b"
 
 
+def test_a_process_that_ignores_its_stop_is_killed(monkeypatch, tmp_path):
+    monkeypatch.setattr(process, "STOP_S", 0.05)
+    script = '#!/bin/sh\ntrap "" TERM\necho x >> "$0.starts"\nexec sleep 60\n'
+    assert asyncio.run(run_until_started(monkeypatch, tmp_path, script, 1)).pid is None
+
+
 async def run_until_started(monkeypatch, folder, script, times, **more):
     """Run the script as etcd, until it has noted so many starts."""
     program, starts = folder / "etcd", folder / "etcd.starts"
