@@ -56,9 +56,10 @@ def test_verdicts_are_those_of_a_full_validator(path, value, add):
     assert verdict(tree) == VALIDATOR.is_valid(tree)
 
 
-def test_items_with_the_same_values_under_other_keys_are_no_duplicates():
+def test_equal_items_are_duplicates_but_not_those_with_swapped_values():
     mounts = [{"type": "bind", "source": a, "target": b} for a, b in (("/a", "/b"), ("/b", "/a"))]
     assert verdict({"services": {"web": {"volumes": mounts}}})
+    assert not verdict({"services": {"web": {"volumes": mounts * 2}}})
 
 
 def test_the_most_specific_fault_is_told():
