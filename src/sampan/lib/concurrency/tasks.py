@@ -78,6 +78,33 @@ class TaskGroup(asyncio.TaskGroup):
             raise
 
 
+class _Timeout(asyncio.Timeout):  # type: ignore[misc]
+    """A time limit that also works in a task that was cancelled and is cleaning up.
+
+    Before Python 3.11.3 (Debian 12 has 3.11.2) asyncio's raises CancelledError there instead of
+    TimeoutError, which skips the rest of the clean-up.
+    """
+
+    async def __aenter__(self) -> asyncio.Timeout:
+        self._cancelled_before = _count_cancellations()
+        return await super().__aenter__()
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        await super().__aexit__(kind, error, trace)
+        is_only_late = self.expired() and _count_cancellations() <= self._cancelled_before
+        if is_only_late and kind is asyncio.CancelledError:
+            raise TimeoutError from error
+
+
+if sys.version_info < (3, 11, 3):
+    asyncio.timeouts.Timeout = _Timeout  # type: ignore[misc]  # what `asyncio.timeout` makes
+
+
 def _count_cancellations() -> int:
     task = asyncio.current_task()
     return task.cancelling() if task else 0

@@ -123,3 +123,18 @@ async def test_a_signal_is_seen_while_the_loop_is_woken_a_thousand_times():
         asyncio.get_running_loop().call_soon_threadsafe(int)
     signal.raise_signal(signal.SIGUSR2)
     await seen.wait()
+
+
+@pytest.mark.parametrize("is_cancelled_again", [False, True])
+async def test_a_time_limit_ends_a_step_of_a_cancelled_task_s_clean_up(is_cancelled_again):
+    async def clean_up():
+        asyncio.current_task().cancel()
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(0)
+        async with asyncio.timeout(0):
+            if is_cancelled_again:
+                asyncio.current_task().cancel()
+            await asyncio.Event().wait()
+
+    with pytest.raises(asyncio.CancelledError if is_cancelled_again else TimeoutError):
+        await asyncio.create_task(clean_up())
