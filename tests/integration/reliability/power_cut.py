@@ -54,7 +54,14 @@ def _mount_disk(root):
     try:
         yield
     finally:
-        _run("umount", root, check=False)
+        with suppress(subprocess.CalledProcessError):  # the search for leftovers tells
+            _unmount(root)
+
+
+def _unmount(root):
+    _run("umount", root)
+    root.rmdir()  # ends the copies of the mount in others' mount namespaces
+    root.mkdir()
 
 
 def _cut(root):
@@ -65,9 +72,7 @@ def _cut(root):
 
 def _mount_again(root, options):
     image = root.with_suffix(".img")
-    _run("umount", root)
-    root.rmdir()  # ends the copies of the mount in others' mount namespaces
-    root.mkdir()
+    _unmount(root)
     assert eventually(lambda: not _run("losetup", "-j", image), 20), "the disk is still in use"
     _run("mount", "-o", options, image, root)
 
