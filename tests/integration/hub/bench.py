@@ -13,36 +13,26 @@ import argparse
 import os
 import shutil
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
+from functools import cached_property
 from pathlib import Path
 
 from isal import igzip
 
-from integration.harness import Engine
+from integration.harness import Engine, running_engine
 from integration.hub.crowd import Crowd, most_memory
 from integration.hub.hubs import Hub
-
-sys.path.insert(0, str(Path(__file__).parents[1] / "registry"))
-from registry_parts import Server
-
-from integration.hub.layouts import make_layout, make_tar
+from integration.hub.layouts import make_layout, skopeo
+from integration.registry.registry_parts import Server
+from tarballs import make_tar
 
 LAYERS = 5
 PULLS = 3
 MEMORY = Path("/dev/shm")
-INSECURE = ("--insecure-policy",)
-
-
-def skopeo(source: str, target: str) -> None:
-    words = ["skopeo", *INSECURE, "copy", "-q"]
-    words += ["--src-tls-verify=false"] if source.startswith("docker:") else []
-    words += ["--dest-tls-verify=false"] if target.startswith("docker:") else []
-    subprocess.run([*words, source, target], check=True, stdout=subprocess.DEVNULL)
 
 
 @contextmanager
@@ -66,26 +56,23 @@ class Bench:
         folders = [home / name for name in ("hub", "registry", "source")]
         for folder in folders:
             folder.mkdir()
-        hub = Hub(folders[0])
-        hub.start()
-        stack.callback(hub.stop)
-        registry, self._source = Server(folders[1]), Server(folders[2])
-        stack.callback(registry.close)
-        stack.callback(self._source.close)
+        hub = stack.enter_context(Hub(folders[0]))
+        registry, self._source = (
+            stack.enter_context(closing(Server(each))) for each in folders[1:]
+        )
         self._servers = {"hub": hub.address, "registry": registry.host}
-        self._processes = {"hub": hub.process, "registry": registry._process}
+        self._processes = {"hub": hub.process, "registry": registry.process}
         self._stack = stack
         room = MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > 2 * size_bytes
         self._outside = Path(tempfile.mkdtemp(dir=MEMORY)) if room else home
         stack.callback(shutil.rmtree, self._outside, ignore_errors=True)
-        self._engine: Engine | None = None
 
     def round(self, number: int, clients: list[str]) -> None:
         order = list(self._servers) if number % 2 else list(reversed(self._servers))
         for client in clients:
             layout = self._home / "layout"
             size = self._size_bytes // LAYERS
-            tars = [make_tar(f"file{number}", os.urandom(size)) for number in range(LAYERS)]
+            tars = [make_tar({f"file{number}": os.urandom(size)}) for number in range(LAYERS)]
             make_layout(layout, *tars, gzip=lambda tar: igzip.compress(tar, 1))
             run: Callable[[list[str], Path, str], None] = getattr(self, f"_{client}")
             run(order, layout, f"bench/{client}{number}:1")
@@ -94,11 +81,11 @@ class Bench:
     def _skopeo(self, order: list[str], layout: Path, name: str) -> None:
         for server in order:
             with timed(self.times, f"skopeo push {server}"):
-                skopeo(f"oci:{layout}:1", f"docker://{self._servers[server]}/{name}")
+                skopeo("copy", "-q", f"oci:{layout}:1", f"docker://{self._servers[server]}/{name}")
         for server in turns(order):
             out = self._outside / "out"
             with timed(self.times, f"skopeo pull {server}"):
-                skopeo(f"docker://{self._servers[server]}/{name}", f"dir:{out}")
+                skopeo("copy", "-q", f"docker://{self._servers[server]}/{name}", f"dir:{out}")
             shutil.rmtree(out)
 
     def _crowd(self, order: list[str], _: Path, name: str) -> None:
@@ -111,17 +98,14 @@ class Bench:
             with timed(self.times, f"crowd pull {server}"):
                 crowd.pull(self._servers[server], name)
 
-    def _engine_of_ours(self) -> Engine:
-        if self._engine is None:
-            self._engine = Engine()
-            self._stack.callback(self._engine.destroy)
-            self._engine.start()
-        return self._engine
+    @cached_property
+    def _engine(self) -> Engine:
+        return self._stack.enter_context(running_engine(busybox=False))
 
     def _sampan(self, order: list[str], layout: Path, name: str) -> None:
-        engine = self._engine_of_ours()
+        engine = self._engine
         source = f"{self._source.host}/{name}"
-        skopeo(f"oci:{layout}:1", f"docker://{source}")
+        skopeo("copy", "-q", f"oci:{layout}:1", f"docker://{source}")
         engine.docker("pull", "-q", source)
         images = {server: f"{self._servers[server]}/{name}" for server in order}
         for server in order:

@@ -9,15 +9,13 @@ import base64
 import json
 import os
 import shutil
-import subprocess
 import tempfile
-import time
 from pathlib import Path
-from typing import Self
 
 import aiohttp
 
 from programs import program
+from unit.hub.servers import Program
 
 FLAGS = (
     *("--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run"),
@@ -26,83 +24,60 @@ FLAGS = (
 )
 
 
-class Browser:
+class Browser(Program):
     """One page at a time. Use as a context manager."""
 
-    def __enter__(self) -> Self:
+    def start(self) -> None:
         self._home = Path(tempfile.mkdtemp(prefix="sampan-chromium-"))
-        words = [
-            program("chromium", "google-chrome"),
-            *FLAGS,
-            f"--user-data-dir={self._home}",
-            "about:blank",
-        ]
-        self._process = subprocess.Popen(
-            words,
-            env={**os.environ, "TMPDIR": str(self._home)},  # it leaves a folder there
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-        )
-        self._loop = asyncio.new_event_loop()
-        self._number = 0
-        self._events: list[dict] = []
+        self.log, self._port_file = self._home / "log", self._home / "DevToolsActivePort"
+        words = (program("chromium", "google-chrome"), *FLAGS, f"--user-data-dir={self._home}")
+        environment = {**os.environ, "TMPDIR": str(self._home)}  # it leaves a folder there
+        self.launch(*words, "about:blank", env=environment)
+        self._loop, self._number, self._events = asyncio.new_event_loop(), 0, []
         self._loop.run_until_complete(self._connect())
         for domain in ("Page", "Runtime", "Network", "Log"):
             self.send(f"{domain}.enable")
         self.send("Emulation.setScriptExecutionDisabled", value=True)
-        return self
+
+    def answers(self) -> bool:
+        return self._port_file.exists() and "\n" in self._port_file.read_text()
 
     def __exit__(self, *_: object) -> None:
         self._loop.run_until_complete(self._session.close())
         self._loop.close()
-        self._process.terminate()
-        self._process.wait(60)
+        self.stop()
         shutil.rmtree(self._home, ignore_errors=True)
 
     async def _connect(self) -> None:
-        port_file = self._home / "DevToolsActivePort"
-        deadline = time.monotonic() + 60
-        while not (port_file.exists() and "\n" in port_file.read_text()):
-            assert time.monotonic() < deadline, "Chromium doesn't answer"
-            await asyncio.sleep(0.05)
-        port = port_file.read_text().split()[0]
+        port = self._port_file.read_text().split()[0]
         self._session = aiohttp.ClientSession()
         async with self._session.get(f"http://127.0.0.1:{port}/json/list") as answer:
-            targets = await answer.json()
-        page = next(target for target in targets if target["type"] == "page")
-        url = page["webSocketDebuggerUrl"]
-        self._socket = await self._session.ws_connect(url, max_msg_size=0)
+            page = next(each for each in await answer.json() if each["type"] == "page")
+        self._socket = await self._session.ws_connect(page["webSocketDebuggerUrl"], max_msg_size=0)
 
     def send(self, method: str, **parameters: object) -> dict:
-        return self._loop.run_until_complete(self._send(method, parameters))
-
-    async def _send(self, method: str, parameters: dict) -> dict:
         self._number += 1
-        number = self._number
-        await self._socket.send_json({"id": number, "method": method, "params": parameters})
-        while True:
-            message = await self._next()
-            if message.get("id") == number:
-                assert "error" not in message, message
-                return message["result"]
+        request = {"id": self._number, "method": method, "params": parameters}
+        self._loop.run_until_complete(self._socket.send_json(request))
+        while (message := self._receive()).get("id") != self._number:
+            pass
+        assert "error" not in message, message
+        return message["result"]
 
-    async def _next(self) -> dict:
-        message = json.loads((await self._socket.receive(timeout=120)).data)
+    def _receive(self) -> dict:
+        message = self._loop.run_until_complete(self._socket.receive_json(timeout=120))
         if "method" in message:
             self._events.append(message)
         return message
+
+    def _loaded(self) -> None:
+        while not any(each["method"] == "Page.loadEventFired" for each in self._events):
+            self._receive()
 
     def open(self, url: str) -> None:
         self._events.clear()
         self.send("Page.navigate", url=url)
         self._loaded()
-
-    def _loaded(self) -> None:
-        async def wait() -> None:
-            while not any(each["method"] == "Page.loadEventFired" for each in self._events):
-                await self._next()
-
-        self._loop.run_until_complete(wait())
 
     def evaluate(self, expression: str) -> object:
         result = self.send(
@@ -128,13 +103,8 @@ class Browser:
         return str(self.evaluate("document.body.innerText"))
 
     def look(self, *, width: int = 1280, height: int = 900, dark: bool = False) -> None:
-        self.send(
-            "Emulation.setDeviceMetricsOverride",
-            width=width,
-            height=height,
-            deviceScaleFactor=1,
-            mobile=width < 600,
-        )
+        size = {"width": width, "height": height, "deviceScaleFactor": 1}
+        self.send("Emulation.setDeviceMetricsOverride", **size, mobile=width < 600)
         scheme = {"name": "prefers-color-scheme", "value": "dark" if dark else "light"}
         still = {"name": "prefers-reduced-motion", "value": "reduce"}  # no colours under way
         self.send("Emulation.setEmulatedMedia", features=[scheme, still])
@@ -146,8 +116,5 @@ class Browser:
 
     def complaints(self) -> list[str]:
         """Return the browser's log for this page: blocked content, failed requests."""
-        found = []
-        for each in self._events:
-            if each["method"] == "Log.entryAdded":
-                found.append(each["params"]["entry"]["text"])
-        return found
+        added = [each for each in self._events if each["method"] == "Log.entryAdded"]
+        return [each["params"]["entry"]["text"] for each in added]

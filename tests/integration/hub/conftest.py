@@ -1,4 +1,7 @@
-"""A private PostgreSQL for a file of tests, and hubs as processes."""
+"""A private PostgreSQL, and hubs as processes."""
+
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -6,14 +9,10 @@ from integration.hub.hubs import running_hub
 from integration.hub.postgresql import Postgresql
 
 
-@pytest.fixture(scope="module")
-def postgresql(tmp_path_factory):
-    server = Postgresql()
-    try:
-        server.start()
+@pytest.fixture(scope="session")
+def postgresql():
+    with TemporaryDirectory(prefix="hub-pg-") as home, Postgresql(Path(home)) as server:
         yield server
-    finally:
-        server.destroy()
 
 
 @pytest.fixture

@@ -57,22 +57,13 @@ class Crowd:
         connection.close()
 
 
-def _ask(
-    connection: http.client.HTTPConnection,
-    method: str,
-    path: str,
-    status: int,
-    *,
-    body: object = None,
-    headers: dict[str, str] | None = None,
-) -> str:
+def _ask(connection, method, path, status, **request) -> str:
     """Send a request and return the location at which to go on."""
-    connection.request(method, path, body=body, headers=headers or {})
+    connection.request(method, path, **request)
     answer = connection.getresponse()
     said = answer.read()
     assert answer.status == status, said
-    place = urlsplit(answer.headers["Location"])
-    return place._replace(scheme="", netloc="").geturl()
+    return urlsplit(answer.headers["Location"])._replace(scheme="", netloc="").geturl()
 
 
 def most_memory(pid: int) -> int:

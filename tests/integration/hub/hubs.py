@@ -1,82 +1,42 @@
 """A hub as a process of its own, that may be killed and started again with the same root."""
 
-import json
-import signal
-import socket
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
-from programs import program
-from unit.hub.running import PASSWORD, RegistryClient, wait_for_server
+from sampan.hub.accounts import users
+from sampan.hub.db.engine import HubDatabase, make_default_url
+from sampan.lib.concurrency.workers import Workers
+from unit.hub.running import CHEAP, PASSWORD, RegistryClient
+from unit.hub.servers import Program, find_free_port
 
 SAMPAN = Path(sys.executable).with_name("sampan")
-POLICY = {"default": [{"type": "insecureAcceptAnything"}]}
 
 
-class Hub(RegistryClient):
-    """`address` stays over restarts."""
+class Hub(Program, RegistryClient):
+    def __init__(self, home, *options):
+        home.mkdir(exist_ok=True)
+        self.home, self.root, self.log = home, home / "root", home / "hub.log"
+        self.port, self._options = find_free_port(), options or ("--without-accounts",)
 
-    def __init__(self, home: Path, *options: str) -> None:
-        self.home = home
-        self.root = home / "root"
-        self.log = home / "hub.log"
-        self._options = options or ("--without-accounts",)
-        self.process: subprocess.Popen[bytes] | None = None
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = probe.getsockname()[1]
-        self.address = f"127.0.0.1:{self.port}"
-        self._policy = home / "policy.json"
-        self._policy.write_text(json.dumps(POLICY))
+    def start(self):
+        self.launch(SAMPAN, "hub", "--root", self.root, "--listen", self.address, *self._options)
 
-    def start(self) -> None:
-        words = [SAMPAN, "hub", "--root", self.root, "--listen", self.address, *self._options]
-        with self.log.open("ab") as out:
-            self.process = subprocess.Popen(list(map(str, words)), stdout=out, stderr=out)
-        wait_for_server(self.process, self._answers, lambda: self.log.read_text()[-3000:])
-
-    def _answers(self) -> bool:
+    def answers(self):
         with suppress(OSError):
             return self.get("/v2/").status in {200, 401}
-        return False
 
-    def stop(self, number: signal.Signals = signal.SIGTERM) -> int:
-        if self.process is None:
-            return 0
-        self.process.send_signal(number)
-        status = self.process.wait(60)
-        self.process = None
-        return status
-
-    def sampan(self, *words: object, stdin: str = "", timeout_s: float = 25):
+    def sampan(self, *words, stdin="", timeout_s=25):
         """Run `sampan hub WORDS --root ROOT`."""
-        return _run(SAMPAN, "hub", *words, "--root", self.root, input=stdin, timeout=timeout_s)
+        command = [SAMPAN, "hub", *words, "--root", self.root]
+        given = {"input": stdin, "timeout": timeout_s}
+        return subprocess.run(command, capture_output=True, text=True, check=False, **given)
 
-    def add_user(self, *words: str) -> None:
-        added = self.sampan("user", "add", "--password-stdin", *words, stdin=PASSWORD)
-        assert added.returncode == 0, added.stderr
-
-    def skopeo(self, *words: object, fails: bool = False) -> str:
-        """Return skopeo's output, or its complaint if it `fails`."""
-        done = _run(program("skopeo"), "--policy", self._policy, *words, timeout=25)
-        assert bool(done.returncode) == fails, done.stderr
-        return done.stderr if fails else done.stdout
+    def add_user(self, name):
+        """Make an account with PASSWORD."""
+        with closing(HubDatabase(make_default_url(self.root), Workers())) as database:
+            database.write_now(lambda c: users.create(c, name, password_hash=CHEAP.hash(PASSWORD)))
 
 
-def _run(*words: object, **more) -> subprocess.CompletedProcess[str]:
-    command = list(map(str, words))
-    return subprocess.run(command, capture_output=True, text=True, check=False, **more)
-
-
-@contextmanager
-def running_hub(home: Path, *options: str) -> Iterator[Hub]:
-    """A test may kill it and start it again."""
-    found = Hub(home, *options)
-    try:
-        found.start()
-        yield found
-    finally:
-        found.stop()
+running_hub = Hub

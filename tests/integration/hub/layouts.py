@@ -1,24 +1,25 @@
-"""OCI layouts on disk, for skopeo to push."""
+"""OCI layouts on disk, and skopeo to push them over plain HTTP."""
 
 import json
-import tarfile
-from io import BytesIO
+import subprocess
 from pathlib import Path
 
+from programs import program
 from unit.hub.running import CONFIG, LAYER, MANIFEST, descriptor, digest_of
 
 
-def make_tar(name: str, content: bytes) -> bytes:
-    buffer = BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as out:
-        info = tarfile.TarInfo(name)
-        info.size = len(content)
-        out.addfile(info, BytesIO(content))
-    return buffer.getvalue()
+def skopeo(verb, *words, fails=False):
+    """Return skopeo's output, or its complaint if it `fails`."""
+    sides = ("src-", "dest-") if verb == "copy" else ("",)
+    plain = [f"--{side}tls-verify=false" for side in sides]
+    command = [program("skopeo"), "--insecure-policy", verb, *plain, *words]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert bool(done.returncode) == fails, done.stderr
+    return done.stderr if fails else done.stdout
 
 
-def make_layout(folder: Path, *tars: bytes, tag: str = "1", gzip=None) -> None:
-    """Write an image with one layer for each tar, compressed by `gzip` if that is given."""
+def make_layout(folder: Path, *tars: bytes, gzip=None) -> str:
+    """Write an image with a layer for each tar, packed by `gzip`; return skopeo's name of it."""
     blobs = folder / "blobs/sha256"
     blobs.mkdir(parents=True)
 
@@ -36,6 +37,7 @@ def make_layout(folder: Path, *tars: bytes, tag: str = "1", gzip=None) -> None:
         "layers": [keep(gzip(each), LAYER) if gzip else keep(each, plain) for each in tars],
     }
     top = keep(json.dumps(manifest).encode(), MANIFEST)
-    top["annotations"] = {"org.opencontainers.image.ref.name": tag}
+    top["annotations"] = {"org.opencontainers.image.ref.name": "1"}
     (folder / "index.json").write_text(json.dumps({"schemaVersion": 2, "manifests": [top]}))
     (folder / "oci-layout").write_text('{"imageLayoutVersion":"1.0.0"}')
+    return f"oci:{folder}:1"

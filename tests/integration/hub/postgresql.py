@@ -2,75 +2,44 @@
 
 import os
 import pwd
-import shutil
 import signal
 import subprocess
-import tempfile
 from pathlib import Path
 
 from programs import program
-from unit.hub.running import wait_for_server
+from unit.hub.servers import Program
 
 
-class Postgresql:
+class Postgresql(Program):
     """Runs as `postgres` or `nobody`: the server refuses to be root's."""
 
-    def __init__(self) -> None:
+    def __init__(self, home):
         self._programs = Path(program("initdb")).resolve().parent
-        self.home = Path(tempfile.mkdtemp(prefix="hub-pg-"))
-        names = {entry.pw_name for entry in pwd.getpwall()}
-        self._user = "postgres" if "postgres" in names else "nobody"
-        self._identity = pwd.getpwnam(self._user)
-        os.chown(self.home, self._identity.pw_uid, self._identity.pw_gid)
-        self._process: subprocess.Popen[bytes] | None = None
-        self._databases = 0
-        self._run("initdb", "-D", self._data, "-U", "hub", "-A", "trust", "-N", "--locale=C.UTF-8")
+        self.home, self.log, self._databases = home, home / "log", 0
+        users = {entry.pw_name: entry for entry in pwd.getpwall()}
+        user = users.get("postgres") or users["nobody"]
+        self._identity = {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": [], "cwd": "/"}
+        os.chown(home, user.pw_uid, user.pw_gid)
+        self._run("initdb", "-D", home / "data", "-A", "trust", "-N", "--locale=C.UTF-8")
 
-    @property
-    def _data(self) -> Path:
-        return self.home / "data"
+    def _run(self, name, *words, check=True):
+        command = [self._programs / name, "-U", "hub", *words]
+        return subprocess.run(command, check=check, capture_output=True, **self._identity)
 
-    def _identified(self) -> dict[str, object]:
-        return {"user": self._identity.pw_uid, "group": self._identity.pw_gid, "extra_groups": []}
+    def start(self):
+        words = ("-D", self.home / "data", "-k", self.home, "-h", "", "-c", "fsync=off")
+        self.launch(self._programs / "postgres", *words, **self._identity)
 
-    def _run(self, program: str, *args: object) -> None:
-        words = [str(self._programs / program), *map(str, args)]
-        subprocess.run(words, check=True, capture_output=True, cwd="/", **self._identified())
+    def answers(self):
+        return self._run("pg_isready", "-h", self.home, check=False).returncode == 0
 
-    def start(self) -> None:
-        words = [self._programs / "postgres", "-D", self._data, "-k", self.home, "-h", ""]
-        with (self.home / "log").open("ab") as log:
-            self._process = subprocess.Popen(
-                [*map(str, words), "-c", "fsync=off"],
-                stdout=log,
-                stderr=log,
-                cwd="/",
-                **self._identified(),
-            )
-        wait_for_server(self._process, self._answers, (self.home / "log").read_text)
+    def stop(self):
+        """End all sessions, as a restart for an upgrade does."""
+        super().stop(signal.SIGINT)
 
-    def _answers(self) -> bool:
-        words = [self._programs / "pg_isready", "-q", "-h", self.home, "-U", "hub"]
-        return subprocess.run([*map(str, words)], cwd="/", check=False).returncode == 0
-
-    def stop(self, number: signal.Signals = signal.SIGINT) -> None:
-        """SIGINT ends all sessions, as a restart for an upgrade does."""
-        if self._process is not None:
-            self._process.send_signal(number)
-            self._process.wait(60)
-            self._process = None
-
-    def restart(self) -> None:
-        self.stop()
-        self.start()
-
-    def make_database(self) -> str:
-        """The URL of an empty one."""
+    def make_database(self):
+        """Return the URL of an empty database."""
         self._databases += 1
         name = f"hub{self._databases}"
-        self._run("createdb", "-h", self.home, "-U", "hub", "-E", "UTF8", name)
+        self._run("createdb", "-h", self.home, "-E", "UTF8", name)
         return f"postgresql://hub@/{name}?host={self.home}"
-
-    def destroy(self) -> None:
-        self.stop()
-        shutil.rmtree(self.home)

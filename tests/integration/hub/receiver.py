@@ -1,60 +1,25 @@
 """An HTTP server that keeps what is posted to it; it may be away and come back."""
 
 import json
-import threading
-import time
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Self
+
+from unit.hub.servers import WebServer, wait_until
 
 
-class Receiver:
-    """`got`: (headers, body) of each POST. Use as a context manager."""
+class Receiver(WebServer):
+    """`got` has the headers and the body of each request."""
 
-    def __init__(self) -> None:
-        self.got: list[tuple[dict[str, str], bytes]] = []
-        self.status = 200
-        self._server: ThreadingHTTPServer | None = None
-        self.port = 0
+    def __init__(self):
+        self.got = []
 
-    def start(self) -> None:
-        receiver = self
-
-        class Handler(BaseHTTPRequestHandler):
-            def do_POST(self) -> None:
-                body = self.rfile.read(int(self.headers["Content-Length"]))
-                receiver.got.append((dict(self.headers), body))
-                self.send_response(receiver.status)
-                self.end_headers()
-                self.wfile.write(b"thanks")
-
-            def log_message(self, *_: object) -> None:
-                return
-
-        self._server = ThreadingHTTPServer(("127.0.0.1", self.port), Handler)
-        self.port = self._server.server_address[1]
-        threading.Thread(target=self._server.serve_forever, args=(0.01,), daemon=True).start()
-
-    def stop(self) -> None:
-        if self._server is not None:
-            self._server.shutdown()
-            self._server.server_close()
-            self._server = None
-
-    def __enter__(self) -> Self:
-        self.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.stop()
+    def answer(self, request):
+        self.got.append((dict(request.headers), request.body))
+        request.reply(200, b"thanks")
 
     @property
-    def url(self) -> str:
-        return f"http://127.0.0.1:{self.port}/hook"
+    def url(self):
+        return f"http://{self.address}/hook"
 
-    def wait_for(self, count: int = 1, *, seconds: float = 20) -> list[dict]:
-        """The payloads, once there are so many."""
-        deadline = time.monotonic() + seconds
-        while len(self.got) < count:
-            assert time.monotonic() < deadline, f"{len(self.got)} of {count} arrived"
-            time.sleep(0.05)
+    def wait_for(self, count=1, *, seconds=20):
+        """Return the payloads, once there are so many."""
+        wait_until(lambda: len(self.got) >= count, lambda: self.got, seconds)
         return [json.loads(body) for _, body in self.got]

@@ -10,42 +10,33 @@ import getpass
 import shlex
 import socket
 import subprocess
-from pathlib import Path
-from typing import Self
+from contextlib import suppress
 
 from programs import program
-from unit.hub.running import wait_for_server
+from unit.hub.servers import Program, find_free_port
 
 
-class Sshd:
-    """Use as a context manager; the port stays over restarts."""
-
-    def __init__(self, home: Path, **settings: str) -> None:
+class Sshd(Program):
+    def __init__(self, home, **settings):
         """`settings` are more lines of sshd_config."""
         home.mkdir()
-        self.home = home
-        self._settings = settings
-        self.process: subprocess.Popen[bytes] | None = None
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = probe.getsockname()[1]
-        self._allowed = home / "authorized_keys"
+        self.home, self.log, self._settings = home, home / "log", settings
+        self.port, self._allowed = find_free_port(), home / "authorized_keys"
         self._allowed.touch(mode=0o600)
 
-    def url(self, path: Path) -> str:
-        return f"ssh://{getpass.getuser()}@127.0.0.1:{self.port}{path}"
+    def url(self, path):
+        return f"ssh://{getpass.getuser()}@{self.address}{path}"
 
-    def allow(self, key: str) -> None:
+    def allow(self, key):
         self._allowed.write_text(f"restrict {key}\n" if key else "")
 
-    def start(self) -> None:
+    def start(self):
         """Start the server, with a new host key if there is none."""
         key, config = self.home / "host_key", self.home / "sshd_config"
         if not key.exists():
-            words = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key)]
-            subprocess.run(words, check=True)
+            subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
         settings = {
-            "ListenAddress": f"127.0.0.1:{self.port}",
+            "ListenAddress": self.address,
             "HostKey": key,
             "AuthorizedKeysFile": self._allowed,
             "AuthenticationMethods": "publickey",
@@ -58,34 +49,14 @@ class Sshd:
         config.write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
         run = shlex.join([program("sshd"), "-D", "-e", "-f", str(config)])
         own_run = "mount -t tmpfs -o mode=755 tmpfs /run && mkdir /run/sshd && exec "
-        with (self.home / "log").open("ab") as log:
-            self.process = subprocess.Popen(
-                ["unshare", "--mount", "sh", "-c", own_run + run], stderr=log
-            )
-        wait_for_server(self.process, self._answers, (self.home / "log").read_text)
+        self.launch("unshare", "--mount", "sh", "-c", own_run + run)
 
-    def _answers(self) -> bool:
-        try:
-            with socket.create_connection(("127.0.0.1", self.port), timeout=5) as connection:
-                return connection.recv(4) == b"SSH-"
-        except OSError:
-            return False
+    def answers(self):
+        with suppress(OSError), socket.create_connection(("127.0.0.1", self.port), 5) as connection:
+            return connection.recv(4) == b"SSH-"
 
-    def stop(self) -> None:
-        if self.process is not None:
-            self.process.terminate()
-            self.process.wait(60)
-            self.process = None
-
-    def change_host_key(self) -> None:
+    def change_host_key(self):
         self.stop()
         for name in ("host_key", "host_key.pub"):
             (self.home / name).unlink()
         self.start()
-
-    def __enter__(self) -> Self:
-        self.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.stop()

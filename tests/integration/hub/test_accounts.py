@@ -1,88 +1,74 @@
 """Accounts from outside: the docker CLI with our engine, skopeo, a browser, the command line."""
 
+import itertools
 import json
-import subprocess
-import time
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine, busybox_rootfs, docker_cli
+from integration.harness import BUSYBOX
 from integration.hub.browser import Browser
-from integration.hub.hubs import running_hub
-from integration.hub.layouts import make_layout
+from integration.hub.layouts import make_layout, skopeo
+from tarballs import make_tar
 from unit.hub.running import PASSWORD
-from unit.hub.whole import Tool
+from unit.hub.whole import Tool, WholeHub
+
+SHADE = "getComputedStyle(document.body).backgroundColor"
+DARK, LIGHT = "rgb(13, 21, 28)", "rgb(244, 246, 248)"
 
 
 @pytest.fixture(scope="module")
 def port(tmp_path_factory):
-    """A hub with accounts; users are made while it runs."""
-    with running_hub(tmp_path_factory.mktemp("hub"), "--public-by-default") as found:
-        for words in ("--admin harbour-master", "alice", "bob"):
-            found.add_user(*words.split())
+    with WholeHub(tmp_path_factory.mktemp("hub"), "alice bob", admin="harbour-master") as found:
         yield found
 
 
 def test_skopeo_with_credentials(port, tmp_path):
-    make_layout(tmp_path / "image", busybox_rootfs(), tag="v1")
+    layout = make_layout(tmp_path, make_tar({"a": b"a"}))
     target = f"docker://{port.address}/alice/by-skopeo:v1"
-    copy = ("copy", "--dest-tls-verify=false", f"oci:{tmp_path / 'image'}:v1", target)
-    port.skopeo(*copy, "--dest-creds", f"alice:{PASSWORD}")
-    found = port.skopeo("inspect", "--tls-verify=false", "--creds", f"bob:{PASSWORD}", target)
-    assert len(json.loads(found)["Layers"]) == 1
-    refused = port.skopeo(*copy, "--dest-creds", f"bob:{PASSWORD}", fails=True)
+    skopeo("copy", "--dest-creds", f"alice:{PASSWORD}", layout, target)
+    assert len(json.loads(skopeo("inspect", "--creds", f"bob:{PASSWORD}", target))["Layers"]) == 1
+    refused = skopeo("copy", "--dest-creds", f"bob:{PASSWORD}", layout, target, fails=True)
     assert "denied" in refused or "unauthorized" in refused
 
 
-def test_the_tutorial_s_steps_with_docker(port, tmp_path):
+def test_the_tutorial_s_steps_with_docker(port, tmp_path, engine):
     """login, tag, push, a private repository, pull by another, search, logout."""
-    engine = Engine()
-    try:
-        engine.start()
-        engine.import_busybox()
 
-        def docker(*words: str, stdin: str = "", home: str = "alice"):
-            return subprocess.run(
-                [docker_cli(), "--config", str(tmp_path / home), "-H", engine.host, *words],
-                input=stdin, capture_output=True, text=True, check=False, timeout=60,
-            )  # fmt: skip
+    def docker(*words, stdin="", home="alice"):
+        return engine.docker("--config", tmp_path / home, *words, stdin=stdin, check=False)
 
-        hub = port.address
-        wrong = docker("login", hub, "-u", "alice", "--password-stdin", stdin="wrong-one")
-        refusal = f'Get "http://{hub}/v2/": unauthorized: incorrect username or password'
-        assert refusal in wrong.stderr
-        image = f"{hub}/alice/boat:1.0"
-        docker("tag", BUSYBOX, image)
-        assert "denied: requested access to the resource is denied" in docker("push", image).stderr
-        right = docker("login", hub, "-u", "alice", "--password-stdin", stdin=PASSWORD)
-        assert "Login Succeeded" in right.stdout
-        pushed = docker("push", image)
-        assert "1.0: digest: sha256:" in pushed.stdout, pushed.stderr
-        again = f"{hub}/alice/dinghy"
-        docker("tag", BUSYBOX, again)
-        assert "Mounted from alice/boat" in docker("push", again).stdout
+    def log_in(name, password=PASSWORD):
+        return docker("login", hub, "-u", name, "--password-stdin", stdin=password, home=name)
 
-        path = "/v2/repositories/alice/boat"
-        alice = Tool(port, "alice")
-        assert alice.patch(path, description="A small boat").status == 200
-        assert "A small boat" in docker("search", f"{hub}/boat", home="bob").stdout
-        assert alice.patch(path + "/privacy/", is_private=True).status == 200
+    hub, alice, path = port.address, Tool(port, "alice"), "/v2/repositories/alice/boat"
+    image, again = f"{hub}/alice/boat:1.0", f"{hub}/alice/dinghy"
+    refusal = f'Get "http://{hub}/v2/": unauthorized: incorrect username or password'
+    assert refusal in log_in("alice", "wrong-one").stderr
+    for name in (image, again):
+        docker("tag", BUSYBOX, name)
+    assert "denied: requested access to the resource is denied" in docker("push", image).stderr
+    assert "Login Succeeded" in log_in("alice").stdout
+    assert "1.0: digest: sha256:" in docker("push", image).stdout
+    assert "Layer already exists" in docker("push", image).stdout
+    assert "Mounted from alice/boat" in docker("push", again).stdout
+    assert alice.patch(path, description="A small boat").status == 200
+    assert "A small boat" in docker("search", f"{hub}/boat", home="bob").stdout
+    assert alice.patch(path + "/privacy/", is_private=True).status == 200
 
-        docker("rmi", image)
-        docker("login", hub, "-u", "bob", "--password-stdin", stdin=PASSWORD, home="bob")
-        for home in ("bob", "nobody"):
-            hidden = docker("pull", image, home=home).stderr
-            assert f"pull access denied for {hub}/alice/boat, repository does not exist" in hidden
-            assert "boat" not in docker("search", f"{hub}/boat", home=home).stdout
-        assert docker("pull", image).returncode == 0
-        assert "Removing login credentials" in docker("logout", hub).stdout
-        docker("rmi", image)
-        assert "pull access denied" in docker("pull", image).stderr
-        assert docker("pull", again).returncode == 0, "public images need no login"
-        ours = engine.sampan("pull", again)
-        assert ours.returncode == 0
-    finally:
-        engine.destroy()
+    docker("rmi", image, again)
+    log_in("bob")
+    for home in ("bob", "nobody"):
+        hidden = docker("pull", image, home=home).stderr
+        assert f"pull access denied for {hub}/alice/boat, repository does not exist" in hidden
+        assert "boat" not in docker("search", f"{hub}/boat", home=home).stdout
+    assert "Downloaded newer image" in docker("pull", image).stdout
+    assert docker("run", "--rm", image, "echo", "from the hub").stdout == "from the hub\n"
+    assert "Removing login credentials" in docker("logout", hub).stdout
+    docker("rmi", image)
+    assert "pull access denied" in docker("pull", image).stderr
+    assert docker("pull", again).returncode == 0, "public images need no login"
+    engine.sampan("pull", again)
+    engine.docker("rmi", again)
 
 
 def test_in_a_browser_without_javascript(port):
@@ -92,24 +78,20 @@ def test_in_a_browser_without_javascript(port):
         browser.open(home)
         assert "Your images" in browser.text()
         browser.open(home + "/signup")
-        name = f"gwen{int(time.time()) % 10000}"
-        browser.submit("main form", name=name, password=PASSWORD)
+        browser.submit("main form", name="gwen", password=PASSWORD)
         assert "Welcome aboard" in browser.text()
         browser.open(home + "/new")
         browser.submit("main form", name="chart", description="Sea charts")
         assert "Sea charts" in browser.text()
-        assert f"docker push {port.address}/{name}/chart" in browser.text()
-        for path in ("/", "/explore", f"/r/{name}/chart/settings", "/settings", "/settings/tokens"):
-            for width in (1280, 390):
-                for dark in (False, True):
-                    browser.look(width=width, dark=dark)
-                    browser.open(home + path)
-                    assert browser.complaints() == [], path
-                    page = browser.evaluate("document.documentElement.scrollWidth")
-                    assert page <= width, f"{path} is wider than its window"
-                    shade = browser.evaluate("getComputedStyle(document.body).backgroundColor")
-                    assert shade == ("rgb(13, 21, 28)" if dark else "rgb(244, 246, 248)")
-        browser.open(f"{home}/r/{name}/chart/settings")
+        assert f"docker push {port.address}/gwen/chart" in browser.text()
+        for path in ("/", "/explore", "/r/gwen/chart/settings", "/settings", "/settings/tokens"):
+            browser.open(home + path)
+            for width, dark in itertools.product((1280, 390), (False, True)):
+                browser.look(width=width, dark=dark)
+                assert browser.evaluate("document.documentElement.scrollWidth") <= width, path
+                assert browser.evaluate(SHADE) == (DARK if dark else LIGHT)
+            assert browser.complaints() == [], path
+        browser.open(f"{home}/r/gwen/chart/settings")
         browser.look(width=390)
         right = "document.querySelector('.tabs a[aria-current]').getBoundingClientRect().right"
         assert browser.evaluate(right) <= 390, "the last tab is in sight on a phone"
@@ -125,14 +107,12 @@ def test_in_a_browser_without_javascript(port):
         assert "The token is revoked" in browser.text()
         browser.evaluate("document.querySelector('[popovertarget=menu]').click()")
         assert "Sign out" in browser.text()
-        browser.send(
-            "Input.dispatchKeyEvent", type="keyDown", key="Escape", windowsVirtualKeyCode=27
-        )
+        escape = {"key": "Escape", "windowsVirtualKeyCode": 27}
+        browser.send("Input.dispatchKeyEvent", type="keyDown", **escape)
         assert "Sign out" not in browser.text()
         browser.look(dark=False)
         browser.open(home + "/explore")
         browser.press("footer button[value=dark]")
         browser.open(home + "/explore")
-        shade = browser.evaluate("getComputedStyle(document.body).backgroundColor")
-        assert shade == "rgb(13, 21, 28)", "the visitor's choice is stronger than the system's"
+        assert browser.evaluate(SHADE) == DARK, "the visitor's choice is stronger than the system's"
         assert browser.picture().startswith(b"\x89PNG")

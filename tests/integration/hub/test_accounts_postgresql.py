@@ -1,6 +1,7 @@
 """Accounts, API and pages on PostgreSQL: the same tests as on SQLite."""
 
 from contextlib import closing
+from inspect import signature
 
 import pytest
 from sqlalchemy import inspect
@@ -11,7 +12,7 @@ from sampan.hub.db.migrations import migrate
 from sampan.hub.tables import PARTS
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.api import test_api as api
-from unit.hub.db.test_migrations import check_that_links_are_kept
+from unit.hub.db import test_migrations as migrations
 from unit.hub.repositories import test_artifacts as artifacts
 from unit.hub.web import test_company_size as size
 from unit.hub.web import test_invitations as invitations
@@ -21,9 +22,8 @@ from unit.hub.whole import Tool, Visitor, basic, make_harbour
 
 @pytest.fixture(scope="module")
 def harbour(tmp_path_factory, postgresql):
-    with make_harbour(
-        tmp_path_factory.mktemp("hub"), database_url=postgresql.make_database()
-    ) as hub:
+    root, url = tmp_path_factory.mktemp("hub"), postgresql.make_database()
+    with make_harbour(root, database_url=url) as hub:
         yield hub
 
 
@@ -31,42 +31,6 @@ def harbour(tmp_path_factory, postgresql):
 def database(postgresql):
     with closing(HubDatabase(postgresql.make_database(), Workers())) as found:
         yield found
-
-
-API = [
-    api.test_a_repository_s_life,
-    api.test_tags,
-    api.test_lists_and_search_hide_what_is_private,
-    api.test_access_tokens,
-    api.test_organisations,
-]
-
-
-@pytest.mark.parametrize("check", API, ids=lambda check: check.__name__)
-def test_api(harbour, check):
-    names = check.__code__.co_varnames[: check.__code__.co_argcount]
-    given = {"harbour": harbour, "alice": Tool(harbour, "alice"), "eve": Tool(harbour, "eve")}
-    check(*(given[name] for name in names))
-
-
-PAGES = [
-    pages.test_a_repository_s_pages,
-    pages.test_tags_are_shown_and_removed_after_a_question,
-    pages.test_organisation_pages,
-]
-
-
-@pytest.mark.parametrize("check", PAGES, ids=lambda check: check.__name__)
-def test_pages(harbour, check):
-    check(harbour, Visitor(harbour, "alice"), Visitor(harbour, "eve"))
-
-
-def test_pages_for_many_repositories(harbour):
-    alice = Visitor(harbour, "alice")
-    size.test_search_puts_the_exact_name_first_then_beginnings_then_the_last_push(harbour, alice)
-    size.test_the_table_of_tags_sorts_and_names_tags_of_the_same_image(harbour, alice)
-    size.test_pulls_are_counted_by_day(harbour, alice)
-    size.test_the_administration_begins_with_what_fails(harbour)
 
 
 def test_an_older_hub_gets_the_tables_of_log_ins(database):
@@ -94,7 +58,7 @@ def test_an_older_hub_gets_the_tables_of_log_ins(database):
 
 
 def test_links_with_the_company_are_kept(database):
-    check_that_links_are_kept(database)
+    migrations.test_links_from_before_they_knew_their_issuer_are_kept(migrations.Store(database))
 
 
 def test_administration(harbour):
@@ -115,17 +79,27 @@ def test_text_that_can_not_be_stored_is_refused(harbour):
     assert harbour.get("/u/%00").status == 400
 
 
-def test_artifacts(harbour):
-    artifacts.test_what_belongs_to_an_image_stands_below_it(harbour)
+CHECKS = [
+    api.test_a_repository_s_life,
+    api.test_tags,
+    api.test_lists_and_search_hide_what_is_private,
+    api.test_access_tokens,
+    api.test_organisations,
+    pages.test_a_repository_s_pages,
+    pages.test_tags_are_shown_and_removed_after_a_question,
+    pages.test_organisation_pages,
+    size.test_search_puts_the_exact_name_first_then_beginnings_then_the_last_push,
+    size.test_the_table_of_tags_sorts_and_names_tags_of_the_same_image,
+    size.test_pulls_are_counted_by_day,
+    size.test_the_administration_begins_with_what_fails,
+    artifacts.test_what_belongs_to_an_image_stands_below_it,
+    invitations.test_an_organisation_can_need_codes,  # alice needs codes from here on
+    invitations.test_an_administrator_helps_who_can_t_sign_in,
+]
 
 
-@pytest.mark.parametrize(
-    "check",
-    [
-        invitations.test_an_organisation_can_need_codes,
-        invitations.test_an_administrator_helps_who_can_t_sign_in,
-    ],
-    ids=lambda check: check.__name__,
-)
-def test_getting_in(harbour, check):  # the last: alice needs codes from then on
-    check(harbour)
+@pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
+def test_as_on_sqlite(harbour, check):
+    _, *people = signature(check).parameters
+    client = Tool if check.__module__ == api.__name__ else Visitor
+    check(harbour, *(client(harbour, name) for name in people))

@@ -3,14 +3,14 @@
 import json
 import signal
 import sqlite3
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing
 
 import pytest
 
 from integration.hub.receiver import Receiver
 from integration.hub.yard import Yard, git
 from unit.hub.automation.local_git import sign
-from unit.hub.running import wait_until
+from unit.hub.servers import wait_until
 
 
 @pytest.fixture
@@ -32,12 +32,11 @@ def test_a_git_push_becomes_an_image_and_a_webhook(tmp_path, engine, receiver):
         base = yard.publish_base(engine)
         dockerfile = f"FROM {base}\nARG WORD\nRUN echo said-$WORD > /word\nCOPY . /src\n"
         yard.commit(**{"Dockerfile": dockerfile, "kept": "1", "left.out": "2"})
-        yard.commit(**{".dockerignore": "*.out\n"})
-        git(yard.work, "push", "-q", "origin", "main")
+        commit = yard.push(**{".dockerignore": "*.out\n"})
         (payload,) = receiver.wait_for(1, seconds=40)
         build = yard.wait_for_build(1, "success")
         log = yard.log(1)
-        assert build["commit"] == git(yard.work, "rev-parse", "HEAD")
+        assert build["commit"] == commit
         assert "At commit" in log
         assert "Step 3/4" in log
         assert build["cause"] == "push"
@@ -58,14 +57,12 @@ def test_a_git_push_becomes_an_image_and_a_webhook(tmp_path, engine, receiver):
         git(yard.work, "push", "-q", "origin", "v1.2")
         assert receiver.wait_for(2, seconds=30)[1]["push_data"]["tag"] == "rel-1.2"
         # a Dockerfile that doesn't build says why, and pushes nothing
-        yard.commit(Dockerfile=f"FROM {base}\nRUN echo because; exit 3\n")
-        git(yard.work, "push", "-q", "origin", "main")
+        yard.push(Dockerfile=f"FROM {base}\nRUN echo because; exit 3\n")
         failed = yard.wait_for_build(3, "failed")
         assert "because" in yard.log(3)
         assert "returned a non-zero code: 3" in failed["reason"]
         # one that is under way survives kill -9 of the hub: it begins again
-        yard.commit(Dockerfile=f"FROM {base}\nRUN echo began; sleep 600\n")
-        git(yard.work, "push", "-q", "origin", "main")
+        yard.push(Dockerfile=f"FROM {base}\nRUN echo began; sleep 600\n")
         yard.wait_for_build(4, "in progress")
         wait_until(lambda: "began" in yard.log(4))
         yard.hub.stop(signal.SIGKILL)
@@ -81,14 +78,15 @@ def test_a_git_push_becomes_an_image_and_a_webhook(tmp_path, engine, receiver):
 
 def test_kill_9_loses_no_delivery_and_records_one_success(tmp_path, receiver):
     yard = Yard(tmp_path)
-    try:
+    with ExitStack() as stack:
+        stack.callback(yard.hub.stop)
         yard.hook(receiver.url)
         receiver.stop()
-        yard.push_tag("t0")
+        yard.hub.push("alice/app", "t0", who="alice")
         yard.hub.stop(signal.SIGKILL)
         yard.hub.start()
-        yard.push_tag("t1")
-        yard.push_tag("t2")
+        yard.hub.push("alice/app", "t1", who="alice")
+        yard.hub.push("alice/app", "t2", who="alice")
         wait_until(lambda: sum(each["attempts"] > 0 for each in yard.deliveries()) >= 3)
         assert {each["state"] for each in yard.deliveries()} == {"pending"}
         yard.hub.stop(signal.SIGKILL)
@@ -110,6 +108,3 @@ def test_kill_9_loses_no_delivery_and_records_one_success(tmp_path, receiver):
         assert tags == ["t0", "t1", "t2"]
         ids = {headers["X-Hub-Delivery"] for headers, _ in receiver.got}
         assert ids == {each["id"] for each in yard.deliveries()}
-    finally:
-        with suppress(AssertionError):
-            yard.hub.stop()

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from integration.hub.yard import Yard, git
+from integration.hub.yard import Yard
 from sampan.hub.accounts.permissions import Role
 
 pytestmark = pytest.mark.timeout(180)
@@ -31,8 +31,7 @@ def bob(alice):
 
 def start(yard, dockerfile, **source):
     """A build's number."""
-    yard.commit(Dockerfile=dockerfile)
-    git(yard.work, "push", "-q", "origin", "main")
+    yard.push(Dockerfile=dockerfile)
     yard.repository("PUT", "/autobuild", source_url=f"file://{yard.bare}", **source)
     return yard.repository("POST", "/builds", source_name="main")["builds"][0]["id"]
 
@@ -65,9 +64,8 @@ def test_private_images_of_others_are_out_of_reach_by_any_name(alice, bob, base,
         assert state == "failed", (text, log)
         assert "secret\n" not in log
     # who may pull them builds with them, in any repository
-    assert (
-        build(alice, f"FROM {own}\nCOPY --from={own} /own /copy\nRUN cat /copy\n")[0] == "success"
-    )
+    state, log = build(alice, f"FROM {own}\nCOPY --from={own} /own /copy\nRUN cat /copy\n")
+    assert state == "success", log
     alice.let("bob", Role.READ)
     state, log = build(bob, f"FROM {own}\nRUN cat /own\n")
     assert state == "success", log

@@ -4,14 +4,12 @@ Each program makes the same lists; what it prints, its status, the files that it
 digests of what it pushed have to be equal to the other's.
 """
 
-import io
-import os
-import subprocess
-import tarfile
-
 import pytest
 
-from integration.harness import SAMPAN, docker_cli
+from integration.hub.layouts import skopeo
+from sampan.cli.main import main
+from tarballs import make_tar
+from unit.hub.running import RunningRegistry
 
 VERBS = """
 create {r}/app:all {r}/app:amd64 {r}/app:arm64
@@ -44,48 +42,46 @@ PLAIN = {"annotate", "rm"}  # they ask no registry
 
 
 @pytest.fixture
+def hub(tmp_path):
+    with RunningRegistry(tmp_path / "hub") as found:
+        yield found
+
+
+@pytest.fixture
 def images(hub, engine):
     """Three platforms, and one image with OCI's types."""
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as out:
-        out.addfile(tarfile.TarInfo("file"))
     for tag, platform in (("amd64", "amd64"), ("arm64", "arm64"), ("v7", "arm/v7")):
         name = f"{hub.address}/app:{tag}"
         words = ("import", "--platform", f"linux/{platform}", "-", name)
-        engine.docker(*words, stdin=buffer.getvalue())
+        engine.docker(*words, stdin=make_tar({"file": b""}))
         engine.docker("push", name)
         engine.docker("rmi", name)
-    tls = ("--src-tls-verify=false", "--dest-tls-verify=false")
     app = f"docker://{hub.address}/app"
-    hub.skopeo("copy", *tls, "--format", "oci", f"{app}:amd64", f"{app}:oci")
+    skopeo("copy", "--format", "oci", f"{app}:amd64", f"{app}:oci")
 
 
-def told(program, folder, address):
-    """Everything that the program says, and the files that it leaves."""
+def told(run, folder, address):
+    """Return everything that the client says, and the files that it leaves."""
     found = []
     for line in VERBS.format(r=address).strip().splitlines():
         verb, *words = line.split()
         insecure = [] if verb in PLAIN else ["--insecure"]
-        done = subprocess.run(
-            [program, "manifest", verb, *insecure, *words],
-            env={**os.environ, "DOCKER_CONFIG": str(folder)},
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        found.append((line, done.returncode, done.stdout, done.stderr))
+        found.append((line, *run("--config", str(folder), "manifest", verb, *insecure, *words)))
     files = sorted(path for path in folder.rglob("*") if path.is_file())
     return found, [(str(path.relative_to(folder)), path.read_text()) for path in files]
 
 
-def test_both_clients_make_the_same_lists(hub, images, engine, tmp_path):
-    folders = [tmp_path / name for name in ("docker", "sampan")]
-    for folder in folders:
-        folder.mkdir()
-    docker = told(docker_cli(), folders[0], hub.address)
+def test_both_clients_make_the_same_lists(hub, images, engine, tmp_path, capfd):
+    def run_docker(*words):
+        done = engine.docker(*words, check=False)
+        return done.returncode, done.stdout, done.stderr
+
+    def run_sampan(*words):
+        return main(list(words), {"HOME": str(tmp_path)}), *capfd.readouterr()
+
+    docker = told(run_docker, tmp_path / "docker", hub.address)
     hub.delete("/v2/other/app/manifests/all")  # its parts stay: nothing is mounted again
-    sampan = told(SAMPAN, folders[1], hub.address)
+    sampan = told(run_sampan, tmp_path / "sampan", hub.address)
     for theirs, ours in zip(docker[0], sampan[0], strict=True):
         assert ours == theirs
     assert sampan[1] == docker[1]

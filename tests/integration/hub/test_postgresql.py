@@ -2,15 +2,15 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
-from sqlalchemy import inspect
 
 from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.audit import entries
-from sampan.hub.db import schema
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import migrate
+from sampan.hub.tables import PARTS
 from sampan.hub.tidying import rules, tidier
 from sampan.hub.tidying.retention import Retention
 from sampan.lib.concurrency.workers import Workers
@@ -19,17 +19,19 @@ from unit.hub.running import LEASE_S, RunningRegistry, digest_of, later
 
 @pytest.fixture
 def hub(postgresql, tmp_path):
-    with RunningRegistry(tmp_path, url=postgresql.make_database()) as running:
+    with RunningRegistry(tmp_path, database_url=postgresql.make_database()) as running:
         yield running
 
 
-def test_schema_is_made_once(hub):
-    migrate(hub.database, [schema.PART])
-    names = hub.read(lambda c: set(inspect(c).get_table_names()))
-    assert {"manifests", "push_events", "schema_versions"} <= names
+@pytest.fixture
+def command(hub):
+    """The database as a command beside the hub has it."""
+    with closing(HubDatabase(hub.config.database, Workers())) as found:
+        yield found
 
 
 def test_push_and_pull(hub):
+    migrate(hub.database, PARTS)  # a second time, which changes nothing
     digest = hub.push_image("v1", b"layer")
     assert hub.push_image("v1", b"layer") == digest
     assert hub.get("/v2/team/app/manifests/v1").headers["Docker-Content-Digest"] == digest
@@ -50,29 +52,24 @@ def test_lists_are_sorted_by_bytes_here_too(hub):
     assert hub.get("/v2/_catalog").json["repositories"] == ["a-b/x", "a/x", "a/xy", "b/x"]
 
 
-def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, monkeypatch):
+def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, command, monkeypatch):
     """The rule is run by `sampan hub rules apply`, beside the hub."""
-    command = HubDatabase(hub.database._engine.url.render_as_string(), Workers())
     hub.push_image("new", b"1")
     hub.push_image("old", b"2")
     hub.push_image("new", b"3")
-    pushes = [threading.Thread(target=hub.push_image, args=("old", b"4"))]
-    look = tidier.preview
+    push, look = threading.Thread(target=hub.push_image, args=("old", b"4")), tidier.preview
 
     def look_slowly(*arguments):
         found = look(*arguments)
-        for push in pushes:
-            if not push.ident:
-                push.start()
-                push.join(0.5)
+        if not push.ident:
+            push.start()
+            push.join(0.5)
         return found
 
     monkeypatch.setattr(tidier, "preview", look_slowly)
-    rule = Retention(newest=1)
-    hub.write(rules.set_namespace_retention, "team", rule)
+    hub.write(rules.set_namespace_retention, "team", Retention(newest=1))
     tidier.Tidier(command, DefaultQuotas()).apply()
-    pushes[0].join()
-    command.close()
+    push.join()
     assert hub.get("/v2/team/app/manifests/old").status == 200
 
 
@@ -95,9 +92,8 @@ def test_pushes_beside_collections_lose_nothing(hub):
     assert [each.exception() for each in pushes] == [None] * 6
 
 
-def test_what_is_written_later_is_seen_later(hub):
+def test_what_is_written_later_is_seen_later(hub, command):
     """Two processes write, and a reader who follows the audit log by its numbers misses nothing."""
-    command = HubDatabase(hub.database._engine.url.render_as_string(), Workers())
 
     def write_later() -> None:
         command.write_now(lambda connection: entries.note(connection, "user.create", "later"))
@@ -112,13 +108,13 @@ def test_what_is_written_later_is_seen_later(hub):
     later = threading.Thread(target=write_later)
     hub.write(write)
     later.join()
-    command.close()
     assert [each.name for each in seen] == ["first", "later"]
 
 
 def test_the_server_may_be_restarted(hub, postgresql):
     hub.push_image("before")
-    postgresql.restart()
+    postgresql.stop()
+    postgresql.start()
     assert hub.get("/v2/team/app/manifests/before").status == 200
     hub.push_image("after", b"other")
     postgresql.stop()

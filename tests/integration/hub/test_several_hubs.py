@@ -7,7 +7,9 @@ import signal
 import pytest
 
 from integration.hub.hubs import Hub
-from unit.hub.running import LAYER, descriptor, digest_of, wait_until
+from integration.hub.layouts import skopeo
+from unit.hub.running import LAYER, PASSWORD, descriptor
+from unit.hub.servers import wait_until
 from unit.hub.whole import Tool
 
 
@@ -29,20 +31,14 @@ def bucket():
     server.stop()
 
 
-@pytest.fixture
-def hubs(tmp_path, postgresql, bucket):
+@pytest.fixture(scope="module")
+def hubs(tmp_path_factory, postgresql, bucket):
     options = ("--without-accounts", "--shared", "--database-url", postgresql.make_database())
-    found = []
-    for name in ("one", "two"):
-        (tmp_path / name).mkdir()
-        found.append(Hub(tmp_path / name, *options, *bucket[1]))
-    try:
-        for each in found:
-            each.start()
-        yield found
-    finally:
-        for each in found:
-            each.stop()
+    one, two = (Hub(tmp_path_factory.mktemp("hub"), *options, *bucket[1]) for _ in range(2))
+    with one:
+        wait_for_jobs(one)
+        with two:
+            yield one, two
 
 
 def wait_for_jobs(hub):
@@ -61,44 +57,11 @@ def test_an_upload_goes_from_hub_to_hub(hubs, bucket):
     shutil.rmtree(two.root)
     two.start()
     content = b"".join(parts)
-    done = two.put(f"{place}?digest={digest_of(content)}", parts[2])
-    assert done.status == 201, done.body
-    assert one.get(f"/v2/team/app/blobs/{digest_of(content)}").body == content
+    assert two.finish(place, content, parts[2]).status == 201
+    assert one.has_blob(content)
     assert one.get(place).status == 404
     left = bucket[0].list_objects_v2(Bucket="hubs", Prefix="of/us/uploads/")
     assert left["KeyCount"] == 0
-
-
-def test_accounts_have_the_same_keys(tmp_path, postgresql, bucket):
-    """A token of one counts at the other; a hub with keys of its own doesn't start."""
-    options = ("--shared", "--database-url", postgresql.make_database(), *bucket[1])
-    for name in ("one", "two"):
-        (tmp_path / name).mkdir()
-    one, two = (Hub(tmp_path / name, *options) for name in ("one", "two"))
-    try:
-        one.start()
-        with pytest.raises(AssertionError, match="copy theirs over it"):
-            two.start()
-        for name in ("token-key.pem", "sealing.key"):
-            shutil.copy(one.root / name, two.root / name)
-        two.start()
-        one.add_user(*options[1:3], "mate")
-        header = Tool(two, "mate").header
-        assert [hub.get("/v2/user", Authorization=header).status for hub in (one, two)] == [
-            200,
-            200,
-        ]
-    finally:
-        one.stop()
-        two.stop()
-
-
-def test_the_other_takes_over_the_jobs(hubs):
-    one, two = hubs
-    wait_for_jobs(one)
-    assert "this hub does the jobs" not in two.log.read_text()
-    one.stop(signal.SIGKILL)
-    wait_for_jobs(two)
 
 
 def test_images_go_between_them(hubs, tmp_path):
@@ -107,10 +70,28 @@ def test_images_go_between_them(hubs, tmp_path):
     one.push_blob(b"one's")
     manifest["layers"].append(descriptor(b"one's", LAYER))
     one.push_manifest(manifest, "v1")
-    two.skopeo(
-        "copy",
-        "--src-tls-verify=false",
-        f"docker://{two.address}/team/app:v1",
-        f"dir:{tmp_path}/out",
-    )
+    skopeo("copy", f"docker://{two.address}/team/app:v1", f"dir:{tmp_path}/out")
     assert (tmp_path / "out" / "manifest.json").read_text() == json.dumps(manifest)
+
+
+def test_the_other_takes_over_the_jobs(hubs):  # the last of these two hubs
+    one, two = hubs
+    assert "this hub does the jobs" not in two.log.read_text()
+    one.stop(signal.SIGKILL)
+    wait_for_jobs(two)
+
+
+def test_accounts_have_the_same_keys(tmp_path, postgresql, bucket):
+    """A token of one counts at the other; a hub with keys of its own doesn't start."""
+    options = ("--shared", "--database-url", postgresql.make_database(), *bucket[1])
+    one, two = (Hub(tmp_path / name, *options) for name in ("one", "two"))
+    with one:
+        with pytest.raises(AssertionError, match="copy theirs over it"), two:
+            pass
+        for name in ("token-key.pem", "sealing.key"):
+            shutil.copy(one.root / name, two.root / name)
+        added = one.sampan("user", "add", "--password-stdin", *options[1:3], "mate", stdin=PASSWORD)
+        assert added.returncode == 0, added.stderr
+        with two:
+            header = Tool(two, "mate").header
+            assert {hub.get("/v2/user", Authorization=header).status for hub in (one, two)} == {200}

@@ -1,15 +1,7 @@
 """An automated build from ssh://, with the source's deploy key, against a real sshd."""
 
-import pytest
-
 from integration.hub.sshd import Sshd
-from integration.hub.test_automation import Yard, git
-
-
-@pytest.fixture
-def sshd(tmp_path):
-    with Sshd(tmp_path / "sshd") as found:
-        yield found
+from integration.hub.yard import Yard
 
 
 def _build(yard, number, *, seconds=40):
@@ -18,14 +10,12 @@ def _build(yard, number, *, seconds=40):
     return yard.wait_for_build(number, "success", "failed", "error", seconds=seconds)
 
 
-def test_a_build_from_ssh_with_a_deploy_key(tmp_path, engine, sshd):
+def test_a_build_from_ssh_with_a_deploy_key(tmp_path, engine):
     yard = Yard(tmp_path, "--builder", engine.host, "--git-allow", "127.0.0.1/32")
     known = yard.hub.root / "builds" / "known_hosts"
-    with yard.building(engine):
-        yard.commit(
-            Dockerfile=f"FROM {yard.publish_base(engine)}\nCOPY word /word\n", word="by ssh\n"
-        )
-        git(yard.work, "push", "-q", "origin", "main")
+    with yard.building(engine), Sshd(tmp_path / "sshd") as sshd:
+        base = yard.publish_base(engine)
+        commit = yard.push(Dockerfile=f"FROM {base}\nCOPY word /word\n", word="by ssh\n")
         source = yard.repository("PUT", "/autobuild", source_url=sshd.url(yard.bare))
         assert source["deploy_key"].startswith("ssh-ed25519 ")
         # the server doesn't know the key yet
@@ -38,7 +28,7 @@ def test_a_build_from_ssh_with_a_deploy_key(tmp_path, engine, sshd):
         sshd.allow(source["deploy_key"])
         built = _build(yard, 2)
         assert built["state"] == "success", yard.log(2)
-        assert built["commit"] == git(yard.work, "rev-parse", "HEAD")
+        assert built["commit"] == commit
         assert yard.run_built(engine, "cat", "/word") == "by ssh\n"
         # another machine in its place gets nothing, and isn't remembered
         sshd.change_host_key()

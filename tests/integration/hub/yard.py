@@ -10,8 +10,10 @@ from functools import partial
 
 from integration.harness import BUSYBOX
 from integration.hub.hubs import Hub
-from unit.hub.automation.local_git import git
-from unit.hub.running import PASSWORD, wait_until
+from integration.hub.layouts import skopeo
+from unit.hub.automation.local_git import add_commit, git
+from unit.hub.running import PASSWORD
+from unit.hub.servers import wait_until
 from unit.hub.whole import Tool, Visitor
 
 __all__ = ["PASSWORD", "Yard", "git"]
@@ -64,22 +66,16 @@ class Yard:
         archive = self.home / "busybox.tar"
         engine.docker("save", "-o", archive, BUSYBOX)
         name = f"{self.hub.address}/{self.account}/busybox"
-        self._copy(f"docker-archive:{archive}", f"docker://{name}:latest")
+        credentials = ("--dest-creds", f"{self.account}:{PASSWORD}")
+        skopeo("copy", *credentials, f"docker-archive:{archive}", f"docker://{name}:latest")
         return name
 
     def run_built(self, engine, *command, tag="latest"):
         """Pull and run the built image, and return what it prints."""
         name = f"{self.hub.address}/{self.repository_name}:{tag}"
-        engine.docker(
-            "login", "-u", self.account, "--password-stdin", self.hub.address, stdin=PASSWORD
-        )
+        login = ("login", "-u", self.account, "--password-stdin", self.hub.address)
+        engine.docker(*login, stdin=PASSWORD)
         return engine.docker("run", "--rm", "--pull", "always", name, *command).stdout
-
-    def _copy(self, source, target):
-        credentials = f"{self.account}:{PASSWORD}"
-        self.hub.skopeo(
-            "copy", "--dest-tls-verify=false", "--dest-creds", credentials, source, target
-        )
 
     def api(self, method, path, **body):
         answer = self.tool.call(method, "/v2" + path, **body)
@@ -98,10 +94,13 @@ class Yard:
         hook.chmod(0o755)
 
     def commit(self, **files):
-        for name, text in files.items():
-            (self.work / name).write_text(text)
-        git(self.work, "add", "-A")
-        git(self.work, "commit", "-q", "--allow-empty", "-m", "next")
+        return add_commit(self.work, **files)
+
+    def push(self, **files):
+        """Commit the files, push the branch, and return the commit's id."""
+        commit = self.commit(**files)
+        git(self.work, "push", "-q", "origin", "main")
+        return commit
 
     def wait_for_build(self, build_id, *states, seconds=25):
         read = partial(self.repository, "GET", f"/builds/{build_id}")
@@ -128,6 +127,3 @@ class Yard:
 
     def hook(self, url, name="ci"):
         return self.tool.add_webhook(self.repository_name, name, url).json
-
-    def push_tag(self, tag):
-        self.hub.push(self.repository_name, tag, who=self.account)

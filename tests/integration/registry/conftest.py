@@ -1,14 +1,16 @@
+from contextlib import closing
+
 import pytest
 
 from integration.registry.registry_parts import Server
 from stores import ImageEngine
 
 
-@pytest.fixture(params=[False], ids=["open"])
+@pytest.fixture
 def registry(request, tmp_path_factory):
-    server = Server(tmp_path_factory.mktemp("registry"), locked=request.param)
-    yield server
-    server.close()
+    locked = getattr(request, "param", False)
+    with closing(Server(tmp_path_factory.mktemp("registry"), locked=locked)) as server:
+        yield server
 
 
 @pytest.fixture

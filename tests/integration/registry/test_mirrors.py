@@ -4,8 +4,8 @@ import os
 
 import pytest
 
+from integration.registry.registry_parts import pulled
 from integration.scripted_registry import ScriptedRegistry, layer_tar
-from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.settings import RegistrySettings
 
 pytestmark = pytest.mark.anyio
@@ -35,13 +35,10 @@ async def test_what_a_mirror_lacks_comes_from_the_registry(make_engine, fault):
         (digest,) = mirror.layers_of("a/b")
         if fault is not None:
             mirror.faults[digest] = fault
-        settings = RegistrySettings(
-            mirrors_of={registry.host: (f"http://{mirror.host}",)}, max_attempts=1
-        )
-        engine = make_engine(settings=settings)
-        items = [item async for item in engine.puller.pull(name, credentials=ANONYMOUS)]
+        mirrors = {registry.host: (f"http://{mirror.host}",)}
+        engine = make_engine(settings=RegistrySettings(mirrors_of=mirrors, max_attempts=1))
+        items = await pulled(engine, name)
         assert items[-1]["status"] == f"Status: Downloaded newer image for {name}"
         assert engine.images.resolve(name)
         assert mirror.fetched[digest]
         assert registry.fetched[digest] == (0 if fault is None else 1)
-        await engine.close()

@@ -1,12 +1,20 @@
 """Images of several platforms, and copies that keep their digest."""
 
+from contextlib import closing
+
 import pytest
+from msgspec.structs import replace
 
 from integration.registry.registry_parts import Server, pulled, pushed, random_bytes, texts
 from sampan.errors import NotFound
+from sampan.oci.descriptor import Descriptor, Platform
+from sampan.oci.manifest import Index, encode
+from sampan.oci.mediatypes import DOCKER_INDEX, DOCKER_MANIFEST, OCI_MANIFEST
 from sampan.oci.platform import host_platform, parse_platform
 from sampan.oci.reference import parse_reference
+from sampan.registry.client import PUSH
 from sampan.registry.keychain import ANONYMOUS
+from sampan.registry.pusher import BlobPusher
 from sampan.store.attestations import find_statements
 from sampan.store.index_writer import Attestation, IndexPart, IndexWriter
 
@@ -17,41 +25,18 @@ OTHER = parse_platform("linux/s390x")
 
 
 async def test_an_index_gives_the_image_of_the_platform(registry, make_engine):
-    from sampan.oci import manifest as manifests
-    from sampan.oci import mediatypes
-    from sampan.oci.descriptor import Descriptor, Platform
-    from sampan.oci.manifest import Index
-    from sampan.registry.client import PUSH
-    from sampan.registry.pusher import BlobPusher
-
-    engine = make_engine()
-    name = f"{registry.host}/multi"
-    platforms = {"mine": host_platform(), "other": parse_platform("linux/s390x")}
-    entries, ids = [], {}
+    engine, name = make_engine(), f"{registry.host}/multi"
+    platforms, entries, ids = {"mine": host_platform(), "other": OTHER}, [], {}
     for tag, platform in platforms.items():
-        image = await engine.add(f"{name}:{tag}", {tag: b"x"}, platform=platform)
-        ids[tag] = image.id
+        ids[tag] = (await engine.add(f"{name}:{tag}", {tag: b"x"}, platform=platform)).id
         found = (await pushed(engine, name, tag))[-1]["aux"]
-        entries.append(
-            Descriptor(
-                mediaType=mediatypes.DOCKER_MANIFEST,
-                digest=found["Digest"],
-                size=found["Size"],
-                platform=platform,
-            )
-        )
-    entries.insert(
-        0,
-        Descriptor(
-            mediaType=mediatypes.OCI_MANIFEST,
-            digest=entries[0].digest,
-            size=entries[0].size,
-            platform=Platform(os="unknown", architecture="unknown"),
-        ),
-    )
-    index = manifests.encode(Index(mediaType=mediatypes.DOCKER_INDEX, manifests=tuple(entries)))
+        facts = {"digest": found["Digest"], "size": found["Size"], "platform": platform}
+        entries.append(Descriptor(mediaType=DOCKER_MANIFEST, **facts))
+    unknown = Platform(os="unknown", architecture="unknown")
+    attestation = replace(entries[0], mediaType=OCI_MANIFEST, platform=unknown)
+    index = encode(Index(mediaType=DOCKER_INDEX, manifests=(attestation, *entries)))
     repository = await engine.registries.repository(parse_reference(name), ANONYMOUS, actions=PUSH)
-    await BlobPusher(repository, engine.workers).put_manifest("all", index, mediatypes.DOCKER_INDEX)
+    await BlobPusher(repository, engine.workers).put_manifest("all", index, DOCKER_INDEX)
     await pulled(engine, name, "all")
     assert engine.images.resolve(f"{name}:all").id == ids["mine"]
     await pulled(engine, name, "all", platform=platforms["other"])
@@ -64,13 +49,8 @@ async def test_an_index_gives_the_image_of_the_platform(registry, make_engine):
 
 async def test_a_copy_has_the_digest_of_what_was_pulled(registry, make_engine):
     """With its index, its annotations, what is attested, and the platform that isn't here."""
-
-    builder = make_engine("builder")
-    name = f"{registry.host}/ns/app"
-    digest = await published(builder, name)
-    await builder.close()
-
-    engine = make_engine()
+    name, engine = f"{registry.host}/ns/app", make_engine()
+    digest = await published(make_engine("builder"), name)
     items = await pulled(engine, name, "1")
     assert f"Digest: {digest}" in texts(items)
     assert len(engine.images.list()) == 1
@@ -89,13 +69,10 @@ async def test_a_copy_has_the_digest_of_what_was_pulled(registry, make_engine):
 async def test_where_the_rest_is_out_of_reach_the_platforms_own_manifest_goes_out(
     registry, make_engine, tmp_path_factory
 ):
-    builder = make_engine("builder")
-    await published(builder, f"{registry.host}/app")
-    await builder.close()
+    await published(make_engine("builder"), f"{registry.host}/app")
     engine = make_engine()
     await pulled(engine, f"{registry.host}/app", "1")
-    elsewhere = Server(tmp_path_factory.mktemp("elsewhere"))
-    try:
+    with closing(Server(tmp_path_factory.mktemp("elsewhere"))) as elsewhere:
         await engine.tagger.tag(f"{registry.host}/app:1", f"{elsewhere.host}/app", "1")
         items = await pushed(engine, f"{elsewhere.host}/app", "1")
         told = next(item["aux"] for item in items if "originalIndex" in item.get("aux", {}))
@@ -103,9 +80,6 @@ async def test_where_the_rest_is_out_of_reach_the_platforms_own_manifest_goes_ou
         await pulled(engine, f"{registry.host}/app", "1", platform=OTHER)
         items = await pushed(engine, f"{elsewhere.host}/app", "1")
         assert items[-1]["aux"]["Digest"] == told["originalIndex"]["digest"]
-    finally:
-        await engine.close()
-        elsewhere.close()
 
 
 async def published(engine, name):

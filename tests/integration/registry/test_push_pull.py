@@ -1,10 +1,13 @@
 """Push and pull against Debian's docker-registry."""
 
+import re
+from contextlib import aclosing
+
 import pytest
 
 from integration.registry.registry_parts import pulled, pushed, random_bytes, removed, texts
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
-from sampan.registry.keychain import Credentials
+from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.login import LoginRefused, RegistryLogins
 from tarballs import make_tar, once
 
@@ -14,9 +17,8 @@ pytestmark = pytest.mark.anyio
 async def test_what_was_pushed_is_pulled_back_the_same(registry, make_engine):
     engine = make_engine()
     name = f"{registry.host}/ns/app"
-    image = await engine.add(
-        f"{name}:v1", {"etc/x": b"hello", "big": random_bytes(3 << 20)}, changes=["ENV A=b"]
-    )
+    files = {"etc/x": b"hello", "big": random_bytes(3 << 20)}
+    image = await engine.add(f"{name}:v1", files, changes=["ENV A=b"])
     items = await pushed(engine, name, "v1")
     assert texts(items)[0] == f"The push refers to repository [{name}]"
     assert "Preparing" in texts(items)
@@ -26,27 +28,15 @@ async def test_what_was_pushed_is_pulled_back_the_same(registry, make_engine):
     assert texts(items)[-2].startswith(f"v1: digest: {digest} size: ")
     assert engine.images.digests(image.id) == [f"{name}@{digest}"]
 
-    assert await removed(engine, f"{name}:v1") == [
-        f"{name}:v1",
-        f"{name}@{digest}",
-        image.id,
-        image.chain_id,
-    ]
+    gone = [f"{name}:v1", f"{name}@{digest}", image.id, image.chain_id]
+    assert await removed(engine, f"{name}:v1") == gone
     assert engine.leftovers() == {"blobs": [], "ingest": [], "layers": []}
 
     items = await pulled(engine, name, "v1")
     assert items[0] == {"status": "Pulling from ns/app", "id": "v1"}
-    assert texts(items)[-2:] == [
-        f"Digest: {digest}",
-        f"Status: Downloaded newer image for {name}:v1",
-    ]
-    states = [text for text in texts(items) if text != "Downloading"]
-    assert states[1:-2] == [
-        "Pulling fs layer",
-        "Verifying Checksum",
-        "Download complete",
-        "Extracting",
-        "Pull complete",
+    assert [text for text in texts(items)[1:] if text != "Downloading"] == [
+        *("Pulling fs layer", "Verifying Checksum", "Download complete", "Extracting"),
+        *("Pull complete", f"Digest: {digest}", f"Status: Downloaded newer image for {name}:v1"),
     ]
     again = engine.images.resolve(f"{name}:v1")
     assert again.id == image.id
@@ -55,17 +45,16 @@ async def test_what_was_pushed_is_pulled_back_the_same(registry, make_engine):
     assert again.size_bytes == image.size_bytes
 
     items = await pulled(engine, name, "v1")
-    assert texts(items) == [
-        "Pulling from ns/app",
-        f"Digest: {digest}",
-        f"Status: Image is up to date for {name}:v1",
-    ]
+    status = f"Status: Image is up to date for {name}:v1"
+    assert texts(items) == ["Pulling from ns/app", f"Digest: {digest}", status]
     items = await pushed(engine, name, "v1")
     assert "Layer already exists" in texts(items)
     assert items[-1]["aux"]["Digest"] == digest
     actions = [(e.action, e.actor_id) for e in engine.log.history(0) if e.action != "tag"]
     assert actions.count(("pull", f"{name}:v1")) == 2
     assert actions.count(("push", f"{name}:v1")) == 2
+    await engine.tagger.tag(f"{name}:v1", f"{registry.host}/two", "x")
+    assert "Mounted from ns/app" in texts(await pushed(engine, f"{registry.host}/two", "x"))
 
 
 async def test_by_digest_and_all_tags(registry, make_engine):
@@ -90,15 +79,6 @@ async def test_by_digest_and_all_tags(registry, make_engine):
     assert texts(items)[-1] == f"Status: Downloaded newer image for {name}"
 
 
-async def test_a_layer_is_mounted_from_another_repository(registry, make_engine):
-    engine = make_engine()
-    await engine.add(f"{registry.host}/one:x", {"f": b"1"})
-    await pushed(engine, f"{registry.host}/one", "x")
-    await engine.tagger.tag(f"{registry.host}/one:x", f"{registry.host}/two", "x")
-    items = await pushed(engine, f"{registry.host}/two", "x")
-    assert "Mounted from one" in texts(items)
-
-
 @pytest.mark.parametrize("compression", ["gz", "xz"])
 async def test_layers_that_came_compressed(registry, make_engine, compression):
     engine = make_engine()
@@ -119,33 +99,22 @@ async def test_errors_have_dockers_words(registry, make_engine):
     await engine.add(f"{name}:v1", {"f": b"1"})
     await pushed(engine, name, "v1")
 
-    async def failing(stream, kind):
+    zero, none = "sha256:" + "0" * 64, f"{registry.host}/none"
+    unknown = "not found: manifest unknown: manifest unknown"
+    for work, repository, tag, kind, message in (
+        (pulled, name, "nope", NotFound, f"manifest for {name}:nope {unknown}"),
+        (pulled, name, zero, NotFound, f"manifest for {name}@{zero} {unknown}"),
+        (pulled, none, "latest", NotFound, ".*not found.*"),
+        (pulled, none, "", NotFound, ".*repository name not known to registry.*"),
+        (pulled, "127.0.0.1:1/x", "y", SampanError, ".*connection refused.*"),
+        (pulled, name, "bad tag", InvalidArgument, "invalid tag format"),
+        (pulled, "scratch", "latest", Denied, "'scratch' is a reserved name"),
+        (pushed, none, "", NotFound, f"An image does not exist locally with the tag: {none}"),
+        (pushed, name, "nope", NotFound, f"tag does not exist: {name}:nope"),
+    ):
         with pytest.raises(kind) as caught:
-            await stream
-        return caught.value.message
-
-    zero = "sha256:" + "0" * 64
-    assert await failing(pulled(engine, name, "nope"), NotFound) == (
-        f"manifest for {name}:nope not found: manifest unknown: manifest unknown"
-    )
-    assert await failing(pulled(engine, name, zero), NotFound) == (
-        f"manifest for {name}@{zero} not found: manifest unknown: manifest unknown"
-    )
-    assert "not found" in await failing(pulled(engine, f"{registry.host}/none", "latest"), NotFound)
-    assert "repository name not known to registry" in await failing(
-        pulled(engine, f"{registry.host}/none"), NotFound
-    )
-    assert "connection refused" in await failing(pulled(engine, "127.0.0.1:1/x", "y"), SampanError)
-    assert await failing(pulled(engine, name, "bad tag"), InvalidArgument) == ("invalid tag format")
-    assert await failing(pulled(engine, "scratch", "latest"), Denied) == (
-        "'scratch' is a reserved name"
-    )
-    assert await failing(pushed(engine, f"{registry.host}/none"), NotFound) == (
-        f"An image does not exist locally with the tag: {registry.host}/none"
-    )
-    assert await failing(pushed(engine, name, "nope"), NotFound) == (
-        f"tag does not exist: {name}:nope"
-    )
+            await work(engine, repository, tag)
+        assert re.fullmatch(message, caught.value.message)
 
 
 @pytest.mark.parametrize("registry", [True], indirect=True, ids=["locked"])
@@ -154,17 +123,13 @@ async def test_basic_authentication(registry, make_engine):
     name = f"{registry.host}/p"
     good, bad = Credentials("me", "secret"), Credentials("me", "wrong")
     await engine.add(f"{name}:x", {"f": b"1"})
-    with pytest.raises(SampanError, match="no basic auth credentials"):
-        await pushed(engine, name, "x")
-    with pytest.raises(SampanError, match="unauthorized: authentication required"):
-        await pushed(engine, name, "x", bad)
-    await pushed(engine, name, "x", good)
-    await removed(engine, f"{name}:x")
-    with pytest.raises(SampanError, match="no basic auth credentials"):
-        await pulled(engine, name, "x")
-    with pytest.raises(SampanError, match="unauthorized: authentication required"):
-        await pulled(engine, name, "x", bad)
-    assert await pulled(engine, name, "x", good)
+    for work in (pushed, pulled):
+        with pytest.raises(SampanError, match="no basic auth credentials"):
+            await work(engine, name, "x")
+        with pytest.raises(SampanError, match="unauthorized: authentication required"):
+            await work(engine, name, "x", bad)
+        assert await work(engine, name, "x", good)
+        await removed(engine, f"{name}:x")
 
     logins = RegistryLogins(registries=engine.registries)
     at = {"server_address": registry.host}
@@ -199,9 +164,21 @@ async def test_unpushed_layers_compress_the_same_every_time(registry, make_engin
         name = f"{registry.host}/same{number}"
         await engine.add(f"{name}:x", {"f": b"same" * 1000})
         await pushed(engine, name, "x")
-        (blob,) = engine.pusher.pushed.known(
-            engine.images.resolve(f"{name}:x").spec.rootfs.diff_ids[0]
-        )
+        (diff_id,) = engine.images.resolve(f"{name}:x").spec.rootfs.diff_ids
+        (blob,) = engine.pusher.pushed.known(diff_id)
         digests.add(blob.blob.digest)
-        await engine.close()
     assert len(digests) == 1
+
+
+async def test_a_client_that_leaves_stops_the_pull_and_leaves_nothing(registry, make_engine):
+    name, maker, engine = f"{registry.host}/l", make_engine("maker"), make_engine()
+    await maker.add(f"{name}:x", {"f": random_bytes(4 << 20)})
+    await pushed(maker, name, "x")
+    async with aclosing(engine.puller.pull(name, tag="x", credentials=ANONYMOUS)) as items:
+        async for item in items:
+            if item["status"] == "Downloading":
+                break
+    assert engine.images.list() == []
+    engine.garbage.collect()
+    assert engine.leftovers() == {"blobs": [], "ingest": [], "layers": []}
+    assert await pulled(engine, name, "x")

@@ -2,16 +2,14 @@
 
 import os
 import signal
-import subprocess
 import threading
-import time
 
 import pytest
 
-from integration.harness import SAMPAN
+from integration.harness import eventually
 from integration.scripted_registry import ScriptedRegistry, layer_tar
 
-SIZE = 20 << 20
+SIZE = 10 << 20
 MOST = 0.12  # of a layer may be fetched again, its last tenth included
 
 
@@ -36,13 +34,6 @@ class Stalled:
         handler.connection.recv(1)
         handler.close_connection = True
 
-    def mend(self):
-        del self.registry.faults[self.digest]
-        self.registry.sent.clear()
-
-    def refetched(self):
-        return self.registry.sent[self.digest] / self.size
-
 
 @pytest.fixture
 def stalled():
@@ -50,62 +41,51 @@ def stalled():
         yield Stalled(registry)
 
 
-def start_pull(engine, image):
-    return subprocess.Popen(
-        [SAMPAN, "-H", engine.host, "pull", image],
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
+def start_pull(engine, stalled):
+    """Return the client, once all that was sent is on the disk."""
+    client = engine.client("pull", stalled.image)
+    assert stalled.stopped.wait(60)
+    eventually(
+        lambda: any(path.stat().st_size >= stalled.size * 9 // 10 for path in partial(engine))
     )
+    return client
+
+
+def pull_again(engine, stalled):
+    """Return the share of the layer that is fetched once the registry is well."""
+    del stalled.registry.faults[stalled.digest]
+    stalled.registry.sent.clear()
+    engine.docker("pull", stalled.image)
+    assert partial(engine) == []
+    engine.docker("rmi", stalled.image)
+    return stalled.registry.sent[stalled.digest] / stalled.size
+
+
+@pytest.mark.parametrize("victim", ["daemon", "client", "stopped daemon"])
+def test_what_was_fetched_isnt_fetched_again(file_engine, stalled, victim):
+    with start_pull(file_engine, stalled) as client:
+        if victim == "client":
+            client.kill()
+        else:
+            file_engine.restart(signal.SIGKILL if victim == "daemon" else signal.SIGTERM)
+    assert 0 < pull_again(file_engine, stalled) <= MOST
+
+
+def test_a_registry_without_ranges_starts_over(file_engine, stalled):
+    stalled.registry.ranges = False
+    with start_pull(file_engine, stalled) as client:
+        client.kill()
+    assert pull_again(file_engine, stalled) == 1
 
 
 def partial(engine):
     return list((engine.home / "data/content/partial").iterdir())
 
 
-def wait_for_partial(engine, size):
-    deadline = time.monotonic() + 60
-    while not any(path.stat().st_size >= size for path in partial(engine)):
-        assert time.monotonic() < deadline, "what was sent doesn't get to the disk"
-        time.sleep(0.02)
-
-
-@pytest.mark.parametrize("victim", ["daemon", "client", "stopped daemon"])
-def test_what_was_fetched_isnt_fetched_again(file_engine, stalled, victim):
-    client = start_pull(file_engine, stalled.image)
-    assert stalled.stopped.wait(60)
-    wait_for_partial(file_engine, stalled.size * 9 // 10)
-    if victim == "client":
-        client.kill()
-    else:
-        file_engine.restart(signal.SIGKILL if victim == "daemon" else signal.SIGTERM)
-    client.wait(60)
-    stalled.mend()
-    file_engine.docker("pull", stalled.image)
-    assert 0 < stalled.refetched() <= MOST
-    assert partial(file_engine) == []
-    file_engine.docker("rmi", stalled.image)
-
-
-def test_a_registry_without_ranges_starts_over(file_engine, stalled):
-    stalled.registry.ranges = False
-    client = start_pull(file_engine, stalled.image)
-    assert stalled.stopped.wait(60)
-    wait_for_partial(file_engine, stalled.size * 9 // 10)
-    client.kill()
-    client.wait(60)
-    stalled.mend()
-    file_engine.docker("pull", stalled.image)
-    assert stalled.refetched() == 1
-    file_engine.docker("rmi", stalled.image)
-
-
 @pytest.mark.parametrize("damage", ["flipped", "longer", "all of it"])
 def test_a_damaged_partial_download_is_thrown_away(file_engine, stalled, damage):
-    client = start_pull(file_engine, stalled.image)
-    assert stalled.stopped.wait(60)
-    wait_for_partial(file_engine, stalled.size * 9 // 10)
-    file_engine.stop(signal.SIGKILL)
-    client.wait(60)
+    with start_pull(file_engine, stalled):
+        file_engine.stop(signal.SIGKILL)
     (path,) = partial(file_engine)
     with path.open("r+b") as file:
         if damage == "flipped":
@@ -116,8 +96,4 @@ def test_a_damaged_partial_download_is_thrown_away(file_engine, stalled, damage)
         else:
             file.write(b"\0" * stalled.size)
     file_engine.start()
-    stalled.mend()
-    file_engine.docker("pull", stalled.image)
-    assert stalled.refetched() <= 1 + MOST
-    assert partial(file_engine) == []
-    file_engine.docker("rmi", stalled.image)
+    assert pull_again(file_engine, stalled) <= 1 + MOST

@@ -1,24 +1,31 @@
 """One whole hub for a file of tests: alice, bob, eve, an administrator, an organisation."""
 
+import logging
 from unittest.mock import patch
 
 import pytest
+from sqlalchemy import event
 
 from sampan.hub.db import engine
 from unit.hub.whole import Tool, make_harbour
 
+SHARED = {}
+
 
 @pytest.fixture(scope="module", autouse=True)
-def without_syncing():
-    """Don't wait for the disk: no test here cuts the power."""
-    prepare = engine._prepare_sqlite
+def quick_databases():
+    """Don't wait for the disk, since no test here cuts the power; compile each statement once."""
+    open_sqlite = engine._open_sqlite
 
-    def prepare_unsynced(connection, record):
-        prepare(connection, record)
-        connection.execute("PRAGMA synchronous = OFF")
+    def open_quickly(url):
+        found = open_sqlite(url)
+        event.listen(found, "connect", lambda made, _: made.execute("PRAGMA synchronous = OFF"))
+        found.dialect, found._compiled_cache = SHARED.setdefault("sqlite", (found.dialect, {}))
+        return found
 
-    with patch.object(engine, "_prepare_sqlite", prepare_unsynced), patch("os.fsync", int):
+    with patch.object(engine, "_open_sqlite", open_quickly), patch("os.fsync", int):
         yield
+    logging.root.setLevel(logging.WARNING)  # a command may have sent the log to a closed file
 
 
 @pytest.fixture(scope="module")

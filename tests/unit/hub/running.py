@@ -5,40 +5,38 @@ import base64
 import hashlib
 import http.client
 import json
+import socket
 import threading
 import time
 from collections import defaultdict
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
-from functools import partialmethod
+from functools import cache, partialmethod
 from pathlib import Path
+from tempfile import TemporaryDirectory
+from unittest.mock import Mock, patch
 from urllib.parse import urlencode
 
 from aiohttp import web
+from argon2 import PasswordHasher
 from sqlalchemy import Connection, insert, update
 
-from sampan.hub.accounts.quota_settings import DefaultQuotas
+from sampan.hub.config import HubConfig
 from sampan.hub.db import schema
-from sampan.hub.db.engine import HubDatabase, make_default_url
-from sampan.hub.db.locks import SweepLock
-from sampan.hub.db.migrations import migrate
+from sampan.hub.resources import make_collector
 from sampan.hub.storage.filesystem import FilesystemDriver
+from sampan.hub.tables import open_database
 from sampan.hub.v2 import repositories
-from sampan.hub.v2.access import Access, AllowAll
-from sampan.hub.v2.blobs import Blobs
-from sampan.hub.v2.calls import RegistryParts
-from sampan.hub.v2.disk_reserve import DiskRoom
-from sampan.hub.v2.gc import Ages, HubGarbageCollector
-from sampan.hub.v2.pulls import PART as PULLS
-from sampan.hub.v2.pulls import PullCounts
-from sampan.hub.v2.quotas import Quotas
-from sampan.hub.v2.routes import Registry
-from sampan.hub.v2.serving import BlobSender
-from sampan.hub.v2.uploads import BlobUploads
+from sampan.hub.v2.access import AllowAll
+from sampan.hub.wiring import Hub
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import replace
+from unit.hub.servers import Service
 
 LEASE_S = 3600
 PASSWORD = "ahoy-ahoy-7"
+# what a password costs is for the tests of passwords alone
+CHEAP = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1)
 MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 INDEX = "application/vnd.oci.image.index.v1+json"
 CONFIG = "application/vnd.oci.image.config.v1+json"
@@ -70,6 +68,13 @@ class Answer:
     @property
     def code(self) -> str:
         return self.json["errors"][0]["code"]
+
+    @property
+    def refusal(self) -> tuple[int, str]:
+        return self.status, self.code
+
+    def says(self, status: int, text: str) -> bool:
+        return self.status == status and text in self
 
     def __contains__(self, text: str) -> bool:
         return text.encode() in self.body
@@ -116,6 +121,16 @@ class RegistryClient(Methods):
     def mount(self, digest: str, name: str, source: str = "team/app") -> Answer:
         return self.begin(name, f"?mount={digest}&from={source}")
 
+    def finish(self, place: str, content: bytes, rest: bytes | None = None, **headers) -> Answer:
+        """End the upload of `content`, of which the `rest` is still to be sent."""
+        return self.put(f"{place}?digest={digest_of(content)}", rest, **headers)
+
+    def get_blob(self, content: bytes, name: str = "") -> Answer:
+        return self.get(f"/v2/{name or self.name}/blobs/{digest_of(content)}")
+
+    def has_blob(self, content: bytes, name: str = "") -> bool:
+        return self.get_blob(content, name).body == content
+
     def put_manifest(self, document: dict, reference: str = "", name: str = "") -> Answer:
         payload = json.dumps(document).encode()
         path = f"/v2/{name or self.name}/manifests/{reference or digest_of(payload)}"
@@ -145,6 +160,10 @@ class RegistryClient(Methods):
         answer = self.get(f"/token?{query}", **headers)
         assert answer.status == 200, answer.body
         return "Bearer " + answer.json["token"]
+
+    def list_catalog(self, who: str, secret: str = PASSWORD) -> set[str]:
+        header = self.token("registry:catalog:*", who=who, secret=secret)
+        return set(self.get("/v2/_catalog?n=100", Authorization=header).json["repositories"])
 
     def docker(self, name: str, who: str = "", actions="pull,push", secret=PASSWORD):
         """Return a client with a registry token for the repository."""
@@ -190,17 +209,39 @@ class Transactions:
         return self.read(lambda connection: connection.execute(query).all())
 
 
-class HubThread(RegistryClient, Transactions):
-    """Runs the subclass's `_serve` on a thread of its own for the time of a `with`."""
+@cache
+def _make_empty_database() -> bytes:
+    with TemporaryDirectory() as folder:
+        open_database(HubConfig(root=Path(folder)), Workers()).close()
+        return Path(folder, "hub.db").read_bytes()
 
-    def __enter__(self):
+
+def prepare_root(root: Path) -> None:
+    """Give a new root its tables by a copy, which is quicker than making them."""
+    root.mkdir(parents=True, exist_ok=True)
+    if not (root / "hub.db").exists():
+        (root / "hub.db").write_bytes(_make_empty_database())
+
+
+class HubThread(Service, RegistryClient, Transactions):
+    """A hub with these settings, on a thread of its own. `replaced` has stand-ins for its parts."""
+
+    def __init__(self, root: Path, replaced: dict, **settings):
+        prepare_root(root)
+        self._socket = socket.create_server(("127.0.0.1", 0))
+        self.root, self.port, self._replaced = root, self._socket.getsockname()[1], replaced
+        self.config = HubConfig(root=root, listen=self.address, gc_interval_s=0, **settings)
+
+    def start(self):
         self._ready = threading.Event()
         self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()))
-        self._thread.start()
-        assert self._ready.wait(60)
-        return self
+        with ExitStack() as patches:
+            for name, value in self._replaced.items():
+                patches.enter_context(patch(f"sampan.hub.{name}", Mock(return_value=value)))
+            self._thread.start()
+            assert self._ready.wait(60)
 
-    def __exit__(self, *_):
+    def stop(self):
         self.loop.call_soon_threadsafe(self._stop.set)
         self._thread.join()
 
@@ -208,91 +249,45 @@ class HubThread(RegistryClient, Transactions):
         """Run the coroutine on the hub's loop and return its result."""
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(60)
 
-    async def _listen(self, application) -> None:
+    async def _serve(self) -> None:
         self.loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
-        runner = web.AppRunner(application, access_log=None, auto_decompress=False)
-        await runner.setup()
-        await web.TCPSite(runner, "127.0.0.1", 0).start()
-        self.port = runner.addresses[0][1]
-        self._ready.set()
-        await self._stop.wait()
-        await runner.cleanup()
+        async with Hub(self.config) as hub:
+            await hub.complete()
+            self.parts, self.services = hub._ground, hub.extras and hub.extras.services
+            self.database, self.storage = self.parts.database, self.parts.storage
+            runner = web.AppRunner(hub.application, access_log=None, auto_decompress=False)
+            await runner.setup()
+            await web.SockSite(runner, self._socket).start()
+            self._ready.set()
+            await self._stop.wait()
+            await runner.cleanup()
 
 
 class RunningRegistry(HubThread):
-    """The registry alone: database, storage, endpoints; access as given."""
+    """A hub without accounts; `access` and `storage` take the place of its own."""
 
-    def __init__(
-        self,
-        root: Path,
-        *,
-        access: Access | None = None,
-        url: str = "",
-        storage=None,
-        plan=None,
-        redirects: bool = False,
-    ):
-        self._redirects = redirects
-        self._plan = plan or DefaultQuotas()
-        self.root = root
+    def __init__(self, root: Path, *, access=None, storage=None, redirects=False, **settings):
+        replaced = {"wiring.AllowAll": access or AllowAll()}
+        replaced["wiring.open_storage"] = storage or FilesystemDriver(root)
+        settings |= {"accounts": False, "lease_s": LEASE_S, "s3_redirect": redirects}
+        super().__init__(root, replaced, **settings)
         self.staging = root / "staging"
-        self.workers = Workers()
-        self.database = HubDatabase(url or make_default_url(root), self.workers)
-        migrate(self.database, [schema.PART, PULLS])
-        self.storage = storage or FilesystemDriver(root)
-        self.sweep = SweepLock(root / "sweep.lock")
-        self._access = access or AllowAll()
 
-    def __exit__(self, *_):
-        super().__exit__()
-        self.database.close()
-
-    async def _serve(self) -> None:
-        self.pulls = PullCounts(self.database)
-        self.uploads = BlobUploads(
-            database=self.database, staging=self.staging, workers=self.workers
-        )
-        parts = RegistryParts(
-            access=self._access,
-            database=self.database,
-            storage=self.storage,
-            workers=self.workers,
-            blobs=Blobs(
-                database=self.database,
-                storage=self.storage,
-                sweep=self.sweep,
-                workers=self.workers,
-                lease_s=LEASE_S,
-            ),
-            uploads=self.uploads,
-            sender=BlobSender(self.storage, self.workers, redirects=self._redirects),
-            pulls=self.pulls,
-            quotas=Quotas(database=self.database, staging=self.staging, plan=self._plan),
-            room=DiskRoom(self.root),
-            private_by_default=False,
-            lease_s=LEASE_S,
-        )
-        application = web.Application()
-        Registry(parts).add_to(application)
-        await self._listen(application)
-
-    def collector(self, clock_ns, **ages) -> HubGarbageCollector:
-        wanted = {"lease_s": LEASE_S, "untagged_s": LEASE_S, "upload_s": LEASE_S} | ages
-        return HubGarbageCollector(
-            database=self.database,
-            storage=self.storage,
-            staging=self.staging,
-            sweep=self.sweep,
-            ages=Ages(**wanted),
-            clock_ns=clock_ns,
-        )
-
-    def start(self, name: str = "") -> str:
-        return self.begin(name).headers["Location"]
+    def collector(self, clock_ns, untagged_s=LEASE_S):
+        config = replace(self.config, untagged_age_s=untagged_s, upload_age_s=LEASE_S)
+        found = make_collector(config, self.database, self.storage)
+        found._clock_ns = clock_ns
+        return found
 
     def collect(self, leases: float, **ages):
         """Collect garbage, so many leases from now."""
         return self.collector(later(leases), **ages).collect()
+
+    def open_upload(self, content: bytes = b"", name: str = "") -> str:
+        """Begin an upload, send `content` if there is any, and return the location."""
+        place = self.begin(name).headers["Location"]
+        assert not content or self.patch(place, content).status == 202
+        return place
 
 
 def later(leases: float = 1.5):
@@ -304,38 +299,12 @@ def descriptor(content: bytes, media_type: str) -> dict:
     return {"mediaType": media_type, "digest": digest_of(content), "size": len(content)}
 
 
-def wait_until(condition, complain=lambda: "it didn't happen", seconds=60):
-    """Return the condition's first true value."""
-    deadline = time.monotonic() + seconds
-    while not (found := condition()):
-        assert time.monotonic() < deadline, complain()
-        time.sleep(0.05)
-    return found
-
-
-def wait_for_server(process, answers, read_log) -> None:
-    """Wait until the server answers; fail at once if its process ends."""
-    wait_until(lambda: process.poll() is not None or answers(), read_log)
-    assert process.poll() is None, read_log()
-
-
 @dataclass
 class Clock:
     now_s: float = 1000.0
 
     def __call__(self) -> float:
         return self.now_s
-
-
-class Interrupted(FilesystemDriver):
-    """`before` and `after` run around each put."""
-
-    before = after = staticmethod(lambda: None)
-
-    def put(self, digest, staged):
-        self.before()
-        super().put(digest, staged)
-        self.after()
 
 
 class Rows:

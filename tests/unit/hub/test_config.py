@@ -19,14 +19,9 @@ def test_only_the_root_is_needed():
 
 
 def test_flags():
-    config = load(
-        [
-            *ROOT,
-            *("--listen", "[::1]:7", "--tls-cert", "c", "--tls-key", "k"),
-            *("--lease", "2h", "--untagged-age", "0", "--upload-age", "3d", "--gc-interval", "90"),
-            *("--public-url", "https://hub.example/", "--without-accounts"),
-        ]
-    )
+    words = "--listen [::1]:7 --tls-cert c --tls-key k --public-url https://hub.example/"
+    words += " --lease 2h --untagged-age 0 --upload-age 3d --gc-interval 90 --without-accounts"
+    config = load([*ROOT, *words.split()])
     assert config.address == ("::1", 7)
     assert config.url == "https://hub.example"
     assert (config.lease_s, config.untagged_age_s) == (7200, 0)
@@ -39,6 +34,7 @@ def test_flags():
     [
         ["--listen", "5000"],
         ["--s3-redirect"],
+        ["--public-by-default", "--private-by-default"],
         ["--listen", "host:http"],
         ["--listen", "host:70000"],
         ["--tls-cert", "c"],

@@ -45,7 +45,7 @@ def test_pulls_of_private_images_are_in_the_audit_log(tmp_path):
             hub.push_image("1", name=name)
             for _ in range(2):
                 hub.get(f"/v2/{name}/manifests/1")
-        hub.run(hub.pulls.flush())
+        hub.run(hub.parts.pulls.flush())
         pulled = select(audit_log.c.name, audit_log.c.data).where(audit_log.c.action == "repo.pull")
         rows = hub.select(pulled)
         assert rows == [("a/secret", '{"reference":"1","times":"2"}')]

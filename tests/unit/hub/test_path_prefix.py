@@ -54,8 +54,7 @@ def test_a_proxy_may_cut_the_path_off(hub):
 
 
 def test_docker_finds_the_registry_and_its_tokens(hub):
-    answer = hub.get("/v2/")
-    assert 'realm="http://example.org/images/token"' in answer.headers["WWW-Authenticate"]
+    assert hub.find_realm() == "http://example.org/images/token"
     assert hub.get("/images/token?service=sampan-hub").status == 200
     listed = hub.get("/images/v2/repositories/alice/?page_size=1")
     assert listed.json["count"] == 1

@@ -61,14 +61,14 @@ def test_the_host_that_the_caller_asked(peer, hosts, expected):
     assert find_client(peer, [CALLER], [], TRUSTED, hosts).host == expected
 
 
-@pytest.fixture
+@pytest.fixture(autouse=True)
 def few(monkeypatch):
     monkeypatch.setattr(throttle, "FREE_ADDRESS", FREE)
 
 
-@pytest.fixture
-def proxied(tmp_path):
-    with WholeHub(tmp_path, "alice", trusted_proxies=("127.0.0.0/8",)) as hub:
+@pytest.fixture(scope="module")
+def proxied(tmp_path_factory):
+    with WholeHub(tmp_path_factory.mktemp("hub"), "alice", trusted_proxies=("127.0.0.0/8",)) as hub:
         yield hub
 
 
@@ -77,14 +77,14 @@ def _fail(hub, number, address):
     return hub.get("/token", Authorization=header, X_Forwarded_For=address).status
 
 
-def test_failed_logins_count_for_the_caller_s_address(proxied, few):
+def test_failed_logins_count_for_the_caller_s_address(proxied):
     for number in range(FREE):
-        assert _fail(proxied, number, "1.2.3.4, 198.51.100.7") == 401
-    assert _fail(proxied, "x", "5.6.7.8, 198.51.100.7") == 429, "what it makes up doesn't help"
+        assert _fail(proxied, number, "1.2.3.4, 198.51.100.6") == 401
+    assert _fail(proxied, "x", "5.6.7.8, 198.51.100.6") == 429, "what it makes up doesn't help"
     assert _fail(proxied, "x", "198.51.100.8") == 401
 
 
-def test_without_the_setting_nobody_is_believed(tmp_path, few):
+def test_without_the_setting_nobody_is_believed(tmp_path):
     with WholeHub(tmp_path, "alice") as hub:
         for number in range(FREE):
             _fail(hub, number, f"198.51.100.{number}")
@@ -93,8 +93,7 @@ def test_without_the_setting_nobody_is_believed(tmp_path, few):
         assert (answer.status, answer.code) == (429, "TOOMANYREQUESTS")
         assert int(answer.headers["Retry-After"]) >= 1
         said = {"X_Forwarded_Proto": "https", "X_Forwarded_Host": "evil.example"}
-        answer = hub.get("/v2/", Host="hub.example", **said)
-        assert 'realm="http://hub.example/token"' in answer.headers["WWW-Authenticate"]
+        assert hub.find_realm(Host="hub.example", **said) == "http://hub.example/token"
 
 
 @pytest.mark.parametrize("trusted", [(), ("10.0.0.0/8",)])
@@ -109,24 +108,17 @@ def test_a_forgotten_proxy_is_named_in_the_log_once(tmp_path, caplog, trusted):
     assert "--trusted-proxy" in line
 
 
-def test_a_trusted_proxy_is_no_matter_for_the_log(proxied, caplog):
-    proxied.get("/v2/", X_Forwarded_Proto="https")
-    assert "X-Forwarded-Proto" not in caplog.text
-
-
-def test_the_scheme_is_the_caller_s(proxied):
+def test_the_scheme_is_the_caller_s(proxied, caplog):
     seen = {"Host": "hub.example", "X_Forwarded_For": CALLER, "X_Forwarded_Proto": "https"}
-    answer = proxied.get("/v2/", **seen)
-    assert 'realm="https://hub.example/token"' in answer.headers["WWW-Authenticate"]
-    page = proxied.get("/login", **seen)
-    assert "Secure" in page.headers["Set-Cookie"]
+    assert proxied.find_realm(**seen) == "https://hub.example/token"
+    assert "Secure" in proxied.get("/login", **seen).headers["Set-Cookie"]
+    assert "X-Forwarded-Proto" not in caplog.text, "a trusted proxy is no matter for the log"
 
 
 def test_addresses_in_answers_have_the_host_that_the_caller_asked(proxied):
     """The proxy asks the hub by another name, as Apache's does."""
     seen = {"X_Forwarded_For": CALLER, "X_Forwarded_Host": "hub.example"}
-    answer = proxied.get("/v2/", Host="127.0.0.1:5000", **seen)
-    assert 'realm="http://hub.example/token"' in answer.headers["WWW-Authenticate"]
+    assert proxied.find_realm(Host="127.0.0.1:5000", **seen) == "http://hub.example/token"
     proxied.push("alice/app", "1", who="alice")
     assert b"docker pull hub.example/alice/app" in proxied.get("/r/alice/app", **seen).body
 
@@ -137,11 +129,9 @@ def test_pages_and_the_registry_work_through_a_proxy(proxied, monkeypatch):
     monkeypatch.setattr(RegistryClient, "call", partialmethod(RegistryClient.call, **said))
     visitor = Visitor(proxied, "alice")
     assert visitor.open("/settings").status == 200
-    layer = os.urandom(300_000)
-    _, digest = proxied.push("alice/app", "1", who="alice", layer=layer)
-    header = proxied.token("repository:alice/app:pull", who="alice")
-    answer = proxied.get(f"/v2/alice/app/blobs/{digest}", Authorization=header)
-    assert answer.body == layer
+    layer, docker = os.urandom(300_000), proxied.docker("alice/app", "alice")
+    docker.push_image("1", layer)
+    assert docker.has_blob(layer)
 
 
 def test_a_network_that_is_none(tmp_path):

@@ -2,24 +2,17 @@
 
 import json
 import re
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import contextmanager
 from http.cookies import SimpleCookie
 from pathlib import Path
-from unittest.mock import patch
 from urllib.parse import urlencode
-
-from argon2 import PasswordHasher
 
 from sampan.hub.accounts import organisations, teams, users
 from sampan.hub.accounts.permissions import OrgRole
-from sampan.hub.config import HubConfig
 from sampan.hub.v2.repositories import get_id
 from sampan.hub.web.pages import Pages
-from sampan.hub.wiring import Hub
-from unit.hub.running import PASSWORD, Answer, HubThread, Methods, basic
+from unit.hub.running import CHEAP, PASSWORD, Answer, HubThread, Methods, basic
 
-# what a password costs is for the tests of passwords alone
-CHEAP = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1)
 __all__ = ["PASSWORD", "Tool", "Visitor", "WholeHub", "basic"]
 PAGES = Pages()  # templates are compiled once for all hubs
 
@@ -30,30 +23,15 @@ class WholeHub(HubThread):
     """
 
     def __init__(self, root: Path, users: str = "", admin: str = "", **settings) -> None:
-        self.root, self._users, self._admin = root, users, admin
+        self._users, self._admin = users, admin
         settings.setdefault("public_by_default", not settings.get("private_by_default"))
-        self._config = HubConfig(root=root, gc_interval_s=0, **settings)
+        replaced = {"accounts.passwords.PasswordHasher": CHEAP, "web.routes.Pages": PAGES}
+        super().__init__(root, replaced, **settings)
 
-    def __enter__(self):
-        super().__enter__()
+    def start(self):
+        super().start()
         for name in f"{self._admin} {self._users}".split():
             self.user(name, admin=name == self._admin)
-        return self
-
-    async def _serve(self) -> None:
-        async with AsyncExitStack() as stack:
-            with (
-                patch("sampan.hub.accounts.passwords.PasswordHasher", lambda: CHEAP),
-                patch("sampan.hub.web.routes.Pages", lambda: PAGES),
-            ):
-                hub = await stack.enter_async_context(Hub(self._config))
-                await hub.complete()
-            self.services = hub.extras and hub.extras.services
-            await self._listen(hub.application)
-
-    @property
-    def database(self):
-        return self.services.database
 
     def user(self, name: str, *, admin: bool = False) -> None:
         self.write(users.create, name, password_hash=CHEAP.hash(PASSWORD), is_admin=admin)
@@ -74,6 +52,10 @@ class WholeHub(HubThread):
     def prefer_private(self, name: str) -> None:
         profile = {"full_name": "", "email": "", "private_by_default": True}
         self.write(users.set_profile, self.account(name).id, **profile)
+
+    def find_realm(self, **headers) -> str:
+        """Return the address at which a client is told to get its tokens."""
+        return self.get("/v2/", **headers).headers["WWW-Authenticate"].split('"')[1]
 
     def knock(self, name: str, secret: str = PASSWORD, path: str = "/token") -> Answer:
         return self.get(path, Authorization=basic(name, secret))
@@ -148,6 +130,10 @@ class Visitor:
         """Open the page and post its form, which has the same path."""
         self.open(path)
         return self.send(path, **fields)
+
+    def make_token(self, label: str = "ci", life: str = "30") -> str:
+        self.submit("/settings/tokens", label=label, scope="repo:read", life=life)
+        return re.search(r"smp_pat_[\w-]+", self.page)[0]
 
     def press(self, path: str, /, **button) -> Answer:
         """Send the open page's hidden fields with a button, as its question does."""

@@ -58,7 +58,7 @@ def connect(start_double, make_registries):
     """
 
     async def open_repository(
-        handler, credentials=ANONYMOUS, *, actions=PULL, greeting=None, **settings
+        handler, credentials=ANONYMOUS, actions=PULL, greeting=None, **settings
     ):
         async def answer(request):
             return greeting() if greeting and request.path == "/v2/" else await handler(request)

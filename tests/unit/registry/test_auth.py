@@ -9,44 +9,32 @@ from sampan.registry.failures import ErrorAnswer, NoBasicCredentials
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.settings import RegistrySettings
 from sampan.registry.transport import Transport
-from unit.registry.registry_double import always
-
-REQUEST = ("GET", "http://reg/v2/x")
+from unit.hub.running import Clock
+from unit.registry.registry_double import always, in_turn
 
 
 @pytest.mark.parametrize(
     ("header", "expected"),
     [
+        ('Bearer realm="a/t",scope="a:b,c"', [("bearer", {"realm": "a/t", "scope": "a:b,c"})]),
         (
-            'Bearer realm="https://a/token",service="s",scope="repository:a/b:pull,push"',
-            [("bearer", {"realm": "https://a/token", "service": "s",
-                         "scope": "repository:a/b:pull,push"})],
-        ),
-        ("Basic realm=r", [("basic", {"realm": "r"})]),
-        (
-            'Basic realm="x", Bearer realm="y"',
+            'Basic realm=x, Bearer realm="y"',
             [("basic", {"realm": "x"}), ("bearer", {"realm": "y"})],
         ),
         (r'Basic realm="a \"quoted\" one"', [("basic", {"realm": 'a "quoted" one'})]),
         ("", []),
         ("!!!", []),
     ],
-)  # fmt: skip
+)
 def test_challenges_are_parsed(header, expected):
-    found = parse_challenges([header])
-    assert [(c.scheme, dict(c.parameters)) for c in found] == expected
+    assert [(each.scheme, dict(each.parameters)) for each in parse_challenges([header])] == expected
 
 
 @pytest.fixture
-def now():
-    return [1000.0]
-
-
-@pytest.fixture
-def authorizer(stack, now):
+def authorizer(stack):
     transport = Transport(RegistrySettings())
     stack.push_async_callback(transport.close)
-    return Authorizer(transport, clock=lambda: now[0])
+    return Authorizer(transport, clock=Clock())
 
 
 @pytest.fixture
@@ -64,29 +52,22 @@ def token_server(start_double):
 
 
 def get_header(authorizer, challenge, credentials=ANONYMOUS, **more):
-    return authorizer.header(
-        [challenge], scopes=["repository:a:pull"], credentials=credentials, request=REQUEST, **more
-    )
+    more |= {"scopes": ["repository:a:pull"], "request": ("GET", "http://reg/v2/x")}
+    return authorizer.header([challenge], credentials=credentials, **more)
 
 
-async def test_token_is_kept_until_it_expires_and_shared_by_concurrent_requests(
-    authorizer, token_server, now
-):
+async def test_a_token_is_kept_until_it_expires_and_is_shared(authorizer, token_server):
     challenge, server = await token_server()
     found = await asyncio.gather(*(get_header(authorizer, challenge) for _ in range(5)))
     assert set(found) == {"Bearer t1"}
     assert len(server.requests) == 1
     assert await get_header(authorizer, challenge, fresh=True) == "Bearer t2"
-    now[0] += 200
+    authorizer._clock.now_s += 200
     assert await get_header(authorizer, challenge) == "Bearer t3"
 
 
 async def test_a_token_server_may_be_busy_for_a_moment(authorizer, token_server):
-    answers = [503, 429, 200]
-
-    async def busy(request):
-        return web.json_response({"token": "t"}, status=answers.pop(0))
-
+    busy = in_turn({"status": 503}, {"status": 429}, {"text": '{"token": "t"}'})
     challenge, _ = await token_server(busy)
     assert (await authorizer.fetch_token(challenge, ["x"], ANONYMOUS)).value == "t"
 
@@ -111,16 +92,14 @@ async def test_identity_token_is_exchanged_by_post(authorizer, token_server):
 
 
 async def test_refused_and_unreadable_tokens_are_errors(authorizer, token_server):
-    async def answer(request):
-        if request.query.get("account"):
-            return web.json_response({"details": "incorrect username or password"}, status=401)
-        return web.Response(text="not json")
-
-    challenge, _ = await token_server(answer)
+    refusal = {"status": 401, "text": '{"details": "incorrect username or password"}'}
+    refusal["content_type"] = "application/json"
+    challenge, server = await token_server(in_turn(refusal, {"text": "not json"}))
     with pytest.raises(ErrorAnswer, match="incorrect username or password"):
         await authorizer.fetch_token(challenge, [], Credentials("me", "x"))
     with pytest.raises(ErrorAnswer, match="unable to decode token response"):
         await authorizer.fetch_token(challenge, [], ANONYMOUS)
+    assert ["account=me" in path for _, path, _ in server.requests] == [True, False]
 
 
 async def test_basic_without_credentials_says_so(authorizer):

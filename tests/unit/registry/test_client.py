@@ -7,17 +7,12 @@ from aiohttp import web
 
 from sampan.oci.reference import parse_reference
 from sampan.registry import client, transport
-from sampan.registry.client import PULL, Discovered, Registries
-from sampan.registry.failures import (
-    ErrorAnswer,
-    NoBasicCredentials,
-    Unreachable,
-    parse_retry_after,
-)
+from sampan.registry.client import PULL, Discovered
+from sampan.registry.failures import ErrorAnswer, NoBasicCredentials, Unreachable, parse_retry_after
 from sampan.registry.keychain import ANONYMOUS, Credentials
-from sampan.registry.settings import RegistrySettings
+from sampan.registry.settings import RegistrySettings, is_insecure
 from sampan.registry.transport import Transport
-from unit.registry.registry_double import always, ask_for_password, refuse
+from unit.registry.registry_double import always, ask_for_password, ask_for_token, in_turn, refuse
 
 
 async def ask(repository, path="manifests/tag", **more):
@@ -25,10 +20,10 @@ async def ask(repository, path="manifests/tag", **more):
         return await response.read()
 
 
-async def test_plain_http_is_found_on_loopback(connect):
-    repository, server = await connect(always(text="ok"))
-    assert repository.endpoint.base == server.base
-    assert await ask(repository) == b"ok"
+async def test_plain_http_is_found_on_loopback_and_temporary_errors_are_tried_again(connect):
+    busy = ({"status": status, "headers": {"Retry-After": "0"}} for status in (503, 429))
+    repository, server = await connect(in_turn(*busy, {"text": "done"}), greeting=web.Response)
+    assert (repository.endpoint.base, await ask(repository)) == (server.base, b"done")
 
 
 async def test_redirect_to_another_host_loses_the_authorization(connect, start_double):
@@ -49,17 +44,6 @@ async def test_redirect_to_another_host_loses_the_authorization(connect, start_d
     assert other.requests == [("GET", "/x", None)]
 
 
-async def test_temporary_errors_are_tried_again(connect):
-    answers = [503, 429, 200]
-
-    async def handler(request):
-        status = 200 if request.path == "/v2/" else answers.pop(0)
-        return web.Response(status=status, text="done", headers={"Retry-After": "0"})
-
-    repository, _ = await connect(handler)
-    assert await ask(repository) == b"done"
-
-
 @pytest.mark.parametrize(
     ("after", "requests"),
     [
@@ -71,8 +55,7 @@ async def test_temporary_errors_are_tried_again(connect):
     ],
 )
 async def test_who_has_to_wait_for_long_hears_it_at_once(connect, after, requests):
-    async def handler(request):
-        return refuse(429, "TOOMANYREQUESTS", "pull rate limit", headers={"Retry-After": after})
+    handler = refuse(429, "TOOMANYREQUESTS", "pull rate limit", headers={"Retry-After": after})
 
     repository, server = await connect(handler, greeting=web.Response)
     with pytest.raises(ErrorAnswer, match="toomanyrequests: pull rate limit"):
@@ -117,9 +100,7 @@ async def test_an_answer_that_stops_in_the_middle_is_given_up(connect, monkeypat
         await ask(repository)
 
 
-async def test_a_registry_that_wants_no_password_any_more_is_asked_anew(
-    make_registries, start_double
-):
+async def test_a_registry_that_wants_no_password_now_is_asked_anew(make_registries, start_double):
     wanted = ["Basic realm=r"]
 
     async def handler(request):
@@ -165,8 +146,7 @@ async def test_a_registry_that_has_given_up_tls_is_found(make_registries, start_
 
 
 async def test_lasting_errors_arent_tried_again_and_keep_their_text(connect):
-    async def handler(request):
-        return refuse(404, "MANIFEST_UNKNOWN", "manifest unknown")
+    handler = refuse(404, "MANIFEST_UNKNOWN", "manifest unknown")
 
     repository, server = await connect(handler, greeting=web.Response)
     with pytest.raises(ErrorAnswer, match=r"^manifest unknown: manifest unknown$"):
@@ -183,30 +163,23 @@ async def test_a_huge_error_body_isnt_read_whole(connect):
 async def test_expired_token_is_renewed_once(connect):
     async def handler(request):
         if request.path == "/token":
-            handler.tokens += 1
-            return web.json_response({"token": f"t{handler.tokens}"})
-        if request.headers.get("Authorization") == "Bearer t2":
-            return web.Response(text="in")
-        realm = f'Bearer realm="http://{request.host}/token",service="s"'
-        return web.Response(status=401, headers={"WWW-Authenticate": realm})
+            tokens.append(request.query["scope"])
+            return web.json_response({"token": f"t{len(tokens)}"})
+        is_renewed = request.headers.get("Authorization") == "Bearer t2"
+        return web.Response(text="in") if is_renewed else ask_for_token(request)
 
-    handler.tokens = 0
-
-    repository, server = await connect(handler)
+    tokens, (repository, _) = [], await connect(handler)
     assert await ask(repository) == b"in"
-    assert handler.tokens == 2
-    scopes = [path for _, path, _ in server.requests if path.startswith("/token")]
-    assert all("scope=repository%3Aa%2Fb%3Apull" in path for path in scopes)
+    assert tokens == ["repository:a/b:pull"] * 2
 
 
-async def test_nobody_listening_is_named_as_go_names_it():
-    registries = Registries(RegistrySettings())
+async def test_nobody_listening_is_named_as_go_names_it(make_registries):
+    registries = make_registries(RegistrySettings())
     with pytest.raises(Unreachable) as caught:
         await registries.repository(parse_reference("127.0.0.1:1/x"), ANONYMOUS, actions=PULL)
     assert caught.value.message == (
         'Get "http://127.0.0.1:1/v2/": dial tcp 127.0.0.1:1: connect: connection refused'
     )
-    await registries.close()
 
 
 def test_what_began_encrypted_is_not_redirected_into_the_open():
@@ -217,3 +190,13 @@ def test_what_began_encrypted_is_not_redirected_into_the_open():
     for target in ("http://storage.example/x", "ftp://127.0.0.1/x"):
         with pytest.raises(ErrorAnswer, match="isn't encrypted"):
             found._check_downgrade("https://reg.example/v2/", target)
+
+
+async def test_a_registry_is_trusted_without_tls_for_a_while(make_registries):
+    registries = make_registries(RegistrySettings())
+    async with registries.trusting("reg.example:5000") as others:
+        assert is_insecure(others.settings, "reg.example:5000")
+        assert not is_insecure(others.settings, "other.example")
+    async with registries.trusting("") as same:
+        assert same is registries
+    assert not is_insecure(registries.settings, "reg.example:5000")

@@ -1,6 +1,6 @@
 """What a refusal is called: Docker's clients go by these words."""
 
-import asyncio
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from multidict import CIMultiDict
@@ -8,17 +8,6 @@ from multidict import CIMultiDict
 from sampan.registry.failures import read_error
 
 BODY = b'{"errors": [{"code": "UNAUTHORIZED", "message": "authentication required"}]}'
-
-
-class _Response:
-    status, reason = 401, "Unauthorized"
-
-    def __init__(self, challenge):
-        self.headers = CIMultiDict({"WWW-Authenticate": challenge} if challenge else {})
-        self.content = self
-
-    async def readexactly(self, _limit):
-        return BODY
 
 
 @pytest.mark.parametrize(
@@ -33,7 +22,10 @@ class _Response:
         ("", "unauthorized: authentication required"),
     ],
 )
-def test_a_good_token_without_the_right_scope_is_denied(challenge, text):
-    error = asyncio.run(read_error(_Response(challenge)))
-    assert error.message.startswith(text)
-    assert error.status == 401
+async def test_a_good_token_without_the_right_scope_is_denied(challenge, text):
+    headers = CIMultiDict({"WWW-Authenticate": challenge} if challenge else {})
+    content = Mock(readexactly=AsyncMock(return_value=BODY))
+    error = await read_error(
+        Mock(status=401, reason="Unauthorized", headers=headers, content=content)
+    )
+    assert (error.status, error.message[: len(text)]) == (401, text)

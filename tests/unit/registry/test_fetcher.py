@@ -8,98 +8,78 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of
 from sampan.registry.failures import BlobCorrupt, ErrorAnswer, Unreachable
 from sampan.registry.fetcher import stream_blob
-from unit.registry.registry_double import always
+from unit.registry.registry_double import always, ask_for_token, in_turn
 
 DATA = os.urandom(300_000)
 
-
+WHOLE = {"body": DATA}
 BLOB = Descriptor(mediaType="", digest=sha256_of(DATA), size=len(DATA))
 
 
 @pytest.fixture
 def fetch(connect):
-    """Returns the bytes of one download, and the Range headers that the server saw."""
+    """Return the bytes of one download; `fetch.server` is the registry."""
 
     async def run(handler, blob=BLOB, *, start=0, greeting=web.Response):
-        ranges = []
-
-        async def watch(request):
-            ranges.append(request.headers.get("Range"))
-            return await handler(request)
-
-        repository, _ = await connect(watch, greeting=greeting, max_attempts=3)
-        return b"".join([one async for one in stream_blob(repository, blob, start=start)]), ranges
+        repository, run.server = await connect(handler, greeting=greeting, max_attempts=3)
+        return b"".join([one async for one in stream_blob(repository, blob, start=start)])
 
     return run
 
 
-async def broken_off(request, data, total):
-    response = web.StreamResponse(headers={"Content-Length": str(total)})
+def list_ranges(fetch):
+    return [headers.get("Range") for headers in fetch.server.headers[1:]]
+
+
+async def break_off(request):
+    response = web.StreamResponse(headers={"Content-Length": str(len(DATA))})
     await response.prepare(request)
-    await response.write(data)
+    await response.write(DATA[:100_000])
     request.transport.close()
     return response
 
 
-async def test_a_break_is_resumed_by_range(fetch):
-    async def handler(request):
-        asked = request.headers.get("Range")
-        if asked is None:
-            return await broken_off(request, DATA[:100_000], len(DATA))
-        start = int(asked.removeprefix("bytes=").rstrip("-"))
-        assert 0 < start <= 100_000
-        return web.Response(
-            status=206,
-            body=DATA[start:],
-            headers={"Content-Range": f"bytes {start}-{len(DATA) - 1}/{len(DATA)}"},
-        )
-
-    found, ranges = await fetch(handler)
-    assert found == DATA
-    assert len(ranges) == 2
+async def hang_up(request):
+    request.transport.close()
+    return web.Response()
 
 
-async def test_a_server_without_ranges_is_read_from_the_start_again(fetch):
-    seen = []
-
-    async def handler(request):
-        seen.append(1)
-        if len(seen) == 1:
-            return await broken_off(request, DATA[:100_000], len(DATA))
-        return web.Response(body=DATA)
-
-    assert (await fetch(handler))[0] == DATA
+async def serve_range(request):
+    start = request.http_range.start
+    assert 0 < start <= 100_000
+    headers = {"Content-Range": f"bytes {start}-{len(DATA) - 1}/{len(DATA)}"}
+    return web.Response(status=206, body=DATA[start:], headers=headers)
 
 
-async def test_a_registry_whose_storage_stumbles_is_asked_again(fetch):
-    answers = [500, 503, 200]
-
-    async def handler(_request):
-        return web.Response(status=answers.pop(0), body=DATA)
-
-    assert (await fetch(handler))[0] == DATA
+@pytest.mark.parametrize(
+    "answers",
+    [(break_off, serve_range), (break_off, WHOLE), ({"status": 500}, {"status": 503}, WHOLE)],
+    ids=["resumed by range", "a server without ranges", "storage that stumbles"],
+)
+async def test_a_download_that_fails_at_first_is_whole(fetch, answers):
+    assert await fetch(in_turn(*answers)) == DATA
+    assert len(list_ranges(fetch)) == len(answers)
 
 
 @pytest.mark.parametrize("status", [500, 503])
 async def test_a_registry_that_stays_ill_is_asked_as_often_as_configured(fetch, status):
-    seen = []
-
-    async def handler(_request):
-        seen.append(1)
-        return web.Response(status=status)
-
     with pytest.raises(ErrorAnswer):
-        await fetch(handler)
-    assert len(seen) == 3
+        await fetch(always(status=status))
+    assert len(list_ranges(fetch)) == 3
 
 
 async def test_endless_breaks_end_in_an_error(fetch):
-    async def handler(request):
-        request.transport.close()
-        return web.Response()
-
     with pytest.raises(Unreachable):
-        await fetch(handler)
+        await fetch(hang_up)
+
+
+async def test_a_download_begins_where_an_earlier_one_ended(fetch):
+    for handler, start, ranges in (
+        (serve_range, 100, ["bytes=100-"]),
+        (serve_range, len(DATA), []),
+        (in_turn({"status": 416}, WHOLE), 100, ["bytes=100-", None]),  # it refuses ranges
+    ):
+        assert (await fetch(handler, start=start), list_ranges(fetch)) == (DATA[start:], ranges)
 
 
 @pytest.mark.parametrize("body", [DATA[:-1], DATA + b"x"])
@@ -111,28 +91,9 @@ async def test_a_wrong_length_is_corruption(fetch, body):
 async def test_foreign_layers_are_taken_from_their_own_address(fetch, start_double):
     other = await start_double(always(body=DATA))
     foreign = replace(BLOB, urls=(f"{other.base}/layer",))
-    assert (await fetch(always(status=404), foreign))[0] == DATA
+    assert await fetch(always(status=404), foreign) == DATA
     with pytest.raises(ErrorAnswer):
         await fetch(always(status=404))
-
-
-async def test_a_download_begins_where_an_earlier_one_ended(fetch):
-    async def handler(request):
-        assert request.headers["Range"] == "bytes=100-"
-        headers = {"Content-Range": f"bytes 100-{len(DATA) - 1}/{len(DATA)}"}
-        return web.Response(status=206, body=DATA[100:], headers=headers)
-
-    assert await fetch(handler, start=100) == (DATA[100:], ["bytes=100-"])
-    assert await fetch(handler, start=len(DATA)) == (b"", [])
-
-
-async def test_a_registry_that_refuses_ranges_is_read_from_the_beginning(fetch):
-    async def handler(request):
-        if "Range" in request.headers:
-            return web.Response(status=416)
-        return web.Response(body=DATA)
-
-    assert await fetch(handler, start=100) == (DATA[100:], ["bytes=100-", None])
 
 
 async def test_a_range_of_something_else_is_refused(fetch):
@@ -142,15 +103,9 @@ async def test_a_range_of_something_else_is_refused(fetch):
 
 
 async def test_a_token_server_that_stays_busy_is_asked_no_more_often_for_a_blob(fetch):
-    asked = []
-
     async def handler(request):
-        if request.path == "/token":
-            asked.append(request.path)
-            return web.Response(status=503)
-        realm = f'Bearer realm="http://{request.host}/token",service="s"'
-        return web.Response(status=401, headers={"WWW-Authenticate": realm})
+        return web.Response(status=503) if request.path == "/token" else ask_for_token(request)
 
     with pytest.raises(ErrorAnswer, match="503"):
         await fetch(handler, greeting=None)
-    assert len(asked) == 3
+    assert sum(path.startswith("/token") for _, path, _ in fetch.server.requests) == 3

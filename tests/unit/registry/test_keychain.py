@@ -37,12 +37,8 @@ def test_identity_token_isnt_anonymous():
 
 
 def test_build_header_maps_registries_and_knows_the_hub_by_its_index():
-    header = encode(
-        {
-            "https://index.docker.io/v1/": {"username": "hub"},
-            "reg.example:5000": {"username": "reg"},
-        }
-    )
+    hub, other = {"username": "hub"}, {"username": "reg"}
+    header = encode({"https://index.docker.io/v1/": hub, "reg.example:5000": other})
     found = keychain.from_config_header(header)
     assert keychain.for_domain(found, "docker.io").username == "hub"
     assert keychain.for_domain(found, "reg.example:5000").username == "reg"

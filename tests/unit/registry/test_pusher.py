@@ -10,7 +10,7 @@ from sampan.registry.failures import ErrorAnswer
 from sampan.registry.keychain import Credentials
 from sampan.registry.pusher import BlobPusher, NoUploadLocation
 from sampan.store.trees.members import NoSpace
-from unit.registry.registry_double import ask_for_password, refuse
+from unit.registry.registry_double import always, ask_for_password, refuse
 
 DATA = b"layer" * 100_000
 DIGEST = sha256_of(DATA)
@@ -111,7 +111,7 @@ async def test_which_uploads_are_begun_anew(open_pusher, status, code, message, 
         await request.read()
         if request.method != "PUT":
             return in_session(202)
-        return refuse(status, code, message)
+        return await refuse(status, code, message)(request)
 
     pusher, _ = await open_pusher(handler)
     with pytest.raises(ErrorAnswer):
@@ -124,7 +124,7 @@ async def test_a_refusal_isnt_repeated(open_pusher):
         await request.read()
         if request.method == "POST":
             return in_session(202)
-        return refuse(400, "DIGEST_INVALID", "no")
+        return await refuse(400, "DIGEST_INVALID", "no")(request)
 
     pusher, server = await open_pusher(handler)
     with pytest.raises(ErrorAnswer, match="digest invalid: no"):
@@ -143,10 +143,7 @@ async def test_mount(open_pusher, status, mounted):
 
 
 async def test_a_registry_without_location_is_named(open_pusher):
-    async def handler(request):
-        return web.Response(status=202)
-
-    pusher, _ = await open_pusher(handler)
+    pusher, _ = await open_pusher(always(status=202))
     with pytest.raises(NoUploadLocation):
         await upload(pusher)
 

@@ -17,22 +17,24 @@ from sampan.registry.settings import RegistrySettings
 from unit.registry.registry_double import RegistryDouble, always, refuse
 
 CONFIG = b'{"architecture":"amd64","os":"linux"}'
-MANIFEST = json.dumps(
-    {
-        "schemaVersion": 2,
-        "mediaType": mediatypes.DOCKER_MANIFEST,
-        "config": {
-            "mediaType": mediatypes.DOCKER_CONFIG,
-            "digest": sha256_of(CONFIG),
-            "size": len(CONFIG),
-        },
-        "layers": [],
-    },
-    indent=3,
-).encode()
+_CONFIG = {"mediaType": mediatypes.DOCKER_CONFIG, "digest": sha256_of(CONFIG), "size": len(CONFIG)}
+_IMAGE = {"schemaVersion": 2, "mediaType": mediatypes.DOCKER_MANIFEST, "layers": []}
+MANIFEST = json.dumps(_IMAGE | {"config": _CONFIG}, indent=3).encode()
 DIGEST = sha256_of(MANIFEST)
 PLUGIN = MANIFEST.replace(b"container.image.v1", b"plugin.v1")
 ZERO = "sha256:" + "0" * 64
+_HERE = {"os": host_platform().os, "architecture": host_platform().architecture}
+ENTRY = {
+    "mediaType": _IMAGE["mediaType"],
+    "digest": DIGEST,
+    "size": len(MANIFEST),
+    "platform": _HERE,
+}
+
+
+def index_of(*entries):
+    index = {"schemaVersion": 2, "mediaType": mediatypes.OCI_INDEX, "manifests": entries}
+    return json.dumps(index).encode()
 
 
 def serve(bodies, *, headers=None, content_type=mediatypes.DOCKER_MANIFEST):
@@ -43,7 +45,7 @@ def serve(bodies, *, headers=None, content_type=mediatypes.DOCKER_MANIFEST):
             return web.Response()
         body = bodies.get(request.path.rpartition("/")[2])
         if body is None:
-            return refuse(404, "MANIFEST_UNKNOWN", "manifest unknown")
+            return await refuse(404, "MANIFEST_UNKNOWN", "manifest unknown")(request)
         return web.Response(body=body, content_type=content_type, headers=headers)
 
     return handler
@@ -64,56 +66,38 @@ def resolve(handler, name="a/b:tag", *, settings=None, use=None):
     return asyncio.run(main())
 
 
-def test_a_tag_is_resolved_to_exact_bytes():
-    found = resolve(serve({"tag": MANIFEST}))
-    assert found.top.data == MANIFEST
-    assert found.top.descriptor.digest == DIGEST
+@pytest.mark.parametrize("kind", [mediatypes.DOCKER_MANIFEST, "text/plain", "application/json"])
+def test_a_tag_is_resolved_to_exact_bytes_whatever_their_content_type(kind):
+    found = resolve(serve({"tag": MANIFEST}, content_type=kind))
+    assert (found.top.data, found.top.descriptor.digest) == (MANIFEST, DIGEST)
+    assert found.top.descriptor.mediaType == mediatypes.DOCKER_MANIFEST
     assert found.manifest.config.digest == sha256_of(CONFIG)
 
 
-@pytest.mark.parametrize("content_type", ["text/plain", "application/json"])
-def test_a_careless_content_type_is_mended(content_type):
-    found = resolve(serve({"tag": MANIFEST}, content_type=content_type))
-    assert found.top.descriptor.mediaType == mediatypes.DOCKER_MANIFEST
-
-
-@pytest.mark.parametrize(
-    ("name", "bodies", "headers"),
-    [
-        ("a/b:tag", {"tag": MANIFEST}, {"Docker-Content-Digest": ZERO}),
-        (f"a/b@{ZERO}", {ZERO: MANIFEST}, None),
-    ],
-)
-def test_bytes_that_dont_match_the_digest_are_refused(name, bodies, headers):
+def test_bytes_that_dont_match_the_digest_are_refused():
     with pytest.raises(ManifestCorrupt):
-        resolve(serve(bodies, headers=headers), name)
+        resolve(serve({"tag": MANIFEST}, headers={"Docker-Content-Digest": ZERO}))
+    with pytest.raises(ManifestCorrupt):
+        resolve(serve({ZERO: MANIFEST}), f"a/b@{ZERO}")
 
 
-@pytest.mark.parametrize(
-    ("data", "kind", "text"),
-    [
-        (b'{"schemaVersion":1,"name":"x","tag":"y"}', mediatypes.DOCKER_SCHEMA1_SIGNED, "schema 1"),
-        (PLUGIN, mediatypes.DOCKER_MANIFEST, "isn't a container image"),
-    ],
-)
-def test_what_is_no_image_of_today_is_refused(data, kind, text):
-    with pytest.raises(Unsupported, match=text):
-        resolve(serve({"tag": data}, content_type=kind))
+def test_what_is_no_image_of_today_is_refused():
+    old = b'{"schemaVersion":1,"name":"x","tag":"y"}'
+    with pytest.raises(Unsupported, match="schema 1"):
+        resolve(serve({"tag": old}, content_type=mediatypes.DOCKER_SCHEMA1_SIGNED))
+    with pytest.raises(Unsupported, match="isn't a container image"):
+        resolve(serve({"tag": PLUGIN}))
 
 
 @pytest.mark.parametrize("media_type", sorted(mediatypes.OLD_CONFIGS))
 def test_configs_may_have_the_media_types_of_old_tools(media_type):
-    document = json.loads(MANIFEST)
-    document["config"]["mediaType"] = media_type
-    data = json.dumps(document).encode()
+    data = json.dumps(_IMAGE | {"config": _CONFIG | {"mediaType": media_type}}).encode()
     assert resolve(serve({"tag": data})).manifest.config.digest == sha256_of(CONFIG)
 
 
 def test_entries_with_other_digest_algorithms_are_passed_over():
-    index = json.loads(index_of(MANIFEST))
     foreign = {"digest": "sha512:" + "a" * 128, "platform": {"os": "linux", "architecture": "x"}}
-    index["manifests"].insert(0, index["manifests"][0] | foreign)
-    bodies = {"tag": json.dumps(index).encode(), DIGEST: MANIFEST}
+    bodies = {"tag": index_of(ENTRY | foreign, ENTRY), DIGEST: MANIFEST}
     found = resolve(serve(bodies, content_type="text/plain"))
     assert found.manifest_blob.descriptor.digest == DIGEST
 
@@ -161,32 +145,14 @@ def test_mirrors_are_asked_first_and_passed_over_when_they_fail():
     assert found.repository.name == "library/busybox"
 
 
-def index_of(manifest):
-    entry = {
-        "mediaType": mediatypes.DOCKER_MANIFEST,
-        "digest": sha256_of(manifest),
-        "size": len(manifest),
-        "platform": {"os": host_platform().os, "architecture": host_platform().architecture},
-    }
-    return json.dumps(
-        {"schemaVersion": 2, "mediaType": mediatypes.OCI_INDEX, "manifests": [entry]}
-    ).encode()
-
-
-async def is_lost(_request):
-    raise web.HTTPFound("/elsewhere")
-
-
 @pytest.mark.parametrize(
     "mirror",
     [
         always(status=401, headers={"WWW-Authenticate": 'Basic realm="m"'}),
-        is_lost,
+        always(status=302, headers={"Location": "/elsewhere"}),
         serve({}),
-        serve({"tag": index_of(MANIFEST)}, content_type=mediatypes.OCI_INDEX),
-        serve(
-            {"tag": index_of(MANIFEST), DIGEST: MANIFEST[:-1]}, content_type=mediatypes.OCI_INDEX
-        ),
+        serve({"tag": index_of(ENTRY)}, content_type=mediatypes.OCI_INDEX),
+        serve({"tag": index_of(ENTRY), DIGEST: MANIFEST[:-1]}, content_type=mediatypes.OCI_INDEX),
     ],
     ids=["password", "lost", "empty", "child missing", "child damaged"],
 )

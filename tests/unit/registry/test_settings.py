@@ -1,19 +1,16 @@
+from functools import partial
+
 import pytest
 
 from sampan.errors import InvalidArgument
 from sampan.registry.settings import RegistrySettings, check, is_insecure, list_endpoints
 
 
-@pytest.mark.parametrize(
-    "host", ["127.0.0.1:5000", "127.9.9.9", "localhost", "localhost:5000", "[::1]:5000"]
-)
-def test_loopback_is_insecure_without_being_configured(host):
-    assert is_insecure(RegistrySettings(), host)
-
-
-@pytest.mark.parametrize("host", ["10.0.0.1:5000", "reg.example", "localhost.example"])
-def test_other_hosts_are_secure(host):
-    assert not is_insecure(RegistrySettings(), host)
+def test_only_loopback_is_insecure_without_being_configured():
+    for host in ("127.0.0.1:5000", "127.9.9.9", "localhost", "localhost:5000", "[::1]:5000"):
+        assert is_insecure(RegistrySettings(), host)
+    for host in ("10.0.0.1:5000", "reg.example", "localhost.example"):
+        assert not is_insecure(RegistrySettings(), host)
 
 
 @pytest.mark.parametrize("name", ["10.0.0.0/8", "10.0.0.1", "10.0.0.1:5000"])
@@ -21,55 +18,31 @@ def test_configured_hosts_and_networks_are_insecure(name):
     assert is_insecure(RegistrySettings(insecure=(name,)), "10.0.0.1:5000")
 
 
-def test_a_secure_registry_is_never_offered_plain_http():
-    found = list_endpoints(RegistrySettings(), "reg.example", pull=True)
-    assert [endpoint.base for endpoint in found] == ["https://reg.example"]
+def bases(domain, *, pull=True, **settings):
+    check(RegistrySettings(**settings))
+    return [each.base for each in list_endpoints(RegistrySettings(**settings), domain, pull=pull)]
 
 
-def test_an_insecure_registry_is_offered_tls_first():
-    found = list_endpoints(RegistrySettings(), "localhost:5000", pull=True)
-    assert [endpoint.base for endpoint in found] == [
-        "https://localhost:5000",
-        "http://localhost:5000",
-    ]
+def test_only_an_insecure_registry_is_offered_plain_http_and_tls_first():
+    assert bases("reg.example") == ["https://reg.example"]
+    assert bases("localhost:5000") == ["https://localhost:5000", "http://localhost:5000"]
 
 
-def test_mirrors_serve_only_pulls_of_the_hub():
-    settings = RegistrySettings(mirrors=("https://mirror.example/",))
-    bases = [e.base for e in list_endpoints(settings, "docker.io", pull=True)]
-    assert bases == ["https://mirror.example", "https://registry-1.docker.io"]
-    assert len(list_endpoints(settings, "docker.io", pull=False)) == 1
-    assert len(list_endpoints(settings, "reg.example", pull=True)) == 1
-
-
-def test_a_mirror_may_have_a_path():
-    settings = RegistrySettings(mirrors=("https://cache.example/hub/",))
-    check(settings)
-    assert list_endpoints(settings, "docker.io", pull=True)[0].base == "https://cache.example/hub"
-
-
-def test_any_registry_may_have_mirrors():
-    settings = RegistrySettings(
-        mirrors=("https://one.example",),
-        mirrors_of={"docker.io": ("https://two.example",), "reg.example": ("http://m.example",)},
-    )
-
-    def bases(domain):
-        return [endpoint.base for endpoint in list_endpoints(settings, domain, pull=True)]
-
-    assert bases("docker.io")[:2] == ["https://one.example", "https://two.example"]
-    assert bases("reg.example") == ["http://m.example", "https://reg.example"]
-    assert bases("other.example") == ["https://other.example"]
-    assert len(list_endpoints(settings, "reg.example", pull=False)) == 1
+def test_mirrors_serve_only_pulls_of_their_own_registry():
+    own = {"docker.io": ("https://two.example/",), "reg.example": ("http://m.example",)}
+    mirrored = partial(bases, mirrors=("https://one.example/hub/",), mirrors_of=own)
+    hub = "https://registry-1.docker.io"
+    assert mirrored("docker.io") == ["https://one.example/hub", "https://two.example", hub]
+    assert mirrored("docker.io", pull=False) == [hub]
+    assert mirrored("reg.example") == ["http://m.example", "https://reg.example"]
+    assert mirrored("reg.example", pull=False) == ["https://reg.example"]
+    assert mirrored("other.example") == ["https://other.example"]
 
 
 def test_a_default_registry_stands_in_for_docker_hub():
-    settings = RegistrySettings(default="hub.example:5000")
     for pull in (True, False):
-        found = list_endpoints(settings, "docker.io", pull=pull)
-        assert [endpoint.base for endpoint in found] == ["https://hub.example:5000"]
-    found = list_endpoints(RegistrySettings(default="localhost:5000"), "docker.io", pull=True)
-    assert [endpoint.base for endpoint in found][-1] == "http://localhost:5000"
+        assert bases("docker.io", pull=pull, default="hub.example:5") == ["https://hub.example:5"]
+    assert bases("docker.io", default="localhost:5000")[-1] == "http://localhost:5000"
 
 
 @pytest.mark.parametrize(

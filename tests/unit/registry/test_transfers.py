@@ -5,8 +5,9 @@ import pytest
 from sampan.registry.transfers import Transfers
 
 
-def ignore(_):
-    pass
+async def join(transfers, work, watcher=lambda _: None):
+    async with transfers.join("k", work, watcher) as transfer:
+        return await transfer.result()
 
 
 async def test_concurrent_joiners_share_one_run_and_its_progress():
@@ -21,14 +22,9 @@ async def test_concurrent_joiners_share_one_run_and_its_progress():
         return "done"
 
     transfers = Transfers()
-
-    async def join(watcher):
-        async with transfers.join("k", work, watcher) as transfer:
-            return await transfer.result()
-
-    first = asyncio.create_task(join(seen[0].append))
+    first = asyncio.create_task(join(transfers, work, seen[0].append))
     await asyncio.sleep(0.01)
-    second = asyncio.create_task(join(seen[1].append))
+    second = asyncio.create_task(join(transfers, work, seen[1].append))
     await asyncio.sleep(0.01)
     go.set()
     assert await asyncio.gather(first, second) == ["done", "done"]
@@ -46,12 +42,7 @@ async def test_one_leaving_doesnt_stop_it_but_the_last_one_does():
             raise
 
     transfers = Transfers()
-
-    async def join():
-        async with transfers.join("k", work, ignore) as transfer:
-            await transfer.result()
-
-    tasks = [asyncio.create_task(join()) for _ in range(2)]
+    tasks = [asyncio.create_task(join(transfers, work)) for _ in range(2)]
     await asyncio.sleep(0.01)
     tasks[0].cancel()
     await asyncio.wait([tasks[0]])
@@ -69,7 +60,7 @@ async def test_what_the_work_holds_is_kept_until_the_last_has_left():
         return 1
 
     transfers = Transfers()
-    async with transfers.join("k", work, ignore) as transfer:
+    async with transfers.join("k", work, print) as transfer:
         await transfer.result()
         assert released == []
     assert released == [1]
@@ -83,13 +74,10 @@ async def test_a_failure_reaches_all_and_the_next_join_starts_anew():
         raise OSError("no space")
 
     transfers = Transfers()
-
-    async def join():
-        async with transfers.join("k", work, ignore) as transfer:
-            await transfer.result()
-
-    found = await asyncio.gather(join(), join(), return_exceptions=True)
+    found = await asyncio.gather(
+        join(transfers, work), join(transfers, work), return_exceptions=True
+    )
     assert [type(error) for error in found] == [OSError, OSError]
     with pytest.raises(OSError, match="no space"):
-        await join()
+        await join(transfers, work)
     assert len(runs) == 2

@@ -2,23 +2,18 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 
 from sampan.hub.accounts.logins import LoginAttempt, WrongCredentials
 from sampan.hub.accounts.passwords import HASHES_AT_ONCE
 from sampan.hub.accounts.throttle import FREE_ACCOUNT, TooManyAttempts
-from unit.hub.whole import PASSWORD, WholeHub, basic
+from unit.hub.whole import PASSWORD
 
 
-@pytest.fixture(scope="module")
-def hub(tmp_path_factory):
-    with WholeHub(tmp_path_factory.mktemp("hub"), "alice bob") as running:
-        yield running
-
-
-def test_guesses_side_by_side_are_counted_like_others(hub, monkeypatch):
-    logins, looked, ready = hub.services.logins, [], threading.Barrier(12)
+def test_guesses_side_by_side_are_counted_like_others(harbour, monkeypatch):
+    logins, looked, ready = harbour.services.logins, [], threading.Barrier(12)
 
     def verify(_hashed, password):
         looked.append(password)
@@ -30,38 +25,29 @@ def test_guesses_side_by_side_are_counted_like_others(hub, monkeypatch):
         with pytest.raises((WrongCredentials, TooManyAttempts)):
             logins.check(LoginAttempt("alice", f"guess {number}", "192.0.2.1"))
 
-    monkeypatch.setattr(hub.services.passwords, "verify", verify)
+    monkeypatch.setattr(harbour.services.passwords, "verify", verify)
     with ThreadPoolExecutor(12) as pool:
         list(pool.map(guess, range(12)))
     assert len(looked) == FREE_ACCOUNT
 
 
-def test_right_ones_side_by_side_are_all_let_in(hub):
+def test_right_ones_side_by_side_are_all_let_in(harbour):
     def enter(_):
-        return hub.services.logins.check(LoginAttempt("bob", PASSWORD, "192.0.2.2")).name
+        return harbour.services.logins.check(LoginAttempt("bob", PASSWORD, "192.0.2.2")).name
 
     with ThreadPoolExecutor(12) as pool:
         assert set(pool.map(enter, range(12))) == {"bob"}
 
 
-def test_a_crowd_that_logs_in_doesn_t_keep_others_waiting(hub):
-    room = hub.services.passwords._room
-    for _ in range(HASHES_AT_ONCE):  # hashing takes for ever
-        room.acquire()
-    try:
-        with ThreadPoolExecutor(20) as pool:
-            crowd = [
-                pool.submit(hub.call, "GET", "/token", Authorization=basic(f"nobody-{number}"))
-                for number in range(20)
-            ]
-            try:
-                threading.Event().wait(0.3)
-                assert hub.get("/v2/repositories/bob").status == 200
-                assert not any(each.done() for each in crowd)
-            finally:
-                for _ in range(HASHES_AT_ONCE):
-                    room.release()
-            assert {each.result().status for each in crowd} == {401}
-    finally:
-        assert room.acquire(blocking=False), "the room is free again"
-        room.release()
+def test_a_crowd_that_logs_in_doesn_t_keep_others_waiting(harbour):
+    room = harbour.services.passwords._room
+    with ThreadPoolExecutor(20) as pool, ExitStack() as hashing:
+        for _ in range(HASHES_AT_ONCE):  # hashing takes for ever
+            hashing.enter_context(room)
+        crowd = [pool.submit(harbour.knock, f"nobody-{number}") for number in range(20)]
+        threading.Event().wait(0.3)
+        assert harbour.get("/v2/repositories/bob").status == 200
+        assert not any(each.done() for each in crowd)
+    assert {each.result().status for each in crowd} == {401}
+    assert room.acquire(blocking=False), "the room is free again"
+    room.release()

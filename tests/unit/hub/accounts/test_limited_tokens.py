@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.hub.accounts import users
-from sampan.hub.accounts.limits import RepositoryLimit, find_scope, make_limits
+from sampan.hub.accounts.limits import find_scope, make_limits
 from sampan.hub.accounts.names import BadName
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.commands.accounts import organisation_entry
@@ -11,9 +11,8 @@ from unit.hub.whole import Tool, Visitor, basic, resource
 
 
 @pytest.fixture(scope="module")
-def yard(harbour):
+def yard(harbour, alice):
     """Private repositories of the organisation and of alice."""
-    alice = Tool(harbour, "alice")
     for namespace, name in (("yard", "boat"), ("yard", "oar"), ("alice", "diary")):
         alice.post("/v2/repositories/", namespace=namespace, name=name, is_private=True)
         harbour.push(f"{namespace}/{name}", "1", who="alice")
@@ -21,24 +20,18 @@ def yard(harbour):
 
 
 def may(hub, who, secret, path):
-    """The actions that a registry token gets."""
-    header = hub.token(f"repository:{path}:pull,push,delete", who=who, secret=secret)
-    found = ""
-    for method, action in (("GET", "pull"), ("POST", "push"), ("DELETE", "delete")):
-        tail = {"GET": "manifests/1", "POST": "blobs/uploads/", "DELETE": "manifests/none"}[method]
-        status = hub.call(method, f"/v2/{path}/{tail}", Authorization=header).status
-        found += f" {action}" if status != 401 else ""
-    return found.strip()
+    """Return the actions that a registry token gets."""
+    docker, tags = hub.docker(path, who, "pull,push,delete", secret), f"/v2/{path}/manifests"
+    tried = {"pull": docker.get(f"{tags}/1"), "push": docker.begin()}
+    tried["delete"] = docker.delete(f"{tags}/none")
+    return " ".join(action for action, answer in tried.items() if answer.status != 401)
 
 
 def test_an_organisation_s_token_outlives_its_maker(harbour, yard):
     harbour.user("leaver")
     yard.put("/v2/orgs/yard/members/leaver", role="owner")
-    made = Tool(harbour, "leaver").post(
-        "/v2/orgs/yard/access-tokens",
-        label="CI",
-        resources=[resource("yard/boat", "pull", "push"), resource("yard/o*", "pull")],
-    )
+    given = [resource("yard/boat", "pull", "push"), resource("yard/o*", "pull")]
+    made = Tool(harbour, "leaver").post("/v2/orgs/yard/access-tokens", label="CI", resources=given)
     assert (made.status, made.json["created_by"]) == (201, "leaver")
     secret = made.json["token"]
     yard.delete("/v2/orgs/yard/members/leaver")
@@ -81,8 +74,7 @@ def test_only_owners_make_them_and_only_for_its_repositories(harbour, yard):
 
 
 def test_a_person_s_token_for_one_repository(harbour, yard):
-    asked = {"token_label": "x", "scopes": ["repo:write"], "repositories": ["alice/diary"]}
-    made = yard.post("/v2/access-tokens", **asked).json
+    made = yard.make_token("repo:write", repositories=["alice/diary"]).json
     assert made["repositories"] == ["alice/diary"]
     assert may(harbour, "alice", made["token"], "alice/diary") == "pull push"
     assert may(harbour, "alice", made["token"], "yard/boat") == ""
@@ -91,27 +83,23 @@ def test_a_person_s_token_for_one_repository(harbour, yard):
     assert tool.get("/v2/repositories/yard/boat").status == 404
     assert tool.get("/v2/repositories/yard/").json["count"] == 0
     assert tool.post("/v2/repositories/", namespace="alice", name="new").status == 403
-    header = harbour.token("registry:catalog:*", who="alice", secret=made["token"])
-    catalog = harbour.get("/v2/_catalog", Authorization=header).json["repositories"]
+    catalog = harbour.list_catalog("alice", made["token"])
     assert "alice/diary" in catalog
     assert "yard/boat" not in catalog
-    refused = yard.post("/v2/access-tokens", **{**asked, "scopes": ["repo:admin"]})
-    assert refused.status == 400
+    assert yard.make_token("repo:admin", repositories=["alice/diary"]).status == 400
 
 
 def test_on_pages_and_by_command_line(harbour, yard, capsys):
-    alice = Visitor(harbour, "alice")
-    alice.submit(
-        "/u/yard/tokens", label="Server", repositories="boat", scope="repo:read", life="30"
+    alice, reading = Visitor(harbour, "alice"), {"scope": "repo:read", "life": "30"}
+    assert "smp_oat_" in alice.submit(
+        "/u/yard/tokens", label="Server", repositories="boat", **reading
     )
-    assert "smp_oat_" in alice.page
     assert "yard/boat" in alice.page
     assert alice.send("/u/yard/tokens", label="", life="30").status == 400
     assert Visitor(harbour, "edith").open("/u/yard/tokens").status == 403
-    alice.submit(
-        "/settings/tokens", label="y", repositories="alice/*", scope="repo:read", life="30"
+    assert "alice/*" in alice.submit(
+        "/settings/tokens", label="y", repositories="alice/*", **reading
     )
-    assert "alice/*" in alice.page
     root = ["--root", harbour.services.root_path]
     assert organisation_entry(["token", *root, "--push", "--repository", "oar", "yard", "CI"]) == 0
     secret = capsys.readouterr().out.strip()
@@ -119,9 +107,8 @@ def test_on_pages_and_by_command_line(harbour, yard, capsys):
 
 
 def test_paths():
-    limits = (
-        RepositoryLimit("yard/*", TokenScope.READ),
-        RepositoryLimit("yard/app-*", TokenScope.WRITE),
+    limits = make_limits(["yard/*"], TokenScope.READ) + make_limits(
+        ["yard/app-*"], TokenScope.WRITE
     )
     assert find_scope(limits, "yard/x/y") is TokenScope.READ
     assert find_scope(limits, "yard/app-1") is TokenScope.WRITE

@@ -1,6 +1,6 @@
 """The permission matrix, row for row as docs/hub.md states it."""
 
-import itertools
+from functools import partial
 
 import pytest
 
@@ -15,105 +15,70 @@ from sampan.hub.accounts.permissions import (
     find_level,
 )
 
-PULL, PUSH, TAGS, EDIT, DELETE = (
-    Right.PULL,
-    Right.PUSH,
-    Right.DELETE_TAGS,
-    Right.EDIT,
-    Right.DELETE,
-)
-UPTO = {
-    Level.NONE: set(),
-    Level.READ: {PULL},
-    Level.WRITE: {PULL, PUSH},
-    Level.ADMIN: {PULL, PUSH, TAGS, EDIT},
-    Level.OWNER: {PULL, PUSH, TAGS, EDIT, DELETE},
-}
-# who -> (their facts, rights on a private repository, rights on a public one)
+RIGHTS = [Right.PULL, Right.PUSH, Right.DELETE_TAGS, Right.EDIT, Right.DELETE]
+NONE, READ, WRITE, ADMIN, OWNER = Level.NONE, Level.READ, Level.WRITE, Level.ADMIN, Level.OWNER
+UPTO = {NONE: [], READ: RIGHTS[:1], WRITE: RIGHTS[:2], ADMIN: RIGHTS[:4], OWNER: RIGHTS}
+known = partial(Standing, signed_in=True)
+EVERY_FACT = {"owner": True, "site_admin": True, "granted": Role.ADMIN, "org_role": OrgRole.OWNER}
+# who -> (their facts, level on a private repository, level on a public one)
 MATRIX = {
-    "stranger": ({}, Level.NONE, Level.READ),
-    "signed in": ({"signed_in": True}, Level.NONE, Level.READ),
-    "owner": ({"signed_in": True, "owner": True}, Level.OWNER, Level.OWNER),
-    "site admin": ({"signed_in": True, "site_admin": True}, Level.OWNER, Level.OWNER),
-    "org owner": ({"signed_in": True, "org_role": OrgRole.OWNER}, Level.OWNER, Level.OWNER),
-    "org editor": ({"signed_in": True, "org_role": OrgRole.EDITOR}, Level.ADMIN, Level.ADMIN),
-    "org member": ({"signed_in": True, "org_role": OrgRole.MEMBER}, Level.NONE, Level.READ),
-    "reader": ({"signed_in": True, "granted": Role.READ}, Level.READ, Level.READ),
-    "writer": ({"signed_in": True, "granted": Role.WRITE}, Level.WRITE, Level.WRITE),
-    "repo admin": ({"signed_in": True, "granted": Role.ADMIN}, Level.ADMIN, Level.ADMIN),
-    "member with write": (
-        {"signed_in": True, "org_role": OrgRole.MEMBER, "granted": Role.WRITE},
-        Level.WRITE,
-        Level.WRITE,
-    ),
-    "facts without a sign-in": (
-        {"owner": True, "site_admin": True, "granted": Role.ADMIN, "org_role": OrgRole.OWNER},
-        Level.NONE,
-        Level.READ,
-    ),
+    "stranger": ({"signed_in": False}, NONE, READ),
+    "signed in": ({}, NONE, READ),
+    "owner": ({"owner": True}, OWNER, OWNER),
+    "site admin": ({"site_admin": True}, OWNER, OWNER),
+    "org owner": ({"org_role": OrgRole.OWNER}, OWNER, OWNER),
+    "org editor": ({"org_role": OrgRole.EDITOR}, ADMIN, ADMIN),
+    "org member": ({"org_role": OrgRole.MEMBER}, NONE, READ),
+    "reader": ({"granted": Role.READ}, READ, READ),
+    "writer": ({"granted": Role.WRITE}, WRITE, WRITE),
+    "repo admin": ({"granted": Role.ADMIN}, ADMIN, ADMIN),
+    "member with write": ({"org_role": OrgRole.MEMBER, "granted": Role.WRITE}, WRITE, WRITE),
+    "facts without a sign-in": ({"signed_in": False, **EVERY_FACT}, NONE, READ),
 }
 CEILING = {
-    TokenScope.PUBLIC_READ: (Level.NONE, Level.READ),
-    TokenScope.READ: (Level.READ, Level.READ),
-    TokenScope.WRITE: (Level.WRITE, Level.WRITE),
-    TokenScope.ADMIN: (Level.OWNER, Level.OWNER),
+    TokenScope.PUBLIC_READ: (NONE, READ),
+    TokenScope.READ: (READ, READ),
+    TokenScope.WRITE: (WRITE, WRITE),
+    TokenScope.ADMIN: (OWNER, OWNER),
 }
 
 
 @pytest.mark.parametrize("who", MATRIX)
 @pytest.mark.parametrize("private", [True, False])
-@pytest.mark.parametrize("right", [PULL, PUSH, TAGS, EDIT, DELETE])
-def test_matrix(who, private, right):
+def test_matrix(who, private):
     facts, on_private, on_public = MATRIX[who]
-    decision = decide(Standing(private=private, **facts), right)
     level = on_private if private else on_public
-    assert decision.allowed == (right in UPTO[level]), decision.reason
-    assert decision.hidden == (level is Level.NONE)
-
-
-@pytest.mark.parametrize(
-    ("who", "scope", "private"), list(itertools.product(MATRIX, TokenScope, [True, False]))
-)
-def test_a_token_gives_the_less_of_its_scope_and_its_user(who, scope, private):
-    facts, on_private, on_public = MATRIX[who]
-    own = on_private if private else on_public
-    ceiling = CEILING[scope][0 if private else 1]
-    level, _ = find_level(Standing(private=private, scope=scope, **facts))
-    assert level == min(own, ceiling)
+    for right in RIGHTS:
+        decision = decide(known(private=private, **facts), right)
+        assert (decision.allowed, decision.hidden) == (right in UPTO[level], level is NONE), right
+    for scope in TokenScope:  # a token gives the less of its scope and its user
+        found, _ = find_level(known(private=private, scope=scope, **facts))
+        assert found == min(level, CEILING[scope][0 if private else 1]), scope
 
 
 @pytest.mark.parametrize("who", MATRIX)
 @pytest.mark.parametrize("private", [True, False])
 def test_what_does_not_exist_gives_no_right_but_creation(who, private):
-    facts, _, _ = MATRIX[who]
-    standing = Standing(private=private, exists=False, **facts)
-    for right in (PULL, PUSH, TAGS, EDIT, DELETE):
+    standing = known(private=private, exists=False, **MATRIX[who][0])
+    for right in RIGHTS:
         decision = decide(standing, right)
-        assert not decision.allowed
-        assert decision.hidden
+        assert (decision.allowed, decision.hidden) == (False, True)
     makers = {"owner", "site admin", "org owner", "org editor"}
     assert decide(standing, Right.CREATE).allowed == (who in makers)
 
 
-def test_creation_by_token():
-    def may(scope: TokenScope) -> bool:
-        mine = Standing(private=False, exists=False, signed_in=True, owner=True, scope=scope)
-        return decide(mine, Right.CREATE).allowed
+@pytest.mark.parametrize("scope", TokenScope)
+def test_a_token_that_writes_creates_only_where_its_user_may(scope):
+    def may(**facts):
+        return decide(known(exists=False, scope=scope, **facts), Right.CREATE).allowed
 
-    assert {scope for scope in TokenScope if may(scope)} == {TokenScope.WRITE, TokenScope.ADMIN}
-
-
-def test_a_token_makes_nobody_a_maker():
-    stranger = Standing(private=False, exists=False, signed_in=True, scope=TokenScope.ADMIN)
-    assert not decide(stranger, Right.CREATE).allowed
-    reader = Standing(
-        private=True, signed_in=True, granted=Role.READ, exists=False, scope=TokenScope.WRITE
-    )
-    assert not decide(reader, Right.CREATE).allowed
+    assert may(private=False, owner=True) == (scope in {TokenScope.WRITE, TokenScope.ADMIN})
+    assert not may(private=False)
+    assert not may(private=True, granted=Role.READ)
 
 
 def test_the_reason_names_the_fact_that_decided():
-    granted = Standing(private=True, signed_in=True, granted=Role.WRITE, org_role=OrgRole.MEMBER)
-    assert decide(granted, PUSH).reason == "granted write"
-    scoped = Standing(private=True, signed_in=True, owner=True, scope=TokenScope.READ)
-    assert decide(scoped, PUSH).reason == "token scope repo:read"
+    granted = known(private=True, granted=Role.WRITE, org_role=OrgRole.MEMBER)
+    assert decide(granted, Right.PUSH).reason == "granted write"
+    scoped = known(private=True, owner=True, scope=TokenScope.READ)
+    assert decide(scoped, Right.PUSH).reason == "token scope repo:read"

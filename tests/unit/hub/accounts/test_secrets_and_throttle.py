@@ -16,8 +16,7 @@ from sampan.hub.accounts.throttle import (
     Throttle,
     TooManyAttempts,
 )
-from unit.hub.running import Clock
-from unit.hub.whole import CHEAP
+from unit.hub.running import CHEAP, Clock
 
 
 def test_a_password_matches_its_own_hash_only():
@@ -46,10 +45,7 @@ for work in (lambda: passwords.verify(hashed, "correct horse"), lambda: password
     except NoRoomToHash:
         print("no room")
 """
-    done = subprocess.run(
-        [sys.executable, "-c", script], capture_output=True, text=True, check=True
-    )
-    assert done.stdout == "no room\nno room\n"
+    assert subprocess.check_output([sys.executable, "-c", script]) == b"no room\nno room\n"
 
 
 def test_an_older_cost_is_noticed():
@@ -66,9 +62,10 @@ def test_access_tokens_are_long_and_kept_as_fingerprints():
     assert one not in hash_secret(one)
 
 
-@pytest.mark.parametrize("name", ["ab", "alice", "a-b_c.d", "team9", "library"])
-def test_good_namespaces(name):
-    assert names.check_namespace(name) == name
+def test_good_names_and_passwords():
+    for name in ("ab", "alice", "a-b_c.d", "team9", "library"):
+        assert names.check_namespace(name) == name
+    assert names.check_password("secret99", name="alice") == "secret99"
 
 
 @pytest.mark.parametrize(
@@ -89,17 +86,8 @@ def test_bad_passwords(password):
         names.check_password(password, name="alicealice")
 
 
-def test_good_password():
-    assert names.check_password("secret99", name="alice") == "secret99"
-
-
-def _throttle():
-    clock = Clock()
-    return Throttle(clock=clock), clock
-
-
 def test_an_account_waits_longer_after_each_failure():
-    throttle, clock = _throttle()
+    throttle = Throttle(clock=(clock := Clock()))
     for _ in range(FREE_ACCOUNT):
         throttle.check("alice", "10.0.0.1")
         throttle.failed("alice", "10.0.0.1")
@@ -117,7 +105,7 @@ def test_an_account_waits_longer_after_each_failure():
 
 
 def test_an_address_is_counted_over_all_accounts():
-    throttle, clock = _throttle()
+    throttle = Throttle(clock=(clock := Clock()))
     for number in range(FREE_ADDRESS):
         throttle.check(f"user{number}", "10.0.0.1")
         throttle.failed(f"user{number}", "10.0.0.1")
@@ -132,7 +120,7 @@ def test_an_address_is_counted_over_all_accounts():
 
 
 def test_a_success_forgets_the_accounts_failures():
-    throttle, _ = _throttle()
+    throttle = Throttle(clock=Clock())
     for _ in range(FREE_ACCOUNT):
         throttle.failed("alice", "10.0.0.1")
     throttle.succeeded("alice")
@@ -140,7 +128,7 @@ def test_a_success_forgets_the_accounts_failures():
 
 
 def test_memory_is_bounded():
-    throttle, _ = _throttle()
+    throttle = Throttle(clock=Clock())
     for number in range(KEYS):
         throttle.failed(f"u{number}", f"a{number}")
     assert len(throttle._failures) == KEYS

@@ -1,11 +1,12 @@
 """Sign-up policies and limits, the quota of private repositories, and private pushes by default."""
 
+from functools import partial
+
 import pytest
 
 from sampan.hub.accounts.signup import SignUps, TooManySignUps
 from sampan.hub.accounts.throttle import make_address_key
 from sampan.hub.commands.accounts import user_entry
-from sampan.hub.config import BadHubUsage, load
 from unit.hub.running import Clock
 from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub
 
@@ -63,36 +64,29 @@ def test_an_administrator_switches_new_accounts_on(tmp_path):
 
 @pytest.fixture
 def small(tmp_path):
-    with WholeHub(
-        tmp_path, "alice eve", private_repositories_per_account=1, account_quota=5_000_000
-    ) as hub:
+    plan = {"private_repositories_per_account": 1, "account_quota": 5_000_000}
+    with WholeHub(tmp_path, "alice", **plan) as hub:
         yield hub
 
 
 def test_one_private_repository_on_the_plan(small):
-    alice = Tool(small, "alice")
-    new = {"namespace": "alice", "is_private": True}
-    assert alice.post("/v2/repositories", name="one", **new).status == 201
-    refused = alice.post("/v2/repositories", name="two", **new)
-    assert refused.status == 403
-    assert "at most one private repository" in refused.json["detail"]
-    assert alice.post("/v2/repositories", name="open", namespace="alice").status == 201
-    path = "/v2/repositories/alice/"
+    alice, visitor, path = Tool(small, "alice"), Visitor(small, "alice"), "/v2/repositories/alice/"
+    make, limit = partial(alice.post, "/v2/repositories"), "t most one private repository"
+    assert make(name="one", is_private=True).status == 201
+    assert make(name="two", is_private=True).says(403, limit)
+    assert make(name="open").status == 201
     for tail in ("open", "open/privacy"):
         assert alice.patch(path + tail, is_private=True).status == 403
     assert alice.get(path + "open").json["is_private"] is False
     assert alice.patch(path + "one", is_private=True, description="x").status == 200
-    visitor = Visitor(small, "alice")
-    assert visitor.send("/r/alice/open/visibility", visibility="private").status == 409
-    assert "At most one private repository" in visitor.page.replace("at most", "At most")
+    assert visitor.send("/r/alice/open/visibility", visibility="private").says(409, limit)
     assert visitor.submit("/new", name="three", visibility="private").status == 400
     assert alice.patch(path + "one/privacy", is_private=False).status == 200
     assert alice.patch(path + "open/privacy", is_private=True).status == 200
 
 
 def test_a_push_never_makes_a_public_one_instead(small):
-    visitor = Visitor(small, "alice")
-    visitor.submit("/settings", visibility="private")
+    Visitor(small, "alice").submit("/settings", visibility="private")
     small.push("alice/one", "1", who="alice")
     answer = small.docker("alice/two", "alice").begin()
     assert (answer.status, answer.code) == (403, "DENIED")
@@ -135,8 +129,3 @@ def test_the_flag_for_public_pushes_is_remembered(tmp_path):
     with WholeHub(tmp_path, admin="alice", public_by_default=False) as hub:
         assert is_public(hub, "alice/app")
         assert is_public(hub, "library/app")
-
-
-def test_both_flags_together_are_refused():
-    with pytest.raises(BadHubUsage, match="either"):
-        load(["--root", "/x", "--public-by-default", "--private-by-default"])

@@ -2,10 +2,10 @@
 
 import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
+from functools import partial
 
 import jwt
 import pytest
-from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from sampan.errors import DataLoss
@@ -20,48 +20,33 @@ from sampan.hub.accounts.signing import (
 from unit.hub.running import Clock
 
 GRANT = Grant("repository", "alice/app", ("pull", "push"))
-NOW_S = 1_800_000_000
+NOW_S, KEY = 1_800_000_000, Ed25519PrivateKey.generate()
 
 
 @pytest.fixture
-def clock():
-    return Clock(NOW_S)
-
-
-@pytest.fixture
-def key():
-    return Ed25519PrivateKey.generate()
-
-
-@pytest.fixture
-def signer(key, clock):
-    return Signer(key, clock=clock)
+def signer():
+    return Signer(KEY, clock=Clock(NOW_S))
 
 
 @pytest.mark.parametrize(
     ("given", "read"),
     [
-        (["repository:alice/app:pull"], [("repository", "alice/app", ("pull",))]),
-        (
-            ["repository:alice/app:push,pull repository:bob/x:pull"],
-            [("repository", "alice/app", ("pull", "push")), ("repository", "bob/x", ("pull",))],
-        ),
-        (
-            ["repository:a/b:pull", "repository:a/b:push"],
-            [("repository", "a/b", ("pull", "push"))],
-        ),
-        (["repository:a/b:*"], [("repository", "a/b", ("delete", "pull", "push"))]),
-        (["registry:catalog:*"], [("registry", "catalog", ("*",))]),
-        (["repository(plugin):a/b:pull"], [("repository", "a/b", ("pull",))]),
-        (["repository:host:5000/b:pull"], [("repository", "host:5000/b", ("pull",))]),
-        (["repository:a/b:fly"], []),
-        (["repository:a/b"], []),
-        (["", "nonsense", "::", "repository::pull", "x:y:pull"], []),
-        (["registry:catalog:pull"], []),
+        (["repository:a/b:pull"], {"a/b": ("pull",)}),
+        (["repository:a:push,pull repository:b:pull"], {"a": ("pull", "push"), "b": ("pull",)}),
+        (["repository:a/b:pull", "repository:a/b:push"], {"a/b": ("pull", "push")}),
+        (["repository:a/b:*"], {"a/b": ("delete", "pull", "push")}),
+        (["repository(plugin):a/b:pull"], {"a/b": ("pull",)}),
+        (["repository:host:5000/b:pull"], {"host:5000/b": ("pull",)}),
+        (["repository:a/b:fly", "repository:a/b", "registry:catalog:pull"], {}),
+        (["", "nonsense", "::", "repository::pull", "x:y:pull"], {}),
     ],
 )
 def test_scopes(given, read):
-    assert [(grant.type, grant.name, grant.actions) for grant in parse_scopes(given)] == read
+    assert list(parse_scopes(given)) == [Grant("repository", *each) for each in read.items()]
+
+
+def test_the_catalog_is_a_scope():
+    assert list(parse_scopes(["registry:catalog:*"])) == [Grant("registry", "catalog", ("*",))]
 
 
 def test_scopes_are_bounded():
@@ -99,88 +84,58 @@ def test_tokens_of_one_kind_are_no_tokens_of_another(signer):
                 check(token)
 
 
-def test_times(signer, clock):
-    token = signer.registry_token("alice", "hub", [GRANT])
+def test_times(signer):
+    token, clock = signer.registry_token("alice", "hub", [GRANT]), signer._clock
     api = signer.api_token("alice", scope=None, stamp="")
     clock.now_s = NOW_S + REGISTRY_LIFE_S - 1
     signer.check_registry(token, "hub")
-    clock.now_s = NOW_S + REGISTRY_LIFE_S
-    with pytest.raises(BadSignedToken, match="expired"):
-        signer.check_registry(token, "hub")
-    clock.now_s = NOW_S - 3600
-    with pytest.raises(BadSignedToken, match="not valid yet"):
-        signer.check_registry(token, "hub")
+    for later_s, reason in ((REGISTRY_LIFE_S, "expired"), (-3600, "not valid yet")):
+        clock.now_s = NOW_S + later_s
+        with pytest.raises(BadSignedToken, match=reason):
+            signer.check_registry(token, "hub")
     clock.now_s = NOW_S + API_LIFE_S
     with pytest.raises(BadSignedToken, match="expired"):
         signer.check_api(api)
 
 
-def _part(value):
-    return urlsafe_b64encode(json.dumps(value).encode()).rstrip(b"=").decode()
+def _encode(value):
+    data = value if isinstance(value, bytearray) else json.dumps(value).encode()
+    return urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
-def _claims(token):
-    return jwt.decode(token, options={"verify_signature": False})
-
-
-def _forgeries(signer, key):
-    good = signer.registry_token("alice", "hub", [GRANT])
-    claims = _claims(good)
+def test_forged_and_foreign_tokens(signer):
+    good, kid = signer.registry_token("alice", "hub", [GRANT]), {"kid": signer.key_id}
+    claims = jwt.decode(good, options={"verify_signature": False})
     head, body, signature = good.split(".")
-    public = key.public_key().public_bytes(
-        serialization.Encoding.Raw, serialization.PublicFormat.Raw
-    )
-    other = Ed25519PrivateKey.generate()
-    kid = {"kid": signer.key_id}
+    sign = partial(jwt.encode, key=KEY, algorithm="EdDSA", headers=kid)
+    public = KEY.public_key().public_bytes_raw().hex()
     wider = {**claims, "access": [{"type": "repository", "name": "bob/x", "actions": ["pull"]}]}
-
-    def signed(changed: dict[str, object], *, by: Ed25519PrivateKey = key) -> str:
-        return jwt.encode(changed, by, algorithm="EdDSA", headers=kid)
-
-    def without(name: str) -> str:
-        return signed({field: value for field, value in claims.items() if field != name})
-
-    return {
+    forgeries = {
         "nothing": "",
         "no token": "a.b.c",
         "two parts": f"{head}.{body}",
-        "unsigned": f"{_part({'alg': 'none', 'typ': 'JWT', **kid})}.{body}.",
-        "algorithm none, signature kept": f"{_part({'alg': 'none', **kid})}.{body}.{signature}",
-        "public key as a shared secret": jwt.encode(
-            claims, public.hex(), algorithm="HS256", headers=kid
-        ),
-        "another key": signed(claims, by=other),
-        "another key's id": jwt.encode(claims, key, algorithm="EdDSA", headers={"kid": "x"}),
-        "no key id": jwt.encode(claims, key, algorithm="EdDSA"),
-        "claims exchanged": f"{head}.{_part(wider)}.{signature}",
-        "another issuer": signed({**claims, "iss": "elsewhere"}),
-        "expiry as text": signed({**claims, "exp": "never"}),
-        "no expiry": without("exp"),
-        "no start": without("nbf"),
-        "no audience": without("aud"),
-        "no issuer": without("iss"),
-        "no subject": without("sub"),
-        "broken access list": signed({**claims, "access": [{"type": "repository"}]}),
-        "access list is no list": signed({**claims, "access": 7}),
+        "unsigned": f"{_encode({'alg': 'none', 'typ': 'JWT', **kid})}.{body}.",
+        "algorithm none, signature kept": f"{_encode({'alg': 'none', **kid})}.{body}.{signature}",
+        "public key as a shared secret": sign(claims, key=public, algorithm="HS256"),
+        "another key": sign(claims, key=Ed25519PrivateKey.generate()),
+        "another key's id": sign(claims, headers={"kid": "x"}),
+        "no key id": sign(claims, headers=None),
+        "claims exchanged": f"{head}.{_encode(wider)}.{signature}",
+        "another issuer": sign({**claims, "iss": "elsewhere"}),
+        "expiry as text": sign({**claims, "exp": "never"}),
+        "broken access list": sign({**claims, "access": [{"type": "repository"}]}),
+        "access list is no list": sign({**claims, "access": 7}),
     }
-
-
-def test_forged_and_foreign_tokens(signer, key):
-    for what, token in _forgeries(signer, key).items():
+    for name in ("exp", "nbf", "aud", "iss", "sub"):
+        forgeries[f"no {name}"] = sign({key: claims[key] for key in claims.keys() - {name}})
+    for position in (0, 31, 63):
+        flipped = bytearray(urlsafe_b64decode(signature + "=="))
+        flipped[position] ^= 1
+        forgeries[f"a bit of byte {position}"] = f"{head}.{body}.{_encode(flipped)}"
+    for what, token in forgeries.items():
         with pytest.raises(BadSignedToken):
             signer.check_registry(token, "hub")
             pytest.fail(f"accepted: {what}")
-
-
-def test_flipped_signature_bits(signer):
-    head, body, signature = signer.registry_token("alice", "hub", [GRANT]).split(".")
-    raw = bytearray(urlsafe_b64decode(signature + "=="))
-    for position in (0, 31, 63):
-        raw[position] ^= 1
-        changed = urlsafe_b64encode(bytes(raw)).rstrip(b"=").decode()
-        with pytest.raises(BadSignedToken):
-            signer.check_registry(f"{head}.{body}.{changed}", "hub")
-        raw[position] ^= 1
 
 
 def test_the_key_is_made_once_and_private(tmp_path):
@@ -189,11 +144,10 @@ def test_the_key_is_made_once_and_private(tmp_path):
     assert path.stat().st_mode & 0o777 == 0o600
     second = Signer(load_key(path))
     assert first.key_id == second.key_id
-    second.check_registry(first.registry_token("alice", "hub", [GRANT]), "hub")
+    token = first.registry_token("alice", "hub", [GRANT])
+    second.check_registry(token, "hub")
     with pytest.raises(BadSignedToken):
-        Signer(load_key(tmp_path / "other.pem")).check_registry(
-            first.registry_token("alice", "hub", [GRANT]), "hub"
-        )
+        Signer(load_key(tmp_path / "other.pem")).check_registry(token, "hub")
 
 
 def test_a_damaged_key_is_no_reason_for_a_new_one(tmp_path):

@@ -36,13 +36,9 @@ def test_login_answers_as_docker_s_hub(harbour):
 
 
 def test_a_repository_s_life(harbour, alice, eve):
+    texts = {"description": "A shelf", "full_description": "# Shelf"}
     made = alice.post(
-        "/v2/repositories/",
-        namespace="alice",
-        name="shelf",
-        description="A shelf",
-        full_description="# Shelf",
-        is_private=True,
+        "/v2/repositories/", namespace="alice", name="shelf", is_private=True, **texts
     )
     assert made.status == 201
     assert set(made.json) == set(REPOSITORY_FIELDS.split())
@@ -118,20 +114,17 @@ def test_tags(harbour, alice, eve):
 
 def test_the_platforms_of_an_index(harbour, eve):
     """Attestations that build tools add aren't platforms."""
-    children = [
-        harbour.push("alice/many", f"c{n}", who="alice", layer=b"%d" % n)[0] for n in (1, 2)
-    ]
-    known = [
-        {"os": "linux", "architecture": "arm", "variant": "v7"},
-        {"os": "unknown", "architecture": "unknown"},
-    ]
-    harbour.docker("alice/many", "alice").push_manifest(index_of(*children, platforms=known), "all")
+    docker = harbour.docker("alice/many", "alice")
+    children = [docker.push_image("", layer) for layer in (b"1", b"2")]
+    arm = {"os": "linux", "architecture": "arm", "variant": "v7"}
+    known = [arm, {"os": "unknown", "architecture": "unknown"}]
+    docker.push_manifest(index_of(*children, platforms=known), "all")
     tag = eve.get("/v2/repositories/alice/many/tags/all").json
     assert tag["media_type"] == INDEX
     shown = [(each["digest"], each["architecture"], each["variant"]) for each in tag["images"]]
     assert shown == [(children[0], "arm", "v7")]
     assert tag["full_size"] == tag["images"][0]["size"] > 0
-    page = harbour.get("/r/alice/many/tags/all").body.decode()
+    page = harbour.get("/r/alice/many/tags/all")
     assert "linux/arm/v7" in page
     assert "unknown/unknown" not in page
 
@@ -141,24 +134,21 @@ def test_lists_and_search_hide_what_is_private(harbour, alice, eve):
     alice.post("/v2/repositories", name="open-cove", description="Sandy beach")
 
     def names(tool, path):
-        found = tool.get(path).json
-        return {row.get("repo_name") or row.get("name") for row in found["results"]}, found
+        return {row.get("repo_name") or row["name"] for row in tool.get(path).json["results"]}
 
     for path in ("/v2/repositories/alice/", "/v2/namespaces/alice/repositories"):
-        assert {"hidden-cove", "open-cove"} <= names(alice, path + "?page_size=100")[0]
-        assert "hidden-cove" not in names(eve, path + "?page_size=100")[0]
-    assert names(eve, "/v2/search/repositories/?query=cove")[0] == {"alice/open-cove"}
-    mine, _ = names(alice, "/v2/search/repositories/?query=cove")
-    assert mine == {"alice/open-cove", "alice/hidden-cove"}
-    found, answer = names(Tool(harbour), "/v1/search?q=cove&n=5")
-    assert found == {"alice/open-cove"}
-    assert answer["num_results"] == 1
-    row = answer["results"][0]
-    assert row["description"] == "Sandy beach"
-    assert row["is_official"] is False
-    assert names(eve, "/v1/search?q=BEACH")[0] == {"alice/open-cove"}
-    assert names(eve, "/v1/search?q=co%25ve")[0] == set(), "% is no wildcard"
-    assert eve.get("/v1/search?q=x&n=0").status == 400
+        assert {"hidden-cove", "open-cove"} <= names(alice, path + "?page_size=100")
+        assert "hidden-cove" not in names(eve, path + "?page_size=100")
+    search = "/v2/search/repositories/?query=cove"
+    assert names(eve, search) == names(eve, "/v1/search?q=BEACH") == {"alice/open-cove"}
+    assert names(alice, search) == {"alice/open-cove", "alice/hidden-cove"}
+    answer = harbour.get("/v1/search?q=cove&n=5").json
+    (row,) = answer["results"]
+    assert (answer["num_results"], row["name"]) == (1, "alice/open-cove")
+    assert (row["description"], row["is_official"]) == ("Sandy beach", False)
+    assert names(eve, "/v1/search?q=co%25ve") == set(), "% is no wildcard"
+    for number in ("0", "9" * 5000):
+        assert eve.get(f"/v1/search?q=x&n={number}").status == 400
 
 
 def test_access_tokens(harbour, alice, eve):
@@ -180,14 +170,10 @@ def test_access_tokens(harbour, alice, eve):
     assert by_token.get("/v2/user").status == 401, "what it was exchanged for ends, too"
     assert alice.delete(path).status == 204
     assert alice.get(path).status == 404
-    for bad in (
-        {"token_label": "", "scopes": ["repo:read"]},
-        {"token_label": "x", "scopes": ["root"]},
-        {"token_label": "x", "scopes": []},
-        {"token_label": "x", "scopes": ["repo:read"], "expires_at": "2001-01-01T00:00:00Z"},
-        {"token_label": "x", "scopes": ["repo:read"], "expires_at": "soon"},
-    ):
-        assert alice.post("/v2/access-tokens", **bad).status == 400, bad
+    for label, scopes in (("", ["repo:read"]), ("x", ["root"]), ("x", [])):
+        assert alice.post("/v2/access-tokens", token_label=label, scopes=scopes).status == 400
+    for end in ("2001-01-01T00:00:00Z", "soon"):
+        assert alice.make_token("repo:read", expires_at=end).status == 400
 
 
 def test_organisations(harbour, alice, eve):
@@ -221,13 +207,8 @@ def test_organisations(harbour, alice, eve):
 
 
 def test_what_is_not_built_says_so(alice):
-    for method, path in (
-        ("GET", "/v2/scim/2.0/Users"),
-        ("PUT", "/v2/orgs/yard/settings"),
-    ):
-        answer = alice.call(method, path)
-        assert answer.status == 501, path
-        assert "not supported" in answer.json["detail"]
+    for answer in (alice.get("/v2/scim/2.0/Users"), alice.put("/v2/orgs/yard/settings")):
+        assert (answer.status, "not supported" in answer.json["detail"]) == (501, True)
 
 
 def test_the_registry_and_the_api_share_v2(harbour, alice):
@@ -241,15 +222,12 @@ def test_openapi_describes_every_path(harbour):
     described = harbour.get("/api/openapi.json").json
     assert described["openapi"].startswith("3.0")
     operations = {
-        (method.upper(), path) for path, item in described["paths"].items() for method in item
+        (method.upper(), path): operation["operationId"]
+        for path, item in described["paths"].items()
+        for method, operation in item.items()
     }
-    assert operations == {(endpoint.method, endpoint.path) for endpoint in ENDPOINTS}
-    identifiers = [
-        operation["operationId"]
-        for item in described["paths"].values()
-        for operation in item.values()
-    ]
-    assert len(set(identifiers)) == len(identifiers)
+    assert operations.keys() == {(endpoint.method, endpoint.path) for endpoint in ENDPOINTS}
+    assert len(set(operations.values())) == len(operations)
     body = described["paths"]["/v2/invites/bulk"]["post"]["requestBody"]["content"]
     assert body["application/json"]["schema"]["required"] == ["org", "invitees"]
 

@@ -28,11 +28,7 @@ def test_a_token_that_ends_makes_none_that_outlives_it(short):
         assert "later end" in refused.json["detail"]
     sooner = tool.make_token("repo:admin", expires_at=_in_days(0.5))
     assert sooner.status == 201
-    for path, body in (
-        (TOKENS, {"token_label": "x", "scopes": ["repo:admin"]}),
-        ("/v2/api_tokens", {"description": "x"}),
-    ):
-        made = tool.post(path, **body)
+    for made in (tool.make_token("repo:admin"), tool.post("/v2/api_tokens", description="x")):
         assert made.status == 201
         assert made.json["expires_at"] == own["expires_at"], "without an end: the maker's"
 
@@ -40,12 +36,9 @@ def test_a_token_that_ends_makes_none_that_outlives_it(short):
 def test_nor_by_basic_credentials_nor_by_one_that_it_made(harbour, alice, short):
     tool, own = short
     child = tool.make_token("repo:admin", "c").json["token"]
+    body = b'{"token_label": "x", "scopes": ["repo:admin"]}'
     for secret in (own["token"], child):
-        answer = harbour.post(
-            TOKENS,
-            b'{"token_label": "x", "scopes": ["repo:admin"]}',
-            Authorization=basic("alice", secret),
-        )
+        answer = harbour.post(TOKENS, body, Authorization=basic("alice", secret))
         assert answer.json["expires_at"] == own["expires_at"]
 
 
@@ -69,15 +62,11 @@ def _line(harbour, alice):
     return [each["uuid"] for each in made], [each["token"] for each in made], maker
 
 
-def _opens(harbour, secret):
-    return harbour.get("/v2/", Authorization=basic("alice", secret)).status
-
-
 def test_what_a_token_made_is_revoked_with_it(harbour, alice):
     ids, secrets, last = _line(harbour, alice)
-    assert [_opens(harbour, each) for each in secrets] == [200, 200, 200]
+    assert [harbour.knock("alice", each, "/v2/").status for each in secrets] == [200, 200, 200]
     assert alice.delete(f"{TOKENS}/{ids[0]}").status == 204
-    assert [_opens(harbour, each) for each in secrets] == [401, 401, 401]
+    assert [harbour.knock("alice", each, "/v2/").status for each in secrets] == [401, 401, 401]
     assert last.get(TOKENS).status == 401, "nor what was signed for it"
     assert alice.get(f"{TOKENS}/{ids[2]}").status == 404
 

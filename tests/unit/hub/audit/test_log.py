@@ -21,12 +21,8 @@ def test_a_push_by_token_and_its_removal(harbour, alice):
     assert [each["action"] for each in logs] == ["repo.tag.delete", *2 * ["repo.tag.push"]]
     pushed = logs[1]
     assert (pushed["actor"], pushed["name"]) == ("alice", "alice/shop")
-    assert pushed["data"] == {
-        "tag": "v2",
-        "digest": digest,
-        "address": "127.0.0.1",
-        "token": "CI of the shop",
-    }
+    sender = {"address": "127.0.0.1", "token": "CI of the shop"}
+    assert pushed["data"] == {"tag": "v2", "digest": digest, **sender}
     assert pushed["action_description"] == "pushed the tag v2 to alice/shop"
     some = alice.get("/v2/auditlogs/alice?action=repo.tag.delete&page_size=1").json["logs"]
     assert len(some) == 1
@@ -34,12 +30,10 @@ def test_a_push_by_token_and_its_removal(harbour, alice):
     assert alice.get("/v2/auditlogs/alice?from=soon").status == 400
 
 
-def test_actions_are_listed_and_strangers_see_nothing(harbour, alice):
+def test_actions_are_listed_and_strangers_see_nothing(harbour, alice, eve):
     actions = alice.get("/v2/auditlogs/alice/actions").json["actions"]
-    assert {"name": "tag.push", "label": "Tag pushed", "description": "Tag pushed events"} in (
-        actions["repo"]["actions"]
-    )
-    eve = Tool(harbour, "eve")
+    pushed = {"name": "tag.push", "label": "Tag pushed", "description": "Tag pushed events"}
+    assert pushed in actions["repo"]["actions"]
     for path in ("/v2/auditlogs/alice", "/v2/auditlogs/yard", "/v2/auditlogs/alice/actions"):
         assert eve.get(path).status == 403
         assert Tool(harbour).get(path).status == 401
@@ -52,13 +46,10 @@ def test_sign_ins_and_failed_ones(harbour, capsys):
     docker = harbour.get("/token?service=sampan-hub", Authorization=basic("bob"))
     assert docker.status == 200
     harbour.token("repository:bob/x:pull", who="bob")  # a pull is no login
-    found = lines(harbour, capsys, "--since", "1h", "bob")
-    seen = [(each["action"], each["actor"], each["address"]) for each in found]
-    assert seen[-3:] == [
-        ("user.login.failed", "", "127.0.0.1"),
-        ("user.login", "bob", "127.0.0.1"),
-        ("user.login", "bob", "127.0.0.1"),
-    ]
+    found = lines(harbour, capsys, "--since", "1h", "bob")[-3:]
+    seen = [(each["action"], each["actor"]) for each in found]
+    assert seen == [("user.login.failed", ""), ("user.login", "bob"), ("user.login", "bob")]
+    assert {each["address"] for each in found} == {"127.0.0.1"}
     assert lines(harbour, capsys, "--action", "repo.rename") == []
 
 
@@ -99,10 +90,5 @@ def test_who_takes_a_name_over_does_not_see_what_was_before(harbour):
     harbour.user("shared")
     logs = Tool(harbour, "shared").get("/v2/auditlogs/shared").json["logs"]
     assert [each["action"] for each in logs] == ["user.login", "user.create"]
-    for who, path, seen in (
-        ("shared", "/u/shared/activity", False),
-        ("root-admin", "/admin/audit?name=shared", True),
-    ):
-        visitor = Visitor(harbour, who)
-        visitor.open(path)
-        assert ("removed the account" in visitor.page) is seen
+    assert "removed the account" not in Visitor(harbour, "shared").open("/u/shared/activity")
+    assert "removed the account" in Visitor(harbour, "root-admin").open("/admin/audit?name=shared")

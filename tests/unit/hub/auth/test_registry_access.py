@@ -9,10 +9,7 @@ from sqlalchemy import update
 
 from sampan.hub.accounts import access_tokens, users
 from sampan.hub.accounts.permissions import Right, Role, TokenScope, decide
-from sampan.hub.accounts.repository_access import (
-    filter_visible_paths,
-    read_standing,
-)
+from sampan.hub.accounts.repository_access import filter_visible_paths, read_standing
 from sampan.hub.accounts.schema import access_tokens as table
 from sampan.hub.accounts.scopes import Grant
 from sampan.hub.accounts.signing import Signer
@@ -53,14 +50,6 @@ def paths(port, name):
     }
 
 
-def reading_paths(port):
-    """Every way to a private repository's content: by digest, referrers, catalog, mount."""
-    _, layer = port.images["alice/secret"]
-    yield from paths(port, "alice/secret")
-    yield "GET", "/v2/_catalog"
-    yield "POST", f"/v2/eve/mine/blobs/uploads/?mount={layer}&from=alice/secret"
-
-
 # who -> what they may in (alice/secret, alice/open, yard/secret)
 EVERYTHING = {"pull", "push", "delete"}
 MAY = {
@@ -78,31 +67,19 @@ NAMES = ("alice/secret", "alice/open", "yard/secret")
 @pytest.mark.parametrize("who", MAY)
 @pytest.mark.parametrize("position", range(3))
 def test_every_method_for_everybody(port, who, position):
-    """Method x scope: with a token of all scopes asked for, and one of pull alone."""
+    """Ask with a token of all scopes, with one of pull alone, and with Basic credentials."""
     name, allowed = NAMES[position], MAY[who][position]
-    wide = port.token(f"repository:{name}:pull,push,delete", who=who)
-    narrow = port.token(f"repository:{name}:pull", who=who)
-    for (method, path), action in paths(port, name).items():
-        answer = port.call(method, path, Authorization=wide)
-        assert (answer.status == 401) == (action not in allowed), (who, method, path, answer)
-        answer = port.call(method, path, Authorization=narrow)
-        opens = action == "pull" and "pull" in allowed
-        assert (answer.status == 401) == (not opens), (who, method, path, answer)
-
-
-@pytest.mark.parametrize("who", MAY)
-@pytest.mark.parametrize("position", range(3))
-def test_basic_credentials_decide_the_same(port, who, position):
-    name, allowed = NAMES[position], MAY[who][position]
-    headers = {"Authorization": basic(who)} if who else {}
-    for (method, path), action in paths(port, name).items():
-        answer = port.call(method, path, **headers)
+    wide, narrow = (port.docker(name, who, actions) for actions in ("pull,push,delete", "pull"))
+    for request, action in paths(port, name).items():
+        assert (wide.call(*request).status != 401) == (action in allowed), request
+        assert (narrow.call(*request).status != 401) == (action in allowed & {"pull"}), request
+        status = port.call(*request, **({"Authorization": basic(who)} if who else {})).status
         if not who:
-            assert answer.status == 401  # the challenge; a public pull begins with a token
+            assert status == 401  # the challenge; a public pull begins with a token
         elif action in allowed:
-            assert answer.status not in {401, 403}, (method, path)
+            assert status not in {401, 403}, request
         else:
-            assert answer.status == (403 if "pull" in allowed else 404), (method, path)
+            assert status == (403 if "pull" in allowed else 404), request
 
 
 @pytest.mark.parametrize("who", ["", "eve"])
@@ -137,13 +114,10 @@ def test_a_blob_of_a_private_repository_is_in_no_other(port):
 
 
 def test_the_catalog_shows_what_one_may_see(port):
-    def listed(who):
-        header = port.token("registry:catalog:*", who=who)
-        return set(port.get("/v2/_catalog?n=100", Authorization=header).json["repositories"])
-
-    assert listed("alice") >= {"alice/secret", "yard/secret", "alice/open"}
-    assert not listed("eve") & {"alice/secret", "yard/secret"}
-    assert listed("max") & {"alice/secret", "yard/secret"} == {"yard/secret"}
+    secrets = {"alice/secret", "yard/secret"}
+    assert port.list_catalog("alice") >= {*secrets, "alice/open"}
+    assert not port.list_catalog("eve") & secrets
+    assert port.list_catalog("max") & secrets == {"yard/secret"}
     for header in ({}, {"Authorization": port.token("registry:catalog:*")}):
         assert port.get("/v2/_catalog", **header).status == 401
     other = port.token("repository:alice/open:pull", who="alice")
@@ -168,12 +142,10 @@ def test_an_access_token_opens_no_more_than_its_scope(port, scope):
         TokenScope.ADMIN: (EVERYTHING, EVERYTHING),
     }[scope]
     for name, allowed in zip(("alice/secret", "alice/open"), reach, strict=True):
-        header = port.token(f"repository:{name}:pull,push,delete", who="alice", secret=secret)
-        for (method, path), action in paths(port, name).items():
-            answer = port.call(method, path, Authorization=header)
-            assert (answer.status == 401) == (action not in allowed), (scope, method, path)
-    header = port.token("registry:catalog:*", who="alice", secret=secret)
-    listed = port.get("/v2/_catalog?n=100", Authorization=header).json["repositories"]
+        docker = port.docker(name, "alice", "pull,push,delete", secret)
+        for request, action in paths(port, name).items():
+            assert (docker.call(*request).status != 401) == (action in allowed), request
+    listed = port.list_catalog("alice", secret)
     assert ("alice/secret" in listed) == (scope is not TokenScope.PUBLIC_READ)
 
 
@@ -190,17 +162,10 @@ def test_a_dead_access_token_opens_nothing(port, way):
 
 
 def test_wrong_credentials_never_become_anonymous(port):
-    for header in (
-        basic("alice", "wrong-one"),
-        basic("nobody"),
-        "Basic !!",
-        "Basic YWxpY2U=",
-        "X y",
-    ):
-        assert port.get("/token", Authorization=header).status == 401
-        assert port.get("/v2/", Authorization=header).status == 401
-        path = "/v2/alice/open/manifests/v1"
-        assert port.get(path, Authorization=header).status == 401
+    headers = (basic("alice", "wrong-one"), basic("nobody"), "Basic !!", "Basic YWxpY2U=", "X y")
+    for header in headers:
+        for path in ("/token", "/v2/", "/v2/alice/open/manifests/v1"):
+            assert port.get(path, Authorization=header).status == 401
 
 
 def test_foreign_and_broken_tokens(port, tmp_path):
@@ -224,15 +189,14 @@ def test_foreign_and_broken_tokens(port, tmp_path):
     ]
     path = "/v2/alice/secret/manifests/v1"
     assert port.get(path, Authorization=f"Bearer {good}").status == 200
+    mount = f"/v2/eve/mine/blobs/uploads/?mount={port.images['alice/secret'][1]}&from=alice/secret"
+    ways = [*paths(port, "alice/secret"), ("GET", "/v2/"), ("GET", "/v2/_catalog"), ("POST", mount)]
     for token in tokens:
         answer = port.get(path, Authorization=f"Bearer {token}")
-        assert answer.status == 401, token
         assert 'error="invalid_token"' in answer.headers["WWW-Authenticate"]
-        assert port.get("/v2/", Authorization=f"Bearer {token}").status == 401
-        for method, reading in reading_paths(port):
-            answer = port.call(method, reading, Authorization=f"Bearer {token}")
-            assert answer.status == 401, (method, reading, token)
-            assert LAYER not in answer.body
+        for request in ways:
+            answer = port.call(*request, Authorization=f"Bearer {token}")
+            assert (answer.status, LAYER in answer.body) == (401, False), (request, token)
     for scheme in ("Bearer", "JWT"):  # and a registry's token is none of the API
         assert port.get("/v2/user", Authorization=f"{scheme} {good}").status == 401
 
@@ -252,14 +216,13 @@ def _post(port, **fields):
 def test_oauth_grants(port):
     scope = "repository:alice/secret:pull"
     login = {"username": "alice", "password": "ahoy-ahoy-7", "service": "sampan-hub"}
-    answer = _post(port, grant_type="password", scope=scope, access_type="offline", **login).json
-    path = "/v2/alice/secret/manifests/v1"
-    opened = port.get(path, Authorization="Bearer " + answer["access_token"])
-    assert opened.status == 200
-    refresh = {"grant_type": "refresh_token", "refresh_token": answer["refresh_token"]}
-    again = _post(port, scope=scope, **refresh).json
-    opened = port.get(path, Authorization="Bearer " + again["access_token"])
-    assert opened.status == 200
+    first = _post(port, grant_type="password", scope=scope, access_type="offline", **login).json
+    again = _post(
+        port, grant_type="refresh_token", scope=scope, refresh_token=first["refresh_token"]
+    )
+    for answer in (first, again.json):
+        header = "Bearer " + answer["access_token"]
+        assert port.get("/v2/alice/secret/manifests/v1", Authorization=header).status == 200
     assert "refresh_token" not in _post(port, grant_type="password", **login).json
     assert _post(port, grant_type="password", **{**login, "password": "no"}).status == 401
     assert _post(port, grant_type="refresh_token", refresh_token="x.y.z").status == 401
@@ -304,10 +267,6 @@ def test_login_is_throttled(port):
 def test_the_build_engine_is_sent_to_the_address_that_it_reaches(tmp_path):
     settings = {"public_url": "https://hub.example", "builder_registry": "inside:5000"}
     with WholeHub(tmp_path, **settings) as hub:
-
-        def realm(host):
-            answer = hub.get("/v2/", Host=host)
-            return answer.headers["WWW-Authenticate"].partition('realm="')[2].partition('"')[0]
-
-        assert realm("hub.example") == realm("else:80") == "https://hub.example/token"
-        assert realm("inside:5000") == "http://inside:5000/token"
+        for host in ("hub.example", "else:80"):
+            assert hub.find_realm(Host=host) == "https://hub.example/token"
+        assert hub.find_realm(Host="inside:5000") == "http://inside:5000/token"

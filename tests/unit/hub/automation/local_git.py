@@ -16,40 +16,29 @@ def git(folder, *words):
     named = {f"GIT_{a}_{b}": "a@b.c" for a in ("AUTHOR", "COMMITTER") for b in ("NAME", "EMAIL")}
     environment = {**os.environ, **named, "GIT_CONFIG_GLOBAL": "/dev/null"}
     words = ("-c", "protocol.file.allow=always", *words)
-    done = subprocess.run(
-        ["git", *words], cwd=folder, env=environment, capture_output=True, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout.decode().strip()
+    return subprocess.check_output(["git", *words], cwd=folder, env=environment, text=True).strip()
+
+
+def add_commit(folder, message="next", **files):
+    """Write the files, commit all changes, and return the commit's id."""
+    for name, text in files.items():
+        (folder / name).write_text(text)
+    git(folder, "add", "-A")
+    git(folder, "commit", "-q", "--allow-empty", "-m", message)
+    return git(folder, "rev-parse", "HEAD")
 
 
 def init(folder, **files):
     """Make a repository with one commit."""
     folder.mkdir(parents=True, exist_ok=True)
     git(folder, "init", "-q", "-b", "main")
-    for name, text in files.items():
-        (folder / name).write_text(text)
-    git(folder, "add", "-A")
-    git(folder, "commit", "-q", "--allow-empty", "-m", "one")
+    add_commit(folder, **files)
     return folder
 
 
-def make_repository(tmp_path):
-    folder = tmp_path / "open" / "app"
-    (folder / "sub").mkdir(parents=True)
-    (folder / "out").symlink_to("/etc")
-    init(folder, **{"Dockerfile": "FROM scratch\n", "sub/x.txt": "x"})
-    git(folder, "tag", "-a", "v1", "-m", "annotated")
-    return folder
-
-
-def checkout(tmp_path, *networks):
-    return Checkout(
-        guard=AddressGuard(networks),
-        folders=(tmp_path / "open",),
-        known_hosts=tmp_path / "known_hosts",
-        workers=Workers(),
-    )
+def checkout(tmp_path):
+    places = {"folders": (tmp_path / "open",), "known_hosts": tmp_path / "known_hosts"}
+    return Checkout(guard=AddressGuard(), workers=Workers(), **places)
 
 
 def scratch(tmp_path, name="scratch"):

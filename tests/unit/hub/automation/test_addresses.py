@@ -2,14 +2,16 @@
 
 import asyncio
 import ipaddress
+import socket
 import ssl
 
 import pytest
 import trustme
-from aiohttp import web
 
 from sampan.hub.automation.addresses import AddressGuard, AddressRefused
 from sampan.hub.automation.outgoing import BadTarget, Poster, check_url
+from unit.hub.servers import make_tls
+from unit.registry.registry_double import RegistryDouble, always
 
 REFUSED = [
     *("127.0.0.1", "127.9.9.9", "0.0.0.0", "10.1.2.3", "172.16.0.1", "192.168.1.1"),
@@ -26,23 +28,15 @@ REFUSED = [
 REBINDING = [["127.0.0.2"], ["127.0.0.3"]]  # an allowed address first, then a forbidden one
 PERMITTED = [
     *("8.8.8.8", "93.184.216.34", "2606:4700::1111", "::ffff:8.8.8.8", "64:ff9b::808:808"),
-    *(
-        "64:ff9b:1::808:808",
-        "64:ff9b:1:808:8:800::",
-        "64:ff9b:1:8:8:808::",
-        "64:ff9b:1:0:8:808:800:0",
-    ),
+    *(f"64:ff9b:1:{end}" for end in (":808:808", "808:8:800::", "8:8:808::", "0:8:808:800:0")),
 ]
 
 
-@pytest.mark.parametrize("text", REFUSED)
-def test_only_public_addresses(text):
-    assert not AddressGuard().permits(ipaddress.ip_address(text))
-
-
-@pytest.mark.parametrize("text", PERMITTED)
-def test_public_addresses(text):
-    assert AddressGuard().permits(ipaddress.ip_address(text))
+def test_only_public_addresses():
+    permits = AddressGuard().permits
+    assert [
+        text for text in REFUSED + PERMITTED if permits(ipaddress.ip_address(text))
+    ] == PERMITTED
 
 
 def test_an_allowed_network_opens_itself_only():
@@ -71,30 +65,11 @@ def test_urls_that_are_refused(url):
         check_url(url)
 
 
-class Receiver:
-    """Answers with `status`; keeps what it got."""
+class Receiver(RegistryDouble):
+    """Gives each request the same answer, also at 127.0.0.3, where names turn to."""
 
-    def __init__(self, host, status=204, headers=None, body=b"", tls=None):
-        self.host, self.got, self._tls = host, [], tls
-        self.answer = (status, headers or {}, body)
-
-    async def __aenter__(self):
-        application = web.Application()
-        application.router.add_route("*", "/{path:.*}", self._take)
-        self._runner = web.AppRunner(application, access_log=None)
-        await self._runner.setup()
-        await web.TCPSite(self._runner, self.host, 0, ssl_context=self._tls).start()
-        self.port = self._runner.addresses[0][1]
-        await web.TCPSite(self._runner, "127.0.0.3", self.port).start()  # where names turn to
-        return self
-
-    async def __aexit__(self, *_):
-        await self._runner.cleanup()
-
-    async def _take(self, request):
-        self.got.append((request.headers, await request.read()))
-        status, headers, body = self.answer
-        return web.Response(status=status, headers=headers, body=body)
+    def __init__(self, status=204, *, host="127.0.0.2", tls=None, **answer):
+        super().__init__(always(status=status, **answer), tls, hosts=(host, "127.0.0.3"))
 
 
 def allowing(answers=(), asked=None):
@@ -115,13 +90,13 @@ def post(poster, url):
 
 async def test_the_connection_goes_to_the_address_that_was_checked():
     asked = []
-    async with Receiver("127.0.0.2") as good:
+    async with Receiver() as good:
         poster = Poster(allowing(REBINDING, asked))
         url = f"http://hooks.example:{good.port}/x"
         first, second = await post(poster, url), await post(poster, url)
     assert (first.status, second.status) == (204, 0)
     assert "isn't a public address" in second.error
-    assert [got[0]["Host"] for got in good.got] == [f"hooks.example:{good.port}"]
+    assert [headers["Host"] for headers in good.headers] == [f"hooks.example:{good.port}"]
     assert asked == ["hooks.example", "hooks.example"], "once for each connection"
 
 
@@ -131,60 +106,47 @@ async def test_a_name_with_good_and_bad_addresses_reaches_the_good_one_only():
 
 @pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
 async def test_redirects_lead_nowhere_else(status):
-    async with Receiver("127.0.0.1") as inner:
-        to = {"Location": f"http://127.0.0.1:{inner.port}/secret"}
-        async with Receiver("127.0.0.2", status, to) as outer:
-            poster = Poster(allowing())
-            outcome = await post(poster, f"http://127.0.0.2:{outer.port}/")
-    assert not inner.got
+    async with Receiver(host="127.0.0.1") as inner:
+        to = {"Location": f"{inner.base}/secret"}
+        async with Receiver(status, headers=to) as outer:
+            outcome = await post(Poster(allowing()), outer.base)
+    assert not inner.requests
     assert not outcome.succeeded
 
 
 async def test_a_redirect_within_the_host_is_checked_again():
-    async with Receiver("127.0.0.2", 307, {"Location": "/there"}) as outer:
+    async with Receiver(307, headers={"Location": "/there"}) as outer:
         poster = Poster(allowing(REBINDING))
         outcome = await post(poster, f"http://h.example:{outer.port}/")
     assert "isn't a public address" in outcome.error
-    assert len(outer.got) == 1
+    assert len(outer.requests) == 1
 
 
 async def test_a_redirect_that_goes_round_ends():
-    async with Receiver("127.0.0.2", 308, {"Location": "/again"}) as outer:
-        outcome = await post(Poster(allowing()), f"http://127.0.0.2:{outer.port}/")
+    async with Receiver(308, headers={"Location": "/again"}) as outer:
+        outcome = await post(Poster(allowing()), outer.base)
     assert outcome.error == "too many redirects"
-    assert len(outer.got) == 3
+    assert len(outer.requests) == 3
 
 
 async def test_answers_are_bounded_in_size_and_time():
-    async with Receiver("127.0.0.2", 500, body=b"x" * 10_000_000) as outer:
-        outcome = await post(Poster(allowing()), f"http://127.0.0.2:{outer.port}/")
+    async with Receiver(500, body=b"x" * 10_000_000) as outer:
+        outcome = await post(Poster(allowing()), outer.base)
     assert (outcome.status, len(outcome.response)) == (500, 2048)
 
-    gone = asyncio.Event()
-
-    async def never(reader, writer):
-        await reader.read()
-        writer.close()
-        await writer.wait_closed()
-        gone.set()
-
-    server = await asyncio.start_server(never, "127.0.0.2", 0)
-    port = server.sockets[0].getsockname()[1]
-    poster = Poster(allowing(), limit_s=0.2)
-    outcome = await post(poster, f"http://127.0.0.2:{port}/")
-    await gone.wait()
-    server.close()
+    with socket.create_server(("127.0.0.2", 0)) as silent:
+        url = f"http://127.0.0.2:{silent.getsockname()[1]}/"
+        outcome = await post(Poster(allowing(), limit_s=0.2), url)
+        with silent.accept()[0] as left, left.makefile("rb") as sent:
+            assert await asyncio.to_thread(sent.read), "read to its end: the connection is closed"
     assert outcome.error == "no answer within 0.2 s"
 
 
 async def test_certificates_are_checked_for_the_name(tmp_path):
-    authority = trustme.CA()
-    server = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    authority.issue_cert("hooks.example").configure_cert(server)
-    trust = ssl.create_default_context()
+    authority, trust = trustme.CA(), ssl.create_default_context()
     authority.configure_trust(trust)
     guard = allowing(answers=[["127.0.0.2"]])
-    async with Receiver("127.0.0.2", 202, tls=server) as receiver:
+    async with Receiver(202, tls=make_tls(authority, "hooks.example")) as receiver:
         url = f"https://hooks.example:{receiver.port}/"
         good = await post(Poster(guard, trust=trust), url)
         other = await post(Poster(guard, trust=trust), url.replace("hooks", "other"))

@@ -19,7 +19,7 @@ from sampan.hub.automation.builds.runner import BuildRunner, _clear
 from sampan.hub.automation.builds.work import Ending
 from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.lib.concurrency.workers import Workers
-from unit.hub.automation.local_git import checkout, git, scratch
+from unit.hub.automation.local_git import add_commit, checkout, git, scratch
 from unit.hub.automation.world import SEALER
 from unit.hub.running import shown_repository
 
@@ -81,12 +81,10 @@ class Slow:
 
     def __init__(self):
         self.running, self.most, self.release = set(), 0, asyncio.Event()
-        self.started = asyncio.Event()
 
     async def run(self, build):
         self.running.add(build.id)
         self.most = max(self.most, len(self.running))
-        self.started.set()
         try:
             await self.release.wait()
         finally:
@@ -102,17 +100,9 @@ async def until(condition):
             await asyncio.sleep(0.01)
 
 
-def runner(world, tmp_path, work, parallel=2):
-    workers = Workers()
-    (tmp_path / "builds").mkdir(exist_ok=True)
-    return BuildRunner(
-        database=world.database,
-        workers=workers,
-        work=work,
-        logs=BuildLogs(tmp_path / "builds", workers),
-        scratch=tmp_path / "builds" / "scratch",
-        parallel=parallel,
-    )
+def runner(world, tmp_path, work):
+    places = {"logs": BuildLogs(tmp_path, Workers()), "scratch": tmp_path / "scratch"}
+    return BuildRunner(database=world.database, workers=Workers(), work=work, parallel=2, **places)
 
 
 async def test_the_runner_is_bounded_cancels_and_outlives_what_breaks(world, tmp_path):
@@ -126,12 +116,9 @@ async def test_the_runner_is_bounded_cancels_and_outlives_what_breaks(world, tmp
         found.cancel(ids[0])
         await until(lambda: work.running == {ids[1], ids[2]})
         work.release.set()
-        await until(lambda: "pending" not in states(world).values())
-        await until(lambda: "in progress" not in states(world).values())
+        await until(lambda: not {"pending", "in progress"} & {*states(world).values()})
     assert work.most == 2
-    assert states(world) == dict(
-        zip(ids, ["cancelled", "error", "success", "success"], strict=True)
-    )
+    assert [states(world)[each] for each in ids] == ["cancelled", "error", "success", "success"]
 
 
 async def test_what_runs_when_the_hub_stops_stays_in_progress(world, tmp_path):
@@ -139,7 +126,7 @@ async def test_what_runs_when_the_hub_stops_stays_in_progress(world, tmp_path):
     work = Slow()
     async with tasks_beside() as tasks:
         tasks.create_task(runner(world, tmp_path, work).run())
-        await work.started.wait()
+        await until(lambda: work.running)
     assert states(world)[build] == "in progress"
 
 
@@ -192,14 +179,6 @@ def _link(world, url, repository_id=1):
     world.write(sources.set_poll, repository_id, 60)
 
 
-def _build_by_hand(world, repository):
-    git(repository, "commit", "-q", "--allow-empty", "-m", "four")
-    commit = git(repository, "rev-parse", "HEAD")
-    for build in world.write(start_builds, 1, "branch", "main", who="alice"):
-        world.write(queue.note_commit, build_id=build, commit=commit)
-        world.write(queue.finish, build_id=build, state=BuildStatus.SUCCESS)
-
-
 def test_polling_builds_what_moved_and_not_what_was_there(world, repository, poll):
     _link(world, f"file://{repository}")
     rules = [BuildRule("branch", "main", "latest"), BuildRule("tag", "/^v/", "{sourceref}")]
@@ -207,28 +186,28 @@ def test_polling_builds_what_moved_and_not_what_was_there(world, repository, pol
     world.write(sources.set_rules, 1, rules)
     poll()
     assert not states(world), "the first look only takes note"
-    git(repository, "commit", "-q", "--allow-empty", "-m", "two")
+    add_commit(repository, "two")
     git(repository, "tag", "v2")
     poll()
     assert not states(world), "not before its time"
     poll(61)
     listed = world.read(queue.list_builds, 1)[0]
-    assert sorted((each.source_ref, each.tag, each.trigger) for each in listed) == [
-        ("main", "latest", "poll"),
-        ("v2", "v2", "poll"),
-    ]
+    made = sorted((each.source_ref, each.tag, each.trigger) for each in listed)
+    assert made == [("main", "latest", "poll"), ("v2", "v2", "poll")]
     assert poll.queued == [1]
     poll(61)
     assert len(states(world)) == 2
-    git(repository, "commit", "-q", "--allow-empty", "-m", "three")
-    commit = git(repository, "rev-parse", "HEAD")
+    commit = add_commit(repository, "three")
     world.write(queue.claim)
     world.write(queue.claim)
     world.write(sources.note_ref, 1, "refs/heads/main", commit)
     assert len(world.write(enqueue_matching, 1, MAIN, commit, Trigger.PUSH)) == 1
     poll(61)
     assert len(states(world)) == 3, "what a trigger told of isn't found again"
-    _build_by_hand(world, repository)
+    commit = add_commit(repository, "four")
+    for build in world.write(start_builds, 1, "branch", "main", who="alice"):
+        world.write(queue.note_commit, build_id=build, commit=commit)
+        world.write(queue.finish, build_id=build, state=BuildStatus.SUCCESS)
     made = len(states(world))
     poll(61)
     assert len(states(world)) == made, "nor what somebody had built"
@@ -246,7 +225,7 @@ def test_polling_builds_nothing_for_who_lost_the_right(world, repository, poll):
     _link(world, f"file://{repository}")
     poll()
     world.write(sources._set, 1, linked_by="bob")
-    git(repository, "commit", "-q", "--allow-empty", "-m", "two")
+    add_commit(repository, "two")
     poll(61)
     assert not states(world)
     assert "bob linked" in world.read(sources.get, 1).poll_error

@@ -10,7 +10,7 @@ from sampan.hub.accounts.permissions import Role
 from sampan.hub.automation.builds import queue
 from sampan.hub.automation.builds.queue import BuildStatus
 from unit.hub.automation.local_git import sign, tell
-from unit.hub.running import wait_until
+from unit.hub.servers import wait_until
 from unit.hub.whole import Tool, Visitor, WholeHub
 
 RULE = {"type-0": "branch", "source-0": "main", "tag-0": "latest", "autobuild-0": "yes"}
@@ -65,13 +65,10 @@ def test_a_webhook_by_the_pages(yard):
 
 
 @pytest.mark.parametrize("who", ["wendy", "eve", ""])
-@pytest.mark.parametrize(
-    "tail", ["webhooks", "webhooks/1", "builds", "builds/settings", "builds/1"]
-)
-def test_only_who_may_change_settings_sees_them(yard, who, tail):
+def test_only_who_may_change_settings_sees_them(yard, who):
     visitor = Visitor(yard, who)
-    answer = visitor.open(f"/r/alice/app/{tail}")
-    assert answer.status == (403 if who else 303)
+    for tail in ("webhooks", "webhooks/1", "builds", "builds/settings", "builds/1"):
+        assert visitor.open(f"/r/alice/app/{tail}").status == (403 if who else 303), tail
     assert "/r/alice/app/webhooks" not in visitor.open("/r/alice/app")
     tool = Tool(yard, who)
     for path in ("webhooks", "builds", "autobuild"):
@@ -229,19 +226,14 @@ def test_builds_by_the_api_and_by_a_git_server(yard):
     assert wrong.status == 400
     rules = [{"source": "main", "docker_tag": "m"},
              {"source": "slow", "docker_tag": "s", "autobuild": False}]  # fmt: skip
-    source = alice.put(
-        f"{base}/autobuild",
-        source_url="https://git.example.org/a.git",
-        build_settings=rules,
-        envvars={"A": "1"},
-        poll_interval=0,
-    ).json
-    assert source["envvars"] == {"A": "1"}
-    assert alice.put(f"{base}/autobuild", poll_interval=60).json == {
-        **source,
-        "poll_interval": 60,
+    given = {
+        "source_url": "https://git.example.org/a.git",
+        "envvars": {"A": "1"},
+        "poll_interval": 0,
     }
-    yard.source = source
+    source = yard.source = alice.put(f"{base}/autobuild", **given, build_settings=rules).json
+    assert source["envvars"] == {"A": "1"}
+    assert alice.put(f"{base}/autobuild", poll_interval=60).json == source | {"poll_interval": 60}
     told = tell(yard)
     assert told.status == 202
     (number,) = told.json["builds"]

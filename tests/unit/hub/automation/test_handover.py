@@ -1,6 +1,7 @@
 """An organisation's webhooks and builds go on when their maker leaves, or an owner is told."""
 
 import pytest
+from sqlalchemy import update
 
 from sampan.hub.accounts import organisation_tokens
 from sampan.hub.accounts.permissions import Role
@@ -32,9 +33,8 @@ def set_up(hub, who):
 
 def is_on(hub):
     """Return whether a push is delivered to a webhook."""
-    visitor = Visitor(hub, "olga")
-    visitor.open("/r/crew/shop/webhooks")
-    return "deploy" in visitor.page and "may no longer" not in visitor.page
+    page = Visitor(hub, "olga").open("/r/crew/shop/webhooks")
+    return "deploy" in page and "may no longer" not in page
 
 
 def test_builds_of_an_editor_are_taken_over_at_the_removal(yard):
@@ -57,40 +57,30 @@ def test_builds_stop_if_the_owner_says_so(yard):
     assert tell(yard).status == 403
 
 
-def test_what_an_owner_set_up_is_no_question(yard):
+def test_what_an_owner_set_up_is_no_question_but_their_tokens_are_shown(yard):
     set_up(yard, "olga")
     yard.user("otto")
-    Tool(yard, "olga").put("/v2/orgs/crew/members/otto", role="owner")
-    otto = Visitor(yard, "otto")
+    olga, otto, crew = Tool(yard, "olga"), Visitor(yard, "otto"), "/v2/orgs/crew"
+    olga.put(f"{crew}/members/otto", role="owner")
     assert "/u/olga" not in otto.submit("/u/crew/members", member="olga", role="none")
     assert tell(yard).status == 202
-
-
-def test_tokens_that_an_owner_made_are_shown_at_the_removal(yard):
-    yard.user("otto")
-    olga, otto = Tool(yard, "olga"), Visitor(yard, "otto")
-    olga.put("/v2/orgs/crew/members/otto", role="owner")
-    resources = [resource("crew/*", "pull")]
-    made = olga.post("/v2/orgs/crew/access-tokens", label="CI", resources=resources)
-    assert made.status == 201, made.body
+    otto.submit("/u/crew/members", member="olga", role="owner")
+    given = [resource("crew/*", "pull")]
+    assert olga.post(f"{crew}/access-tokens", label="CI", resources=given).status == 201
     assert "crew: CI" in otto.submit("/u/crew/members", member="olga", role="none")
     assert "/u/olga" not in otto.press("/u/crew/members", automation="leave")
 
 
 def test_webhooks_that_older_hubs_kept_for_a_person_are_the_organisation_s(yard):
     set_up(yard, "eddy")
-
-    def work(connection):
-        connection.exec_driver_sql("UPDATE webhooks SET creator = 'eddy'")
-        schema._give_to_organisations(connection)
-
-    yard.write(work)
+    yard.execute(update(schema.webhooks).values(creator="eddy"))
+    yard.write(schema._give_to_organisations)
     assert Tool(yard, "olga").delete("/v2/orgs/crew/members/eddy").status == 204
     assert is_on(yard)
-    said = Tool(yard, "olga").get("/v2/auditlogs/crew?action=repo.stopped").json["logs"]
-    assert [each["action_description"] for each in said] == [
-        "stopped automated builds of crew/shop: eddy lost the right"
-    ]
+    (said,) = Tool(yard, "olga").get("/v2/auditlogs/crew?action=repo.stopped").json["logs"]
+    assert (
+        said["action_description"] == "stopped automated builds of crew/shop: eddy lost the right"
+    )
 
 
 def test_two_factor_codes_ask_about_who_has_none(yard):
@@ -136,21 +126,18 @@ def test_by_the_api_one_asks_first(yard):
 
 
 def test_the_organisation_builds_with_its_own_images_only(yard):
-    yard.push("olga/secret", "1", who="olga")
-    Tool(yard, "olga").patch("/v2/repositories/olga/secret", is_private=True)
+    for name in ("olga/secret", "crew/base"):
+        yard.push(name, "1", who="olga")
+        Tool(yard, "olga").patch(f"/v2/repositories/{name}", is_private=True)
     caller = yard.read(organisation_tokens.find_itself, "crew")
     tokens = _BuildTokens(yard.services.signer)
     pull = tokens.to_pull(caller, 600)
 
     def reads(name):
-        form = f"grant_type=refresh_token&refresh_token={pull}&scope=repository:{name}:pull"
-        kind = "application/x-www-form-urlencoded"
-        token = yard.post("/token", form.encode(), Content_Type=kind).json["token"]
-        path = f"/v2/{name}/manifests/1"
-        return yard.get(path, Authorization=f"Bearer {token}").status
+        form = {"grant_type": "refresh_token", "refresh_token": pull}
+        token = yard.post_form("/token", form | {"scope": f"repository:{name}:pull"}).json["token"]
+        return yard.get(f"/v2/{name}/manifests/1", Authorization=f"Bearer {token}").status
 
-    yard.push("crew/base", "1", who="olga")
-    Tool(yard, "olga").patch("/v2/repositories/crew/base", is_private=True)
     assert (reads("crew/base"), reads("olga/secret")) == (200, 401)
     push = f"Bearer {tokens.to_push(caller, 'crew/shop', 1800)}"
     start = "/v2/crew/shop/blobs/uploads/"

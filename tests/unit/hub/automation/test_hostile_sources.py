@@ -27,15 +27,12 @@ def test_hosts_that_git_would_read_otherwise(url):
         parse_remote(url)
 
 
-@pytest.mark.parametrize("url", ["https://h-1.example/a", "http://[2001:db8::1]:80/a"])
-def test_hosts_that_are_read_by_all_alike(url):
-    assert parse_remote(url).url == url
-
-
-@pytest.mark.parametrize("tail", ["open/%2e%2e/closed", "open/%2E./closed"])
-def test_a_file_url_can_t_leave_its_folder_by_encoding(tmp_path, tail):
-    init(tmp_path / "closed")
+@pytest.mark.parametrize(
+    "tail", ["open/%2e%2e/closed", "open/%2E./closed", "open/../x", "open/out"]
+)
+def test_a_file_url_can_t_leave_its_folder(tmp_path, tail):
     (tmp_path / "open").mkdir()
+    (tmp_path / "open" / "out").symlink_to(init(tmp_path / "closed"))
     with pytest.raises(BadSourceUrl, match="closed on this hub"):
         parse_remote(f"file://{tmp_path}/{tail}", [tmp_path / "open"])
 

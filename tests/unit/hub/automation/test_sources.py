@@ -4,17 +4,17 @@ import asyncio
 import os
 import socket
 import tarfile
-from ipaddress import ip_network
 
 import pytest
 
-from sampan.hub.automation.addresses import AddressGuard, AddressRefused
+from sampan.hub.automation.addresses import AddressRefused
 from sampan.hub.automation.builds.checkout import RefGone
 from sampan.hub.automation.builds.context import NoContext, NoDockerfile, pack
 from sampan.hub.automation.builds.remotes import BadSourceUrl, GitRemote, parse_remote
 from sampan.hub.automation.builds.rules import SourceRef
 from sampan.lib.git import GitFailed
 from unit.hub.automation.local_git import checkout, git, init, scratch
+from unit.hub.automation.test_addresses import Receiver, allowing
 
 MAIN = SourceRef("branch", "main")
 
@@ -66,32 +66,13 @@ def test_sources_on_this_machine_are_refused(tmp_path, start):
 
 async def test_git_goes_to_the_address_that_was_checked(tmp_path):
     """The name means nothing to this machine's resolver: only what the guard found is used."""
-    asked = asyncio.Event()
-    lines = []
-
-    async def serve(reader, writer):
-        lines.append(await reader.readuntil(b"\r\n\r\n"))
-        writer.write(b"HTTP/1.1 302 Found\r\nLocation: /elsewhere\r\n"
-                     b"Content-Length: 0\r\nConnection: close\r\n\r\n")  # fmt: skip
-        await writer.drain()
-        writer.close()
-        await writer.wait_closed()
-        asked.set()
-
-    async def resolve(host, port):
-        return ["127.0.0.2"]
-
-    server = await asyncio.start_server(serve, "127.0.0.2", 0)
-    port = server.sockets[0].getsockname()[1]
     found = checkout(tmp_path)
-    found.guard = AddressGuard([ip_network("127.0.0.2")], resolve=resolve)
-    remote = parse_remote(f"http://git.invalid:{port}/app.git")
-    with pytest.raises(GitFailed, match=r"302|redirect"):
-        await found.refs(remote, scratch(tmp_path), key="")
-    await asked.wait()
-    assert len(lines) == 1
-    server.close()
-    assert f"Host: git.invalid:{port}".encode() in lines[0]
+    found.guard = allowing([["127.0.0.2"]])
+    async with Receiver(302, headers={"Location": "/elsewhere"}) as server:
+        remote = parse_remote(f"http://git.invalid:{server.port}/app.git")
+        with pytest.raises(GitFailed, match=r"302|redirect"):
+            await found.refs(remote, scratch(tmp_path), key="")
+    assert [headers["Host"] for headers in server.headers] == [f"git.invalid:{server.port}"]
 
 
 @pytest.mark.parametrize(
@@ -107,18 +88,13 @@ def test_addresses_that_are_no_source(text):
         parse_remote(text)
 
 
-def test_addresses_of_sources(tmp_path):
+def test_addresses_of_sources():
     assert parse_remote("https://h.example/a/b.git").port == 443
-    assert parse_remote("git@h.example:a/b.git") == GitRemote(
-        "git@h.example:a/b.git", "ssh", "h.example", 22, "/a/b.git"
-    )
+    short = "git@h.example:a/b.git"
+    assert parse_remote(short) == GitRemote(short, "ssh", "h.example", 22, "/a/b.git")
     assert parse_remote("ssh://git@h.example:2222/a").port == 2222
-    (tmp_path / "open").mkdir()
-    (tmp_path / "open" / "way-out").symlink_to("/etc")
-    with pytest.raises(BadSourceUrl):
-        parse_remote(f"file://{tmp_path}/open/way-out", [tmp_path / "open"])
-    with pytest.raises(BadSourceUrl):
-        parse_remote(f"file://{tmp_path}/open/../x", [tmp_path / "open"])
+    for url in ("https://h-1.example/a", "http://[2001:db8::1]:80/a"):
+        assert parse_remote(url).url == url
 
 
 def test_packing_a_context(tmp_path, repository):

@@ -14,6 +14,7 @@ SECRET = "s3cret"
 COMMIT = "a" * 40
 ZERO = "0" * 40
 BY_REF = {"ref": "refs/heads/main", "before": ZERO, "after": COMMIT}
+SHA1 = hmac.new(SECRET.encode(), json.dumps(BY_REF).encode(), hashlib.sha1).hexdigest()
 CLOUD = {
     "push": {
         "changes": [
@@ -33,16 +34,14 @@ MAIN = PushedRef(SourceRef("branch", "main"), COMMIT)
 V1 = PushedRef(SourceRef("tag", "v1"), COMMIT)
 
 
-def call(shape, event, *, secret=SECRET, body=None):
-    body = json.dumps(shape).encode() if body is None else body
-    kind, value = event
-    if kind == "X-Gitlab-Event":
-        headers = {"X-Gitlab-Token": secret}
-    elif kind == "X-GitHub-Event":
-        headers = {"X-Hub-Signature-256": sign(body, secret)}
-    else:
-        headers = {"X-Hub-Signature": sign(body, secret)}
-    return headers | {kind: value}, body
+def call(shape, event, *, secret=SECRET):
+    body = shape if isinstance(shape, bytes) else json.dumps(shape).encode()
+    proofs = {
+        "X-Gitlab-Event": {"X-Gitlab-Token": secret},
+        "X-GitHub-Event": {"X-Hub-Signature-256": sign(body, secret)},
+        "X-Event-Key": {"X-Hub-Signature": sign(body, secret)},
+    }
+    return proofs[event[0]] | dict([event]), body
 
 
 GITHUB, GITLAB = ("X-GitHub-Event", "push"), ("X-Gitlab-Event", "Push Hook")
@@ -66,15 +65,13 @@ CASES = [
 
 @pytest.mark.parametrize(("shape", "event", "expected"), CASES)
 def test_what_was_pushed(shape, event, expected):
-    headers, body = call(shape, event)
-    assert read_trigger(headers, body, SECRET) == expected
+    assert read_trigger(*call(shape, event), SECRET) == expected
 
 
 @pytest.mark.parametrize("event", [GITHUB, GITLAB, BITBUCKET, BITBUCKET_SERVER])
 def test_a_wrong_secret(event):
-    headers, body = call(BY_REF, event, secret="other")
     with pytest.raises(NotProven):
-        read_trigger(headers, body, SECRET)
+        read_trigger(*call(BY_REF, event, secret="other"), SECRET)
 
 
 @pytest.mark.parametrize("event", [GITHUB, BITBUCKET])
@@ -92,6 +89,7 @@ def test_a_changed_body(event):
         {"X-GitHub-Event": "push", "X-Hub-Signature-256": ""},
         {"X-GitHub-Event": "push", "X-Hub-Signature-256": "sha256="},
         {"X-GitHub-Event": "push", "X-Gitlab-Token": SECRET},
+        {"X-GitHub-Event": "push", "X-Hub-Signature": f"sha1={SHA1}"},
         {"X-Gitlab-Event": "Push Hook"},
         {"X-Gitlab-Event": "Push Hook", "X-Gitlab-Token": ""},
         {"X-Gitlab-Event": "Push Hook", "X-Gitlab-Token": "s3cre\u0301t"},
@@ -101,13 +99,6 @@ def test_a_changed_body(event):
 def test_no_proof(headers):
     with pytest.raises(NotProven):
         read_trigger(headers, json.dumps(BY_REF).encode(), SECRET)
-
-
-def test_a_sha1_signature_proves_nothing():
-    body = json.dumps(BY_REF).encode()
-    sha1 = "sha1=" + hmac.new(SECRET.encode(), body, hashlib.sha1).hexdigest()
-    with pytest.raises(NotProven):
-        read_trigger({"X-GitHub-Event": "push", "X-Hub-Signature": sha1}, body, SECRET)
 
 
 @pytest.mark.parametrize(
@@ -124,6 +115,5 @@ def test_a_sha1_signature_proves_nothing():
     ],
 )
 def test_payloads_that_can_t_be_read(event, body):
-    headers, body = call(None, event, body=body)
     with pytest.raises(BadPayload):
-        read_trigger(headers, body, SECRET)
+        read_trigger(*call(body, event), SECRET)

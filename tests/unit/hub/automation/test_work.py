@@ -4,6 +4,7 @@ import asyncio
 import base64
 import json
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import pytest
 from aiohttp import web
@@ -24,14 +25,9 @@ from unit.hub.automation.world import SEALER
 IMAGE = "sha256:" + "1" * 64
 STAGE = "2" * 12
 NAME = "hub:5000/alice/app"
-
-
-class Tokens:
-    def to_pull(self, caller, life_s):
-        return f"{caller.name} pulls"
-
-    def to_push(self, caller, repository, life_s):
-        return f"{caller.name} pushes to {repository}"
+TOKENS = SimpleNamespace(
+    to_pull=lambda caller, _: f"{caller.name} pulls", to_push=lambda *_: "push"
+)
 
 
 class FakeEngine:
@@ -43,9 +39,7 @@ class FakeEngine:
 
     @asynccontextmanager
     async def serving(self):
-        application = web.Application()
-        application.add_routes([web.route("*", "/{path:.*}", self._answer)])
-        runner = web.AppRunner(application)
+        runner = web.ServerRunner(web.Server(self._answer))
         await runner.setup()
         await web.UnixSite(runner, str(self.path)).start()
         yield Engine(f"unix://{self.path}")
@@ -108,10 +102,8 @@ def build(world, engine, *, caching=True, who="bob"):
     rule = BuildRule("branch", "main", "latest", build_caching=caching)
     world.write(queue.enqueue, 1, SourceRef("branch", "main"), rule, "latest", trigger=Trigger.PUSH)
     claimed = world.write(queue.claim)
-    tmp_path = engine.path.parent
-    folder, workers = tmp_path / "builds", Workers()
-    folder.mkdir(exist_ok=True)
-    logs = BuildLogs(folder, workers)
+    tmp_path, workers = engine.path.parent, Workers()
+    logs = BuildLogs(tmp_path, workers)
     place = scratch(tmp_path, f"scratch{claimed.id}")
 
     async def run():
@@ -124,7 +116,7 @@ def build(world, engine, *, caching=True, who="bob"):
                 checkout=checkout(tmp_path),
                 engine=client,
                 logs=logs,
-                tokens=Tokens(),
+                tokens=TOKENS,
             )
             return await work.run(claimed)
 

@@ -5,7 +5,6 @@ import asyncio
 from cryptography.fernet import Fernet
 from sqlalchemy import insert, update
 
-from sampan.hub.accounts import schema as accounts
 from sampan.hub.accounts import teams, users
 from sampan.hub.automation import schema
 from sampan.hub.automation.outgoing import PostOutcome
@@ -13,13 +12,11 @@ from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.automation.webhooks import deliveries, hooks
 from sampan.hub.automation.webhooks.dispatch import WebhookDispatcher
 from sampan.hub.automation.webhooks.fairness import SECOND_NS, RetrySchedule
+from sampan.hub.config import HubConfig
 from sampan.hub.db import schema as registry
-from sampan.hub.db.engine import HubDatabase, make_default_url
-from sampan.hub.db.migrations import migrate
+from sampan.hub.tables import open_database
 from sampan.lib.concurrency.workers import Workers
-from unit.hub.running import Transactions, shown_repository
-
-PARTS = [registry.PART, accounts.PART, schema.PART]
+from unit.hub.running import Transactions, prepare_root, shown_repository
 
 SEALER = SecretSealer(Fernet.generate_key())
 
@@ -32,8 +29,9 @@ class World(Transactions):
     """A database with alice/app that survives `restart`, a clock that is turned, a receiver."""
 
     def __init__(self, root, url=""):
+        prepare_root(root)
         self.now, self.up, self.got = 10**18, True, []
-        self.url = url or make_default_url(root)
+        self.config = HubConfig(root=root, database_url=url)
         self.schedule, self.database = RetrySchedule(), None
         self.restart()
         self.add_repository("alice/app")
@@ -41,8 +39,7 @@ class World(Transactions):
     def restart(self):
         if self.database is not None:
             self.database.close()
-        self.database = HubDatabase(self.url, Workers())
-        migrate(self.database, PARTS)
+        self.database = open_database(self.config, Workers())
         self.dispatcher = WebhookDispatcher(
             database=self.database,
             sealer=SEALER,

@@ -2,6 +2,7 @@
 
 import io
 import json
+import os
 import socket
 
 import pytest
@@ -9,21 +10,22 @@ import pytest
 from sampan.cli.main import main
 from sampan.hub.commands.completion import list_flags
 from sampan.hub.config import make_hub_parser
-from unit.hub.running import PASSWORD
+from unit.hub.running import CHEAP, PASSWORD
 
 
 @pytest.fixture
 def hub(tmp_path, monkeypatch, capsys):
     """`hub("user", "list")`: status, output, errors; the root holds one account."""
 
+    os.umask(0o022)
+    monkeypatch.setattr("sampan.hub.accounts.passwords.PasswordHasher", lambda: CHEAP)
+
     def run(*words, root=tmp_path, stdin="correct horse 5\n"):
         monkeypatch.setattr("sys.stdin", io.StringIO(stdin))
         status = main(["hub", *words, "--root", str(root)], {})
         return status, *capsys.readouterr()
 
-    begun = run(
-        "user", "add", "--admin", "--email", "c@ship.example", "--password-stdin", "captain"
-    )
+    begun = run("user", "add", "--admin", "--email=c@ship.example", "--password-stdin", "captain")
     assert begun == (0, "captain\n", f"there was no hub in {tmp_path}: this begins one\n")
     return run
 
@@ -63,11 +65,25 @@ def test_a_password_is_set_beside_the_running_hub(hub, harbour):
     assert [harbour.knock("bob", each).status for each in (PASSWORD, "other-Pass-9")] == [401, 200]
 
 
-@pytest.mark.parametrize("words", [("user", "list"), ("org", "list"), ("gc",)])
-def test_a_mistyped_root_is_no_new_hub(hub, tmp_path, words):
+def test_a_mistyped_root_is_no_new_hub(hub, tmp_path):
     typo = tmp_path / "typo"
-    assert hub(*words, root=typo) == (1, "", f"no hub in {typo}\n")
+    for words in (("user", "list"), ("org", "list"), ("gc",)):
+        assert hub(*words, root=typo) == (1, "", f"no hub in {typo}\n")
     assert not typo.exists()
+
+
+def test_a_command_makes_a_closed_database(hub, tmp_path):
+    modes = {path.name: path.stat().st_mode & 0o777 for path in tmp_path.glob("hub.db*")}
+    assert modes == {"hub.db": 0o600}
+
+
+def test_gc_and_bad_command_lines(hub, harbour, capsys):
+    harbour.push("bob/app", "1", who="bob")
+    assert hub("gc", "--dry-run", root=harbour.root)[1].startswith("would remove: 0 blobs")
+    assert hub("--nonsense")[0] == hub("gc", "--lease", "1s")[0] == 125
+    with pytest.raises(SystemExit, match="0"):
+        hub("gc", "--help")
+    assert capsys.readouterr().out.split()[:4] == ["Usage:", "sampan", "hub", "gc"]
 
 
 def test_a_taken_port_is_named_once(tmp_path, capsys):
@@ -84,19 +100,15 @@ def test_people_are_invited_and_helped_by_command(hub):
     url = ("--public-url", "https://hub.example")
     status, text, _ = hub("user", "invite", "--org", "crew", *url, "a@b.c", "d@e.f")
     assert status == 0
-    assert [line.partition("/invitation/")[0] for line in text.splitlines()] == [
-        "a@b.c\thttps://hub.example",
-        "d@e.f\thttps://hub.example",
-    ]
+    starts = [line.partition("/invitation/")[0] for line in text.splitlines()]
+    assert starts == ["a@b.c\thttps://hub.example", "d@e.f\thttps://hub.example"]
     assert hub("user", "invite", "nonsense") == (1, "", "that is no e-mail address\n")
     assert hub("user", "codes-off", "captain") == (1, "", "captain has no two-factor codes\n")
     assert hub("org", "codes", "crew", "needed") == (0, "crew\n", "")
 
 
 def test_help_names_commands_first_and_explains_only_flags_that_count():
-    assert make_hub_parser().format_help().splitlines()[4:6] == [
-        "Commands:",
-        "  user     Manage accounts",
-    ]
+    lines = make_hub_parser().format_help().splitlines()
+    assert lines[4:6] == ["Commands:", "  user     Manage accounts"]
     assert dict(list_flags(["copy", "log"]))["--lease"] == ""
     assert "blobs" in dict(list_flags(["gc"]))["--lease"]

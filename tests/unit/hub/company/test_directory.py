@@ -15,23 +15,18 @@ COMPANY = "ahoy-company-1"
 
 
 @pytest.fixture(scope="module")
-def slapd():
-    with Slapd() as found:
+def slapd(tmp_path_factory):
+    with Slapd(tmp_path_factory.mktemp("slapd")) as found:
         for name in ("jane.doe", "bill", "root-admin", "local", "brief"):
             found.add(name)
         found.set_group("sailors", "jane.doe", "bill")
         yield found
 
 
-def _settings(slapd, **more):
-    wanted = {
-        "server": f"ldap-plain://127.0.0.1:{slapd.port}",
-        "base": BASE,
-        "bind_dn": SERVICE,
-        "bind_password": SERVICE_PASSWORD,
-        "ca": str(slapd.home / "ca.pem"),
-    }
-    return Ldap(**{**wanted, **more})
+def _open(slapd, **more):
+    server = {"server": f"ldap-plain://{slapd.address}", "ca": str(slapd.home / "ca.pem")}
+    account = {"base": BASE, "bind_dn": SERVICE, "bind_password": SERVICE_PASSWORD}
+    return LdapDirectory(Ldap(**server | account | more))
 
 
 @pytest.fixture(scope="module")
@@ -57,27 +52,19 @@ def hub(tmp_path_factory, slapd):
 @pytest.mark.parametrize("scheme", ["ldap", "ldaps", "ldap-plain"])
 def test_people_are_found_by_search_and_checked_by_their_password(slapd, scheme):
     port = slapd.tls_port if scheme == "ldaps" else slapd.port
-    found = LdapDirectory(_settings(slapd, server=f"{scheme}://127.0.0.1:{port}"))
+    found = _open(slapd, server=f"{scheme}://127.0.0.1:{port}")
     jane = found.check("jane.doe", COMPANY)
     assert (jane.name, jane.full_name) == ("jane.doe", "jane.doe X")
     assert jane.email == "jane.doe@yard.example"
     assert "sailors" in jane.groups
-    for name, secret in (
-        ("jane.doe", "wrong"),
-        ("jane.doe", ""),
-        ("nobody", COMPANY),
-        ("*", COMPANY),
-        ("jane.doe)(uid=*", COMPANY),
-        ("jane.d*", COMPANY),
-        ("", COMPANY),
-        ("jane.doe\0", COMPANY),
-    ):
-        assert found.check(name, secret) is None, name
+    assert found.check("jane.doe", "wrong") is found.check("jane.doe", "") is None
+    for name in ("nobody", "*", "jane.doe)(uid=*", "jane.d*", "", "jane.doe\0"):
+        assert found.check(name, COMPANY) is None, name
 
 
 def test_people_are_bound_by_a_template(slapd):
     template = f"uid={{name}},ou=people,{BASE}"
-    found = LdapDirectory(_settings(slapd, base="", bind_dn="", template=template))
+    found = _open(slapd, base="", bind_dn="", template=template)
     assert found.check("bill", COMPANY).email == "bill@yard.example"
     assert found.check("bill", "wrong") is None
     assert found.check("bill,ou=people", COMPANY) is None
@@ -86,12 +73,12 @@ def test_people_are_bound_by_a_template(slapd):
 
 def test_groups_that_list_their_members(slapd):
     groups = {"groups_attribute": "none", "groups_base": f"ou=groups,{BASE}"}
-    assert "sailors" in LdapDirectory(_settings(slapd, **groups)).check("bill", COMPANY).groups
-    assert not LdapDirectory(_settings(slapd, **groups)).check("local", COMPANY).groups
+    assert "sailors" in _open(slapd, **groups).check("bill", COMPANY).groups
+    assert not _open(slapd, **groups).check("local", COMPANY).groups
 
 
 def test_a_server_with_another_s_certificate_gets_no_password(slapd):
-    found = LdapDirectory(_settings(slapd, server=f"ldaps://127.0.0.1:{slapd.tls_port}", ca=""))
+    found = _open(slapd, server=f"ldaps://127.0.0.1:{slapd.tls_port}", ca="")
     with pytest.raises(DirectoryAway, match="certificate"):
         found.check("bill", COMPANY)
 
@@ -134,16 +121,16 @@ def test_who_leaves_the_company_loses_tokens_and_sessions_until_they_are_back(hu
 
 def test_people_are_looked_up_in_a_company_larger_than_a_search_may_show(tmp_path):
     names = ["jane", "bill", "doe", "o'hara", "a.b", "last"]
-    with Slapd(most=2) as slapd:
+    with Slapd(tmp_path, most=2) as slapd:
         for name in names:
             slapd.add(name)
-        found = LdapDirectory(_settings(slapd, base=f"ou=people,{BASE}"))
+        found = _open(slapd, base=f"ou=people,{BASE}")
         subjects = [found.check(name, COMPANY).subject for name in names]
         assert {each.name for each in found.find_people(subjects)} == set(names)
         slapd.remove("bill")
         assert {each.name for each in found.find_people(subjects)} == set(names) - {"bill"}
         assert found.find_people([subjects[1]]) == [], "others are there: only bill has left"
-        nobody = LdapDirectory(_settings(slapd, base=f"ou=groups,{BASE}"))
+        nobody = _open(slapd, base=f"ou=groups,{BASE}")
         with pytest.raises(DirectoryAway, match="shows nobody"):
             nobody.find_people(subjects)
 
@@ -189,7 +176,7 @@ def test_a_directory_that_hangs_keeps_nobody_of_the_hub_waiting(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as silent:  # takes connections, says nothing
         (tmp_path / "logins.toml").write_text(
             f'[ldap]\nserver = "ldap-plain://127.0.0.1:{silent.getsockname()[1]}"\n'
-            f'base = "{BASE}"\ntimeout = 2\n'
+            f'base = "{BASE}"\ntimeout = 1\n'
         )
         with WholeHub(tmp_path, "local") as hub, ThreadPoolExecutor(12) as pool:
             waiting = [pool.submit(hub.knock, f"somebody-{n}", COMPANY) for n in range(12)]

@@ -1,6 +1,5 @@
 """Signing in at a real OpenID Connect provider (pyop), as a browser is sent there and back."""
 
-import re
 import socket
 import time
 from unittest.mock import patch
@@ -95,9 +94,8 @@ def test_teams_stay_as_they_are_while_the_provider_doesn_t_tell_the_groups(hub, 
     PEOPLE["1"]["groups"] = ["Sailors"]
     _go(hub, company, "1")
     PEOPLE["1"]["groups"] = []
-    with patch.object(
-        company, "tamper", lambda shape: {"_claim_names": {"groups": "src1"}, **shape}
-    ):
+    untold = {"_claim_names": {"groups": "src1"}}
+    with patch.object(company, "tamper", lambda shape: untold | shape):
         visitor, _ = _go(hub, company, "1")
     assert '<span class="badge">crew</span>' in visitor.open("/u/yard/members")
     _go(hub, company, "1")
@@ -163,8 +161,7 @@ def test_a_name_that_can_t_be_one_here_is_told(hub, company):
     assert answer.status == 401
     assert "names have 2 to 30" in visitor.page
     for name in ("Alice", "x"):
-        answer = _choose(company, visitor, name)
-        assert answer.status == 401, "somebody else's, and a bad one"
+        assert _choose(company, visitor, name).status == 401, "somebody else's, and a bad one"
     assert _choose(company, visitor, "Exclaimer").status == 303
     assert 'href="/u/exclaimer"' in visitor.open("/settings")
     again, _ = _go(hub, company, "4")
@@ -231,8 +228,7 @@ def test_a_provider_that_is_away_leaves_passwords_alone(tmp_path):
 
 def test_who_hasn_t_come_for_long_loses_tokens_until_they_do(hub, company):
     visitor, _ = _go(hub, company, "5")
-    visitor.submit("/settings/tokens", label="ci", scope="repo:read", life="90", repositories="")
-    token = re.search(r"smp_pat_[\w-]+", visitor.page)[0]
+    token = visitor.make_token(life="90")
 
     def rest(days):
         hub.write(suspend_unseen, OIDC, days)

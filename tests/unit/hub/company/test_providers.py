@@ -1,45 +1,32 @@
 """Differences between OpenID providers: keys, groups, client authentication."""
 
-import asyncio
-
 import pytest
 
 from sampan.hub.company.oidc import OidcProvider
-from sampan.hub.company.people import Person
-from sampan.hub.company.settings import Oidc
-from unit.hub.company.provider import AUTHORITY, CLIENT, SECRET, Company, query_of
+from sampan.hub.company.settings import load_logins
+from unit.hub.company.provider import Company, query_of
 
 BACK = "http://127.0.0.1/back"
 JANE = {"preferred_username": "jane", "email": "jane@example.org", "groups": ["sailors"]}
 
 
 @pytest.fixture
-def company():
+def company(tmp_path):
     with Company({"jane": JANE}) as found:
         found.register(BACK)
+        found.configure(tmp_path, 'scopes = ["openid", "profile", "email", "groups"]')
+        found.settings = load_logins(tmp_path / "logins.toml").oidc
         yield found
 
 
-@pytest.fixture
-def authority(tmp_path):
-    AUTHORITY.cert_pem.write_to_path(tmp_path / "ca.pem")
-    return str(tmp_path / "ca.pem")
-
-
-def _sign_in(company, authority):
-    async def travel() -> Person:
-        given = {"client_id": CLIENT, "client_secret": SECRET, "ca": authority}
-        scopes = ("openid", "profile", "email", "groups")
-        provider = OidcProvider(Oidc(issuer=company.issuer, scopes=scopes, **given))
-        url, journey = await provider.begin(BACK)
-        code = query_of(company.visit(url))["code"]
-        return (await provider.finish(code, journey, BACK)).person
-
-    return asyncio.run(travel())
+async def _sign_in(company):
+    provider = OidcProvider(company.settings)
+    url, journey = await provider.begin(BACK)
+    return (await provider.finish(query_of(company.visit(url))["code"], journey, BACK)).person
 
 
 @pytest.mark.parametrize("algorithm", ["RS512", "PS256"])
-def test_a_key_without_alg_is_good_for_what_the_provider_signs_with(company, authority, algorithm):
+async def test_a_key_without_alg_is_good_for_what_the_provider_signs_with(company, algorithm):
     company.register(BACK, algorithm)
 
     def leave_out(shape):
@@ -47,10 +34,10 @@ def test_a_key_without_alg_is_good_for_what_the_provider_signs_with(company, aut
         return {**shape, "keys": keys} if keys else shape
 
     company.tamper = leave_out
-    assert _sign_in(company, authority).name == "jane"
+    assert (await _sign_in(company)).name == "jane"
 
 
-def test_keys_for_encryption_and_unknown_ones_are_passed_over(company, authority):
+async def test_keys_for_encryption_and_unknown_ones_are_passed_over(company):
     def add(shape):
         if "keys" not in shape:
             return shape
@@ -59,7 +46,7 @@ def test_keys_for_encryption_and_unknown_ones_are_passed_over(company, authority
         return {"keys": [{**key, "use": "enc", "alg": "RSA-OAEP"}, {"kty": "AKP"}, key]}
 
     company.tamper = add
-    assert _sign_in(company, authority).name == "jane"
+    assert (await _sign_in(company)).name == "jane"
 
 
 @pytest.mark.parametrize(
@@ -72,13 +59,13 @@ def test_keys_for_encryption_and_unknown_ones_are_passed_over(company, authority
     ],
     ids=["Keycloak", "GitLab", "text", "none"],
 )
-def test_groups_have_the_names_that_the_provider_gives_them(company, authority, sent, names):
+async def test_groups_have_the_names_that_the_provider_gives_them(company, sent, names):
     company.people = {"jane": {**JANE, "groups": sent}}
     company.register(BACK)
-    assert _sign_in(company, authority).groups == names
+    assert (await _sign_in(company)).groups == names
 
 
-def test_groups_that_the_provider_keeps_to_itself_are_unknown_not_none(company, authority):
+async def test_groups_that_the_provider_keeps_to_itself_are_unknown_not_none(company):
     def overflow(shape):  # Entra ID, for people in more than 200 groups
         if "preferred_username" not in shape:
             return shape
@@ -86,4 +73,4 @@ def test_groups_that_the_provider_keeps_to_itself_are_unknown_not_none(company, 
         return {**rest, "_claim_names": {"groups": "src1"}}
 
     company.tamper = overflow
-    assert _sign_in(company, authority).groups is None
+    assert (await _sign_in(company)).groups is None

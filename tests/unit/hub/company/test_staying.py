@@ -1,7 +1,6 @@
 """Accounts of people whom only the OpenID provider knows, and a provider that moves."""
 
 import asyncio
-import re
 
 import pytest
 from sqlalchemy import update
@@ -22,16 +21,11 @@ def _person(name):
 
 
 def _come(hub, company):
-    company.register(f"http://127.0.0.1:{hub.port}{BACK}")
+    company.register(hub.config.url + BACK)
     visitor = Visitor(hub)
     there = visitor.open("/login/company").headers["Location"]
     assert visitor.open(company.visit(there)).status == 303, visitor.page
     return visitor
-
-
-def _make_token(visitor):
-    visitor.submit("/settings/tokens", label="ci", scope="repo:read", life="365", repositories="")
-    return re.search(r"smp_pat_[\w-]+", visitor.page)[0]
 
 
 class Desk:
@@ -39,9 +33,9 @@ class Desk:
 
     def __init__(self, hub, company, receiver):
         self.hub, self.company, self.receiver = hub, company, receiver
-        self.log_ins = LogIns(hub._config, hub.database)
-        self.oidc = hub._config.login_settings.oidc
-        self.token = _make_token(_come(hub, company))
+        self.log_ins = LogIns(hub.config, hub.database)
+        self.oidc = hub.config.login_settings.oidc
+        self.token = _come(hub, company).make_token(life="365")
 
     def use_token(self):
         return self.hub.knock("dan", self.token)
@@ -63,8 +57,6 @@ def desk(tmp_path, request):
         mail = f'[mail]\nserver = "smtp-plain://127.0.0.1:{receiver.port}"\nfrom = "hub@b.c"'
         company.configure(tmp_path, mail)
         with WholeHub(tmp_path, public_url="http://hub.example") as hub:
-            company.register(f"http://hub.example{BACK}")
-            company.register = lambda _: None
             yield Desk(hub, company, receiver)
 
 

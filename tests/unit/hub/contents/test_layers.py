@@ -1,30 +1,20 @@
 """Packages in the layers of an image: later layers stand before earlier ones."""
 
-import gzip
 import io
-import tarfile
 from contextlib import closing
 
 import pytest
 
 from sampan.hub.contents import layers
 from sampan.hub.contents.layers import ScanLimitExceeded, read_layers
+from tarballs import make_tar, symlink
 
 STATUS = "var/lib/dpkg/status"
 
 
-def make_layer(files, *, links=(), pack=gzip.compress):
-    out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w") as archive:
-        for name, text in files.items():
-            entry = tarfile.TarInfo(name)
-            entry.size = len(text)
-            archive.addfile(entry, io.BytesIO(text.encode()))
-        for name in links:
-            entry = tarfile.TarInfo(name)
-            entry.type, entry.linkname = tarfile.SYMTYPE, "elsewhere"
-            archive.addfile(entry)
-    return pack(out.getvalue())
+def make_layer(files, *, links=(), compression="gz"):
+    links = [symlink(name, "elsewhere") for name in links]
+    return make_tar({name: files[name].encode() for name in files}, links, compression=compression)
 
 
 def dpkg(**versions):
@@ -46,7 +36,7 @@ def read(*packed):
 
 def test_a_later_database_stands_for_the_earlier_one():
     base = make_layer({STATUS: dpkg(openssl="3.0.9", old="1"), "etc/os-release": "ID=debian\n"})
-    later = make_layer({"./" + STATUS: dpkg(openssl="3.0.11")}, pack=bytes)
+    later = make_layer({"./" + STATUS: dpkg(openssl="3.0.11")}, compression="")
     found, named = read(base, later)
     assert named == {"openssl 3.0.11"}
     assert found.release == {"ID": "debian"}

@@ -69,7 +69,7 @@ def scan(hub):
 
 def read_faults(hub, name="app"):
     """Return the faults of each package of alice's image, as the API gives them."""
-    answer = Tool(hub).get(f"/v2/repositories/alice/{name}/tags/1/packages")
+    answer = hub.get(f"/v2/repositories/alice/{name}/tags/1/packages")
     return {each["name"]: each["faults"] for each in answer.json["packages"]}
 
 
@@ -101,20 +101,20 @@ def test_programs_get_the_same(hub):
     assert found["bash"] == []
     assert [(each["id"], each["aliases"]) for each in found["libssl3"]] == [("DSA-1", ["CVE-9"])]
     wrong = "/v2/repositories/alice/app/tags/1/packages?digest=sha256:0"
-    assert Tool(hub).get(wrong).status == 404
+    assert hub.get(wrong).status == 404
 
 
 @pytest.mark.parametrize("words", ["openssl", "libssl3 3.0.11", "libssl*", "openssl=3"])
 def test_images_are_found_by_their_packages(hub, words):
     visitor = Visitor(hub)
     assert "alice/app:1" in visitor.open("/packages?q=" + words.replace(" ", "+"))
-    answer = Tool(hub).get("/v2/search/packages?q=" + words.replace(" ", "+"))
+    answer = hub.get("/v2/search/packages?q=" + words.replace(" ", "+"))
     assert [(each["repository"], each["tag"]) for each in answer.json["results"]] == [("app", "1")]
 
 
 @pytest.mark.parametrize("words", ["libssl3 4", "ssl", "%25", "openssl 2"])
 def test_other_words_find_nothing(hub, words):
-    answer = Tool(hub).get("/v2/search/packages?q=" + words.replace(" ", "+"))
+    answer = hub.get("/v2/search/packages?q=" + words.replace(" ", "+"))
     assert answer.json["count"] == 0
 
 
@@ -123,11 +123,8 @@ def test_private_images_are_found_by_their_people_only(hub):
     layer = make_layer({STATUS: dpkg(secretd="1")})
     hub.push("alice/odd", "2", who="alice", layer=layer)
     scan(hub)
-    counts = [
-        tool.get("/v2/search/packages?q=secretd").json["count"]
-        for tool in (Tool(hub, "alice"), Tool(hub, "mallory"), Tool(hub))
-    ]
-    assert counts == [1, 0, 0]
+    for who, count in (("alice", 1), ("mallory", 0), ("", 0)):
+        assert Tool(hub, who).get("/v2/search/packages?q=secretd").json["count"] == count
 
 
 def test_changed_reports_are_read_again(hub, reports):
@@ -144,7 +141,7 @@ def test_packages_that_no_report_is_about_are_not_checked(hub):
     visitor = Visitor(hub)
     visitor.open("/r/alice/strange/tags/1/packages")
     assert "2 packages, 1 known vulnerability, apk not checked" in visitor.page
-    answer = Tool(hub).get("/v2/repositories/alice/strange/tags/1/packages").json
+    answer = hub.get("/v2/repositories/alice/strange/tags/1/packages").json
     assert answer["unchecked"] == ["apk"]
     assert [len(each["faults"]) for each in answer["packages"]] == [0, 1]
 

@@ -17,6 +17,8 @@ def report(*events, versions=()):
 
 
 DEBIAN = report({"introduced": "0"}, {"fixed": "3.0.11-1~deb12u2"})
+ALPINE = report({"introduced": "1.2.4-r0"}, {"last_affected": "1.2.4-r9"})
+ROCKY = report({"introduced": "0"}, {"fixed": "1:3.0.7-28.el9"})
 TWICE = report(
     {"fixed": "1.2.5"}, {"introduced": "1.0.0"}, {"introduced": "2.0.0"}, {"fixed": "2.1.0"}
 )
@@ -33,16 +35,13 @@ TWICE = report(
         (TWICE, "npm", "1.10.0", False),
         (TWICE, "Go", "v2.0.1", True),
         (TWICE, "Go", "(devel)", False),
-        (report({"introduced": "1.2.4-r0"}, {"last_affected": "1.2.4-r9"}), "Alpine:v3.20",
-         "1.2.4-r10", False),
-        (report({"introduced": "1.2.4-r0"}, {"last_affected": "1.2.4-r9"}), "Alpine:v3.20",
-         "1.2.4-r9", True),
-        (report({"introduced": "0"}, {"fixed": "1:3.0.7-28.el9"}), "Rocky Linux:9",
-         "1:3.0.7-27.el9", True),
+        (ALPINE, "Alpine:v3.20", "1.2.4-r10", False),
+        (ALPINE, "Alpine:v3.20", "1.2.4-r9", True),
+        (ROCKY, "Rocky Linux:9", "1:3.0.7-27.el9", True),
         (report(versions=["1.0", "odd one"]), "PyPI", "odd one", True),
         (report({"introduced": "0"}), "unheard of", "1", False),
     ],
-)  # fmt: skip
+)
 def test_versions(given, ecosystem, version, expected):
     assert is_version_affected(given, ecosystem, version) is expected
 

@@ -11,9 +11,9 @@ from sqlalchemy import text
 
 from sampan.hub.automation_setup import make_copies
 from sampan.hub.commands.copies import copy_entry
-from sampan.hub.config import HubConfig
 from sampan.hub.copying import rules, runner
-from unit.hub.running import INDEX, MANIFEST, descriptor, digest_of, index_of, wait_until
+from unit.hub.running import INDEX, MANIFEST, descriptor, digest_of, index_of
+from unit.hub.servers import wait_until
 from unit.hub.whole import PASSWORD, Visitor, WholeHub
 
 
@@ -48,8 +48,7 @@ def run_due(hub):
 
 
 def start_due(hub):
-    config = HubConfig(root=hub.root, listen=f"127.0.0.1:{hub.port}")
-    copies = make_copies(config, hub.database, hub.services.signer)
+    copies = make_copies(hub.config, hub.database, hub.services.signer)
     return asyncio.run_coroutine_threadsafe(copies.run_due(), hub.loop)
 
 

@@ -1,25 +1,14 @@
 """A database of SQLite is its owner's alone; connections to PostgreSQL are the hub's own."""
 
-import io
 import itertools
 import os
-from contextlib import contextmanager, nullcontext
+from contextlib import closing, nullcontext
 
 import pytest
 from sqlalchemy import event
 
-from sampan.hub.commands.accounts import user_entry
 from sampan.hub.db.engine import HubDatabase, SharedConnections, make_default_url
 from sampan.lib.concurrency.workers import Workers
-
-
-@contextmanager
-def umask(value):
-    before = os.umask(value)
-    try:
-        yield
-    finally:
-        os.umask(before)
 
 
 def modes(folder):
@@ -30,28 +19,17 @@ def write(database, text):
     database.write_now(lambda connection: connection.exec_driver_sql(text))
 
 
-def test_a_command_beside_the_server_makes_a_closed_database(tmp_path, monkeypatch):
-    tmp_path.chmod(0o755)
-    monkeypatch.setattr("sys.stdin", io.StringIO("correct horse 5\n"))
-    with umask(0o022):
-        assert user_entry(["add", "--password-stdin", "--root", str(tmp_path), "mate"]) == 0
-    assert modes(tmp_path) == {"hub.db": 0o600}
-
-
 @pytest.mark.parametrize("mode", [0o644, 0o666])
 def test_one_that_was_open_is_closed_with_what_is_beside_it(tmp_path, mode):
-    with umask(0o022):
-        before = HubDatabase(make_default_url(tmp_path), Workers())
+    os.umask(0o022)
+    with closing(HubDatabase(make_default_url(tmp_path), Workers())) as before:
         write(before, "CREATE TABLE x (y)")
         for path in tmp_path.glob("hub.db*"):
             path.chmod(mode)  # as it was made before
-        assert len(modes(tmp_path)) == 3
-        now = HubDatabase(make_default_url(tmp_path), Workers())
-        assert set(modes(tmp_path).values()) == {0o600}
-        write(now, "INSERT INTO x VALUES (1)")
-    assert set(modes(tmp_path).values()) == {0o600}
-    before.close()
-    now.close()
+        with closing(HubDatabase(make_default_url(tmp_path), Workers())) as now:
+            assert [*modes(tmp_path).values()] == [0o600] * 3
+            write(now, "INSERT INTO x VALUES (1)")
+            assert set(modes(tmp_path).values()) == {0o600}
 
 
 @pytest.mark.parametrize("is_lent", [True, False])

@@ -114,9 +114,7 @@ def test_other_databases_are_refused():
         HubDatabase("nonsense", Workers())
 
 
-def check_that_links_are_kept(database):
-    """Migrate from before links knew their issuer."""
-    store = Store(database)
+def test_links_from_before_they_knew_their_issuer_are_kept(store):
     store.migrate(PART, ACCOUNTS)
     anna, bert = (store.write(users.create, name, password_hash="x") for name in ("anna", "bert"))
     store.run(
@@ -144,10 +142,6 @@ def check_that_links_are_kept(database):
     rows = store.select(select(login_tables.outside_logins))
     kept = {row.provider: (row.seen_ns, row.is_gone) for row in rows}
     assert kept == {"ldap": (7, True), "oidc": (7, False)}
-
-
-def test_links_with_the_company_are_kept(store):
-    check_that_links_are_kept(store.database)
 
 
 def test_only_a_new_hub_is_private(store):

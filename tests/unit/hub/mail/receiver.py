@@ -1,15 +1,16 @@
 """A mail server on loopback that keeps what it gets."""
 
 import queue
-import socket
 import ssl
 from email import message_from_bytes, policy
 
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
 
+from unit.hub.servers import Service, find_free_port
 
-class Receiver:
+
+class Receiver(Service):
     """`tls`: a server's context, for STARTTLS or (`at_once`) from the first byte. Takes any sender,
     or with a `password` only who gives it."""
 
@@ -21,22 +22,14 @@ class Receiver:
             more["authenticator"] = lambda *given: AuthResult(
                 success=given[-1].password == password.encode(), handled=False
             )
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.port = free.getsockname()[1]
-        self._controller = Controller(
-            self, "127.0.0.1", self.port, ssl_context=tls if at_once else None, **more
-        )
+        self.port = find_free_port()
+        context = tls if at_once else None
+        controller = Controller(self, "127.0.0.1", self.port, ssl_context=context, **more)
+        self.start, self.stop = controller.start, controller.stop
 
     async def handle_DATA(self, server, session, envelope):  # noqa: N802 - aiosmtpd's name
         self._letters.put(message_from_bytes(envelope.content, policy=policy.default))
         return "250 OK"
-
-    def __enter__(self):
-        self._controller.start()
-        return self
-
-    def __exit__(self, *_):
-        self._controller.stop()
 
     def next(self):
         """The oldest letter that wasn't looked at."""

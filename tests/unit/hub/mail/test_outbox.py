@@ -1,7 +1,5 @@
 """Letters to a real mail server: plain, STARTTLS, TLS, with a login."""
 
-import ssl
-
 import pytest
 import trustme
 
@@ -9,22 +7,10 @@ from sampan.hub.company.settings import Mail
 from sampan.hub.mail.letters import Letter
 from sampan.hub.mail.outbox import MailFailed, send_now
 from unit.hub.mail.receiver import Receiver
+from unit.hub.servers import make_tls
 
 AUTHORITY = trustme.CA()
 LETTER = Letter("bob@example.org", "Grüße", "Hello Bob,\n\nahoy!\n")
-
-
-@pytest.fixture(scope="module")
-def ca(tmp_path_factory):
-    path = tmp_path_factory.mktemp("ca") / "ca.pem"
-    AUTHORITY.cert_pem.write_to_path(path)
-    return str(path)
-
-
-def _tls():
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    AUTHORITY.issue_cert("127.0.0.1").configure_cert(context)
-    return context
 
 
 def _mail(scheme, receiver, **more):
@@ -44,8 +30,10 @@ def test_a_letter_arrives_as_it_was_written():
 
 @pytest.mark.filterwarnings("ignore:Requiring AUTH")
 @pytest.mark.parametrize("scheme", ["smtp", "smtps"])
-def test_passwords_travel_encrypted_to_a_server_that_is_who_it_says(scheme, ca):
-    with Receiver(tls=_tls(), at_once=scheme == "smtps", password="ahoy") as receiver:
+def test_passwords_travel_encrypted_to_a_server_that_is_who_it_says(scheme, tmp_path):
+    ca, tls = str(tmp_path / "ca.pem"), make_tls(AUTHORITY, "127.0.0.1")
+    AUTHORITY.cert_pem.write_to_path(ca)
+    with Receiver(tls=tls, at_once=scheme == "smtps", password="ahoy") as receiver:
         known = _mail(scheme, receiver, ca=ca, user="hub", password="ahoy")
         send_now(known, LETTER)
         assert receiver.next()["To"] == "bob@example.org"

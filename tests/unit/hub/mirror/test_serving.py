@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from unit.hub.mirror.upstream import Upstream
+from unit.hub.mirror.upstream import Store, Upstream
 from unit.hub.running import digest_of
 from unit.hub.whole import WholeHub
 
@@ -16,9 +16,9 @@ LAYER = b"layer of nginx" * 200_000  # more than one piece
 
 @pytest.fixture(scope="module")
 def registry():
-    found = Upstream()
-    yield found
-    found.stop()
+    with Store() as store, Upstream(store) as found:
+        found.url = f"http://{found.address}"
+        yield found
 
 
 @pytest.fixture(scope="module")

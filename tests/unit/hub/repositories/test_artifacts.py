@@ -15,6 +15,7 @@ EMPTY = "application/vnd.oci.empty.v1+json"
 IN_TOTO = "application/vnd.in-toto+json"
 BUNDLE = "application/vnd.dev.sigstore.bundle.v0.3+json"
 SPDX, SLSA = "https://spdx.dev/Document", "https://slsa.dev/provenance/v0.2"
+PREDICATE, INSPECT = "in-toto.io/predicate-type", "docker buildx imagetools inspect h/a:1"
 SIGNED = f"sha256-{64 * 'a'}"
 
 
@@ -38,13 +39,23 @@ def test_types(artifact_type, layers, tag, name):
     assert kinds.recognise(artifact_type, layers, tag=tag).name == name
 
 
-def _statement(media_type, key, predicate):
-    return {"mediaType": media_type, "annotations": {key: predicate}}
+@pytest.mark.parametrize(
+    ("kind", "given", "command"),
+    [
+        (kinds.HELM, {"tag": "1.0.0_2"}, "helm pull oci://h/a --version 1.0.0+2"),
+        (kinds.SIGNATURE, {"subject": "sha256:1"}, "cosign verify --key cosign.pub h/a@sha256:1"),
+        (kinds.SIGNATURE, {"tag": "x"}, "oras pull h/a:x"),
+        (kinds.SBOM, {"digest": "sha256:2"}, "oras pull h/a@sha256:2"),
+        (kinds.SBOM, {"tag": "1", "in_index": True}, INSPECT + " --format '{{ json .SBOM }}'"),
+    ],
+)
+def test_commands(kind, given, command):
+    assert kinds.format_pull_command(kind, "h/a", **given) == command
 
 
 def test_statements_are_told_by_their_predicates():
-    key = "in-toto.io/predicate-type"
-    layers = [_statement(IN_TOTO, key, each) for each in (SPDX, SLSA, SLSA, "https://own/1")]
+    predicates = (SPDX, SLSA, SLSA, "https://own/1")
+    layers = [{"mediaType": IN_TOTO, "annotations": {PREDICATE: each}} for each in predicates]
     found = read_kinds(CONFIG, json.dumps({"layers": layers}).encode())
     assert [each.name for each in found] == ["sbom", "provenance", "attestation"]
     for predicate, name in (("https://sigstore.dev/cosign/sign/v1", "signature"), (SPDX, "sbom")):
@@ -53,24 +64,6 @@ def test_statements_are_told_by_their_predicates():
         assert [each.name for each in read_kinds(BUNDLE, json.dumps(bundle).encode())] == [name]
     assert [each.name for each in read_kinds(BUNDLE, None)] == ["attestation"]
     assert [each.name for each in read_kinds("x/y", b"[1")] == ["artifact"]
-
-
-def test_commands():
-    where = "hub:5000/a/b"
-    assert kinds.format_pull_command(kinds.HELM, where, tag="1.0.0_2") == (
-        "helm pull oci://hub:5000/a/b --version 1.0.0+2"
-    )
-    assert kinds.format_pull_command(kinds.SIGNATURE, where, subject="sha256:1").endswith(
-        "b@sha256:1"
-    )
-    assert kinds.format_pull_command(kinds.SIGNATURE, where, tag="x") == "oras pull hub:5000/a/b:x"
-    assert (
-        kinds.format_pull_command(kinds.SBOM, where, digest="sha256:2")
-        == "oras pull hub:5000/a/b@sha256:2"
-    )
-    assert kinds.format_pull_command(kinds.SBOM, where, tag="1", in_index=True) == (
-        "docker buildx imagetools inspect hub:5000/a/b:1 --format '{{ json .SBOM }}'"
-    )
 
 
 class Pusher:
@@ -89,18 +82,13 @@ class Pusher:
 
 def test_a_chart_is_no_image(harbour):
     push = Pusher(harbour, "alice/chart")
-    push.put(
-        "1.2.0",
-        config=push.blob(b'{"name":"chart"}', HELM),
-        layers=[push.blob(b"tgz", "application/vnd.cncf.helm.chart.content.v1.tar+gzip",
-            **{"org.opencontainers.image.title": "<b>chart</b>.tgz"})],
-    )  # fmt: skip
+    title = {"org.opencontainers.image.title": "<b>chart</b>.tgz"}
+    chart = push.blob(b"tgz", "application/vnd.cncf.helm.chart.content.v1.tar+gzip", **title)
+    push.put("1.2.0", config=push.blob(b'{"name":"chart"}', HELM), layers=[chart])
     visitor = Visitor(harbour)
     for page in ("", "/tags", "/tags/1.2.0"):
-        visitor.open(f"/r/alice/chart{page}")
-        assert f"helm pull oci://127.0.0.1:{harbour.port}/alice/chart --version 1.2.0" in (
-            visitor.page
-        )
+        command = f"helm pull oci://{harbour.address}/alice/chart --version 1.2.0"
+        assert command in visitor.open(f"/r/alice/chart{page}")
         assert "docker pull" not in visitor.page
         assert "linux/unknown" not in visitor.page
     assert "&lt;b&gt;chart&lt;/b&gt;.tgz" in visitor.page
@@ -114,19 +102,11 @@ def test_what_belongs_to_an_image_stands_below_it(harbour):
     config = push.blob(b'{"os":"linux","architecture":"amd64"}', CONFIG)
     nothing = push.blob(b'{"os":"","architecture":""}', CONFIG)
     image = push.put("", config=config, layers=[push.blob(b"layer", LAYER)])
-    key = "in-toto.io/predicate-type"
-    statements = [push.blob(each.encode(), IN_TOTO, **{key: each}) for each in (SPDX, SLSA)]
+    statements = [push.blob(each.encode(), IN_TOTO, **{PREDICATE: each}) for each in (SPDX, SLSA)]
     attestation = push.put("", config=nothing, layers=statements)
-    unknown = {"os": "unknown", "architecture": "unknown"}
-    index = push.put(
-        "1.0",
-        INDEX,
-        artifactType=None,
-        manifests=[
-            image | {"platform": {"os": "linux", "architecture": "amd64"}},
-            attestation | {"platform": unknown},
-        ],
-    )
+    attestation["platform"] = {"os": "unknown", "architecture": "unknown"}
+    parts = [image | {"platform": {"os": "linux", "architecture": "amd64"}}, attestation]
+    index = push.put("1.0", INDEX, artifactType=None, manifests=parts)
     signature = index["digest"].replace(":", "-") + ".sig"
     push.put(signature, config=nothing, layers=[push.blob(b"signed", SIGNING)])
     report = {"artifactType": "application/x-report", "config": push.blob(b"{}", EMPTY)}

@@ -10,14 +10,12 @@ LAYERS = [Layer("sha256:a", 1, "tar"), Layer("sha256:b", 2, "tar")]
 
 
 def test_layers_go_to_the_steps_that_changed_files():
-    config = {
-        "history": [
-            {"created_by": "/bin/sh -c #(nop) ADD file:1 in / "},
-            {"created_by": '/bin/sh -c #(nop)  CMD ["sh"]', "empty_layer": True},
-            {"created_by": "RUN /bin/sh -c make # buildkit"},
-        ]
-    }
-    assert pair_with_layers(json.dumps(config).encode(), LAYERS) == [
+    history = [
+        {"created_by": "/bin/sh -c #(nop) ADD file:1 in / "},
+        {"created_by": '/bin/sh -c #(nop)  CMD ["sh"]', "empty_layer": True},
+        {"created_by": "RUN /bin/sh -c make # buildkit"},
+    ]
+    assert pair_with_layers(json.dumps({"history": history}).encode(), LAYERS) == [
         HistoryLine("ADD file:1 in /", LAYERS[0]),
         HistoryLine('CMD ["sh"]', None),
         HistoryLine("RUN make", LAYERS[1]),

@@ -11,14 +11,13 @@ def _path(name):
 
 
 def test_by_the_api_and_docker_goes_on_with_either_name(harbour, bob):
-    manifest, layer = harbour.push("bob/before", "1", who="bob")
+    manifest, _ = harbour.push("bob/before", "1", who="bob")
     bob.patch(f"{_path('before')}/privacy", is_private=True)
     answer = bob.patch(_path("before"), name="after", description="same")
     assert (answer.json["name"], answer.json["description"]) == ("after", "same")
     assert bob.get(_path("before")).json["name"] == "after"
     for name in ("bob/before", "bob/after"):
-        pull = harbour.token(f"repository:{name}:pull", who="bob")
-        assert harbour.get(f"/v2/{name}/blobs/{layer}", Authorization=pull).body == b"layer"
+        assert harbour.docker(name, "bob", "pull").has_blob(b"layer")
     pushed, _ = harbour.push("bob/before", "2", who="bob", layer=b"a push under way")
     assert bob.get(f"{_path('after')}/tags/2").json["digest"] == pushed != manifest
     names = [each["name"] for each in bob.get("/v2/repositories/bob").json["results"]]

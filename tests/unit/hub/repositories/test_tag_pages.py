@@ -43,9 +43,7 @@ def test_a_page_of_large_indexes_is_bounded(harbour, monkeypatch):
     statements = []
 
     def work(connection):
-        event.listen(
-            connection, "before_cursor_execute", lambda *words: statements.append(words[2])
-        )
+        event.listen(connection, "before_cursor_execute", lambda *words: statements.append(words))
         return pages.list_tags(connection, repository_id, ordering="name", limit=PAGE)
 
     found, count = harbour.read(work)

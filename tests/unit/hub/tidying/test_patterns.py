@@ -18,25 +18,24 @@ WHOLE = [
 ]
 
 
+def list_matches(text):
+    check_pattern(text)
+    return [tag for tag in TAGS if matches_any(tag, [text])]
+
+
 @pytest.mark.parametrize("text", SHELL)
 def test_shells_agree(text):
-    check_pattern(text)
-    for tag in TAGS:
-        assert matches_any(tag, [text]) == fnmatchcase(tag, text), tag
+    assert list_matches(text) == [tag for tag in TAGS if fnmatchcase(tag, text)]
 
 
 @pytest.mark.parametrize("text", WHOLE)
 def test_an_expression_that_can_be_nothing_else_needs_no_slashes(text):
-    check_pattern(text)
-    for tag in TAGS:
-        assert matches_any(tag, [text]) == bool(re.fullmatch(text, tag, re.ASCII)), tag
+    assert list_matches(text) == [tag for tag in TAGS if re.fullmatch(text, tag, re.ASCII)]
 
 
 @pytest.mark.parametrize("text", ["^v", r"\d$", "^v1$", "^(v|d)", "/v/", r"/\d$/", "/^3.+$/"])
 def test_between_slashes_or_with_an_anchor_it_is_looked_for(text):
-    check_pattern(text)
-    for tag in TAGS:
-        assert matches_any(tag, [text]) == bool(re.search(text.strip("/"), tag)), tag
+    assert list_matches(text) == [tag for tag in TAGS if re.search(text.strip("/"), tag)]
 
 
 @pytest.mark.parametrize("text", ["(a+)+$", "(a|a)*b", "(.*)*(.*)*(.*)*x"])

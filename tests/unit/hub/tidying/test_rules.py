@@ -2,6 +2,7 @@
 
 import html
 import re
+from functools import partial
 
 import pytest
 
@@ -32,11 +33,10 @@ def test_immutable_tags_as_docker_hub_has_them(harbour, alice):
     harbour.push("alice/firm", "dev", who="alice", layer=b"new")
     with pytest.raises(AssertionError, match="the tag v1 is immutable"):
         harbour.push("alice/firm", "v1", who="alice", layer=b"new")
-    header = harbour.token("repository:alice/firm:delete,pull", who="alice")
-    digest = harbour.head("/v2/alice/firm/manifests/v1", Authorization=header)
-    for reference in ("v1", digest.headers["Docker-Content-Digest"]):
-        place = f"/v2/alice/firm/manifests/{reference}"
-        assert harbour.delete(place, Authorization=header).status == 403
+    docker = harbour.docker("alice/firm", "alice", "delete,pull")
+    digest = docker.head("/v2/alice/firm/manifests/v1").headers["Docker-Content-Digest"]
+    for reference in ("v1", digest):
+        assert docker.delete(f"/v2/alice/firm/manifests/{reference}").status == 403
     assert alice.delete("/v2/repositories/alice/firm/tags/v1").status == 403
     off = alice.patch("/v2/repositories/alice/firm", immutable_tags_settings={"enabled": False})
     assert off.json["immutable_tags_settings"] == {"enabled": False, "rules": []}
@@ -85,27 +85,23 @@ def test_on_pages_without_a_script(harbour):
     visitor = Visitor(harbour, "alice")
     for number in range(3):
         harbour.push("alice/paged", f"v{number}", who="alice", layer=bytes([number]))
-    visitor.send("/r/alice/paged/rules/retention", newest="1", action="preview")
-    assert "2 of 3 tags would go" in visitor.page
+    retain = partial(visitor.send, "/r/alice/paged/rules/retention", action="save")
+    protect = partial(visitor.send, "/r/alice/paged/rules/immutable")
+    assert "2 of 3 tags would go" in retain(newest="1", action="preview")
     assert 'value="1"' in visitor.page, "what was typed stays"
-    assert visitor.send("/r/alice/paged/rules/retention", newest="x", action="save").status == 400
-    visitor.send("/r/alice/paged/rules/retention", newest="1", action="save")
-    assert "2 of 3 tags would go" in visitor.page, "no rule takes effect before it was seen"
+    assert retain(newest="x").status == 400
+    assert "2 of 3 tags would go" in retain(newest="1"), "no rule takes effect before it was seen"
     assert "Remove this rule" not in visitor.page
     seen = html.unescape(re.search('name="seen" value="([^"]+)"', visitor.page)[1])
-    visitor.send("/r/alice/paged/rules/retention", newest="2", action="save", seen=seen)
-    assert "1 of 3 tags would go" in visitor.page, "another one was"
-    visitor.send("/r/alice/paged/rules/retention", newest="1", action="save", seen=seen)
-    assert "Remove this rule" in visitor.page
-    visitor.send("/r/alice/paged/rules/immutable", immutable="v* w*")
-    assert "3 of the present tags fit" in visitor.page
+    assert "1 of 3 tags would go" in retain(newest="2", seen=seen), "another one was"
+    assert "Remove this rule" in retain(newest="1", seen=seen)
+    assert "3 of the present tags fit" in protect(immutable="v* w*")
     assert rules_of(harbour) == ()
-    visitor.send("/r/alice/paged/rules/immutable", immutable="v* w*", seen="v* w*")
+    protect(immutable="v* w*", seen="v* w*")
     assert rules_of(harbour) == ("v*", "w*")
-    visitor.send("/r/alice/paged/rules/immutable", immutable="nothing")
-    assert "None of the present tags fits" in visitor.page
-    assert visitor.send("/r/alice/paged/rules/immutable", immutable="(").status == 400
-    visitor.send("/r/alice/paged/rules/retention", action="remove")
+    assert "None of the present tags fits" in protect(immutable="nothing")
+    assert protect(immutable="(").status == 400
+    retain(action="remove")
     assert "alice/paged" in visitor.submit("/u/alice/rules", newest="1", action="preview")
     assert Visitor(harbour, "eve").open("/u/alice/rules").status == 403
     assert Visitor(harbour, "alice").open("/u/yard/rules").status == 200

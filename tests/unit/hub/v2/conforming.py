@@ -60,9 +60,7 @@ class Client(Methods):
         assert self.finish(self.begin(name), found, content).status == 201
         return found
 
-    def send_chunks(
-        self, name: str, content: bytes, wanted: str, *, disorder=False, put_last=False
-    ):
+    def send_chunks(self, name, content, wanted, *, disorder=False, put_last=False):
         """In three parts; with `disorder` each is preceded by one that is refused."""
         place, size = self.begin(name), len(content) // 3 + 1
         for start in range(0, len(content), size):
@@ -105,15 +103,12 @@ class Content:
         self.blobs[name] = content
         return {"mediaType": kind, "digest": name, "size": len(content), **more}
 
-    def image(
-        self, tag: str = "", *, layers: list[dict] | None = None, platform=(), **more
-    ) -> dict:
-        system, architecture = platform or ("linux", "amd64")
-        config = json.dumps({"os": system, "architecture": architecture, "id": os.urandom(4).hex()})
-        parts = [self.blob(os.urandom(300))] if layers is None else layers
-        return self.keep(
-            {"config": self.blob(config.encode(), CONFIG), "layers": parts, **more}, MANIFEST, tag
+    def image(self, tag="", *, layers=None, architecture="amd64", **more) -> dict:
+        config = json.dumps(
+            {"os": "linux", "architecture": architecture, "id": os.urandom(4).hex()}
         )
+        more["layers"] = [self.blob(os.urandom(300))] if layers is None else layers
+        return self.keep({"config": self.blob(config.encode(), CONFIG), **more}, MANIFEST, tag)
 
     def artifact(self, kind: str, tag: str = "", *, subject: dict | None = None, **more) -> dict:
         made = {"artifactType": kind, "config": self.blob(b"{}", EMPTY), **more}
@@ -124,7 +119,7 @@ class Content:
 
     def index(self, tag: str = "", parts: list[dict] | None = None, **more) -> dict:
         if parts is None:
-            parts = [self.image(platform=("linux", each)) for each in ("amd64", "arm64")]
+            parts = [self.image(architecture=each) for each in ("amd64", "arm64")]
         return self.keep({"manifests": parts, **more}, INDEX, tag)
 
     def keep(self, document: dict, kind: str, tag: str) -> dict:

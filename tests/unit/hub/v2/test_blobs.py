@@ -1,7 +1,5 @@
 """Blobs as a client sees them: uploads in one piece and in many, ranges, mounts."""
 
-import hashlib
-
 import pytest
 
 from unit.hub.running import digest_of
@@ -9,34 +7,22 @@ from unit.hub.running import digest_of
 BLOB = bytes(range(256)) * 100
 
 
-def test_blob_in_one_request(hub, name):
-    digest = hub.push_blob(BLOB, name)
-    head = hub.head(f"/v2/{name}/blobs/{digest}")
-    assert (head.status, head.body, head.headers["Content-Length"]) == (200, b"", "25600")
-    got = hub.get(f"/v2/{name}/blobs/{digest}")
-    assert got.body == BLOB
-    assert got.headers["Docker-Content-Digest"] == digest
-    assert got.headers["Content-Type"] == "application/octet-stream"
-
-
-def test_post_then_put(hub, name):
-    location = hub.start(name)
-    answer = hub.put(f"{location}?digest={digest_of(BLOB)}", BLOB)
-    assert answer.status == 201
-    assert answer.headers["Location"] == f"/v2/{name}/blobs/{digest_of(BLOB)}"
-    assert hub.get(answer.headers["Location"]).body == BLOB
-    assert hub.get(location).code == "BLOB_UPLOAD_UNKNOWN"
-
-
-def test_one_patch_without_range_as_docker_sends_it(hub, name):
-    location = hub.start(name)
+def test_a_blob_in_one_patch_without_a_range_as_docker_sends_it(hub, name):
+    location = hub.open_upload(name=name)
+    assert hub.get(location).headers["Range"] == "0-0"
     answer = hub.patch(location, iter([BLOB[:1000], BLOB[1000:]]))
     assert (answer.status, answer.headers["Range"]) == (202, f"0-{len(BLOB) - 1}")
-    assert hub.put(f"{location}?digest={digest_of(BLOB)}").status == 201
+    path = hub.finish(location, BLOB).headers["Location"]
+    assert path == f"/v2/{name}/blobs/{digest_of(BLOB)}"
+    got = hub.get(path)
+    assert (got.body, got.headers["Docker-Content-Digest"]) == (BLOB, digest_of(BLOB))
+    assert got.headers["Content-Type"] == "application/octet-stream"
+    assert hub.get(location).code == "BLOB_UPLOAD_UNKNOWN"
+    assert hub.begin(name, "?digest-algorithm=sha512").status == 202
 
 
 def test_chunks_in_order(hub, name):
-    location = hub.start(name)
+    location = hub.open_upload(name=name)
     first = hub.patch(location, BLOB[:1000], Content_Range="0-999")
     assert (first.status, first.headers["Range"]) == (202, "0-999")
     ahead = hub.patch(location, BLOB[2000:3000], Content_Range="2000-2999")
@@ -46,48 +32,29 @@ def test_chunks_in_order(hub, name):
     short = hub.patch(location, BLOB[1000:1500], Content_Range="1000-1999")
     assert (short.status, short.code) == (400, "SIZE_INVALID")
     assert hub.get(location).headers["Range"] == "0-999"
-    last = hub.put(
-        f"{location}?digest={digest_of(BLOB)}",
-        BLOB[1000:],
-        Content_Range=f"1000-{len(BLOB) - 1}",
-    )
-    assert last.status == 201
-    assert hub.get(last.headers["Location"]).body == BLOB
+    last = hub.finish(location, BLOB, BLOB[1000:], Content_Range=f"1000-{len(BLOB) - 1}")
+    assert (last.status, hub.has_blob(BLOB, name)) == (201, True)
 
 
 def test_wrong_digest_ends_the_upload(hub, name):
-    location = hub.start(name)
-    answer = hub.put(f"{location}?digest={digest_of(b'other')}", BLOB)
-    assert (answer.status, answer.code) == (400, "DIGEST_INVALID")
-    assert hub.get(location).status == 404
-    assert hub.head(f"/v2/{name}/blobs/{digest_of(b'other')}").status == 404
-    whole = hub.post(f"/v2/{name}/blobs/uploads/?digest={digest_of(b'other')}", BLOB)
-    assert (whole.status, whole.code) == (400, "DIGEST_INVALID")
+    location = hub.open_upload(name=name)
+    assert hub.finish(location, b"other", BLOB).refusal == (400, "DIGEST_INVALID")
+    assert hub.get(location).status == hub.get_blob(b"other", name).status == 404
+    assert hub.begin(name, f"?digest={digest_of(b'other')}", BLOB).refusal == (
+        400,
+        "DIGEST_INVALID",
+    )
     assert list(hub.staging.iterdir()) == []
 
 
 def test_put_needs_a_digest_and_the_upload_s_own_repository(hub, name):
-    location = hub.start(name)
+    location = hub.open_upload(name=name)
     assert hub.put(location, b"x").code == "DIGEST_INVALID"
-    hub.start(f"{name}/other")
+    hub.open_upload(name=f"{name}/other")
     foreign = location.replace(name, f"{name}/other")
     assert hub.patch(foreign, b"x").code == "BLOB_UPLOAD_UNKNOWN"
     assert hub.delete(location).status == 204
     assert hub.delete(location).status == 404
-
-
-def test_empty_blob(hub, name):
-    location = hub.start(name)
-    assert hub.get(location).headers["Range"] == "0-0"
-    assert hub.put(f"{location}?digest={digest_of(b'')}").status == 201
-    assert hub.get(f"/v2/{name}/blobs/{digest_of(b'')}").body == b""
-
-
-def test_sha512(hub, name):
-    digest = "sha512:" + hashlib.sha512(BLOB).hexdigest()
-    location = hub.post(f"/v2/{name}/blobs/uploads/?digest-algorithm=sha512")
-    assert hub.put(f"{location.headers['Location']}?digest={digest}", BLOB).status == 201
-    assert hub.get(f"/v2/{name}/blobs/{digest}").body == BLOB
 
 
 RANGES = [
@@ -110,12 +77,8 @@ RANGES = [
 def test_ranges(hub, header, status, body, content_range):
     digest = hub.push_blob(BLOB, "t/ranges")
     answer = hub.get(f"/v2/t/ranges/blobs/{digest}", Range=header)
-    assert answer.status == status
-    assert answer.headers["Content-Range"] == content_range
-    if body is not None:
-        assert answer.body == body
-    else:
-        assert answer.code == "RANGE_INVALID"
+    assert (answer.status, answer.headers["Content-Range"]) == (status, content_range)
+    assert answer.body == body if body else answer.code == "RANGE_INVALID"
 
 
 def test_conditional_requests(hub, name):
@@ -141,10 +104,5 @@ def test_mount(hub, name):
         other = hub.mount(digest, f"{target}2", source)
         assert other.status == 202
         assert other.headers["Location"].startswith(f"/v2/{target}2/blobs/uploads/")
-    assert hub.head(f"/v2/{target}2/blobs/{digest}").status == 404
-
-
-def test_a_blob_is_only_read_in_its_repositories(hub, name):
-    digest = hub.push_blob(b"secret " + name.encode(), name)
-    hub.start(f"{name}/other")
-    assert hub.get(f"/v2/{name}/other/blobs/{digest}").code == "BLOB_UNKNOWN"
+    elsewhere = hub.get(f"/v2/{target}2/blobs/{digest}")
+    assert elsewhere.refusal == (404, "BLOB_UNKNOWN"), "a blob is only read in its repositories"

@@ -9,22 +9,18 @@ from functools import partial
 
 import pytest
 
-from unit.hub.running import CONFIG, INDEX, RunningRegistry
+from unit.hub.running import CONFIG, INDEX, LAYER
 from unit.hub.v2.conforming import EXAMPLE, OTHER, Client, Content, digest, with_query
 from unit.hub.whole import WholeHub
 
 BLOB = os.urandom(2048)
 
 
-@pytest.fixture(scope="module", params=["without accounts", "with accounts"])
+@pytest.fixture(scope="module", params=["", "captain"], ids=["without accounts", "with accounts"])
 def client(request, tmp_path_factory):
-    root = tmp_path_factory.mktemp("hub")
-    if request.param == "without accounts":
-        with RunningRegistry(root) as hub:
-            yield Client(hub)
-    else:
-        with WholeHub(root, "captain") as hub:
-            yield Client(hub, "captain")
+    root, user = tmp_path_factory.mktemp("hub"), request.param
+    with WholeHub(root, user, accounts=bool(user)) as hub:
+        yield Client(hub, user)
 
 
 def check_blob(client, name, wanted, content):
@@ -64,9 +60,9 @@ def _stream(client, name, content, wanted):
 WAYS = [
     _post_only,
     _post_put,
+    _stream,
     Client.send_chunks,
     partial(Client.send_chunks, put_last=True),
-    _stream,
 ]
 
 
@@ -114,9 +110,7 @@ def test_mounting_and_cancelling(client):
 
 def _images(content):
     content.image("image")
-    content.image(
-        "uncompressed", layers=[content.blob(b"tar", "application/vnd.oci.image.layer.v1.tar")]
-    )
+    content.image("uncompressed", layers=[content.blob(b"tar", LAYER.removesuffix("+gzip"))])
     content.image("none", layers=[])
     content.image("large", annotations={f"large-{n}": 10000 * "A" for n in range(390)})
     elsewhere = "application/vnd.oci.image.layer.nondistributable.v1.tar+gzip"

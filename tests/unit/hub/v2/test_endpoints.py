@@ -6,7 +6,7 @@ from sqlalchemy import select
 from sampan.errors import Denied
 from sampan.hub.db.schema import push_events, repositories, tags, uploads
 from sampan.hub.v2.access import AllowAll, Challenged, RegistryCaller
-from unit.hub.running import RunningRegistry, digest_of, index_of
+from unit.hub.running import RunningRegistry, index_of
 
 BLOB = bytes(range(256)) * 100
 
@@ -66,14 +66,11 @@ def test_push_events_and_pull_counts(hub, name):
     digest = hub.push_image("v1", name=name)
     hub.push_image("v1", name=name)
     events = select(push_events.c.tag, push_events.c.digest).join(repositories)
-    assert hub.select(events.where(repositories.c.name == name[2:])) == [
-        ("v1", digest),
-        ("v1", digest),
-    ]
+    assert hub.select(events.where(repositories.c.name == name[2:])) == [("v1", digest)] * 2
     hub.get(f"/v2/{name}/manifests/v1")
     hub.head(f"/v2/{name}/manifests/v1")
     hub.get(f"/v2/{name}/manifests/{digest}")
-    hub.run(hub.pulls.flush())
+    hub.run(hub.parts.pulls.flush())
     count = select(repositories.c.pull_count).where(repositories.c.name == name[2:])
     assert hub.read(lambda c: c.execute(count).scalar_one()) == 2
 
@@ -119,27 +116,24 @@ def test_access_is_asked_first_and_decides(tmp_path):
 
 def test_uploads_go_on_after_a_restart(tmp_path):
     with RunningRegistry(tmp_path) as hub:
-        location = hub.start()
-        hub.patch(location, BLOB[:7000])
+        location = hub.open_upload(BLOB[:7000])
     with RunningRegistry(tmp_path) as hub:
         assert hub.get(location).headers["Range"] == "0-6999"
         answer = hub.patch(location, BLOB[7000:], Content_Range=f"7000-{len(BLOB) - 1}")
         assert answer.status == 202
-        assert hub.put(f"{location}?digest={digest_of(BLOB)}").status == 201
-        assert hub.get(f"/v2/team/app/blobs/{digest_of(BLOB)}").body == BLOB
-        rows = hub.select(select(uploads))
-        assert rows == []
+        assert hub.finish(location, BLOB).status == 201
+        assert hub.has_blob(BLOB)
+        assert hub.select(select(uploads)) == []
 
 
 def test_abandoned_sessions_are_forgotten_but_not_lost(tmp_path, monkeypatch):
     monkeypatch.setattr("sampan.hub.v2.uploads.REMEMBERED", 10)
     with RunningRegistry(tmp_path) as hub:
-        first = hub.start()
-        hub.patch(first, BLOB)
+        first = hub.open_upload(BLOB)
         for _ in range(15):
-            hub.start()
-        assert len(hub.uploads._sessions) <= 10
-        assert hub.put(f"{first}?digest={digest_of(BLOB)}").status == 201
+            hub.open_upload()
+        assert len(hub.parts.uploads._sessions) <= 10
+        assert hub.finish(first, BLOB).status == 201
 
 
 def test_who_runs_an_image_by_its_digest_pulls_its_tag(hub, name):
@@ -147,7 +141,7 @@ def test_who_runs_an_image_by_its_digest_pulls_its_tag(hub, name):
     hub.push_manifest(index_of(inside), "all", name)
     hub.push_image("other", b"other", name)
     hub.get(f"/v2/{name}/manifests/{inside}")
-    hub.run(hub.pulls.flush())
+    hub.run(hub.parts.pulls.flush())
     pulled = select(tags.c.name).join(repositories).where(tags.c.pulled_ns.is_not(None))
     mine = pulled.where(repositories.c.name == name[2:])
     assert {row.name for row in hub.select(mine)} == {"one", "all"}

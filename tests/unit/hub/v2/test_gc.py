@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import pytest
-from sqlalchemy import delete, select, update
+from sqlalchemy import delete, select, text, update
 
 from sampan.hub.db.schema import ARRIVING, DELETING, LIVE, blobs, repositories, repository_blobs
 from sampan.hub.v2 import blobs as blobs_module
@@ -16,14 +16,7 @@ from sampan.hub.v2 import disk_reserve
 from sampan.hub.v2.disk_reserve import RESERVE_BYTES
 from sampan.hub.v2.gc import HURRIED_S
 from sampan.lib.sqlitespare import RESERVED_BYTES, SPARE_PAGES
-from unit.hub.running import (
-    INDEX,
-    LEASE_S,
-    RunningRegistry,
-    digest_of,
-    index_of,
-    later,
-)
+from unit.hub.running import INDEX, LEASE_S, RunningRegistry, digest_of, index_of, later
 
 
 @pytest.fixture
@@ -49,7 +42,7 @@ def test_what_a_tag_leads_to_stays(hub):
     found = hub.collect(3)
     assert (found.manifests, found.links, found.blobs, found.size_bytes) == (0, 1, 1, 5)
     assert blob_files(hub) == before - {stray} == set(states(hub))
-    assert hub.get(f"/v2/team/app/blobs/{digest_of(b'kept')}").body == b"kept"
+    assert hub.has_blob(b"kept")
     assert hub.head(f"/v2/team/app/blobs/{stray}").status == 404
 
 
@@ -71,7 +64,7 @@ def test_untagged_images_go_whole_and_only_if_asked(hub):
     found = hub.collect(1.5)
     assert (found.manifests, found.blobs) == (1, 1)
     assert hub.get(f"/v2/team/app/manifests/{digest}").status == 404
-    assert hub.get(f"/v2/team/app/blobs/{digest_of(b'new layer')}").status == 200
+    assert hub.has_blob(b"new layer")
     assert digest_of(b"old layer") not in blob_files(hub)
 
 
@@ -97,7 +90,7 @@ def test_deleted_repository_frees_its_blobs_unless_others_have_them(hub):
     assert hub.get(f"/v2/team/two/blobs/{digest_of(b'shared')}").body == b"shared"
 
 
-@pytest.mark.parametrize("rely", ["head", "mount", "push again"])
+@pytest.mark.parametrize("rely", ["head", "mount", "push again", "nobody"])
 def test_who_relies_on_an_old_blob_keeps_it(hub, rely):
     """The lease is renewed by every way in which a push leaves a blob out."""
     digest = hub.push_blob(b"old")
@@ -106,23 +99,15 @@ def test_who_relies_on_an_old_blob_keeps_it(hub, rely):
         assert hub.head(f"/v2/team/app/blobs/{digest}").status == 200
     elif rely == "mount":
         assert hub.mount(digest, "team/new").status == 201
-    else:
+    elif rely == "push again":
         hub.push_blob(b"old")
-    hub.collect(0.5)
-    name = "team/new" if rely == "mount" else "team/app"
-    assert hub.get(f"/v2/{name}/blobs/{digest}").body == b"old"
+    assert hub.collect(0.5).blobs == (rely == "nobody") == (digest not in blob_files(hub))
+    assert hub.has_blob(b"old", "team/new" if rely == "mount" else "") == (rely != "nobody")
 
 
 def age(hub, digest, leases):
     for table in (blobs, repository_blobs):
         hub.execute(update(table).filter_by(digest=digest).values(touched_ns=later(-leases)()))
-
-
-def test_aged_blob_goes_if_nobody_relies_on_it(hub):
-    digest = hub.push_blob(b"old")
-    age(hub, digest, 5)
-    assert hub.collect(0).blobs == 1
-    assert digest not in blob_files(hub)
 
 
 def test_push_of_a_blob_that_is_being_removed_waits_and_wins(hub, monkeypatch):
@@ -184,9 +169,7 @@ def test_bytes_that_no_row_knows_are_removed_when_old(hub):
 
 
 def test_old_uploads_go_and_fresh_ones_stay(hub):
-    old, fresh = hub.start(), hub.start()
-    hub.patch(old, b"old")
-    hub.patch(fresh, b"fresh")
+    old, fresh = hub.open_upload(b"old"), hub.open_upload(b"fresh")
     then = time.time() - 3 * LEASE_S
     os.utime(hub.staging / old.rpartition("/")[2], (then, then))
     leftover = hub.staging / "leftover"
@@ -195,7 +178,7 @@ def test_old_uploads_go_and_fresh_ones_stay(hub):
     assert hub.collector(later(0)).preview().uploads == 2
     hub.collect(0)
     assert [path.name for path in hub.staging.iterdir()] == [fresh.rpartition("/")[2]]
-    answer = hub.put(f"{fresh}?digest={digest_of(b'fresh')}")
+    answer = hub.finish(fresh, b"fresh")
     assert answer.status == 201
 
 
@@ -240,13 +223,8 @@ def test_with_room_an_image_without_its_tag_stays(hub):
 
 
 def test_the_database_has_room_of_its_own(hub):
-    hub.database.keep_spare()
-    log = hub.root / "hub.db-wal"
-    assert log.stat().st_blocks * 512 >= RESERVED_BYTES
-    free = hub.read(
-        lambda connection: connection.exec_driver_sql("PRAGMA freelist_count").scalar_one()
-    )
-    assert free >= SPARE_PAGES // 2
+    assert (hub.root / "hub.db-wal").stat().st_blocks * 512 >= RESERVED_BYTES
+    assert hub.select(text("PRAGMA freelist_count"))[0][0] >= SPARE_PAGES // 2
 
 
 def test_only_a_lack_of_room_counts_as_such():

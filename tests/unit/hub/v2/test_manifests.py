@@ -1,6 +1,7 @@
 """Manifests and indexes, their tags and referrers."""
 
 import json
+from functools import partial
 
 import pytest
 
@@ -16,8 +17,7 @@ def test_manifest_comes_back_byte_for_byte(hub, name):
     assert put.headers["Location"] == f"/v2/{name}/manifests/{digest}"
     for reference in ("v1", digest):
         got = hub.get(f"/v2/{name}/manifests/{reference}")
-        assert (got.status, got.body) == (200, payload)
-        assert got.headers["Content-Type"] == MANIFEST
+        assert (got.body, got.headers["Content-Type"]) == (payload, MANIFEST)
         assert got.headers["Docker-Content-Digest"] == digest
         head = hub.head(f"/v2/{name}/manifests/{reference}")
         assert (head.body, head.headers["Content-Length"]) == (b"", str(len(payload)))
@@ -102,16 +102,18 @@ def test_deleting_tags_and_manifests(hub, name):
     assert hub.get(layer).status == 404
 
 
+def read_pages(hub, link):
+    while link:
+        yield (answer := hub.get(link))
+        link = (answer.headers["Link"] or "").partition(">")[0].removeprefix("<")
+
+
 def test_tags_by_pages(hub, name):
     for tag in ("c", "a", "B", "b-1", "b"):
         hub.push_image(tag, name=name)
     path = f"/v2/{name}/tags/list"
     assert hub.get(path).json["tags"] == ["B", "a", "b", "b-1", "c"]
-    found, link = [], f"{path}?n=2"
-    while link:
-        answer = hub.get(link)
-        found.append(answer.json["tags"])
-        link = (answer.headers["Link"] or "").partition(">")[0].removeprefix("<")
+    found = [page.json["tags"] for page in read_pages(hub, f"{path}?n=2")]
     assert found == [["B", "a"], ["b", "b-1"], ["c"]]
     assert hub.get(f"{path}?n=0").json["tags"] == []
     assert hub.get(f"{path}?last=b").json["tags"] == ["b-1", "c"]
@@ -127,21 +129,9 @@ def test_a_size_that_no_database_holds_is_refused(hub):
 @pytest.mark.parametrize(("name", "most"), [("REFERRERS_MOST", 2), ("REFERRERS_BYTES", 1700)])
 def test_referrers_come_by_pages(hub, monkeypatch, name, most):
     monkeypatch.setattr(manifests, name, most)
-    subject = digest_of(name.encode())
-    pushed = {
-        hub.push_image(
-            subject={"mediaType": INDEX, "digest": subject, "size": 1},
-            artifactType="application/x.test",
-            annotations={"number": f"{name} {number}"},
-        )
-        for number in range(5)
-    }
-    path, seen, pages = f"/v2/team/app/referrers/{subject}?artifactType=application/x.test", [], 0
-    while path:
-        answer = hub.get(path)
-        assert answer.headers["OCI-Filters-Applied"] == "artifactType"
-        seen += [each["digest"] for each in answer.json["manifests"]]
-        pages += 1
-        following = answer.headers.get("Link")
-        path = following.partition("<")[2].partition(">")[0] if following else ""
-    assert (seen, pages) == (sorted(pushed), 3)
+    subject, kind = descriptor(name.encode(), INDEX), "application/x.test"
+    attach = partial(hub.push_image, subject=subject, artifactType=kind)
+    pushed = [attach(annotations={"number": f"{name} {number}"}) for number in range(5)]
+    pages = [*read_pages(hub, f"/v2/team/app/referrers/{subject['digest']}?artifactType={kind}")]
+    assert [page.headers["OCI-Filters-Applied"] for page in pages] == ["artifactType"] * 3
+    assert [each["digest"] for page in pages for each in page.json["manifests"]] == sorted(pushed)

@@ -4,6 +4,7 @@ from sampan.hub.v2.errors import NameInvalid, PageUnknown
 from sampan.hub.v2.names import RegistryResource, canonicalize, check_name, parse_path, split
 
 DIGEST = "sha256:" + 64 * "a"
+LONG = ("a" * 256, "a-" * 120 + "!")  # a backtracking matcher wouldn't get through the second
 
 PATHS = [
     ("/v2", RegistryResource.BASE, "", ""),
@@ -34,7 +35,7 @@ def test_other_paths_are_unknown(path):
 
 
 @pytest.mark.parametrize(
-    "name", ["", "A", "-a", "a-", "a..b", "a___b", "a/", "/a", "a//b", "é", "users/a", "a" * 256]
+    "name", ["", "A", "-a", "a-", "a..b", "a___b", "a/", "/a", "a//b", "é", "users/a", *LONG]
 )
 def test_bad_names(name):
     with pytest.raises(NameInvalid):
@@ -44,11 +45,6 @@ def test_bad_names(name):
 @pytest.mark.parametrize("name", ["a", "a/b/c", "a--b", "a__b", "a.b_c-d/e", "users", "0/0"])
 def test_good_names(name):
     assert check_name(name) == name
-
-
-def test_hostile_name_is_read_quickly():
-    with pytest.raises(NameInvalid):
-        check_name("a-" * 120 + "!")
 
 
 def test_canonical_names_have_a_namespace():

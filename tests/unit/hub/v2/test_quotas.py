@@ -8,28 +8,23 @@ import pytest
 from sqlalchemy import select
 
 from sampan.hub.accounts import quota_settings
-from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.db.schema import blobs, namespaces, repositories, uploads
 from sampan.hub.v2.quotas import IDLE_S
-from unit.hub.running import (
-    LEASE_S,
-    RunningRegistry,
-    digest_of,
-    index_of,
-    wait_until,
-)
+from unit.hub.running import LEASE_S, RunningRegistry, digest_of, index_of
+from unit.hub.servers import wait_until
 
 QUOTA = 40_000
 
 
 @pytest.fixture
 def hub(tmp_path):
-    with RunningRegistry(tmp_path, plan=DefaultQuotas(organisation_bytes=QUOTA)) as running:
+    with RunningRegistry(tmp_path, organisation_quota=QUOTA) as running:
         yield running
 
 
-def _count(hub, table):
-    return len(hub.select(select(table)))
+def _nothing_is_left(hub):
+    rows = [*hub.select(select(uploads)), *hub.select(select(blobs))]
+    return not [*rows, *hub.staging.iterdir(), *hub.storage.list()]
 
 
 def _used(hub, name="team"):
@@ -38,15 +33,6 @@ def _used(hub, name="team"):
 
 def _set_quota(hub, size):
     hub.write(quota_settings.set_quota, hub.select(select(namespaces))[0].id, size)
-
-
-def _nothing_is_left(hub, *, kept=0):
-    stored = list(hub.storage.list())
-    return (
-        not list(hub.staging.iterdir())
-        and _count(hub, uploads) == 0
-        and _count(hub, blobs) == len(stored) == kept
-    )
 
 
 def test_a_blob_in_one_request_that_doesn_t_fit(hub):
@@ -59,8 +45,7 @@ def test_a_blob_in_one_request_that_doesn_t_fit(hub):
 
 
 def test_chunks_that_grow_beyond_it_end_the_upload(hub):
-    place = hub.start()
-    assert hub.patch(place, os.urandom(QUOTA - 1000)).status == 202
+    place = hub.open_upload(os.urandom(QUOTA - 1000))
     answer = hub.patch(place, os.urandom(2000))
     assert (answer.status, answer.code) == (403, "DENIED")
     assert hub.get(place).code == "BLOB_UPLOAD_UNKNOWN"
@@ -70,22 +55,17 @@ def test_chunks_that_grow_beyond_it_end_the_upload(hub):
 
 def test_a_body_without_a_length_is_stopped_on_its_way(hub):
     """Docker sends its layers so."""
-    place = hub.start()
-    with socket.create_connection(("127.0.0.1", hub.port), timeout=20) as connection:
-        head = f"PATCH {place} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
-        piece = b"%x\r\n%s\r\n" % (QUOTA + 1, os.urandom(QUOTA + 1))
-        connection.sendall(head.encode() + piece + b"0\r\n\r\n")
-        assert b" 403 " in connection.recv(65536).split(b"\r\n")[0]
+    assert hub.patch(hub.open_upload(), iter([os.urandom(QUOTA + 1)])).status == 403
     assert _nothing_is_left(hub)
 
 
 def test_uploads_under_way_count_also_over_a_restart(tmp_path):
-    with RunningRegistry(tmp_path, plan=DefaultQuotas(organisation_bytes=QUOTA)) as hub:
-        first, second = hub.start(), hub.start("team/other")
+    with RunningRegistry(tmp_path, organisation_quota=QUOTA) as hub:
+        first, second = hub.open_upload(), hub.open_upload(name="team/other")
         assert hub.patch(first, os.urandom(QUOTA - 1000)).status == 202
         assert hub.patch(second, os.urandom(2000)).status == 403
-        third = hub.start("team/other")
-    with RunningRegistry(tmp_path, plan=DefaultQuotas(organisation_bytes=QUOTA)) as again:
+        third = hub.open_upload(name="team/other")
+    with RunningRegistry(tmp_path, organisation_quota=QUOTA) as again:
         assert again.patch(third, os.urandom(2000)).status == 403
         assert again.delete(first).status == 204
         assert again.push_blob(os.urandom(2000), "team/other")
@@ -131,17 +111,15 @@ def test_a_refused_push_leaves_nothing_that_counts_or_shows(hub):
     hub.push_image("1", os.urandom(QUOTA - 2000), "team/other")
     assert hub.get("/v2/_catalog").json == {"repositories": ["team/other"]}
     hub.collect(2)
-    assert _count(hub, repositories) == 1
+    assert len(hub.select(select(repositories))) == 1
 
 
 def test_what_a_broken_off_upload_holds_gives_way(hub):
     hub.push_blob(b"a layer that was done")
-    place = hub.start()
-    assert hub.patch(place, os.urandom(QUOTA - 2000)).status == 202
+    place = hub.open_upload(os.urandom(QUOTA - 2000))
     with socket.create_connection(("127.0.0.1", hub.port), timeout=20) as connection:
-        connection.sendall(
-            f"PATCH {place} HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx".encode()
-        )
+        half = f"PATCH {place} HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx"
+        connection.sendall(half.encode())
     content = os.urandom(QUOTA - 100)
     wait_until(lambda: not _used(hub))  # until the hub has seen that the client is gone
     assert hub.get(place).headers["Range"] == f"0-{QUOTA - 2001}", "it could go on"
@@ -150,12 +128,11 @@ def test_what_a_broken_off_upload_holds_gives_way(hub):
 
 
 def test_an_upload_that_nobody_goes_on_with_gives_way(hub):
-    place = hub.start()
-    assert hub.patch(place, os.urandom(QUOTA - 1000)).status == 202
+    place = hub.open_upload(os.urandom(QUOTA - 1000))
     then = time.time() - 2 * IDLE_S
     os.utime(hub.staging / place.rpartition("/")[2], (then, then))
     hub.push_blob(os.urandom(2000), "team/other")
-    assert _count(hub, uploads) == 0
+    assert not hub.select(select(uploads))
 
 
 LAYER_BYTES = 30_000
@@ -184,7 +161,7 @@ def test_pulls_under_way_end_well_and_the_collection_waits_for_a_lease(hub):
     _delete(hub, "1")
     _collect(hub, 0.5)
     assert hub.head(f"/v2/team/app/manifests/{digest}").status == 200
-    assert hub.get(f"/v2/team/app/blobs/{digest_of(layer)}").body == layer
+    assert hub.has_blob(layer)
     assert _used(hub) == 0
     found = _collect(hub, 1.5)
     assert (found.manifests, found.blobs) == (1, 2)
@@ -200,7 +177,7 @@ def test_what_another_tag_or_image_has_still_counts(hub):
     _delete(hub, "same")
     assert LAYER_BYTES < _used(hub) < LAYER_BYTES + SMALL
     _collect(hub, 1.5)
-    assert hub.get(f"/v2/team/app/blobs/{digest_of(layer)}").body == layer
+    assert hub.has_blob(layer)
     _delete(hub, "other")
     assert _used(hub) == 0
 
@@ -223,7 +200,7 @@ def test_a_push_that_relies_on_what_was_deleted_keeps_it_and_it_counts(hub):
     assert _used(hub) >= LAYER_BYTES
     hub.push_manifest({**image, "annotations": {"x": "y"}}, "2")
     _collect(hub, 1.5)
-    assert hub.get(f"/v2/team/app/blobs/{digest_of(layer)}").body == layer
+    assert hub.has_blob(layer)
     assert LAYER_BYTES < _used(hub) < LAYER_BYTES + SMALL
 
 

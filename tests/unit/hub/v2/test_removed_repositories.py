@@ -1,13 +1,28 @@
-"""A repository that is removed while something is pushed to it: 404, and nothing is left behind."""
+"""Uploads that meet a failure, or the removal of their repository: nothing is left behind."""
+
+from unittest.mock import patch
 
 import pytest
 from sqlalchemy import delete, select
 
+from sampan.errors import Unavailable
 from sampan.hub.db.schema import blobs, repositories, uploads
-from unit.hub.running import Interrupted, RunningRegistry, digest_of
+from sampan.hub.storage.filesystem import FilesystemDriver
+from unit.hub.running import RunningRegistry, digest_of
 from unit.hub.whole import Tool, WholeHub
 
 CONTENT = b"what was checked" * 50
+
+
+class Interrupted(FilesystemDriver):
+    """`before` and `after` run around each put."""
+
+    before = after = staticmethod(lambda: None)
+
+    def put(self, digest, staged):
+        self.before()
+        super().put(digest, staged)
+        self.after()
 
 
 @pytest.fixture
@@ -16,27 +31,46 @@ def hub(tmp_path):
         yield running
 
 
-def _remove(hub):
-    hub.execute(delete(repositories))
+def test_nothing_is_appended_after_the_check(hub):
+    place, answers = hub.open_upload(CONTENT), []
+    hub.storage.before = lambda: answers.append(hub.patch(place, b"more"))
+    assert (hub.finish(place, CONTENT).status, answers[0].status) == (201, 400)
+    assert hub.storage.local_path(digest_of(CONTENT)).read_bytes() == CONTENT
+    assert hub.has_blob(CONTENT)
 
 
-def _left(hub):
-    counts = [len(hub.select(select(each))) for each in (blobs, uploads, repositories)]
-    return counts, list(hub.storage.list()), list(hub.staging.iterdir())
+@pytest.mark.parametrize("moment", ["before", "after"])
+def test_finishing_again_after_a_failure_around_the_put(hub, moment):
+    """After it, the bytes are in their place without a record: no empty file may go over them."""
+    place = hub.open_upload(CONTENT)
+    with patch.object(hub.storage, moment, side_effect=Unavailable("away")):
+        assert hub.finish(place, CONTENT).status == 503
+    again = hub.finish(place, CONTENT)
+    assert hub.storage.local_path(digest_of(CONTENT)).read_bytes() == CONTENT
+    if moment == "after":
+        assert again.refusal == (404, "BLOB_UPLOAD_UNKNOWN")
+        again = hub.upload(CONTENT)
+    assert (again.status, hub.has_blob(CONTENT)) == (201, True)
 
 
-NOTHING = ([0, 0, 0], [], [])
+@pytest.mark.parametrize("way", ["by a session", "in one request"])
+def test_a_removal_while_an_upload_is_finished(hub, way):
+    with patch.object(hub.storage, "after", lambda: hub.execute(delete(repositories))):
+        is_whole = way == "in one request"
+        answer = hub.upload(CONTENT) if is_whole else hub.finish(hub.open_upload(CONTENT), CONTENT)
+    assert answer.refusal == (404, "NAME_UNKNOWN")
+    assert not any(hub.select(select(each)) for each in (blobs, uploads, repositories))
+    assert [*hub.storage.list(), *hub.staging.iterdir()] == []
+    hub.push_blob(CONTENT)
 
 
 def test_bytes_that_others_have_stay(hub):
     """The same blob, elsewhere: it was live before."""
     hub.push_blob(CONTENT, "crew/app")
-    place = hub.start()
-    hub.patch(place, CONTENT)
-    hub.execute(delete(repositories).where(repositories.c.name == "app", repositories.c.id == 2))
-    assert hub.put(f"{place}?digest={digest_of(CONTENT)}").status == 404
-    path = f"/v2/crew/app/blobs/{digest_of(CONTENT)}"
-    assert hub.get(path).body == CONTENT
+    place = hub.open_upload(CONTENT)
+    hub.execute(delete(repositories).filter_by(id=2))
+    assert hub.finish(place, CONTENT).status == 404
+    assert hub.has_blob(CONTENT, "crew/app")
 
 
 def test_bytes_that_another_push_brings_at_the_same_time_stay(hub):
@@ -49,25 +83,7 @@ def test_bytes_that_another_push_brings_at_the_same_time_stay(hub):
 
     hub.storage.after = after
     assert hub.upload(CONTENT).status == 404
-    assert hub.get(f"/v2/crew/app/blobs/{digest_of(CONTENT)}").body == CONTENT
-
-
-def test_a_removal_while_a_session_is_finished(hub):
-    place = hub.start()
-    hub.patch(place, CONTENT)
-    hub.storage.after = lambda: _remove(hub)
-    answer = hub.put(f"{place}?digest={digest_of(CONTENT)}")
-    assert (answer.status, answer.code) == (404, "NAME_UNKNOWN")
-    assert _left(hub) == NOTHING
-
-
-def test_a_removal_while_a_blob_comes_in_one_request(hub):
-    hub.storage.after = lambda: _remove(hub)
-    answer = hub.upload(CONTENT)
-    assert (answer.status, answer.code) == (404, "NAME_UNKNOWN")
-    assert _left(hub) == NOTHING
-    hub.storage.after = lambda: None
-    hub.push_blob(CONTENT)
+    assert hub.has_blob(CONTENT, "crew/app")
 
 
 def test_a_removal_while_its_bytes_arrive(tmp_path):
@@ -86,6 +102,6 @@ def test_a_removal_while_its_bytes_arrive(tmp_path):
         answer = docker.patch(place, body())
         assert (removals, answer.status, answer.code) == ([202], 404, "BLOB_UPLOAD_UNKNOWN")
         assert not list((tmp_path / "staging").iterdir())
-        answer = docker.put(f"{place}?digest={digest_of(CONTENT)}")
+        answer = docker.finish(place, CONTENT)
         assert (answer.status, answer.code) == (404, "BLOB_UPLOAD_UNKNOWN")
         assert docker.get("/v2/alice/app/tags/list").status == 404

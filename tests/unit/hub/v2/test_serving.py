@@ -1,18 +1,18 @@
 """Blobs on their way to clients: slow ones, ones that go away, and bytes that are missing."""
 
-import hashlib
 import http.client
 import os
 import socket
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from operator import gt
 from pathlib import Path
 
 import pytest
 
 from sampan.lib.concurrency.workers import WORKERS
-from unit.hub.running import RunningRegistry, wait_until
+from unit.hub.running import RunningRegistry
+from unit.hub.servers import wait_until
 
 CONTENT = os.urandom(8 << 20)  # more than the sockets of both sides hold
 
@@ -46,29 +46,21 @@ def _descriptors(kind):
 
 def test_clients_that_read_nothing_keep_nobody_waiting(hub):
     """More of them than there are threads to send with."""
-    slow = [_ask(hub) for _ in range(WORKERS + 4)]
-    try:
-        for connection in slow:
-            assert connection.recv(12) == b"HTTP/1.1 200"
-        assert hub.get(hub.path).body == CONTENT
-    finally:
-        for connection in slow:
-            connection.close()
+    with ExitStack() as stack:
+        slow = [stack.enter_context(_ask(hub)) for _ in range(WORKERS + 4)]
+        assert {connection.recv(12) for connection in slow} == {b"HTTP/1.1 200"}
+        assert hub.has_blob(CONTENT)
 
 
 def test_a_slow_client_gets_every_byte(hub):
     with _ask(hub) as connection:
         answer = http.client.HTTPResponse(connection)
         answer.begin()
-        found = hashlib.sha256()
-        for number in range(10**6):
-            piece = answer.read(50_000)
-            if not piece:
-                break
-            found.update(piece)
-            if number < 5:
-                time.sleep(0.05)  # the socket fills up
-        assert f"sha256:{found.hexdigest()}" == hub.path.rpartition("/")[2]
+        found = b""
+        for _ in range(5):
+            found += answer.read(50_000)
+            time.sleep(0.05)  # the socket fills up
+        assert found + answer.read() == CONTENT
 
 
 def test_several_ranges_over_one_connection(hub):
@@ -91,13 +83,7 @@ def test_who_goes_away_leaves_no_descriptor(hub):
 
 
 def test_bytes_that_are_missing_end_the_connection(hub, tmp_path):
-    digest = hub.push_blob(b"whole" * 1000)
-    place = hub.storage._locate(digest)
-    place.write_bytes(b"whole" * 100)
-    connection = hub.connect()
-    connection.request("GET", f"/v2/team/app/blobs/{digest}")
-    answer = connection.getresponse()
+    hub.storage._locate(hub.push_blob(b"whole" * 1000)).write_bytes(b"whole" * 100)
     with pytest.raises((http.client.IncompleteRead, ConnectionError)) as caught:
-        answer.read()
+        hub.get_blob(b"whole" * 1000)
     assert b"errors" not in getattr(caught.value, "partial", b"")
-    connection.close()

@@ -4,11 +4,12 @@ import errno
 import hashlib
 import os
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
 from sampan.hub.v2.disk_reserve import RESERVE_BYTES
-from sampan.hub.v2.errors import DigestInvalid, UploadInvalid
+from sampan.hub.v2.errors import DigestInvalid, UploadInvalid, UploadUnknown
 from sampan.hub.v2.session import BlobUpload
 from unit.hub.running import digest_of
 
@@ -18,15 +19,6 @@ def session(tmp_path):
     found = BlobUpload("id", 1, tmp_path / "id")
     yield found
     found.remove()
-
-
-def test_pieces_are_kept_in_order(session):
-    owner = session.take()
-    content = b"begin, end"
-    session.append(owner, b"begin, ")
-    session.append(owner, b"end")
-    assert (session.size, session.path.read_bytes()) == (len(content), content)
-    session.check(owner, digest_of(content))
 
 
 def test_a_later_request_takes_over(session):
@@ -39,6 +31,7 @@ def test_a_later_request_takes_over(session):
         session.check(first, digest_of(b"one"))
     session.release(first)  # changes nothing for the second
     session.append(second, b"two")
+    assert (session.size, session.path.read_bytes()) == (6, b"onetwo")
     session.check(second, digest_of(b"onetwo"))
     with pytest.raises(UploadInvalid):
         session.append(second, b"after the end")
@@ -64,36 +57,32 @@ def test_sha512_is_checked_too(session):
     session.check(session.take(), "sha512:" + hashlib.sha512(b"x").hexdigest())
 
 
-def test_the_last_room_is_the_databases(session, monkeypatch):
-    owner, plain = session.take(), os.statvfs
+def test_a_full_disk_leaves_the_session_where_it_stood(session):
+    owner, write = session.take(), os.write
     session.append(owner, b"good")
-
-    def nearly_full(descriptor):
-        found = plain(descriptor)
-        return SimpleNamespace(f_frsize=found.f_frsize, f_bavail=RESERVE_BYTES // found.f_frsize)
-
-    monkeypatch.setattr(os, "statvfs", nearly_full)
-    with pytest.raises(OSError, match="No space left on device"):
-        session.append(owner, b"more")
-    monkeypatch.undo()
-    session.append(owner, b" again")
-    session.check(owner, digest_of(b"good again"))
-
-
-def test_a_full_disk_leaves_the_session_where_it_stood(session, monkeypatch):
-    owner = session.take()
-    session.append(owner, b"good")
-    write = os.write
 
     def fill(descriptor, piece):
         if len(piece) < len(b"partly"):
             raise OSError(errno.ENOSPC, "No space left on device")
         return write(descriptor, piece[:2])
 
-    with monkeypatch.context() as patch:
-        patch.setattr(os, "write", fill)
-        with pytest.raises(OSError, match="No space"):
+    reserve = SimpleNamespace(f_frsize=1, f_bavail=RESERVE_BYTES)  # the last room is the database's
+    for disk in (patch("os.statvfs", return_value=reserve), patch("os.write", fill)):
+        with disk, pytest.raises(OSError, match="No space left on device"):
             session.append(owner, b"partly")
-    assert session.path.read_bytes() == b"good"
+        assert session.path.read_bytes() == b"good"
     session.append(owner, b" again")
     session.check(owner, digest_of(b"good again"))
+
+
+def test_a_checked_session_belongs_to_nobody_else(session):
+    owner = session.take()
+    session.append(owner, b"x")
+    session.check(owner, digest_of(b"x"))
+    assert not session.is_idle, "it would be met again by its file, as another session"
+    with pytest.raises(UploadInvalid):
+        session.take()
+    session.reopen()
+    session.path.unlink()
+    with pytest.raises(UploadUnknown):
+        session.check(session.take(), digest_of(b"x"))

@@ -201,6 +201,4 @@ def test_who_forgot_the_name_hears_what_to_write(harbour):
     answer = harbour.docker("myapp", "alice").upload(b"x")
     assert answer.status == 401
     said = re.search('error_description="(.*)"', answer.headers["WWW-Authenticate"])[1]
-    assert said.endswith(
-        f"denied: images of your own are called 127.0.0.1:{harbour.port}/alice/myapp"
-    )
+    assert said.endswith(f"denied: images of your own are called {harbour.address}/alice/myapp")

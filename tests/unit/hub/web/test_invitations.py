@@ -13,9 +13,8 @@ from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub, basic, resource
 @pytest.fixture(scope="module")
 def closed(tmp_path_factory):
     """A hub that nobody may sign up to, and that sends no mail; alice owns the yard."""
-    with WholeHub(
-        tmp_path_factory.mktemp("hub"), "alice", admin="root-admin", sign_up="closed"
-    ) as hub:
+    root = tmp_path_factory.mktemp("hub")
+    with WholeHub(root, "alice", admin="root-admin", sign_up="closed") as hub:
         alice = Visitor(hub, "alice")
         alice.submit("/organisations/new", name="yard")
         alice.submit("/u/yard/teams", team="crew")
@@ -31,6 +30,7 @@ def test_who_is_invited_signs_up_where_nobody_else_may(closed):
     alice.send("/u/yard/invitations", emails="bob@b.c; carol@b.c,", role="member", team="crew")
     path, unused = _links(alice.page)
     bob = Visitor(hub)
+    assert "/signup" not in bob.open("/")
     assert bob.open("/signup").status == 403
     assert "the organisation <strong>yard</strong>" in bob.open(path)
     assert 'value="bob@b.c"' in bob.open(path.replace("/invitation/", "/signup?invitation="))
@@ -43,6 +43,11 @@ def test_who_is_invited_signs_up_where_nobody_else_may(closed):
     number = re.search(r'name="withdraw" value="([\w-]+)"', alice.page)[1]
     alice.send("/u/yard/invitations", withdraw=number)
     assert Visitor(hub).open(unused).status == 404
+
+
+def test_a_closed_hub_has_no_first_account_either(tmp_path):
+    with WholeHub(tmp_path, sign_up="closed") as hub:
+        assert Visitor(hub).submit("/signup", name="carol", password=PASSWORD).status == 403
 
 
 def test_an_account_that_is_there_joins_by_a_button(closed):
@@ -63,10 +68,8 @@ def test_invitations_by_docker_hub_s_api(closed):
     answer = owner.post("/v2/invites/bulk", **given)
     assert answer.status == 202
     invited, member, unknown = answer.json["invitees"]
-    assert (member["status"], unknown["status"]) == (
-        "existing_org_member",
-        "invalid_email_or_docker_id",
-    )
+    assert member["status"] == "existing_org_member"
+    assert unknown["status"] == "invalid_email_or_docker_id"
     assert invited["invite"]["inviter_username"] == "alice"
     pending = owner.get("/v2/orgs/yard/invites").json["data"]
     assert [each["invitee"] for each in pending] == ["erin@b.c"]
@@ -92,11 +95,10 @@ def test_an_organisation_can_need_codes(harbour):
     owner.patch("/v2/repositories/yard/secret", is_private=True)
     refused = owner.patch("/v2/orgs/yard", two_factor_required=True)
     assert refused.status == 403, "who has none doesn't lock themselves out"
-    made = member.make_token("repo:write")
-    secret = made.json["token"]
+    secret = member.make_token("repo:write").json["token"]
     _guard(harbour, "alice")
-    alice = Tool(harbour, "root-admin")
-    assert alice.patch("/v2/orgs/yard", two_factor_required=True).status == 200
+    root = Tool(harbour, "root-admin")
+    assert root.patch("/v2/orgs/yard", two_factor_required=True).status == 200
     path = "/v2/repositories/yard/secret"
     assert member.get(path).status == 404
     assert member.get("/v2/orgs/yard/members").status == 403
@@ -104,10 +106,8 @@ def test_an_organisation_can_need_codes(harbour):
     assert harbour.get("/v2/yard/secret/manifests/1", **header).status == 404
     listed = member.get("/v2/repositories/yard").json["results"]
     assert "secret" not in [each["name"] for each in listed]
-    robot = Tool(harbour, "root-admin").post(
-        "/v2/orgs/yard/access-tokens",
-        label="ci",
-        resources=[resource("yard/*", "pull")],
+    robot = root.post(
+        "/v2/orgs/yard/access-tokens", label="ci", resources=[resource("yard/*", "pull")]
     )
     own = {"Authorization": basic("yard", robot.json["token"])}
     assert harbour.get("/v2/yard/secret/manifests/1", **own).status == 200

@@ -42,14 +42,6 @@ def test_signing_up_and_the_first_account(tmp_path):
         assert "Removed 0 blobs" in visitor.send("/admin/collect")
 
 
-def test_a_closed_hub_signs_nobody_up(tmp_path):
-    with WholeHub(tmp_path, sign_up="closed") as hub:
-        visitor = Visitor(hub)
-        assert "/signup" not in visitor.open("/")
-        assert visitor.open("/signup").status == 403
-        assert visitor.send("/signup", name="carol", password=PASSWORD).status == 403
-
-
 def test_signing_in_and_out(harbour):
     visitor = Visitor(harbour)
     assert visitor.open("/settings").headers["Location"] == "/login?next=%2Fsettings"
@@ -93,43 +85,35 @@ FORMS = [
 ]
 
 
-@pytest.mark.parametrize(("path", "fields"), FORMS, ids=[path for path, _ in FORMS])
-def test_no_form_works_without_its_token(harbour, alice, eve, path, fields):
+def test_no_form_works_without_its_token(alice, eve):
     """None, nonsense, and the token of somebody else's session."""
-    eve.open("/settings")
-    for token in ("", "0" * 64, eve.form_token):
-        alice.open("/settings")
-        answer = alice.send(path, follow=False, **{**fields, "form_token": token})
-        assert answer.status == 403, path
-        assert "out of date" in alice.page
-
-
-def test_every_form_of_every_page_carries_a_token(harbour, alice):
-    harbour.push("alice/formed", "v1", who="alice")
-    for path in PATHS:
-        assert alice.open(path).status == 200, path
-        forms = re.findall(r'<form[^>]*method="post".*?</form>', alice.page, re.DOTALL)
-        assert forms
-        assert all('name="form_token"' in form for form in forms), path
+    for path, fields in FORMS:
+        for token in ("", "0" * 64, eve.form_token):
+            assert alice.send(path, **fields, form_token=token).says(403, "out of date"), path
 
 
 PATHS = [
     *("/", "/explore", "/new", "/settings", "/settings/tokens", "/organisations/new", "/u/alice"),
-    *("/r/alice/formed", "/r/alice/formed/tags", "/r/alice/formed/tags/v1", "/u/yard"),
-    *("/r/alice/formed/settings", "/r/alice/formed/collaborators", "/u/yard/members"),
-    *("/u/yard/teams", "/u/yard/teams/crew", "/u/yard/settings"),
+    *(
+        f"/r/alice/formed{tail}"
+        for tail in ("", "/tags", "/tags/v1", "/settings", "/collaborators")
+    ),
+    *(f"/u/yard{tail}" for tail in ("", "/members", "/teams", "/teams/crew", "/settings")),
 ]
 
 
 def test_pages_are_strict_and_load_nothing_from_elsewhere(harbour, alice):
+    harbour.push("alice/formed", "v1", who="alice")
     for path in PATHS:
         answer = alice.open(path)
+        forms = re.findall(r'<form[^>]*method="post".*?</form>', alice.page, re.DOTALL)
+        assert (answer.status, {'name="form_token"' in form for form in forms}) == (200, {True}), (
+            path
+        )
         policy = answer.headers["Content-Security-Policy"]
         assert "default-src 'none'" in policy
         assert "script-src 'self';" in policy
-        assert re.findall("<script.*", alice.page) == re.findall(
-            '<script src="/static/.*', alice.page
-        )
+        assert alice.page.count("<script") == alice.page.count('<script src="/static/')
         assert " style=" not in alice.page
         loaded = re.findall(r'(?:src|rel="stylesheet" href)="([^"]+)"', alice.page)
         assert all(each.startswith(("/", "data:")) for each in loaded)
@@ -143,11 +127,8 @@ def test_pages_are_strict_and_load_nothing_from_elsewhere(harbour, alice):
 
 
 def test_a_repository_s_pages(harbour, alice, eve):
-    answer = alice.submit(
-        "/new", namespace="alice", name="chart", description="Sea charts", visibility="private"
-    )
-    assert answer.status == 200
-    assert "Sea charts" in alice.page
+    given = {"namespace": "alice", "name": "chart", "description": "Sea charts"}
+    assert alice.submit("/new", **given, visibility="private").says(200, "Sea charts")
     assert alice.submit("/new", namespace="alice", name="chart").status == 400
     assert "There is a repository alice/chart already" in alice.page
     assert alice.send("/new", namespace="bob", name="chart").status == 400
@@ -223,8 +204,7 @@ def test_access_tokens_are_shown_once(harbour, alice):
     assert alice.submit("/settings/tokens", label="", scope="repo:read", life="30").status == 400
     assert alice.send("/settings/tokens", label="x", scope="root", life="30").status == 400
     assert alice.send("/settings/tokens", label="x", scope="repo:read", life="9").status == 400
-    alice.send("/settings/tokens", label="laptop", scope="repo:read", life="30")
-    secret = re.search(r"smp_pat_[\w-]+", alice.page)[0]
+    secret = alice.make_token("laptop")
     assert "laptop" in alice.open("/settings/tokens")
     assert secret not in alice.page
     assert harbour.token(who="alice", secret=secret)
@@ -281,20 +261,10 @@ def test_the_theme_is_remembered(harbour):
     assert "data-theme" not in visitor.send("/theme", theme="system", next="/explore")
 
 
-@pytest.mark.parametrize(
-    ("given", "path"),
-    [
-        ("/settings?a=b", "/settings?a=b"),
-        ("//evil.example", "/"),
-        ("/\\evil.example", "/"),
-        ("https://evil.example", "/"),
-        ("javascript:alert(1)", "/"),
-        ("/a\r\nSet-Cookie: x", "/"),
-        ("", "/"),
-    ],
-)
-def test_redirects_stay_here(given, path):
-    assert keep_local_path(given) == path
+def test_redirects_stay_here():
+    assert keep_local_path("/settings?a=b") == "/settings?a=b"
+    elsewhere = ("//evil.example", "/\\evil.example", "https://evil.example", "javascript:alert(1)")
+    assert {keep_local_path(each) for each in (*elsewhere, "/a\r\nSet-Cookie: x", "")} == {"/"}
 
 
 @pytest.mark.parametrize(
@@ -328,9 +298,8 @@ def test_markdown():
 
 
 def test_small_words():
-    assert [format_size(n) for n in (0, 999, 1500, 4157326, 10**13)] == [
-        *("0 B", "999 B", "1.5 kB", "4.2 MB", "10.0 TB")
-    ]
+    sizes = {0: "0 B", 999: "999 B", 1500: "1.5 kB", 4157326: "4.2 MB", 10**13: "10.0 TB"}
+    assert {size: format_size(size) for size in sizes} == sizes
     assert [count_text(n) for n in (7, 1200, 3_400_000)] == ["7", "1.2K", "3.4M"]
     assert format_age(None) == "never"
     assert format_age(1) != format_age(None)
